@@ -19,14 +19,14 @@ import (
 
 // A run is the state of one SyncPod call.
 type run struct {
-	s       *Syncer
-	pod     *v1.Pod
-	status  *observed.Status // replaced after a new sandbox is created
-	node    *criconfig.Node
-	cgroup  string
-	sandbox *runtimeapi.PodSandboxConfig // built on first use
-	users   *criconfig.UserIDs           // the pod's user namespace; nil if it uses the host's, or not looked up yet
-	id      string                       // the sandbox ID
+	s         *Syncer
+	pod       *v1.Pod
+	status    *observed.Status // replaced after a new sandbox is created
+	node      *criconfig.Node
+	cgroup    string                       // the name of the pod's cgroup, for the runtime
+	sandbox   *runtimeapi.PodSandboxConfig // built on first use
+	users     *criconfig.UserIDs           // the pod's user namespace; nil if it uses the host's, or not looked up yet
+	sandboxID string
 
 	restartAll bool             // the status has the condition AllContainersRestarting
 	newSandbox bool             // Restart was called
@@ -34,13 +34,18 @@ type run struct {
 
 	imageVolumes map[string]imageVolume // pulled so far, by volume name
 
-	old     map[string]reason.Wait // from the previous sync
-	waits   map[string]reason.Wait // starts as old; replaced when containers are started
+	// oldWaits says, by container name, why a container was not running after the previous sync.
+	oldWaits map[string]reason.Wait
+	// waits says the same for this sync. It equals oldWaits until containers are started.
+	waits map[string]reason.Wait
+	// retryAt is when the pod must be synced again even without an event. It is zero for never.
 	retryAt time.Time
 
-	narrow bool // the pod's cgroup must shrink after its containers have
+	// shrinkCgroup is set if the pod's cgroup must shrink after its containers have been resized.
+	shrinkCgroup bool
 }
 
+// do prepares the pod, computes a plan and carries it out.
 func (r *run) do(ctx context.Context) error {
 	if err := r.prepare(ctx); err != nil {
 		return err
@@ -51,7 +56,7 @@ func (r *run) do(ctx context.Context) error {
 		pod:        r.pod,
 		status:     r.status,
 		probes:     r.s.cfg.Probes,
-		backoffs:   podBackoffs{r.s.crash, r.pod},
+		backoffs:   podBackoffs{r.s.crashBackoff, r.pod},
 		sizes:      r.sizes,
 		now:        time.Now(),
 		restartAll: r.restartAll,
@@ -67,16 +72,16 @@ func (r *run) do(ctx context.Context) error {
 	}
 	r.remove(ctx, acts.removals)
 	if acts.killPod && !acts.createSandbox {
-		return nil
+		return nil // the pod has completed or failed, so nothing is started
 	}
 	if err := r.resize(ctx, acts); err != nil {
 		return err
 	}
 
 	r.s.cfg.Probes.AddPod(r.pod)
-	r.id = acts.sandboxID
+	r.sandboxID = acts.sandboxID
 	if acts.createSandbox {
-		err := r.create(ctx, acts)
+		err := r.createSandbox(ctx, acts)
 		if ctx.Err() == nil {
 			r.s.starts.pod(r.pod, err)
 		}
@@ -144,8 +149,8 @@ func (r *run) remove(ctx context.Context, dead removals) {
 
 func (r *run) name() string { return r.pod.Namespace + "/" + r.pod.Name }
 
-// create prepares the pod's ResourceClaims, creates the sandbox and reads the pod's IPs.
-func (r *run) create(ctx context.Context, acts actions) error {
+// createSandbox prepares the pod's ResourceClaims, creates the sandbox and reads the pod's IPs.
+func (r *run) createSandbox(ctx context.Context, acts actions) error {
 	if err := r.s.cfg.PrepareClaims(ctx, r.pod); err != nil {
 		if ctx.Err() == nil {
 			r.s.events.warn(r.pod, reason.FailedPrepareDynamicResources, "Failed to prepare dynamic resources: %v", err)
@@ -163,7 +168,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, ""); err != nil {
 		return fmt.Errorf("create log directory: %w", err)
 	}
-	r.id, err = r.runSandbox(ctx)
+	r.sandboxID, err = r.runSandbox(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			r.s.events.warn(r.pod, reason.FailedCreatePodSandBox, failedSandboxText, err)
@@ -181,7 +186,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 	r.status = status
 	r.awaitAddresses(ctx)
 	// Report the pod's IPs before the image pulls, which may take long.
-	r.s.cfg.Statuses.ReportInterim(r.pod, status, r.old)
+	r.s.cfg.Statuses.ReportInterim(r.pod, status, r.oldWaits)
 	return nil
 }
 
@@ -250,6 +255,7 @@ func (r *run) resolveUsers(ctx context.Context) error {
 	return nil
 }
 
+// configure builds the sandbox's CRI configuration and stores it in r.sandbox.
 func (r *run) configure(ctx context.Context, attempt uint32) ([]criconfig.Warning, error) {
 	if err := r.resolveUsers(ctx); err != nil {
 		return nil, err
@@ -278,7 +284,7 @@ func (r *run) start(ctx context.Context, acts actions) error {
 		if err == nil {
 			continue
 		}
-		errs = append(errs, r.failed(st, err))
+		errs = append(errs, r.recordStartFailure(st, err))
 		if st.init && !criconfig.IsSidecar(st.container) {
 			break
 		}
@@ -319,23 +325,24 @@ func (r *run) configError(err error) *startError {
 	return failed
 }
 
-// failed records why a container did not start. It returns the error for the worker, or nil if the
+// recordStartFailure records why a container did not start. It returns the error for the worker, or nil if the
 // container only has to wait.
-func (r *run) failed(st start, err error) error {
+func (r *run) recordStartFailure(st start, err error) error {
 	why, ok := errors.AsType[*startError](err)
 	if !ok {
 		why = failedStart(reason.CreateContainerError, err)
 	}
 	name := st.container.Name
-	changed := r.old[name] != why.wait
+	changed := r.oldWaits[name] != why.wait
 	r.waits[name] = why.wait
-	if !why.retryAt.IsZero() && (r.retryAt.IsZero() || why.retryAt.Before(r.retryAt)) {
+	hasRetryTime := !why.retryAt.IsZero()
+	if hasRetryTime && (r.retryAt.IsZero() || why.retryAt.Before(r.retryAt)) {
 		r.retryAt = why.retryAt
 	}
 	if why.event != "" && changed {
 		r.s.events.container(r.pod, name, v1.EventTypeWarning, reason.Failed, "Error: "+why.event)
 	}
-	if !why.retryAt.IsZero() {
+	if hasRetryTime {
 		if why.err != nil && changed { // without an API server, the log is the only trace
 			r.s.log.Warn("cannot start container; retrying", "pod", r.name(), "container", name, "err", why)
 		}
@@ -347,7 +354,7 @@ func (r *run) failed(st start, err error) error {
 // startOne pulls the image, creates the container and starts it.
 func (r *run) startOne(ctx context.Context, st start) error {
 	if !st.until.IsZero() {
-		if r.old[st.container.Name] != st.wait {
+		if r.oldWaits[st.container.Name] != st.wait {
 			r.s.events.container(r.pod, st.container.Name, v1.EventTypeWarning, reason.BackOff,
 				fmt.Sprintf("Back-off restarting failed container %s in pod %s", st.container.Name, describe(r.pod)))
 		}
@@ -358,7 +365,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	if err := r.pullVolumes(ctx, st.container, past.ran); err != nil {
 		return err
 	}
-	image, err := r.s.puller.ensureAgain(ctx, r.pod, st.container, r.sandbox, past)
+	image, err := r.s.puller.ensureForStart(ctx, r.pod, st.container, r.sandbox, past)
 	if err != nil {
 		return err
 	}
@@ -367,7 +374,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	if err != nil {
 		return r.configError(err)
 	}
-	id, err := r.s.cfg.Runtime.CreateContainer(ctx, r.id, config, r.sandbox)
+	id, err := r.s.cfg.Runtime.CreateContainer(ctx, r.sandboxID, config, r.sandbox)
 	if err != nil {
 		return failedStart(reason.CreateContainerError, err)
 	}
@@ -376,7 +383,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	if !st.failed.IsZero() {
 		// The backoff grows only once the container exists, because an attempt that fails earlier is not a
 		// crash.
-		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.failed, time.Now())
+		r.s.crashBackoff.lengthen(r.pod.UID, backoffKey(st.container), st.failed, time.Now())
 	}
 
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
@@ -397,7 +404,7 @@ func (r *run) postStart(ctx context.Context, c *v1.Container, id string) error {
 	if c.Lifecycle == nil || c.Lifecycle.PostStart == nil {
 		return nil
 	}
-	err := r.s.runHook(ctx, r.pod, c, c.Lifecycle.PostStart, hook{containerID: id, ips: r.ips()})
+	err := r.s.runHook(ctx, r.pod, c, c.Lifecycle.PostStart, hookTarget{containerID: id, ips: r.ips()})
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -407,6 +414,7 @@ func (r *run) postStart(ctx context.Context, c *v1.Container, id string) error {
 	return &startError{wait: reason.Wait{Reason: reason.PostStartHookError, Message: err.Error()}, err: errors.Join(err, stopErr)}
 }
 
+// ips returns the pod's addresses, which are the node's if the pod uses the host network.
 func (r *run) ips() []string {
 	if r.pod.Spec.HostNetwork {
 		return r.node.IPs

@@ -19,8 +19,8 @@ import (
 // records persists which images this node pulled, and with which credentials. In its methods, image is the
 // reference in the pod spec, name is the reference without its tag, and id is the runtime's reference.
 type records interface {
-	// Begin records the intent to pull, and End completes it. known means that the image, if now
-	// present, has a record; otherwise the intent is retained.
+	// Begin records the intent to pull an image, and End removes the intent. known means that the image
+	// either has a record now or is not present. If known is false, End retains the intent.
 	Begin(image string) error
 	End(image string, known bool) error
 	// Lookup returns the image's record, or nil, and whether this node has pulled or is pulling the
@@ -97,8 +97,8 @@ func (r authorizer) begin(q *request) error {
 	return nil
 }
 
-// failed records a failed pull. Unless the runtime itself reported the failure, it may still have
-// the image, so the intent is retained.
+// failed records a failed pull. If the call was cancelled or got no response, the runtime may still
+// have pulled the image, so the intent is retained.
 func (r authorizer) failed(q *request, err error) {
 	unsure := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, observed.ErrUnavailable)
 	r.end(q, !unsure)
@@ -112,10 +112,10 @@ func (r authorizer) end(q *request, known bool) {
 
 // pulled records the credentials with which an image was pulled. If that fails, the intent is
 // retained and marks the image as pulled.
-func (r authorizer) pulled(q *request, id string, with *criconfig.Credential) {
+func (r authorizer) pulled(q *request, id string, credential *criconfig.Credential) {
 	name, err := pullauth.Name(q.c.Image)
 	if err == nil {
-		err = r.records.Add(id, name, pullauth.AccessFor(with))
+		err = r.records.Add(id, name, pullauth.AccessFor(credential))
 	}
 	if err != nil {
 		r.log.Warn("cannot write image pull record", "image", q.c.Image, "err", err)

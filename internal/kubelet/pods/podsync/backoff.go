@@ -8,8 +8,8 @@ import (
 )
 
 // A backoff tracks exponential backoffs by pod and key. The delay starts at first and doubles up to
-// max. It starts over after running for longer than reset without a failure. As upstream, the first
-// failure has no delay.
+// max. The delay starts over if a failure comes more than reset after the last attempt. As upstream,
+// the first failure has no delay.
 //
 // It is safe for concurrent use.
 type backoff struct {

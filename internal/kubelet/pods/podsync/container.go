@@ -43,7 +43,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err != nil {
 		return nil, err
 	}
-	given, err := r.s.cfg.Devices.Container(ctx, r.pod, c)
+	deviceAllocation, err := r.s.cfg.Devices.Container(ctx, r.pod, c)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	config, err := r.node.Container(criconfig.ContainerInput{
 		Pod: r.pod, Container: c, Attempt: attempt,
 		ImageRef: image.ref, ImageUser: image.user,
-		Env: env, Mounts: mounts, Devices: devices, Allocation: given, TargetID: target, Users: r.users,
+		Env: env, Mounts: mounts, Devices: devices, Allocation: deviceAllocation, TargetID: target, Users: r.users,
 	})
 	if err != nil {
 		return nil, err
@@ -92,6 +92,7 @@ func (r *run) target(st start) (string, error) {
 	return c.ID, nil
 }
 
+// env returns a container's environment variables.
 func (r *run) env(ctx context.Context, c *v1.Container, snapshot objectSnapshot) ([]criconfig.Var, error) {
 	var services []*v1.Service
 	if r.node.NeedsServices(r.pod) {
@@ -236,6 +237,7 @@ func (r *run) subPath(ctx context.Context, c *v1.Container, index int, sub strin
 	return path, nil
 }
 
+// hosts writes the pod's hosts file and returns its path.
 func (r *run) hosts() (string, error) {
 	content, err := r.hostsContent()
 	if err != nil {

@@ -46,14 +46,16 @@ func (r *run) history(st start) history {
 // named is the image that has the requested name, or nil.
 //
 // A container that has run gets the image of its last run. Otherwise the pod must be authorized to use the
-// named image, and one of three conditions must be met: the container has run; the image is pinned, as images
-// from archives are; or the registry is unreachable and the pod has a controller, which replaces its pods at a
-// reboot.
-func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, failed error) *runtimeapi.Image {
+// named image, and one of three conditions must be met:
+//
+//   - The container has run.
+//   - The image is pinned, as images from archives are.
+//   - The registry is unreachable and the pod has a controller, which replaces its pods at a reboot.
+func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, pullErr error) *runtimeapi.Image {
 	if !p.fallback || q.policy != v1.PullAlways {
 		return nil
 	}
-	if errors.Is(failed, errQPS) || errors.Is(failed, observed.ErrSignatureValidation) {
+	if errors.Is(pullErr, errQPS) || errors.Is(pullErr, observed.ErrSignatureValidation) {
 		return nil
 	}
 	if q.past.image != "" {
@@ -64,8 +66,8 @@ func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.I
 	if named == nil {
 		return nil
 	}
-	replacement := metav1.GetControllerOfNoCopy(q.pod) != nil && unreachable(failed)
-	eligible := q.past.ran || named.GetPinned() || replacement
+	ownedAndUnreachable := metav1.GetControllerOfNoCopy(q.pod) != nil && unreachable(pullErr)
+	eligible := q.past.ran || named.GetPinned() || ownedAndUnreachable
 	if eligible && p.authorizer.allows(q, named) {
 		return named
 	}

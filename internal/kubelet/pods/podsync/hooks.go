@@ -33,23 +33,23 @@ func hookClient() *http.Client {
 	}}
 }
 
-// A hook is the target of a lifecycle hook.
-type hook struct {
+// A hookTarget is the container for which a lifecycle hook runs.
+type hookTarget struct {
 	containerID string
 	ips         []string // the pod's IPs
 }
 
 // runHook runs a lifecycle hook to completion.
-func (s *Syncer) runHook(ctx context.Context, pod *v1.Pod, c *v1.Container, h *v1.LifecycleHandler, at hook) error {
+func (s *Syncer) runHook(ctx context.Context, pod *v1.Pod, c *v1.Container, h *v1.LifecycleHandler, target hookTarget) error {
 	switch {
 	case h.Exec != nil:
-		stdout, stderr, code, err := s.cfg.Runtime.ExecSync(ctx, at.containerID, h.Exec.Command, 0)
+		stdout, stderr, code, err := s.cfg.Runtime.ExecSync(ctx, target.containerID, h.Exec.Command, 0)
 		if err == nil && code != 0 {
 			err = fmt.Errorf("command %q exited with %d: %q", h.Exec.Command, code, string(stdout)+string(stderr))
 		}
 		return err
 	case h.HTTPGet != nil:
-		return s.httpHook(ctx, pod, c, h.HTTPGet, at.ips)
+		return s.httpHook(ctx, pod, c, h.HTTPGet, target.ips)
 	case h.Sleep != nil:
 		timer := time.NewTimer(time.Duration(h.Sleep.Seconds) * time.Second)
 		defer timer.Stop()

@@ -39,7 +39,7 @@ func newImageMetrics(to prometheus.Registerer) imageMetrics {
 }
 
 func (m imageMetrics) count(q *request) {
-	m.requests.WithLabelValues(strings.ToLower(string(q.policy)), cmp.Or(q.present, "unknown"), cmp.Or(q.required, "unknown")).Inc()
+	m.requests.WithLabelValues(strings.ToLower(string(q.policy)), cmp.Or(q.presentLabel, "unknown"), cmp.Or(q.pullRequiredLabel, "unknown")).Inc()
 }
 
 func (m imageMetrics) pulled(bytes uint64, took time.Duration) {

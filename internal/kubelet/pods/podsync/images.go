@@ -39,7 +39,7 @@ type puller struct {
 	gate       *gate
 	metrics    imageMetrics
 	starts     *startMetrics
-	offline    func(types.UID) bool // whether a pod was restored from the checkpoint
+	isRestored func(types.UID) bool // whether a pod was restored from the checkpoint; see Config.Offline
 	fallback   bool                 // Config.LocalImageFallback
 
 	mu struct {
@@ -52,9 +52,10 @@ type puller struct {
 // An imageLock is a lock whose wait can be cancelled.
 type imageLock struct {
 	free  chan struct{} // contains one value while unlocked
-	users int           // guarded by puller.mu
+	users int           // callers that own the lock or wait for it; guarded by puller.mu
 }
 
+// A failure is a pod's last failed pull of an image.
 type failure struct {
 	at      time.Time
 	message string // reason and message, as in the container's state
@@ -62,7 +63,7 @@ type failure struct {
 
 func newPuller(cfg Config, events events, starts *startMetrics) *puller {
 	p := &puller{
-		runtime: cfg.Runtime, events: events, offline: cfg.Offline, fallback: cfg.LocalImageFallback,
+		runtime: cfg.Runtime, events: events, isRestored: cfg.Offline, fallback: cfg.LocalImageFallback,
 		backoff: newBackoff(cfg.PullBackoff, cfg.MaxPullBackoff, 2*cfg.MaxPullBackoff),
 		keyring: keyring{events: events, objects: cfg.Objects, node: cfg.ImageCredentials, providers: cfg.Providers},
 		gate:    newGate(cfg.Pulls), metrics: newImageMetrics(cfg.Metrics), starts: starts,
@@ -86,17 +87,20 @@ type request struct {
 	// run a plugin or call the API server.
 	credentials func() []criconfig.Credential
 
-	present, required string // metric labels; empty if unknown
+	// presentLabel and pullRequiredLabel are the values of the metric labels present_locally and
+	// pull_required: "true", "false", or empty if unknown.
+	presentLabel, pullRequiredLabel string
 }
 
-// ensure returns a container's image, pulling it if the pull policy or the credential verification
-// requires that. It returns a *startError or ctx's error.
+// ensure is ensureForStart for a container that has no sandbox and has never run.
 func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container) (pulled, error) {
-	return p.ensureAgain(ctx, pod, c, nil, history{})
+	return p.ensureForStart(ctx, pod, c, nil, history{})
 }
 
-// ensureAgain is ensure for a container in a sandbox, which may have run before.
-func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig, past history) (pulled, error) {
+// ensureForStart returns a container's image, pulling it if the pull policy or the credential
+// verification requires that. past describes the container's earlier runs. The error is a *startError
+// or ctx's error.
+func (p *puller) ensureForStart(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig, past history) (pulled, error) {
 	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox, past: past}
 	defer p.metrics.count(q)
 	var err error
@@ -109,13 +113,13 @@ func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 
 	q.credentials = sync.OnceValue(func() []criconfig.Credential { return p.keyring.credentials(ctx, pod, q.ref) })
 	if q.policy != v1.PullAlways {
-		image, err := p.present(ctx, q)
+		image, err := p.usableLocalImage(ctx, q)
 		if err != nil || image != nil {
-			return found(image), err
+			return toPulled(image), err
 		}
 	}
 
-	q.required = "true"
+	q.pullRequiredLabel = "true"
 	if err := p.checkBackoff(pod, c); err != nil {
 		return pulled{}, err
 	}
@@ -129,26 +133,26 @@ func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	}
 	defer release()
 	if waited && q.policy != v1.PullAlways {
-		// The previous holder of the lock may have pulled the image.
-		image, err := p.present(ctx, q)
+		// The previous owner of the lock may have pulled the image.
+		image, err := p.usableLocalImage(ctx, q)
 		if err != nil || image != nil {
-			return found(image), err
+			return toPulled(image), err
 		}
 	}
 	return p.pull(ctx, q)
 }
 
-// present returns the image if the runtime has it and the pod may use it without a pull, or nil.
-func (p *puller) present(ctx context.Context, q *request) (*runtimeapi.Image, error) {
+// usableLocalImage returns the image if the runtime has it and the pod may use it without a pull, or nil.
+func (p *puller) usableLocalImage(ctx context.Context, q *request) (*runtimeapi.Image, error) {
 	image, err := p.runtime.Image(ctx, q.ref)
 	if err != nil {
 		message := fmt.Sprintf("Failed to inspect image %q: %v", q.c.Image, err)
 		p.events.container(q.pod, q.c.Name, v1.EventTypeWarning, reason.InspectFailed, message)
 		return nil, &startError{wait: reason.Wait{Reason: reason.ImageInspectError, Message: message}, event: reason.ImageInspectError, err: err}
 	}
-	q.present = fmt.Sprint(image != nil)
+	q.presentLabel = fmt.Sprint(image != nil)
 	if image != nil && p.authorizer.allows(q, image) {
-		q.required = "false"
+		q.pullRequiredLabel = "false"
 		p.clearFailure(q.pod, q.c)
 		p.reportPresent(q)
 		return image, nil
@@ -169,7 +173,7 @@ func (p *puller) reportPresent(q *request) {
 		fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", q.c.Image))
 }
 
-func found(image *runtimeapi.Image) pulled {
+func toPulled(image *runtimeapi.Image) pulled {
 	out := pulled{ref: image.GetId(), user: criconfig.ImageUser{Name: image.GetUsername()}}
 	if uid := image.GetUid(); uid != nil {
 		out.user.UID = new(uid.GetValue())
@@ -197,32 +201,32 @@ func (p *puller) checkBackoff(pod *v1.Pod, c *v1.Container) error {
 	}
 }
 
-// lockImage acquires the pull lock of an image. waited reports whether another caller held it.
+// lockImage acquires the pull lock of an image. waited reports whether another caller had it.
 func (p *puller) lockImage(ctx context.Context, ref string) (waited bool, release func(), err error) {
 	p.mu.Lock()
-	t := p.mu.locks[ref]
-	if t == nil {
-		t = &imageLock{free: make(chan struct{}, 1)}
-		t.free <- struct{}{}
-		p.mu.locks[ref] = t
+	lock := p.mu.locks[ref]
+	if lock == nil {
+		lock = &imageLock{free: make(chan struct{}, 1)}
+		lock.free <- struct{}{}
+		p.mu.locks[ref] = lock
 	}
 
-	waited = t.users > 0
-	t.users++
+	waited = lock.users > 0
+	lock.users++
 	p.mu.Unlock()
 	leave := func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		t.users--
-		if t.users == 0 {
+		lock.users--
+		if lock.users == 0 {
 			delete(p.mu.locks, ref)
 		}
 	}
 
 	select {
-	case <-t.free:
+	case <-lock.free:
 		release = func() {
-			t.free <- struct{}{}
+			lock.free <- struct{}{}
 			leave()
 		}
 		return waited, release, nil
@@ -236,7 +240,7 @@ func (p *puller) lockImage(ctx context.Context, ref string) (waited bool, releas
 // exact image. The pod was authorized at that time, and requiring a pull for every start must not
 // leave an offline node unable to run anything.
 func (p *puller) ranWith(pod *v1.Pod, c *v1.Container, image *runtimeapi.Image) bool {
-	if !p.offline(pod.UID) {
+	if !p.isRestored(pod.UID) {
 		return false
 	}
 	for _, statuses := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {

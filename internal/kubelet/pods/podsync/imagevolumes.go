@@ -59,7 +59,7 @@ func (r *run) pullVolume(ctx context.Context, source *v1.ImageVolumeSource, past
 	if err != nil {
 		return imageVolume{err: err}
 	}
-	image, err := r.s.puller.ensureAgain(ctx, r.pod, &v1.Container{Image: source.Reference, ImagePullPolicy: source.PullPolicy}, r.sandbox, past)
+	image, err := r.s.puller.ensureForStart(ctx, r.pod, &v1.Container{Image: source.Reference, ImagePullPolicy: source.PullPolicy}, r.sandbox, past)
 	if err != nil {
 		return imageVolume{err: err}
 	}

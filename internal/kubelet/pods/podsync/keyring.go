@@ -35,7 +35,7 @@ type keyring struct {
 // credentials returns all credentials for one image. A missing or invalid source only causes an
 // event, because the pull may succeed without it.
 func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string) []criconfig.Credential {
-	all := append(k.secrets(ctx, pod, ref), k.ofNode(pod, ref)...)
+	all := append(k.secrets(ctx, pod, ref), k.nodeCredentials(pod, ref)...)
 	provided, err := k.providers.Credentials(ctx, pod, ref)
 	if err != nil && ctx.Err() == nil {
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to get image credentials from a provider: %v", err)
@@ -68,13 +68,14 @@ func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string) []criconf
 	return found
 }
 
-// ofNode returns the credentials for an image from the node's secrets, which every pod may use.
-func (k keyring) ofNode(pod *v1.Pod, ref string) []criconfig.Credential {
+// nodeCredentials returns the credentials for an image from the node's secrets, which every pod may use.
+func (k keyring) nodeCredentials(pod *v1.Pod, ref string) []criconfig.Credential {
 	secrets, err := k.node()
 	found, unusable := criconfig.Credentials(secrets, ref)
 	if err := errors.Join(err, unusable); err != nil {
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to use some of the node's own image credentials: %v", err)
 	}
+	// The credentials belong to the node, so they are not attributed to a pod's Secret.
 	for i := range found {
 		found[i].Secret = nil
 	}

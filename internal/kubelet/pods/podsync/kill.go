@@ -98,13 +98,13 @@ func (s *Syncer) podIPs(status *observed.Status) []string {
 
 // A stop describes how to stop one container.
 type stop struct {
-	id      string
-	name    string
-	message string // for the event; empty for the default
-	grace   time.Duration
-	now     bool       // skip the grace period and the preStop hook
-	ips     []string   // the pod's IPs, for hooks
-	order   *stopOrder // nil if unordered
+	id        string
+	name      string
+	message   string // for the event; empty for the default
+	grace     time.Duration
+	immediate bool       // skip the grace period and the preStop hook
+	ips       []string   // the pod's IPs, for hooks
+	order     *stopOrder // nil if unordered
 }
 
 // killContainer runs a container's preStop hook and stops it. The hook and the wait for other
@@ -118,7 +118,7 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		s.events.container(pod, k.name, v1.EventTypeNormal, reason.Killing, k.message)
 		c := criconfig.Container(pod, k.name)
 		hasHook := c != nil && c.Lifecycle != nil && c.Lifecycle.PreStop != nil
-		if hasHook && k.grace > 0 && s.firstHook(pod.UID, k.id) {
+		if hasHook && k.grace > 0 && s.claimPreStopHook(pod.UID, k.id) {
 			end := s.preStop(ctx, pod, c, k)
 			defer end()
 		}
@@ -129,7 +129,7 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		return err
 	}
 	left := max(time.Until(deadline), minGrace).Round(time.Second)
-	if k.now {
+	if k.immediate {
 		left = 0
 	}
 	if err := s.cfg.Runtime.StopContainer(ctx, k.id, left); err != nil {
@@ -140,17 +140,17 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 }
 
 // preStop runs the hook and waits for it for at most the grace period. As upstream, a command that
-// takes longer continues until the container is killed; the caller then calls end. The hook's
-// output is logged and kept out of the event, which has a wider audience.
+// takes longer continues until the container is killed. The caller then calls end, which cancels the
+// hook and waits for it. The hook's output is logged but left out of the event, which has a wider audience.
 func (s *Syncer) preStop(ctx context.Context, pod *v1.Pod, c *v1.Container, k stop) (end func()) {
 	log := s.log.With("pod", pod.Namespace+"/"+pod.Name, "container", c.Name)
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- s.runHook(ctx, pod, c, c.Lifecycle.PreStop, hook{containerID: k.id, ips: k.ips})
+		ended <- s.runHook(ctx, pod, c, c.Lifecycle.PreStop, hookTarget{containerID: k.id, ips: k.ips})
 	}()
-	over := time.NewTimer(k.grace)
-	defer over.Stop()
+	graceOver := time.NewTimer(k.grace)
+	defer graceOver.Stop()
 	select {
 	case err := <-ended:
 		cancel()
@@ -159,7 +159,7 @@ func (s *Syncer) preStop(ctx context.Context, pod *v1.Pod, c *v1.Container, k st
 			s.events.container(pod, c.Name, v1.EventTypeWarning, reason.FailedPreStopHook, "PreStopHook failed")
 		}
 		return func() {}
-	case <-over.C:
+	case <-graceOver.C:
 		log.Warn("preStop hook did not complete within the grace period")
 	case <-ctx.Done():
 	}
@@ -174,7 +174,7 @@ func (s *Syncer) preStop(ctx context.Context, pod *v1.Pod, c *v1.Container, k st
 // A stopOrder orders the termination of a pod's containers: regular containers first, then the
 // sidecars in reverse order.
 type stopOrder struct {
-	ended map[string]chan struct{} // by container name; closed when it has stopped
+	ended map[string]chan struct{} // by container name; closed when the container has stopped
 	after map[string][]string      // the containers that each container waits for
 
 	mu     sync.Mutex
@@ -186,41 +186,41 @@ func newStopOrder(pod *v1.Pod, running []*observed.ContainerStatus) *stopOrder {
 	if pod == nil {
 		return nil
 	}
-	var later []string // the containers that stop before the next sidecar
+	var stopFirst []string // the containers that stop before the next sidecar
 	for i := range pod.Spec.Containers {
-		later = append(later, pod.Spec.Containers[i].Name)
+		stopFirst = append(stopFirst, pod.Spec.Containers[i].Name)
 	}
 
-	t := &stopOrder{ended: map[string]chan struct{}{}, after: map[string][]string{}, closed: map[string]bool{}}
+	o := &stopOrder{ended: map[string]chan struct{}{}, after: map[string][]string{}, closed: map[string]bool{}}
 	for _, c := range running {
-		t.ended[c.Name] = make(chan struct{})
+		o.ended[c.Name] = make(chan struct{})
 	}
-	sidecars := false
+	hasSidecars := false
 	for i := len(pod.Spec.InitContainers) - 1; i >= 0; i-- {
 		c := &pod.Spec.InitContainers[i]
 		if !criconfig.IsSidecar(c) {
 			continue
 		}
-		sidecars = true
-		t.after[c.Name] = later
-		later = append(slices.Clip(later), c.Name)
+		hasSidecars = true
+		o.after[c.Name] = stopFirst
+		stopFirst = append(slices.Clip(stopFirst), c.Name)
 	}
 
-	if !sidecars {
+	if !hasSidecars {
 		return nil
 	}
-	return t
+	return o
 }
 
 // wait blocks until the named container may stop, for at most limit.
-func (t *stopOrder) wait(ctx context.Context, name string, limit time.Duration) {
-	if t == nil || limit <= 0 {
+func (o *stopOrder) wait(ctx context.Context, name string, limit time.Duration) {
+	if o == nil || limit <= 0 {
 		return
 	}
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
-	for _, other := range t.after[name] {
-		ended, ok := t.ended[other]
+	for _, other := range o.after[name] {
+		ended, ok := o.ended[other]
 		if !ok {
 			continue // not running
 		}
@@ -235,14 +235,14 @@ func (t *stopOrder) wait(ctx context.Context, name string, limit time.Duration) 
 }
 
 // done records that the named container has stopped.
-func (t *stopOrder) done(name string) {
-	if t == nil {
+func (o *stopOrder) done(name string) {
+	if o == nil {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if ch, ok := t.ended[name]; ok && !t.closed[name] {
-		t.closed[name] = true
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if ch, ok := o.ended[name]; ok && !o.closed[name] {
+		o.closed[name] = true
 		close(ch)
 	}
 }

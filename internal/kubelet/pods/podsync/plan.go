@@ -18,16 +18,18 @@ import (
 // actions lists what must be done to make a pod's containers match its spec, in the order of the
 // fields.
 type actions struct {
-	resets []observed.ContainerStatus // remove these and do nothing else
+	// resets are the containers to remove for the restart rule RestartAllContainers. If there are any,
+	// the plan has no other action.
+	resets []observed.ContainerStatus
 
 	killPod  bool   // stop all containers and the sandbox
-	kills    []kill // without killPod: stop these
+	kills    []kill // the containers to stop if killPod is not set
 	removals removals
 
-	createSandbox bool
-	changed       bool   // the sandbox replaces another
-	sandboxID     string // the sandbox to use unless createSandbox is set
-	attempt       uint32 // the sandbox's attempt number
+	createSandbox   bool
+	replacesSandbox bool   // the new sandbox replaces an existing sandbox
+	sandboxID       string // the sandbox to use unless createSandbox is set
+	attempt         uint32 // the sandbox's attempt number
 
 	resizes  []resize // in this order
 	restarts bool     // some kills and starts are caused by a resize
@@ -51,13 +53,15 @@ type kill struct {
 // A start starts a container, unless it is in backoff.
 type start struct {
 	container *v1.Container
-	init      bool // later containers wait for it, unless it is a sidecar
-	target    string
+	init      bool                      // later containers wait for it, unless it is a sidecar
+	target    string                    // the container whose PID namespace an ephemeral container joins; empty if none
 	previous  *observed.ContainerStatus // the newest container with that name, or nil
 
-	failed time.Time // when previous exited, or now if it is killed for a probe; zero otherwise
-	until  time.Time // end of the backoff; zero if none
-	wait   reason.Wait
+	// failed is when previous exited, or the current time if previous is killed for a failed probe.
+	// Otherwise it is zero.
+	failed time.Time
+	until  time.Time   // end of the backoff; zero if none
+	wait   reason.Wait // what the container's status shows during the backoff
 }
 
 // removals are the dead containers and sandboxes that are no longer needed.
@@ -80,7 +84,7 @@ func plan(in planInput) actions {
 	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes, finished: in.finished}
 	p.sandbox(in.newSandbox)
 	if p.out.createSandbox || p.out.killPod {
-		p.fresh()
+		p.planNewSandbox()
 	} else {
 		p.ephemeral()
 		if p.initialize() {
@@ -128,6 +132,7 @@ func finished(pod *v1.Pod, status *v1.PodStatus) sets.Set[string] {
 	return names
 }
 
+// A planner is the state of one call to plan. Its methods add actions to out.
 type planner struct {
 	sizes    sizes
 	pod      *v1.Pod
@@ -137,8 +142,9 @@ type planner struct {
 	out      actions
 }
 
-// sandbox decides whether the pod needs a new sandbox: it has no ready sandbox or several, or the
-// sandbox is in the wrong network namespace or has lost its IP, or replace is set.
+// sandbox decides whether the pod needs a new sandbox. It does if replace is set, or if the pod has no
+// ready sandbox or several. It also does if the sandbox is in the wrong network namespace or has lost
+// its IP.
 func (p *planner) sandbox(replace bool) {
 	all := p.status.Sandboxes
 	if len(all) == 0 {
@@ -167,22 +173,22 @@ func (p *planner) sandbox(replace bool) {
 	if replace || ready > 1 || notReady || wrongNetwork || lostIP {
 		p.out.createSandbox = true
 		p.out.killPod = true
-		p.out.changed = true
+		p.out.replacesSandbox = true
 		p.out.attempt++
 	}
 }
 
-// fresh plans the first starts in a new sandbox, or cancels the sandbox if the pod has completed.
-func (p *planner) fresh() {
+// planNewSandbox plans the first starts in a new sandbox, or cancels the sandbox if the pod has completed.
+func (p *planner) planNewSandbox() {
 	spec := &p.pod.Spec
 	restartable := slices.ContainsFunc(spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(*spec, c) })
-	if !restartable && p.out.changed && len(p.status.Containers) > 0 {
-		p.out.createSandbox = false
+	if !restartable && p.out.replacesSandbox && len(p.status.Containers) > 0 {
+		p.out.createSandbox = false // a new sandbox would repeat containers that must run only once
 		return
 	}
 
 	var starts []start
-	created := false
+	created := false // a regular container has been created before
 	for i := range spec.Containers {
 		c := &spec.Containers[i]
 		last := p.status.Container(c.Name)
@@ -310,20 +316,21 @@ func (p *planner) initialize() bool {
 	if len(list) == 0 {
 		return true
 	}
-	ephemeral := len(p.out.starts)
+	firstInitStart := len(p.out.starts) // the starts planned so far are those of ephemeral containers
+	// A regular container in the current sandbox proves that the initialization is done.
 	done := slices.ContainsFunc(p.pod.Spec.Containers, func(c v1.Container) bool { return p.active(c.Name) != nil })
-	passed := done // a later container has started
+	laterStarted := done
 	for i := len(list) - 1; i >= 0; i-- {
 		c := &list[i]
 		last := p.active(list[i].Name)
 		sidecar := criconfig.IsSidecar(c)
 		switch {
 		case last == nil:
-			if passed && sidecar {
+			if laterStarted && sidecar {
 				p.start(c, p.status.Container(c.Name), true)
 			}
 			continue
-		case passed && !sidecar:
+		case laterStarted && !sidecar:
 			continue
 		}
 		ready, failed := p.initState(c, last)
@@ -337,19 +344,20 @@ func (p *planner) initialize() bool {
 		case !ready: // the next init container must wait
 		case i == len(list)-1:
 			done = true
-		case !passed:
+		case !laterStarted:
 			p.start(&list[i+1], p.status.Container(list[i+1].Name), true)
 		}
-		passed = true
+		laterStarted = true
 	}
 
-	if !passed {
+	if !laterStarted {
 		p.start(&list[0], p.status.Container(list[0].Name), true)
 	}
-	slices.SortStableFunc(p.out.starts[ephemeral:], func(a, b start) int { return p.index(a) - p.index(b) })
+	slices.SortStableFunc(p.out.starts[firstInitStart:], func(a, b start) int { return p.index(a) - p.index(b) })
 	return done
 }
 
+// index returns the position of a start's container among the init containers.
 func (p *planner) index(s start) int {
 	return slices.IndexFunc(p.pod.Spec.InitContainers, func(c v1.Container) bool { return c.Name == s.container.Name })
 }
@@ -358,7 +366,7 @@ func (p *planner) index(s start) int {
 // has failed.
 func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (ready, failed bool) {
 	sidecar := criconfig.IsSidecar(c)
-	again := true
+	restart := true
 	switch last.State {
 	case observed.Running:
 		if !sidecar {
@@ -370,13 +378,13 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 		if !sidecar && last.ExitCode == 0 {
 			return true, false
 		}
-		again = sidecar || podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
+		restart = sidecar || podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
 	case observed.Unknown:
-		again = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // no exit code is available
+		restart = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // no exit code is available
 	default:
 	}
 
-	if !again {
+	if !restart {
 		return false, true
 	}
 	p.start(c, last, true)
@@ -472,7 +480,7 @@ func planRemovals(pod *v1.Pod, status *observed.Status, planned actions) removal
 	var out removals
 	retained := map[string]bool{} // container names
 	needed := map[string]bool{}   // sandbox IDs
-	initAgain := planned.createSandbox && planned.changed
+	initAgain := planned.createSandbox && planned.replacesSandbox
 	for _, c := range status.Containers {
 		switch {
 		case initAgain && isInit(pod, c.Name): // already stopped; they run again in the new sandbox

@@ -344,12 +344,12 @@ func (freePorts) Confirm(context.Context, string, []*runtimeapi.PortMapping) err
 
 // A Syncer implements podworker.Syncer.
 type Syncer struct {
-	cfg    Config
-	log    *slog.Logger
-	events events
-	puller *puller
-	starts *startMetrics
-	crash  *backoff
+	cfg          Config
+	log          *slog.Logger
+	events       events
+	puller       *puller
+	starts       *startMetrics
+	crashBackoff *backoff
 
 	mu struct {
 		sync.Mutex
@@ -376,10 +376,10 @@ type podState struct {
 func New(cfg Config) *Syncer {
 	cfg = cfg.withDefaults()
 	s := &Syncer{
-		cfg:    cfg,
-		log:    cfg.Log,
-		events: events{cfg.Recorder},
-		crash:  newBackoff(cfg.CrashBackoff, cfg.MaxCrashBackoff, crashReset),
+		cfg:          cfg,
+		log:          cfg.Log,
+		events:       events{cfg.Recorder},
+		crashBackoff: newBackoff(cfg.CrashBackoff, cfg.MaxCrashBackoff, crashReset),
 	}
 	s.starts = newStartMetrics(cfg.Metrics)
 	s.puller = newPuller(cfg, s.events, s.starts)
@@ -392,19 +392,19 @@ func New(cfg Config) *Syncer {
 func (s *Syncer) RetryAt(uid types.UID) (time.Time, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.mu.pods[uid]
-	if m == nil || m.retryAt.IsZero() {
+	state := s.mu.pods[uid]
+	if state == nil || state.retryAt.IsZero() {
 		return time.Time{}, false
 	}
-	return m.retryAt, true
+	return state.retryAt, true
 }
 
 // waits returns why a pod's containers are not running, as of the last step.
 func (s *Syncer) waits(uid types.UID) map[string]reason.Wait {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m := s.mu.pods[uid]; m != nil {
-		return m.waits // replaced as a whole, never modified
+	if state := s.mu.pods[uid]; state != nil {
+		return state.waits // replaced as a whole, never modified
 	}
 	return nil
 }
@@ -413,34 +413,34 @@ func (s *Syncer) waits(uid types.UID) map[string]reason.Wait {
 func (s *Syncer) remember(uid types.UID, waits map[string]reason.Wait, retryAt time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.stateLocked(uid)
-	m.waits = waits
-	m.retryAt = retryAt
+	state := s.stateLocked(uid)
+	state.waits = waits
+	state.retryAt = retryAt
 }
 
-// firstHook reports whether a container's preStop hook has yet to run, and marks it as run. A step
+// claimPreStopHook reports whether a container's preStop hook has yet to run, and marks it as run. A step
 // that is repeated because the grace period shrank must not run the hook twice.
-func (s *Syncer) firstHook(uid types.UID, containerID string) bool {
+func (s *Syncer) claimPreStopHook(uid types.UID, containerID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.stateLocked(uid)
-	if m.hooked[containerID] {
+	state := s.stateLocked(uid)
+	if state.hooked[containerID] {
 		return false
 	}
-	if m.hooked == nil {
-		m.hooked = map[string]bool{}
+	if state.hooked == nil {
+		state.hooked = map[string]bool{}
 	}
-	m.hooked[containerID] = true
+	state.hooked[containerID] = true
 	return true
 }
 
 func (s *Syncer) stateLocked(uid types.UID) *podState {
-	m := s.mu.pods[uid]
-	if m == nil {
-		m = &podState{}
-		s.mu.pods[uid] = m
+	state := s.mu.pods[uid]
+	if state == nil {
+		state = &podState{}
+		s.mu.pods[uid] = state
 	}
-	return m
+	return state
 }
 
 func (s *Syncer) forget(pod types.UID) {
@@ -448,7 +448,7 @@ func (s *Syncer) forget(pod types.UID) {
 	s.mu.Lock()
 	delete(s.mu.pods, pod)
 	s.mu.Unlock()
-	s.crash.forget(pod)
+	s.crashBackoff.forget(pod)
 	s.puller.forget(pod)
 	s.cfg.Probes.RemovePod(pod)
 }

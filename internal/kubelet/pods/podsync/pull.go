@@ -63,7 +63,7 @@ func (g *gate) enter(ctx context.Context) (leave func(), err error) {
 	return leave, nil
 }
 
-// pull pulls an image and records the outcome. The caller holds the image's lock.
+// pull pulls an image and records the outcome. The caller has acquired the image's lock.
 func (p *puller) pull(ctx context.Context, q *request) (pulled, error) {
 	if err := p.authorizer.begin(q); err != nil {
 		return pulled{}, p.recordFailure(q.pod, q.c, err)
@@ -93,7 +93,7 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 	}
 	defer leave()
 	began := time.Now()
-	ref, with, err := p.tryCredentials(ctx, q)
+	ref, credential, err := p.tryCredentials(ctx, q)
 	if err != nil {
 		p.authorizer.failed(q, err)
 		return pulled{}, err
@@ -109,21 +109,21 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 	}
 
 	// Records are keyed by image ID. ref is a digest with CRI-O before 1.36.
-	p.authorizer.pulled(q, image.GetId(), with)
+	p.authorizer.pulled(q, image.GetId(), credential)
 	took := time.Since(began)
-	all := time.Since(requested)
-	p.metrics.pulled(image.GetSize(), all)
+	tookWithWait := time.Since(requested)
+	p.metrics.pulled(image.GetSize(), tookWithWait)
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulled,
 		fmt.Sprintf("Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",
-			q.c.Image, took.Truncate(time.Millisecond), all.Truncate(time.Millisecond), image.GetSize()))
-	got := found(image)
+			q.c.Image, took.Truncate(time.Millisecond), tookWithWait.Truncate(time.Millisecond), image.GetSize()))
+	got := toPulled(image)
 	got.ref = ref
 	return got, nil
 }
 
 // tryCredentials pulls with each of the pod's credentials, or anonymously if it has none for the
-// registry, and returns the one that worked.
-func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, with *criconfig.Credential, err error) {
+// registry, and returns the credential that worked.
+func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, credential *criconfig.Credential, err error) {
 	credentials := q.credentials()
 	if len(credentials) == 0 {
 		ref, err := p.runtime.Pull(ctx, q.ref, nil, q.sandbox)
@@ -145,16 +145,16 @@ func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, wi
 
 // fallBack returns the local image after a failed pull if the pod may use it, and otherwise records
 // the failure.
-func (p *puller) fallBack(ctx context.Context, q *request, failed error) (pulled, error) {
+func (p *puller) fallBack(ctx context.Context, q *request, pullErr error) (pulled, error) {
 	image, _ := p.runtime.Image(ctx, q.ref) // a second error adds no information
-	if local := p.substitute(ctx, q, image, failed); local != nil {
+	if local := p.substitute(ctx, q, image, pullErr); local != nil {
 		p.clearFailure(q.pod, q.c)
 		p.events.container(q.pod, q.c.Name, v1.EventTypeWarning, reason.UsingLocalImage,
-			fmt.Sprintf("Cannot pull image %q; starting from the local image %s: %v", q.c.Image, local.GetId(), failed))
-		return found(local), nil
+			fmt.Sprintf("Cannot pull image %q; starting from the local image %s: %v", q.c.Image, local.GetId(), pullErr))
+		return toPulled(local), nil
 	}
 	if image == nil {
-		return pulled{}, p.recordFailure(q.pod, q.c, failed)
+		return pulled{}, p.recordFailure(q.pod, q.c, pullErr)
 	}
 	allowed := p.authorizer.allows(q, image)
 	// The image may have been imported from an archive during the pull.
@@ -162,10 +162,10 @@ func (p *puller) fallBack(ctx context.Context, q *request, failed error) (pulled
 	if arrived || p.ranWith(q.pod, q.c, image) {
 		p.clearFailure(q.pod, q.c)
 		p.reportPresent(q)
-		return found(image), nil
+		return toPulled(image), nil
 	}
 	if allowed {
-		failed = fmt.Errorf("%w (the image is present on this node; imagePullPolicy IfNotPresent would use it)", failed)
+		pullErr = fmt.Errorf("%w (the image is present on this node; imagePullPolicy IfNotPresent would use it)", pullErr)
 	}
-	return pulled{}, p.recordFailure(q.pod, q.c, failed)
+	return pulled{}, p.recordFailure(q.pod, q.c, pullErr)
 }

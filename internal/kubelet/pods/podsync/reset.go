@@ -52,7 +52,7 @@ func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error 
 	for i := range list {
 		c := &list[i]
 		if c.State != observed.Exited {
-			err := r.s.killContainer(ctx, r.pod, stop{id: c.ID, name: c.Name, message: resetText, now: true, ips: r.status.IPs})
+			err := r.s.killContainer(ctx, r.pod, stop{id: c.ID, name: c.Name, message: resetText, immediate: true, ips: r.status.IPs})
 			if err != nil {
 				return err
 			}
@@ -63,8 +63,9 @@ func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error 
 		if c.LogPath == "" || c.RestartCount == 0 {
 			continue
 		}
-		before := filepath.Join(filepath.Dir(c.LogPath), filepath.Base(criconfig.LogPath(c.Name, c.RestartCount-1)))
-		if err := r.s.cfg.Dirs.RemoveLog(before); err != nil {
+		previousName := filepath.Base(criconfig.LogPath(c.Name, c.RestartCount-1))
+		previousLog := filepath.Join(filepath.Dir(c.LogPath), previousName)
+		if err := r.s.cfg.Dirs.RemoveLog(previousLog); err != nil {
 			r.s.log.Warn("cannot remove previous container log", "pod", r.name(), "container", c.Name, "err", err)
 		}
 	}

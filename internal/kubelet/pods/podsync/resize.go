@@ -29,9 +29,9 @@ type sizes func(c *v1.Container, last *observed.ContainerStatus) (want, have *ru
 
 // A size is the resizable part of a container's resources. Zero means no limit.
 type size struct {
-	shares int64
-	quota  int64 // millicores
-	memory int64 // bytes
+	shares int64 // CPU shares, which follow the CPU request
+	quota  int64 // the CPU limit, in millicores
+	memory int64 // the memory limit, in bytes
 }
 
 func sizeOf(r *runtimeapi.LinuxContainerResources) size {
@@ -52,8 +52,8 @@ func differs(want, have *runtimeapi.LinuxContainerResources) bool {
 	return limited && swap != have.GetUnified()[criconfig.SwapMax]
 }
 
-// below reports whether a limit is tighter than another.
-func below(limit, other int64) bool { return limit > 0 && (other == 0 || limit < other) }
+// tighter reports whether a limit is tighter than another. Zero means no limit.
+func tighter(limit, other int64) bool { return limit > 0 && (other == 0 || limit < other) }
 
 // resize plans the resize of a running container and reports whether it needs a restart instead.
 func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (restart bool) {
@@ -90,19 +90,21 @@ func limitsNeedRestart(c *v1.Container, want, have *runtimeapi.LinuxContainerRes
 // memoryRequestNeedsRestart reports whether a container's memory request has changed since its
 // creation and its resize policy requires a restart. Requests are not visible in the cgroup.
 func memoryRequestNeedsRestart(c *v1.Container, last *observed.ContainerStatus) bool {
-	return last.MemoryRequest != nil && *last.MemoryRequest != c.Resources.Requests.Memory().Value() && criconfig.RestartsFor(c, v1.ResourceMemory)
+	changed := last.MemoryRequest != nil && *last.MemoryRequest != c.Resources.Requests.Memory().Value()
+	return changed && criconfig.RestartsFor(c, v1.ResourceMemory)
 }
 
 // sortResizes moves the resizes that release resources to the front.
 func sortResizes(all []resize) {
-	slices.SortStableFunc(all, func(a, b resize) int { return cmp.Compare(a.grows(), b.grows()) })
+	slices.SortStableFunc(all, func(a, b resize) int { return cmp.Compare(a.sortKey(), b.sortKey()) })
 }
 
-// grows returns 0 for a resize that shrinks any resource, and 1 otherwise.
-func (z resize) grows() int {
+// sortKey returns 0 for a resize that shrinks any resource, and 1 otherwise.
+func (z resize) sortKey() int {
 	w := sizeOf(z.want)
 	h := sizeOf(z.have)
-	if z.have != nil && (below(w.memory, h.memory) || below(w.quota, h.quota) || w.shares < h.shares) {
+	shrinks := tighter(w.memory, h.memory) || tighter(w.quota, h.quota) || w.shares < h.shares
+	if z.have != nil && shrinks {
 		return 0
 	}
 	return 1
@@ -117,27 +119,27 @@ func (r *run) sizes(c *v1.Container, last *observed.ContainerStatus) (want, have
 // beginResize detects a resize in progress and records it for the next Report.
 func (r *run) beginResize() {
 	s := r.s
-	unequal := r.unequal()
+	differ := r.resourcesDiffer()
 	s.mu.Lock()
-	m := s.stateLocked(r.pod.UID)
-	allocationChanged := m.allocated != nil && allocation.Differs(m.allocated, r.pod)
-	untracked := m.progress == nil && unequal // for example after a kubelet restart
+	state := s.stateLocked(r.pod.UID)
+	allocationChanged := state.allocated != nil && allocation.Differs(state.allocated, r.pod)
+	untracked := state.progress == nil && differ // for example after a kubelet restart
 	if allocationChanged || untracked {
-		m.progress = &allocation.Progress{Generation: r.pod.Generation}
+		state.progress = &allocation.Progress{Generation: r.pod.Generation}
 	}
-	m.allocated = r.pod
-	maps.DeleteFunc(m.sizes, func(id string, _ *runtimeapi.LinuxContainerResources) bool {
+	state.allocated = r.pod
+	maps.DeleteFunc(state.sizes, func(id string, _ *runtimeapi.LinuxContainerResources) bool {
 		return !slices.ContainsFunc(r.status.Containers, func(c observed.ContainerStatus) bool { return c.ID == id })
 	})
-	m.reported = m.progress
-	progress := m.progress
+	state.reported = state.progress
+	progress := state.progress
 	s.mu.Unlock()
 	s.cfg.Statuses.SetProgress(r.pod.UID, progress)
 }
 
-// unequal reports whether a running container's resources are known to differ from the desired
+// resourcesDiffer reports whether a running container's resources are known to differ from the desired
 // ones.
-func (r *run) unequal() bool {
+func (r *run) resourcesDiffer() bool {
 	for c, last := range r.running() {
 		want, have := r.sizes(c, last)
 		cgroupDiffers := have != nil && differs(want, have)
@@ -164,37 +166,37 @@ func (r *run) running() func(yield func(*v1.Container, *observed.ContainerStatus
 }
 
 // widest returns the pod with limits that cover both the actual and the desired resources of its
-// containers, and whether those exceed the desired limits. The pod's cgroup must not shrink before
-// its containers do.
-func (r *run) widest() (wide *v1.Pod, more bool) {
+// containers, because the pod's cgroup must not shrink before its containers do. widened reports
+// whether these limits exceed the desired limits.
+func (r *run) widest() (wide *v1.Pod, widened bool) {
 	wide = r.pod
 	for c, last := range r.running() {
 		want, have := r.sizes(c, last)
 		w := sizeOf(want)
 		h := sizeOf(have)
-		shrinks := below(w.memory, h.memory) || below(w.quota, h.quota)
+		shrinks := tighter(w.memory, h.memory) || tighter(w.quota, h.quota)
 		if have == nil || !shrinks {
 			continue
 		}
-		if !more {
+		if !widened {
 			wide = r.pod.DeepCopy()
-			more = true
+			widened = true
 			wide.Status.QOSClass = qos.GetPodQOS(r.pod) // the QoS class determines the cgroup and must not change
 		}
 		limits := criconfig.Container(wide, c.Name).Resources.Limits
-		if below(w.memory, h.memory) {
+		if tighter(w.memory, h.memory) {
 			loosen(wide, limits, v1.ResourceMemory, resource.NewQuantity(h.memory, resource.BinarySI))
 		}
-		if below(w.quota, h.quota) {
+		if tighter(w.quota, h.quota) {
 			loosen(wide, limits, v1.ResourceCPU, resource.NewMilliQuantity(h.quota, resource.DecimalSI))
 		}
 	}
-	return wide, more
+	return wide, widened
 }
 
-// loosen raises the container's and the pod's limit for a resource to at least to, where such a
-// limit is set. Zero removes the limits.
-func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resource.Quantity) {
+// loosen raises the container's and the pod's limit for a resource to at least minimum. A limit that is
+// not set stays unset. A minimum of zero means no limit, and removes both limits.
+func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, minimum *resource.Quantity) {
 	lists := []v1.ResourceList{limits}
 	if pod.Spec.Resources != nil {
 		lists = append(lists, pod.Spec.Resources.Limits)
@@ -202,17 +204,17 @@ func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resou
 	for _, list := range lists {
 		switch limit, ok := list[name]; {
 		case !ok:
-		case to.IsZero():
+		case minimum.IsZero():
 			delete(list, name)
-		case limit.Cmp(*to) < 0:
-			list[name] = *to
+		case limit.Cmp(*minimum) < 0:
+			list[name] = *minimum
 		}
 	}
 }
 
-// change returns the update for the runtime. The runtime reads zero as unchanged, so a removed limit must be
+// runtimeUpdate returns the update for the runtime. The runtime reads zero as unchanged, so a removed limit must be
 // sent as -1.
-func (z resize) change() *runtimeapi.LinuxContainerResources {
+func (z resize) runtimeUpdate() *runtimeapi.LinuxContainerResources {
 	w := sizeOf(z.want)
 	h := sizeOf(z.have)
 	out := proto.CloneOf(z.want)
@@ -239,14 +241,14 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	}
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	m := r.s.stateLocked(r.pod.UID)
+	state := r.s.stateLocked(r.pod.UID)
 	switch {
-	case err == nil && (m.progress == nil || acts.restarts): // no resize is in progress, or it waits for the restarted containers
+	case err == nil && (state.progress == nil || acts.restarts): // no resize is in progress, or it waits for the restarted containers
 	case err == nil:
-		m.progress = nil
+		state.progress = nil
 		r.s.events.normal(r.pod, reason.ResizeCompleted, "%s", allocation.EventMessage("completed", r.pod, ""))
-	case m.progress == nil || m.progress.Error != why:
-		m.progress = &allocation.Progress{Error: why, Generation: r.pod.Generation}
+	case state.progress == nil || state.progress.Error != why:
+		state.progress = &allocation.Progress{Error: why, Generation: r.pod.Generation}
 		r.s.events.warn(r.pod, reason.ResizeError, "%s", allocation.EventMessage("error", r.pod, why))
 	}
 	return nil
@@ -257,12 +259,12 @@ func (r *run) resizeAll(ctx context.Context, all []resize) error {
 		return err
 	}
 	for _, z := range all {
-		if err := r.s.cfg.Runtime.UpdateResources(ctx, z.id, z.change()); err != nil {
+		if err := r.s.cfg.Runtime.UpdateResources(ctx, z.id, z.runtimeUpdate()); err != nil {
 			return err
 		}
 		r.s.rememberSize(r.pod.UID, z.id, z.want)
 	}
-	if r.narrow {
+	if r.shrinkCgroup {
 		if _, err := r.s.cfg.Cgroups.Ensure(ctx, r.pod); err != nil {
 			return fmt.Errorf("limit cgroup: %w", err)
 		}
@@ -275,7 +277,7 @@ func (r *run) checkUsage(ctx context.Context, all []resize) error {
 	var errs []error
 	for _, z := range all {
 		limit := sizeOf(z.want).memory
-		if z.have == nil || !below(limit, sizeOf(z.have).memory) {
+		if z.have == nil || !tighter(limit, sizeOf(z.have).memory) {
 			continue
 		}
 		usage, err := r.s.cfg.Runtime.MemoryUsage(ctx, z.id)
@@ -295,18 +297,19 @@ func (r *run) checkUsage(ctx context.Context, all []resize) error {
 func (r *run) endResize() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	m := r.s.stateLocked(r.pod.UID)
-	changed := m.reported != m.progress
-	m.reported = m.progress
-	r.s.cfg.Statuses.SetProgress(r.pod.UID, m.progress)
+	state := r.s.stateLocked(r.pod.UID)
+	changed := state.reported != state.progress
+	state.reported = state.progress
+	r.s.cfg.Statuses.SetProgress(r.pod.UID, state.progress)
 	return changed
 }
 
+// size returns the resources that this process last set for a container, or nil.
 func (s *Syncer) size(uid types.UID, containerID string) *runtimeapi.LinuxContainerResources {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m := s.mu.pods[uid]; m != nil {
-		return m.sizes[containerID]
+	if state := s.mu.pods[uid]; state != nil {
+		return state.sizes[containerID]
 	}
 	return nil
 }
@@ -314,9 +317,9 @@ func (s *Syncer) size(uid types.UID, containerID string) *runtimeapi.LinuxContai
 func (s *Syncer) rememberSize(uid types.UID, containerID string, r *runtimeapi.LinuxContainerResources) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.stateLocked(uid)
-	if m.sizes == nil {
-		m.sizes = map[string]*runtimeapi.LinuxContainerResources{}
+	state := s.stateLocked(uid)
+	if state.sizes == nil {
+		state.sizes = map[string]*runtimeapi.LinuxContainerResources{}
 	}
-	m.sizes[containerID] = r
+	state.sizes[containerID] = r
 }

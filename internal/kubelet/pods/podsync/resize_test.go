@@ -319,11 +319,11 @@ func TestResizeOfARequest(t *testing.T) {
 // A removed limit must be sent explicitly: to the runtime, zero means unchanged.
 func TestResizeToNoLimit(t *testing.T) {
 	z := resize{want: &runtimeapi.LinuxContainerResources{CpuShares: 102, CpuPeriod: 100_000}, have: linux(100, 64)}
-	if got := z.change(); got.GetCpuQuota() != -1 || got.GetMemoryLimitInBytes() != -1 {
+	if got := z.runtimeUpdate(); got.GetCpuQuota() != -1 || got.GetMemoryLimitInBytes() != -1 {
 		t.Errorf("got %v", got)
 	}
 	z.have = z.want
-	if got := z.change(); got.GetCpuQuota() != 0 || got.GetMemoryLimitInBytes() != 0 {
+	if got := z.runtimeUpdate(); got.GetCpuQuota() != 0 || got.GetMemoryLimitInBytes() != 0 {
 		t.Errorf("got %v", got)
 	}
 	if s := sizeOf(&runtimeapi.LinuxContainerResources{CpuQuota: -1, CpuPeriod: 100_000, MemoryLimitInBytes: -1}); s != (size{}) {

@@ -14,8 +14,8 @@ func (s *Syncer) Restart(uid types.UID) <-chan error {
 	done := make(chan error, 1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.stateLocked(uid)
-	m.restarts = append(m.restarts, done)
+	state := s.stateLocked(uid)
+	state.restarts = append(state.restarts, done)
 	return done
 }
 
@@ -25,9 +25,9 @@ type restartCalls []chan<- error
 func (s *Syncer) takeRestarts(uid types.UID) (calls restartCalls) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m := s.mu.pods[uid]; m != nil {
-		calls = m.restarts
-		m.restarts = nil
+	if state := s.mu.pods[uid]; state != nil {
+		calls = state.restarts
+		state.restarts = nil
 	}
 	return calls
 }

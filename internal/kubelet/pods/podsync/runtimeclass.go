@@ -21,16 +21,16 @@ func (r *run) handler(ctx context.Context) (string, error) {
 	if name == nil || *name == "" {
 		return "", nil
 	}
-	notice, cancel := context.WithTimeout(ctx, r.s.cfg.MountNotice)
+	noticeCtx, cancel := context.WithTimeout(ctx, r.s.cfg.MountNotice)
 	defer cancel()
 	for {
-		class, err := r.s.cfg.Objects.GetRuntimeClass(notice, *name)
+		class, err := r.s.cfg.Objects.GetRuntimeClass(noticeCtx, *name)
 		switch {
 		case err == nil:
 			return class.Handler, nil
 		case !apierrors.IsNotFound(err):
 			return "", err
-		case !retry.Sleep(notice, classPoll):
+		case !retry.Sleep(noticeCtx, classPoll):
 			return "", fmt.Errorf("%w (create the RuntimeClass with kubectl or, on a standalone node, in the manifest directory)", err)
 		}
 	}

@@ -13,8 +13,9 @@ import (
 const staleMountsText = "Container %s has mounts from a directory that the kubelet no longer uses, so its ConfigMaps, Secrets and tokens are not updated; %s"
 
 // checkMounts emits an event if a running container has stale mounts, and reports whether the pod
-// must restart. The whole pod restarts, so that its init containers fill the new volumes. A pod whose
-// containers could not start again continues to run.
+// must restart. A mount is stale if it leads into a former pod directory. The whole pod restarts, so
+// that its init containers fill the new volumes. A pod whose containers could not start again continues
+// to run.
 func (r *run) checkMounts() (restart bool) {
 	i := slices.IndexFunc(r.status.Containers, func(c observed.ContainerStatus) bool {
 		return c.State == observed.Running && r.s.cfg.Dirs.HasStaleMounts(r.pod.UID, &c)

@@ -32,9 +32,9 @@ type startMetrics struct {
 
 // A startupState tracks one pod's startup.
 type startupState struct {
-	seen            time.Time
+	seen            time.Time // when the node first synced the pod
 	pulling, pulled time.Time // start of the first pull and end of the last; zero if none
-	over            bool      // all containers have started, or the pod is not measured
+	done            bool      // all containers have started, or the pod is not measured
 }
 
 // newStartMetrics creates the metrics and registers them with to, unless it is nil.
@@ -73,16 +73,16 @@ func newStartMetrics(to prometheus.Registerer) *startMetrics {
 
 // pod counts an attempt to start a sandbox, with its error.
 func (m *startMetrics) pod(pod *v1.Pod, err error) {
-	own := criconfig.UsesUserNamespace(pod)
+	userNamespaced := criconfig.UsesUserNamespace(pod)
 	m.pods.Inc()
-	if own {
+	if userNamespaced {
 		m.userNamespaced.Inc()
 	}
 	if err == nil {
 		return
 	}
 	m.podErrors.Inc()
-	if own {
+	if userNamespaced {
 		m.userNamespacedErrors.Inc()
 	}
 }
@@ -111,7 +111,7 @@ func (m *startMetrics) pulled(uid types.UID, began, ended time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b := m.mu.begun[uid]
-	if b == nil || b.over {
+	if b == nil || b.done {
 		return
 	}
 	if b.pulling.IsZero() || began.Before(b.pulling) {
@@ -128,13 +128,13 @@ func (m *startMetrics) observe(pod *v1.Pod, status *observed.Status, now time.Ti
 	defer m.mu.Unlock()
 	b := m.mu.begun[pod.UID]
 	if b == nil {
-		b = &startupState{seen: now, over: len(status.Containers) > 0}
+		b = &startupState{seen: now, done: len(status.Containers) > 0}
 		m.mu.begun[pod.UID] = b
 	}
-	if b.over || !allStarted(pod, status) {
+	if b.done || !allStarted(pod, status) {
 		return
 	}
-	b.over = true
+	b.done = true
 	m.sinceSeen.Observe(now.Sub(b.seen).Seconds())
 	created := pod.CreationTimestamp.Time
 	if created.IsZero() {
@@ -167,7 +167,8 @@ func initTime(pod *v1.Pod, status *observed.Status) time.Duration {
 	var all time.Duration
 	for i := range pod.Spec.InitContainers {
 		c := status.Container(pod.Spec.InitContainers[i].Name)
-		if c != nil && !criconfig.IsSidecar(&pod.Spec.InitContainers[i]) && !c.StartedAt.IsZero() && c.FinishedAt.After(c.StartedAt) {
+		hasFinished := c != nil && !c.StartedAt.IsZero() && c.FinishedAt.After(c.StartedAt)
+		if hasFinished && !criconfig.IsSidecar(&pod.Spec.InitContainers[i]) {
 			all += c.FinishedAt.Sub(c.StartedAt)
 		}
 	}

@@ -20,23 +20,23 @@ import (
 // an error: RetryAt then returns when to call again.
 func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.Status) (terminal bool, err error) {
 	old := s.waits(pod.UID)
-	r := &run{s: s, pod: pod, status: status, node: s.cfg.Node(), old: old, waits: old}
+	r := &run{s: s, pod: pod, status: status, node: s.cfg.Node(), oldWaits: old, waits: old}
 	r.beginResize()
 	s.starts.observe(pod, status, time.Now())
-	api := s.cfg.Statuses.Report(pod, status, old)
-	if api.Phase == v1.PodSucceeded || api.Phase == v1.PodFailed {
-		if api.Reason == reason.DeadlineExceeded {
-			s.events.normal(pod, api.Reason, "%s", api.Message)
+	reported := s.cfg.Statuses.Report(pod, status, old)
+	if reported.Phase == v1.PodSucceeded || reported.Phase == v1.PodFailed {
+		if reported.Reason == reason.DeadlineExceeded {
+			s.events.normal(pod, reported.Reason, "%s", reported.Message)
 		}
 		return true, nil
 	}
 
-	r.restartAll = restartsAll(&api)
-	r.finished = finished(pod, &api)
+	r.restartAll = restartsAll(&reported)
+	r.finished = finished(pod, &reported)
 	restarts := s.takeRestarts(pod.UID)
 	r.newSandbox = len(restarts) > 0
 	if r.newSandbox {
-		s.crash.forget(pod.UID)
+		s.crashBackoff.forget(pod.UID)
 		s.puller.forget(pod.UID)
 	}
 
@@ -47,7 +47,7 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 	}
 
 	s.remember(pod.UID, r.waits, r.retryAt)
-	changed := r.endResize() || !maps.Equal(r.old, r.waits)
+	changed := r.endResize() || !maps.Equal(r.oldWaits, r.waits)
 	switch {
 	case changed && r.status != status: // observed after the sandbox was created
 		s.cfg.Statuses.ReportInterim(pod, r.status, r.waits)
@@ -65,8 +65,8 @@ func (r *run) prepare(ctx context.Context) error {
 			return fmt.Errorf(networkNotReadyText, err)
 		}
 	}
-	wide, narrow := r.widest()
-	r.narrow = narrow
+	wide, widened := r.widest()
+	r.shrinkCgroup = widened
 	var err error
 	r.cgroup, err = r.s.cfg.Cgroups.Ensure(ctx, wide)
 	if err != nil {
@@ -82,19 +82,19 @@ func (r *run) prepare(ctx context.Context) error {
 // waitForVolumes waits for the pod's volumes. It emits an event after MountNotice and fails after
 // MountWait.
 func (s *Syncer) waitForVolumes(ctx context.Context, pod *v1.Pod) error {
-	notice, cancel := context.WithTimeout(ctx, s.cfg.MountNotice)
+	noticeCtx, cancel := context.WithTimeout(ctx, s.cfg.MountNotice)
 	defer cancel()
-	err := s.cfg.Volumes.WaitForMount(notice, pod)
+	err := s.cfg.Volumes.WaitForMount(noticeCtx, pod)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 	s.mountEvent(pod, err)
-	if notice.Err() == nil {
+	if noticeCtx.Err() == nil {
 		return fmt.Errorf("mount volumes: %w", err) // a failure, not a timeout
 	}
-	late, cancel := context.WithTimeout(ctx, s.cfg.MountWait-s.cfg.MountNotice)
+	waitCtx, cancel := context.WithTimeout(ctx, s.cfg.MountWait-s.cfg.MountNotice)
 	defer cancel()
-	if err := s.cfg.Volumes.WaitForMount(late, pod); err != nil {
+	if err := s.cfg.Volumes.WaitForMount(waitCtx, pod); err != nil {
 		if ctx.Err() == nil {
 			s.mountEvent(pod, err)
 		}
