@@ -172,7 +172,7 @@ func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 	t := tally{}
 	for i := range in.Pod.Spec.InitContainers {
 		c := &in.Pod.Spec.InitContainers[i]
-		state := stateOf(s.InitContainerStatuses, c.Name)
+		state := findStatus(s.InitContainerStatuses, c.Name)
 		if podutil.IsRestartableInitContainer(c) {
 			t.addSidecar(state)
 		} else {
@@ -182,18 +182,21 @@ func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 
 	for i := range in.Pod.Spec.Containers {
 		c := &in.Pod.Spec.Containers[i]
-		t.add(stateOf(s.ContainerStatuses, c.Name), c, &in.Pod.Spec)
+		t.addRegular(findStatus(s.ContainerStatuses, c.Name), c, &in.Pod.Spec)
 	}
+
+	initializing := t.initPending || (t.sidecarPending && !regularStarted(in))
+	endedForGood := in.Ended && !staticpod.IsStatic(in.Pod) // a static pod may be started again
 	switch {
 	case t.initFailed:
 		return v1.PodFailed
-	case t.initPending, t.sidecarPending && !regularStarted(in), t.waiting > 0, t.unknown > 0:
+	case initializing, t.waiting > 0, t.unknown > 0:
 		return v1.PodPending
 	case t.running > 0:
 		return v1.PodRunning
 	case t.stopped == 0:
 		return v1.PodPending
-	case in.Ended && !staticpod.IsStatic(in.Pod), t.stopped == t.permanent:
+	case endedForGood, t.stopped == t.permanent:
 		if t.stopped == t.succeeded {
 			return v1.PodSucceeded
 		}
@@ -243,7 +246,7 @@ func (t *tally) addSidecar(cs *v1.ContainerStatus) {
 	}
 }
 
-func (t *tally) add(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
+func (t *tally) addRegular(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
 	if cs == nil {
 		t.unknown++
 		return
@@ -285,7 +288,7 @@ func lastTermination(cs *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	}
 }
 
-func stateOf(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
+func findStatus(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
 	i := slices.IndexFunc(statuses, func(s v1.ContainerStatus) bool { return s.Name == name })
 	if i < 0 {
 		return nil

@@ -45,8 +45,8 @@ func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 		readyToStart(in), initialized(s, in), ready(in, containers, all), containers,
 		{Type: v1.PodScheduled, Status: v1.ConditionTrue},
 	}
-	own = append(own, restarting(s, in)...)
-	own = append(own, resizes(s, in)...)
+	own = append(own, restartingConditions(s, in)...)
+	own = append(own, resizeConditions(s, in)...)
 	if in.KillReason != nil && in.KillReason.Disrupted {
 		all = slices.DeleteFunc(all, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
 		own = append(own, in.KillReason.condition())
@@ -63,9 +63,9 @@ func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	return append(all, own...)
 }
 
-// resizes returns the conditions for a pending resize and one in progress. A terminal pod has
+// resizeConditions returns the conditions for a pending resize and one in progress. A terminal pod has
 // neither.
-func resizes(s *v1.PodStatus, in *Input) []v1.PodCondition {
+func resizeConditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	if terminal(s) {
 		return nil
 	}
@@ -131,12 +131,17 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 	var unknown, incomplete []string
 	for i := range in.Pod.Spec.InitContainers {
 		c := &in.Pod.Spec.InitContainers[i]
-		cs := stateOf(s.InitContainerStatuses, c.Name)
-		switch {
-		case cs == nil:
+		cs := findStatus(s.InitContainerStatuses, c.Name)
+		if cs == nil {
 			unknown = append(unknown, c.Name)
-		case podutil.IsRestartableInitContainer(c) && (cs.Started == nil || !*cs.Started),
-			!podutil.IsRestartableInitContainer(c) && !cs.Ready:
+			continue
+		}
+		// An init container is ready once it has succeeded. A sidecar only has to start.
+		complete := cs.Ready
+		if podutil.IsRestartableInitContainer(c) {
+			complete = cs.Started != nil && *cs.Started
+		}
+		if !complete {
 			incomplete = append(incomplete, c.Name)
 		}
 	}
@@ -147,7 +152,7 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 	}
 	for _, cs := range s.ContainerStatuses {
 		if cs.State.Running != nil || cs.State.Terminated != nil {
-			return yes
+			return yes // a regular container has run, so the init containers had completed
 		}
 	}
 
@@ -172,7 +177,7 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 
 	var unknown, unready []string
 	check := func(statuses []v1.ContainerStatus, name string) {
-		switch cs := stateOf(statuses, name); {
+		switch cs := findStatus(statuses, name); {
 		case cs == nil:
 			unknown = append(unknown, name)
 		case !cs.Ready:
@@ -227,13 +232,15 @@ func ready(in *Input, containers v1.PodCondition, others []v1.PodCondition) v1.P
 	return c
 }
 
-func containersMessage(unknown []string, word string, others []string) string {
+// containersMessage returns a condition's message that names two lists of containers: those whose
+// status is unknown, and the others, which are in the given state. It is empty if both lists are.
+func containersMessage(unknown []string, state string, others []string) string {
 	var parts []string
 	if len(unknown) > 0 {
 		parts = append(parts, fmt.Sprintf("containers with unknown status: %s", unknown))
 	}
 	if len(others) > 0 {
-		parts = append(parts, fmt.Sprintf("containers with %s status: %s", word, others))
+		parts = append(parts, fmt.Sprintf("containers with %s status: %s", state, others))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
+// A group is one of the three lists of containers in a pod.
 type group int
 
 const (
@@ -67,8 +68,8 @@ func containerStatuses(in *Input, g group) []v1.ContainerStatus {
 	for i := range containers {
 		c := containerInput{
 			Input: in, spec: &containers[i], group: g,
-			old: stateOf(g.previous(&in.Previous), containers[i].Name),
-			ran: runs(in.Observed, containers[i].Name),
+			old:  findStatus(g.previous(&in.Previous), containers[i].Name),
+			runs: lastRuns(in.Observed, containers[i].Name),
 		}
 		statuses = append(statuses, c.status())
 	}
@@ -78,8 +79,8 @@ func containerStatuses(in *Input, g group) []v1.ContainerStatus {
 	return statuses
 }
 
-// runs returns the two newest runs of a container, newest first.
-func runs(o *observed.Status, name string) []*observed.ContainerStatus {
+// lastRuns returns the two newest runs of a container, newest first.
+func lastRuns(o *observed.Status, name string) []*observed.ContainerStatus {
 	if o == nil {
 		return nil
 	}
@@ -98,13 +99,13 @@ type containerInput struct {
 	spec  *v1.Container
 	group group
 	old   *v1.ContainerStatus         // the previous status; nil if none
-	ran   []*observed.ContainerStatus // newest first, at most two
+	runs  []*observed.ContainerStatus // the container's runs, newest first; at most two
 }
 
 func (c *containerInput) status() v1.ContainerStatus {
 	var s v1.ContainerStatus
 	switch {
-	case len(c.ran) == 0:
+	case len(c.runs) == 0:
 		s = c.withoutRuntime()
 	case c.mayBeReplaced():
 		s = *c.old.DeepCopy()
@@ -122,7 +123,7 @@ func (c *containerInput) status() v1.ContainerStatus {
 // stopped it to start it again: for a new image, a failed probe, a resize or a new sandbox. Such an
 // exit must not be published yet, because the API would reject every status after the restart.
 func (c *containerInput) mayBeReplaced() bool {
-	run := c.ran[0]
+	run := c.runs[0]
 	if !c.Interim || c.group != regularContainers || c.Pod.DeletionTimestamp != nil {
 		return false
 	}
@@ -135,7 +136,7 @@ func (c *containerInput) mayBeReplaced() bool {
 
 // fromRuntime returns the status of a container that exists in the runtime.
 func (c *containerInput) fromRuntime() v1.ContainerStatus {
-	run := c.ran[0]
+	run := c.runs[0]
 	s := v1.ContainerStatus{
 		Name:               c.spec.Name,
 		RestartCount:       run.RestartCount,
@@ -149,13 +150,14 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 		StopSignal:         stopSignal(c, run),
 		User:               user(run),
 	}
-	if c.Progress != nil && c.old != nil && c.old.ContainerID == s.ContainerID && c.old.Resources != nil {
+	sameRun := c.old != nil && c.old.ContainerID == s.ContainerID
+	if c.Progress != nil && sameRun && c.old.Resources != nil {
 		s.Resources = c.old.Resources.DeepCopy() // unchanged until the resize completes
 	}
 
 	switch {
-	case len(c.ran) > 1:
-		s.LastTerminationState = c.state(c.ran[1])
+	case len(c.runs) > 1:
+		s.LastTerminationState = c.state(c.runs[1])
 	case c.old == nil:
 	case c.old.ContainerID != s.ContainerID && c.old.State.Terminated != nil:
 		s.LastTerminationState = c.old.State // the previous run was removed from the runtime
@@ -166,7 +168,7 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 	if run.State == observed.Unknown && c.old != nil && c.old.State.Running != nil {
 		// The container was running and no longer is. Reporting it as waiting would make a run-once
 		// pod run twice.
-		s.State = lost(lostWhenTerminated)
+		s.State = lostState(lostWhenTerminated)
 		s.RestartCount = c.old.RestartCount + 1
 	}
 	return s
@@ -193,20 +195,21 @@ func (c *containerInput) state(run *observed.ContainerStatus) v1.ContainerState 
 // withoutRuntime returns the status of a container that does not exist in the runtime, either not
 // yet or no longer.
 func (c *containerInput) withoutRuntime() v1.ContainerStatus {
-	if c.old != nil && c.old.State.Waiting == nil && c.group != ephemeralContainers && restartsAll(c.Input) {
+	hasRun := c.old != nil && c.old.State.Waiting == nil
+	if hasRun && c.group != ephemeralContainers && restartsAll(c.Input) {
 		return c.reset()
 	}
 	if c.old != nil && c.old.State.Terminated != nil {
 		return *c.old.DeepCopy()
 	}
 
-	first := reason.ContainerCreating
+	waitReason := reason.ContainerCreating
 	if len(c.Pod.Spec.InitContainers) > 0 {
-		first = reason.PodInitializing
+		waitReason = reason.PodInitializing
 	}
 	s := v1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image,
-		State:        v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: first}},
+		State:        v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: waitReason}},
 		VolumeMounts: volumeMounts(c.spec, nil),
 	}
 	if c.old != nil {
@@ -214,11 +217,13 @@ func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 		s.LastTerminationState = *c.old.LastTerminationState.DeepCopy()
 	}
 
+	runsOnce := c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec)
+	wasRunning := c.old != nil && c.old.State.Running != nil
 	switch {
-	case c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) && regularCreated(c.Input):
+	case runsOnce && regularCreated(c.Input):
 		s.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{Reason: reason.Completed, Message: lostInit}}
-	case c.old != nil && c.old.State.Running != nil && s.LastTerminationState.Terminated == nil:
-		s.LastTerminationState = lost(lostWhileDeleted)
+	case wasRunning && s.LastTerminationState.Terminated == nil:
+		s.LastTerminationState = lostState(lostWhileDeleted)
 		if c.Pod.DeletionTimestamp == nil {
 			s.RestartCount++ // it will be restarted
 		}
@@ -234,7 +239,9 @@ func regularCreated(in *Input) bool {
 	})
 }
 
-func lost(message string) v1.ContainerState {
+// lostState returns the state of a container that has disappeared from the runtime, so that its exit
+// is unknown.
+func lostState(message string) v1.ContainerState {
 	return v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
 		Reason: reason.ContainerStatusUnknown, Message: message, ExitCode: lostExitCode,
 	}}
@@ -257,10 +264,10 @@ func (c *containerInput) shouldStart() bool {
 	if c.Pod.DeletionTimestamp != nil || c.Ended {
 		return false
 	}
-	if len(c.ran) == 0 {
+	if len(c.runs) == 0 {
 		return true
 	}
-	run := c.ran[0]
+	run := c.runs[0]
 	switch run.State {
 	case observed.Running:
 		return false
@@ -290,14 +297,14 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 		return
 	}
 
-	same := c.old != nil && c.old.ContainerID == s.ContainerID
-	id := c.ran[0].ID
+	sameRun := c.old != nil && c.old.ContainerID == s.ContainerID
+	id := c.runs[0].ID
 	started := c.spec.StartupProbe == nil || c.Probes == nil
 	if !started {
 		healthy, known := c.Probes.Startup(id)
 		started = healthy
 		if !known {
-			started = same && c.old.Started != nil && *c.old.Started
+			started = sameRun && c.old.Started != nil && *c.old.Started
 		}
 	}
 
@@ -306,7 +313,7 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 		healthy, known := c.Probes.Readiness(id)
 		ready = healthy
 		if !known {
-			ready = same && c.old.Ready
+			ready = sameRun && c.old.Ready
 		}
 	}
 	s.Started = &started
@@ -314,17 +321,17 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 }
 
 // volumeMounts returns the read-only and recursive read-only status of each mount. Once the
-// container exists, the latter comes from actual, the mounts reported by the runtime.
+// container exists, the recursive status comes from actual, the mounts reported by the runtime.
 func volumeMounts(spec *v1.Container, actual []*runtimeapi.Mount) []v1.VolumeMountStatus {
 	var mounts []v1.VolumeMountStatus
 	for _, m := range spec.VolumeMounts {
 		s := v1.VolumeMountStatus{Name: m.Name, MountPath: m.MountPath, ReadOnly: m.ReadOnly}
 		if m.ReadOnly {
 			mode := v1.RecursiveReadOnlyDisabled
-			is := func(got *runtimeapi.Mount) bool {
+			isRecursive := func(got *runtimeapi.Mount) bool {
 				return got.GetContainerPath() == m.MountPath && got.GetRecursiveReadOnly()
 			}
-			if m.RecursiveReadOnly != nil && (*m.RecursiveReadOnly == v1.RecursiveReadOnlyEnabled || slices.ContainsFunc(actual, is)) {
+			if m.RecursiveReadOnly != nil && (*m.RecursiveReadOnly == v1.RecursiveReadOnlyEnabled || slices.ContainsFunc(actual, isRecursive)) {
 				mode = v1.RecursiveReadOnlyEnabled // with Enabled, the container would otherwise not have started
 			}
 			s.RecursiveReadOnly = &mode

@@ -14,21 +14,22 @@ import (
 func final(pod *v1.Pod, last *v1.PodStatus, now metav1.Time) v1.PodStatus {
 	s := *last.DeepCopy()
 	if wasInitialized(pod, &s) {
-		terminateAll(s.ContainerStatuses)
+		markTerminated(s.ContainerStatuses)
 	}
-	terminateAll(s.InitContainerStatuses[:triedInit(s.InitContainerStatuses)])
+	attempted := attemptedInitCount(s.InitContainerStatuses)
+	markTerminated(s.InitContainerStatuses[:attempted])
 	if staticpod.IsStatic(pod) {
 		return s
 	}
 	if !terminal(&s) {
 		s.Phase = v1.PodFailed
 	}
-	unready(&s, now)
+	setUnready(&s, now)
 	return s
 }
 
-// unready sets the readiness conditions of a terminated pod to false.
-func unready(s *v1.PodStatus, now metav1.Time) {
+// setUnready sets the readiness conditions of a terminated pod to false.
+func setUnready(s *v1.PodStatus, now metav1.Time) {
 	why := podCompleted
 	if s.Phase == v1.PodFailed {
 		why = podFailed
@@ -48,19 +49,20 @@ func unready(s *v1.PodStatus, now metav1.Time) {
 	}
 }
 
-func terminateAll(statuses []v1.ContainerStatus) {
+// markTerminated gives each container that has not terminated the state of a lost container.
+func markTerminated(statuses []v1.ContainerStatus) {
 	for i := range statuses {
 		if s := &statuses[i]; s.State.Terminated == nil {
-			s.State = lost(lostWhenTerminated)
+			s.State = lostState(lostWhenTerminated)
 			s.Ready = false
 			s.Started = new(false)
 		}
 	}
 }
 
-// triedInit returns how many leading init containers have been started, and at least one if there
+// attemptedInitCount returns how many leading init containers have been started, and at least one if there
 // are any.
-func triedInit(statuses []v1.ContainerStatus) int {
+func attemptedInitCount(statuses []v1.ContainerStatus) int {
 	for i := len(statuses) - 1; i > 0; i-- {
 		if s := &statuses[i]; s.State.Waiting == nil || s.LastTerminationState.Terminated != nil {
 			return i + 1
@@ -81,7 +83,7 @@ func wasInitialized(pod *v1.Pod, s *v1.PodStatus) bool {
 		}
 	}
 	c := &pod.Spec.InitContainers[n-1]
-	last := stateOf(s.InitContainerStatuses, c.Name)
+	last := findStatus(s.InitContainerStatuses, c.Name)
 	switch {
 	case last == nil:
 		return false

@@ -51,8 +51,8 @@ func (e *KillReason) appliedTo(s *v1.PodStatus) bool {
 // SetKillReason makes a pod Failed for a reason that its containers do not show. A pod whose
 // containers then all succeed is Succeeded, as upstream, unless it was evicted.
 //
-// Call it before asking the worker to kill the pod. The phase, and with disrupted the
-// DisruptionTarget condition, are sent once the pod has stopped. A pod that is already terminal is
+// Call it before asking the worker to kill the pod. The phase is sent once the pod has stopped. If
+// disrupted is true, the DisruptionTarget condition is sent with it. A pod that is already terminal is
 // unchanged, and the first reason wins.
 func (m *Manager) SetKillReason(uid types.UID, reason, message string, disrupted bool) {
 	m.mu.Lock()

@@ -103,32 +103,38 @@ type entry struct {
 	pod    *v1.Pod      // as last reported; nil before the first report
 	status v1.PodStatus // as last computed; meaningless while pod is nil
 	api    *v1.Pod      // the API's version, or a static pod's mirror; nil if absent
-	// early is the input from which status was computed, retained while a static pod has no mirror.
-	early *Input
+	// lastInput is the input from which status was computed. It is retained while a static pod has no
+	// mirror, so that ObserveMirror can compute the status again.
+	lastInput *Input
 
-	observedAt time.Time              // of the observation from which status was computed
-	waits      map[string]reason.Wait // as last reported
-	ended      bool                   // as of the last report, nothing runs or will run again
-	interim    *observed.Status       // the last observation passed to Refresh; nil once a report is at least as new
+	// observedAt is the time of the observation from which status was computed.
+	observedAt time.Time
+	// waits says, by container name, why a container was not running at the last report.
+	waits map[string]reason.Wait
+	// ended is set if, at the last report, nothing was running or would run again.
+	ended bool
+	// interim is the last observation passed to Refresh. It is nil once a report is at least as new.
+	interim *observed.Status
 
-	pending    *allocation.Pending  // a pending resize; nil if none
-	wanted     *v1.Pod              // with pending: the pod with the requested resources
-	progress   *allocation.Progress // a resize in progress; nil if none
-	killReason *KillReason          // nil unless the node kills the pod
+	pending      *allocation.Pending  // a pending resize; nil if none
+	resizeTarget *v1.Pod              // the pod with the resources that the pending resize requests
+	progress     *allocation.Progress // a resize in progress; nil if none
+	killReason   *KillReason          // nil unless the node kills the pod
 
-	rejected bool // not admitted, so observations are ignored
-	finished bool // the node has cleaned the pod up
-	fresh    bool // a new instance of a finished UID, to which the API's status does not apply
-	deleted  bool // the Manager has deleted the pod from the API
-	withheld bool // a terminal phase was withheld because containers may be running
+	rejected  bool // not admitted, so observations are ignored
+	finished  bool // the node has cleaned the pod up
+	reusedUID bool // the UID had finished and runs again, so the API's status does not apply
+	deleted   bool // the Manager has deleted the pod from the API
+	withheld  bool // a terminal phase was withheld because containers may be running
 
-	// futile is the last patch, if it changed nothing because the API server drops its fields.
-	futile []byte
+	// noopPatch is the last patch, if it changed nothing because the API server drops its fields. The
+	// same patch is not sent again.
+	noopPatch []byte
 
 	dirty    bool // status may differ from the API's
 	sending  bool // a request is in flight
 	failures int
-	after    time.Time // end of the backoff
+	retryAt  time.Time // end of the backoff
 }
 
 // New returns a Manager. It sends nothing until Run is called.
@@ -167,8 +173,9 @@ func (m *Manager) report(in Input) v1.PodStatus {
 		return *e.status.DeepCopy()
 	}
 	if e.finished {
+		// A report for a finished pod comes from a new instance with the same UID.
 		e.finished = false
-		e.fresh = true
+		e.reusedUID = true
 		e.pod = nil
 		e.killReason = nil
 	}
@@ -205,9 +212,9 @@ func (m *Manager) updateLocked(e *entry, in Input) {
 	if e.api != nil {
 		in.Others = e.api.Status.Conditions
 	}
-	if e.pending != nil && !allocation.Differs(pod, e.wanted) {
+	if e.pending != nil && !allocation.Differs(pod, e.resizeTarget) {
 		e.pending = nil
-		e.wanted = nil
+		e.resizeTarget = nil
 	}
 	in.Pending = e.pending
 	in.Progress = e.progress
@@ -216,20 +223,20 @@ func (m *Manager) updateLocked(e *entry, in Input) {
 }
 
 func (m *Manager) computeLocked(e *entry, in Input) {
-	now := Compute(in)
-	for i := range now.ContainerStatuses {
-		c := &now.ContainerStatuses[i]
+	status := Compute(in)
+	for i := range status.ContainerStatuses {
+		c := &status.ContainerStatuses[i]
 		c.AllocatedResourcesStatus = m.cfg.Devices(in.Pod, c.Name)
 	}
-	m.setLocked(e, in.Pod, now)
+	m.setLocked(e, in.Pod, status)
 	if e.api == nil {
-		e.early = &in
+		e.lastInput = &in
 	}
 }
 
-// SetPending records that a pod waits for the resources in wanted, and why; nil means that it no
-// longer waits. The change appears in the next Report. As long as the reported pod lacks those
-// resources the condition stays pending, because nothing else would show that they are missing.
+// SetPending records that a pod waits for the resources in wanted, and why. A nil pending means that
+// the pod no longer waits. The change appears in the next Report. The resize stays pending for as long
+// as the reported pod lacks those resources, because nothing else would show that they are missing.
 func (m *Manager) SetPending(wanted *v1.Pod, pending *allocation.Pending) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,7 +245,7 @@ func (m *Manager) SetPending(wanted *v1.Pod, pending *allocation.Pending) {
 		e.pending = pending
 	}
 	if e.pending != nil {
-		e.wanted = wanted
+		e.resizeTarget = wanted
 	}
 }
 
@@ -253,15 +260,15 @@ func (m *Manager) SetProgress(uid types.UID, progress *allocation.Progress) {
 // Reject marks a pod that was not admitted as Failed, with upstream's message, until Admit is
 // called.
 func (m *Manager) Reject(pod *v1.Pod, why, message string) {
-	m.notAdmitted(pod, v1.PodFailed, why, rejectedText+message)
+	m.setNotAdmitted(pod, v1.PodFailed, why, rejectedText+message)
 }
 
 // Block is like Reject, but leaves the pod Pending, so that its controller does not replace it.
 func (m *Manager) Block(pod *v1.Pod, why, message string) {
-	m.notAdmitted(pod, v1.PodPending, why, message)
+	m.setNotAdmitted(pod, v1.PodPending, why, message)
 }
 
-func (m *Manager) notAdmitted(pod *v1.Pod, phase v1.PodPhase, why, message string) {
+func (m *Manager) setNotAdmitted(pod *v1.Pod, phase v1.PodPhase, why, message string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
@@ -274,7 +281,7 @@ func (m *Manager) notAdmitted(pod *v1.Pod, phase v1.PodPhase, why, message strin
 	s.QOSClass = qosClass(pod)
 	s.ObservedGeneration = pod.Generation
 	if terminal(&s) {
-		unready(&s, metav1.Now())
+		setUnready(&s, metav1.Now())
 	}
 	normalize(&s)
 	m.setLocked(e, pod, s)
@@ -289,7 +296,7 @@ func (m *Manager) Admit(uid types.UID) {
 		e.status.Phase = v1.PodPending
 		e.status.Reason = ""
 		e.status.Message = ""
-		m.dirtyLocked(e)
+		m.markDirtyLocked(e)
 	}
 }
 
@@ -300,8 +307,9 @@ func (m *Manager) SetTerminated(pod *v1.Pod) {
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
 	e.finished = true
-	m.setLocked(e, pod, final(pod, e.previous(pod), metav1.Now().Rfc3339Copy()))
-	m.dirtyLocked(e) // even if unchanged: the phase may have been withheld, or the pod awaits deletion
+	status := final(pod, e.previous(pod), metav1.Now().Rfc3339Copy())
+	m.setLocked(e, pod, status)
+	m.markDirtyLocked(e) // even if unchanged: the phase may have been withheld, or the pod awaits deletion
 }
 
 // Get returns a pod's last computed status, or false.
@@ -347,24 +355,27 @@ func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 	// After a restart the manifest directory reports before the API server does. Recompute with the
 	// status that the previous process reported for the containers that are still running.
 	// Otherwise each restart would show them as unready until their probes succeed again.
-	if in := e.early; in != nil && stillRunning(&mirror.Status, &e.status) {
+	if in := e.lastInput; in != nil && stillRunning(&mirror.Status, &e.status) {
 		in.Previous = fromMirror(mirror)
 		in.Others = mirror.Status.Conditions
 		in.Now = time.Now()
 		m.computeLocked(e, *in)
 	}
-	e.early = nil
+	e.lastInput = nil
 }
 
 // stillRunning reports whether both statuses show the pod running the same containers.
 func stillRunning(before, now *v1.PodStatus) bool {
-	return before.Phase == v1.PodRunning && !terminal(now) &&
-		slices.EqualFunc(before.ContainerStatuses, now.ContainerStatuses, func(a, b v1.ContainerStatus) bool { return a.ContainerID == b.ContainerID })
+	if before.Phase != v1.PodRunning || terminal(now) {
+		return false
+	}
+	sameID := func(a, b v1.ContainerStatus) bool { return a.ContainerID == b.ContainerID }
+	return slices.EqualFunc(before.ContainerStatuses, now.ContainerStatuses, sameID)
 }
 
 func (m *Manager) observeLocked(e *entry, pod *v1.Pod) {
 	if e.setAPI(pod) && e.pod != nil {
-		m.dirtyLocked(e)
+		m.markDirtyLocked(e)
 	}
 }
 
@@ -387,7 +398,7 @@ func (m *Manager) Forget(retain func(uid types.UID) bool) {
 	defer m.mu.Unlock()
 	for uid, e := range m.entries {
 		if !e.sending && !retain(uid) {
-			e.dirty = false // next drops it from the queue
+			e.dirty = false // Manager.next then drops the entry from the queue
 			delete(m.entries, uid)
 		}
 	}
@@ -410,7 +421,7 @@ func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 	switch {
 	case e.pod != nil:
 		return &e.status
-	case e.api == nil || e.fresh:
+	case e.api == nil || e.reusedUID:
 		return &pod.Status
 	case !staticpod.IsStatic(pod):
 		return &e.api.Status
@@ -431,17 +442,20 @@ func fromMirror(mirror *v1.Pod) v1.PodStatus {
 	return s
 }
 
+// setLocked stores a pod's status. It queues the status for sending if it has changed, or if a terminal
+// phase was withheld from the last patch.
 func (m *Manager) setLocked(e *entry, pod *v1.Pod, status v1.PodStatus) {
 	same := e.pod != nil && equality.Semantic.DeepEqual(e.status, status)
 	e.pod = pod
 	e.status = status
-	e.early = nil
+	e.lastInput = nil
 	if !same || e.withheld {
-		m.dirtyLocked(e)
+		m.markDirtyLocked(e)
 	}
 }
 
-func (m *Manager) dirtyLocked(e *entry) {
+// markDirtyLocked queues an entry for sending, unless the API has no pod to patch.
+func (m *Manager) markDirtyLocked(e *entry) {
 	if m.cfg.Pods == nil || e.api == nil || e.deleted {
 		return
 	}

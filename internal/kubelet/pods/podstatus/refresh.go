@@ -40,13 +40,14 @@ func (m *Manager) Refresh(uid types.UID, status *observed.Status) {
 	m.updateLocked(e, in)
 }
 
-// withoutStarting returns status without the containers whose start may be incomplete: those that
-// are only created, or may be in their postStart hook, unless the worker has already reported them.
+// withoutStarting returns status without the containers whose start may be incomplete. Such a container
+// is only created, or may be in its postStart hook. A container that the worker has already reported is
+// never left out.
 func withoutStarting(pod *v1.Pod, status *observed.Status, reported *v1.PodStatus) *observed.Status {
 	known := slices.Concat(reported.InitContainerStatuses, reported.ContainerStatuses)
 	filtered := *status
 	filtered.Containers = slices.DeleteFunc(slices.Clone(status.Containers), func(c observed.ContainerStatus) bool {
-		if s := stateOf(known, c.Name); s != nil && strings.HasSuffix(s.ContainerID, "://"+c.ID) {
+		if s := findStatus(known, c.Name); s != nil && strings.HasSuffix(s.ContainerID, "://"+c.ID) {
 			return false
 		}
 		spec := criconfig.Container(pod, c.Name)

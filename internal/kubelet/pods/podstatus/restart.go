@@ -33,9 +33,9 @@ func restartsAll(in *Input) bool {
 	return false
 }
 
-// restarting returns the AllContainersRestarting condition, or nothing for a pod without such a
+// restartingConditions returns the AllContainersRestarting condition, or nothing for a pod without such a
 // rule.
-func restarting(s *v1.PodStatus, in *Input) []v1.PodCondition {
+func restartingConditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	if !podutil.AllContainersCouldRestart(&in.Pod.Spec) {
 		return nil
 	}
@@ -45,7 +45,7 @@ func restarting(s *v1.PodStatus, in *Input) []v1.PodCondition {
 		c.Reason = podCompleted
 	case s.Phase == v1.PodFailed:
 		c.Reason = podFailed
-	case restartsAll(in) && !cleanedUp(in):
+	case restartsAll(in) && !allContainersRemoved(in):
 		c.Status = v1.ConditionTrue
 		c.Reason = restartingReason
 		c.Message = restartingMessage
@@ -53,8 +53,8 @@ func restarting(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	return []v1.PodCondition{c}
 }
 
-// cleanedUp reports whether the runtime has none of the pod's containers.
-func cleanedUp(in *Input) bool {
+// allContainersRemoved reports whether the runtime has none of the pod's containers.
+func allContainersRemoved(in *Input) bool {
 	for _, c := range criconfig.Containers(in.Pod) {
 		if in.Observed.Container(c.Name) != nil {
 			return false

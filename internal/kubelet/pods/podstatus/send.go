@@ -62,13 +62,15 @@ func (m *Manager) sleep(ctx context.Context, wait time.Duration) {
 type job struct {
 	entry    *entry
 	status   v1.PodStatus
-	api      *v1.Pod
-	mirror   bool
-	finished bool
-	running  bool // containers may be running
-	gone     bool // the pod no longer exists in the API
-	deleted  bool
-	futile   []byte // see entry.futile
+	api      *v1.Pod // the API's version of the pod
+	mirror   bool    // api is the mirror of a static pod
+	finished bool    // the node has cleaned the pod up
+
+	// syncStatus sets the fields below, and complete applies them to the entry.
+	running   bool   // containers may be running
+	gone      bool   // the pod no longer exists in the API
+	deleted   bool   // the job has deleted the pod from the API
+	noopPatch []byte // see entry.noopPatch
 }
 
 // next returns a job for the first entry that is due, or the time until one is.
@@ -78,7 +80,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 	m.queue = slices.DeleteFunc(m.queue, func(e *entry) bool { return !e.dirty || e.sending })
 	wait := m.cfg.RetryMax
 	for _, e := range m.queue {
-		if until := e.after.Sub(now); until > 0 {
+		if until := e.retryAt.Sub(now); until > 0 {
 			wait = min(wait, until)
 			continue
 		}
@@ -91,7 +93,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		m.inFlight++
 		return &job{
 			entry: e, status: *e.status.DeepCopy(), api: e.api,
-			mirror: staticpod.IsStatic(e.pod), finished: e.finished, futile: e.futile,
+			mirror: staticpod.IsStatic(e.pod), finished: e.finished, noopPatch: e.noopPatch,
 		}, 0
 	}
 	return nil, wait
@@ -107,7 +109,7 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	e.sending = false
 	e.withheld = j.running && terminal(&j.status) && !terminal(&j.api.Status)
 	e.deleted = e.deleted || j.deleted
-	e.futile = j.futile
+	e.noopPatch = j.noopPatch
 	if j.gone && e.api == j.api {
 		e.api = nil // until the watch reports it again
 	}
@@ -119,12 +121,12 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	e.dirty = false
 	if err == nil {
 		e.failures = 0
-		e.after = time.Time{}
+		e.retryAt = time.Time{}
 	} else {
 		m.failedLocked(j, err)
 	}
 	if again {
-		m.dirtyLocked(e)
+		m.markDirtyLocked(e)
 	}
 	m.wake.Notify()
 }
@@ -135,7 +137,7 @@ func (m *Manager) failedLocked(j *job, err error) {
 	}
 	e := j.entry
 	e.failures++
-	e.after = time.Now().Add(retry.JitteredBackoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
+	e.retryAt = time.Now().Add(retry.JitteredBackoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
 	if e.failures == 1 {
 		m.cfg.Log.Warn("cannot update pod status; retrying", "pod", j.api.Namespace+"/"+j.api.Name, "podUID", e.uid, "err", err)
 	}
@@ -149,13 +151,14 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 	pods := m.cfg.Pods(j.api.Namespace)
 	j.running = m.cfg.CouldHaveRunning(j.entry.uid)
 
-	patch, err := statusPatch(j.api, merge(j.api.Status, j.status, j.running))
+	merged := merge(j.api.Status, j.status, j.running)
+	patch, err := statusPatch(j.api, merged)
 	if err != nil {
 		return nil, err
 	}
 	api := j.api
 	var response *v1.Pod
-	if patch != nil && !bytes.Equal(patch, j.futile) {
+	if patch != nil && !bytes.Equal(patch, j.noopPatch) {
 		response, err = pods.Patch(ctx, api.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 		if isGone(err) {
 			j.gone = true
@@ -164,9 +167,9 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 		if err != nil {
 			return nil, fmt.Errorf("patch status of pod %s/%s: %w", api.Namespace, api.Name, err)
 		}
-		j.futile = nil
+		j.noopPatch = nil
 		if response.ResourceVersion == api.ResourceVersion {
-			j.futile = patch
+			j.noopPatch = patch
 		}
 		api = response
 	}
@@ -238,7 +241,8 @@ func statusPatch(api *v1.Pod, status v1.PodStatus) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create status patch: %w", err)
 	}
-	if bytes.Equal(patch, fmt.Appendf(nil, `{"metadata":{"uid":%q}}`, api.UID)) {
+	onlyPrecondition := fmt.Appendf(nil, `{"metadata":{"uid":%q}}`, api.UID)
+	if bytes.Equal(patch, onlyPrecondition) {
 		return nil, nil
 	}
 	return patch, nil
@@ -249,7 +253,7 @@ func (m *Manager) retryNow() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range m.entries {
-		e.after = time.Time{}
+		e.retryAt = time.Time{}
 	}
 }
 
@@ -257,7 +261,7 @@ func (m *Manager) retryNow() {
 func (m *Manager) idle() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.inFlight == 0 && !slices.ContainsFunc(m.queue, func(e *entry) bool { return e.dirty && e.after.IsZero() })
+	return m.inFlight == 0 && !slices.ContainsFunc(m.queue, func(e *entry) bool { return e.dirty && e.retryAt.IsZero() })
 }
 
 func terminal(s *v1.PodStatus) bool { return podutil.IsPodPhaseTerminal(s.Phase) }
