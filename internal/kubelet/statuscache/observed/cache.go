@@ -13,12 +13,13 @@ import (
 // A Cache stores the last inspection of every pod and lets readers wait for a newer one. It is safe
 // for concurrent use, but expects a single writer.
 //
-// Each entry is current as of some time: the time of its last inspection, or the global time if that is later,
-// because the relist at the global time showed no change to the pod. A pod without an entry did not exist in
-// the runtime at the global time. MarkStale exempts a pod from the global time while it is being inspected.
+// The global time is the start of the last relist, which lists all pods in the runtime. An entry is current
+// as of its last inspection. If the global time is later, the entry is current as of the global time,
+// because that relist showed no change to the pod. A pod without an entry did not exist in the runtime at
+// the global time. MarkStale exempts a pod from the global time while the pod is being inspected.
 //
-// A reader that needs data newer than t is served once that time is after t. readyLocked applies
-// this rule to new and waiting readers alike.
+// A reader that needs data newer than t is served once the entry is current as of a time after t.
+// readyLocked applies this rule to new and waiting readers alike.
 //
 //	              Set
 //	no entry ────────────► status
@@ -27,7 +28,8 @@ import (
 //	   │                    ▼  │
 //	   └────────────────── tombstone
 //
-// MarkStale and SetObservedTime create a tombstone for a pod without an entry.
+// A tombstone is an entry with neither a status nor an error. MarkStale and SetObservedTime create a
+// tombstone for a pod without an entry.
 //
 // The zero Cache is not usable; call NewCache.
 type Cache struct {
@@ -44,9 +46,9 @@ type Cache struct {
 
 // An entry is the cached state of one pod.
 type entry struct {
-	status   *Status // nil if the pod did not exist in the runtime
-	err      error   // from the last inspection
-	modified time.Time
+	status   *Status   // nil if the pod did not exist in the runtime
+	err      error     // the error of the last inspection
+	modified time.Time // the start of the last inspection that Set stored
 	seen     time.Time // the last time at which the entry was known to be current
 	staleAt  time.Time // when MarkStale was called; zero unless the entry is stale
 }

@@ -29,8 +29,8 @@ const (
 	Unknown State = "unknown"
 )
 
-// A Pod is one pod in a relist: its sandboxes and containers in the runtime. It is derived from
-// labels, so the pod may no longer be desired.
+// A Pod is one pod in a relist, the periodic listing of all sandboxes and containers in the runtime. It
+// is derived from their labels, so the pod may no longer be desired.
 type Pod struct {
 	UID        types.UID
 	Name       string
@@ -64,7 +64,7 @@ type Status struct {
 	Name       string
 	Namespace  string
 	Runtime    string                         // the runtime's name, which is the scheme of container IDs
-	IPs        []string                       // of the newest ready sandbox; the first is the primary
+	IPs        []string                       // the newest ready sandbox's addresses, primary first
 	Sandboxes  []*runtimeapi.PodSandboxStatus // newest first, by attempt
 	Containers []ContainerStatus              // newest first for each name
 	Time       time.Time                      // when the runtime was queried
@@ -90,15 +90,20 @@ type ContainerStatus struct {
 	Grace         *time.Duration // the pod's grace period at creation; nil if unknown
 	LogPath       string
 	Resources     *runtimeapi.ContainerResources
-	MemoryRequest *int64 // in bytes, at creation; nil if unknown
+	MemoryRequest *int64 // the memory request at creation, in bytes; nil if unknown
 	User          *runtimeapi.ContainerUser
 	Mounts        []*runtimeapi.Mount
 	StopSignal    runtimeapi.Signal // zero if the runtime does not report it
 
-	PreStop *v1.LifecycleHandler // at creation; nil if none
-	Ports   []v1.ContainerPort   // at creation; recorded only with PreStop
+	// PreStop is the preStop hook that was recorded at the container's creation, or nil. It lets the
+	// kubelet run the hook of a pod whose spec it no longer has.
+	PreStop *v1.LifecycleHandler
+	// Ports are the container's ports. They are recorded only together with PreStop.
+	Ports []v1.ContainerPort
 
-	ConfigFingerprint string // at creation; empty if none was recorded
+	// ConfigFingerprint identifies the values of ConfigMaps and Secrets with which the container was
+	// created. It is empty if none was recorded.
+	ConfigFingerprint string
 }
 
 // Container returns the newest container with that name, or nil.

@@ -37,12 +37,12 @@ type health struct {
 	threshold time.Duration
 	name      func(types.UID) string // returns a pod's name, or ""
 
-	mu       sync.Mutex // guards the fields below
-	listed   time.Time  // start of the last successful relist
-	unlisted time.Time  // start of the first failed relist since; zero if none
-	calls    map[call]time.Time
-	failing  map[types.UID]time.Time // pods whose inspections fail, and since when
-	pods     int
+	mu               sync.Mutex              // guards the fields below
+	listedAt         time.Time               // start of the last successful relist
+	listFailingSince time.Time               // start of the first failed relist after that; zero if none
+	calls            map[call]time.Time      // the calls in progress, and when they began
+	failing          map[types.UID]time.Time // pods whose inspections fail, and since when
+	pods             int                     // the number of pods in the last successful relist
 }
 
 // A call identifies a call in progress. There is at most one per key.
@@ -68,10 +68,10 @@ func (g *Generator) Healthy() error {
 	h := &g.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.listed.IsZero() {
+	if h.listedAt.IsZero() {
 		return errors.New("pleg has yet to be successful" + h.hangingLocked(0))
 	}
-	if age := time.Since(h.listed); age >= h.threshold {
+	if age := time.Since(h.listedAt); age >= h.threshold {
 		return fmt.Errorf("pleg was last seen active %v ago; threshold is %v%s",
 			age.Round(time.Millisecond), h.threshold, h.hangingLocked(0))
 	}
@@ -107,20 +107,21 @@ func (g *Generator) age() time.Duration {
 func (h *health) lastList() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.listed
+	return h.listedAt
 }
 
-func (h *health) callsLocked(d time.Duration) []pendingCall {
+// callsLocked returns the calls that have hung or failed for at least minAge, oldest first.
+func (h *health) callsLocked(minAge time.Duration) []pendingCall {
 	oldest := maps.Clone(h.calls)
-	if !h.unlisted.IsZero() {
-		oldest[call{name: listCall}] = h.unlisted
+	if !h.listFailingSince.IsZero() {
+		oldest[call{name: listCall}] = h.listFailingSince
 	}
 	for uid, since := range h.failing {
 		oldest[call{inspectCall, uid}] = since
 	}
 	var calls []pendingCall
 	for c, since := range oldest {
-		if time.Since(since) >= d {
+		if time.Since(since) >= minAge {
 			calls = append(calls, pendingCall{c.name, c.pod, h.name(c.pod), since})
 		}
 	}
@@ -131,9 +132,9 @@ func (h *health) callsLocked(d time.Duration) []pendingCall {
 }
 
 // hangingLocked formats the oldest pending calls as a suffix for an error.
-func (h *health) hangingLocked(d time.Duration) string {
+func (h *health) hangingLocked(minAge time.Duration) string {
 	const maxCalls = 3
-	calls := h.callsLocked(d)
+	calls := h.callsLocked(minAge)
 	var text strings.Builder
 	for _, c := range calls[:min(len(calls), maxCalls)] {
 		text.WriteString("; " + c.String())
@@ -156,19 +157,19 @@ func (h *health) ended(c call) {
 	delete(h.calls, c)
 }
 
-func (h *health) setListed(began time.Time, pods int) {
+func (h *health) listSucceeded(began time.Time, pods int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.listed = began
-	h.unlisted = time.Time{}
+	h.listedAt = began
+	h.listFailingSince = time.Time{}
 	h.pods = pods
 }
 
-func (h *health) setUnlisted(began time.Time) {
+func (h *health) listFailed(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.unlisted.IsZero() {
-		h.unlisted = began
+	if h.listFailingSince.IsZero() {
+		h.listFailingSince = began
 	}
 }
 

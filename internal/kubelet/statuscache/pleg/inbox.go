@@ -17,7 +17,7 @@ type inbox struct {
 	mu       sync.Mutex          // guards the fields below
 	marks    map[types.UID]mark  // pods to inspect
 	deferred map[types.UID]bool  // pods passed to DeferInspection and not to Trigger since
-	unowned  map[string]struct{} // changed sandboxes and containers whose event named no pod
+	unowned  map[string]struct{} // IDs of changed sandboxes and containers whose event named no pod
 	stream   streamState
 }
 

@@ -16,13 +16,14 @@ import (
 const (
 	minReconnect = 100 * time.Millisecond
 	maxReconnect = 5 * time.Second
-	noEventsWait = time.Minute // the runtime may be upgraded
+	// noEventsWait applies to a runtime without an event stream, which an upgrade may add.
+	noEventsWait = time.Minute
 )
 
 // listen reads the event stream, and reopens it, until ctx is done.
 func (g *Generator) listen(ctx context.Context) {
 	wait := minReconnect
-	var was error
+	var previousErr error
 	for {
 		opened := time.Now()
 		g.inbox.streamOpened(opened)
@@ -41,10 +42,10 @@ func (g *Generator) listen(ctx context.Context) {
 		if received || time.Since(opened) > maxReconnect {
 			// The stream worked, so this is a new failure.
 			wait = minReconnect
-			was = nil
+			previousErr = nil
 		}
-		g.logStreamEnd(err, was)
-		was = err
+		g.logStreamEnd(err, previousErr)
+		previousErr = err
 		if errors.Is(err, observed.ErrNoEvents) {
 			wait = noEventsWait
 		} else {
@@ -60,11 +61,11 @@ func (g *Generator) listen(ctx context.Context) {
 }
 
 // logStreamEnd logs the first of consecutive failures.
-func (g *Generator) logStreamEnd(err, was error) {
+func (g *Generator) logStreamEnd(err, previousErr error) {
 	switch {
-	case errors.Is(err, observed.ErrNoEvents) && !errors.Is(was, observed.ErrNoEvents):
+	case errors.Is(err, observed.ErrNoEvents) && !errors.Is(previousErr, observed.ErrNoEvents):
 		g.log.Info("runtime has no event stream; relisting more often instead")
-	case was == nil:
+	case previousErr == nil:
 		g.log.Warn("runtime event stream failed; reconnecting", "err", err)
 	}
 }

@@ -106,7 +106,7 @@ func New(cfg Config) *Generator {
 	g := &Generator{
 		cfg:    cfg,
 		log:    cfg.Log,
-		events: make(chan observed.Event), // unbuffered: the outbox is the queue
+		events: make(chan observed.Event), // unbuffered; Run's outbox queues the events
 		inbox:  newInbox(),
 		health: newHealth(cfg.Threshold),
 		known:  newKnown(),

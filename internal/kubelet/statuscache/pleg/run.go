@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// distrust is how long relists run at Config.Period after a missed event.
-const distrust = time.Minute
+// distrustPeriod is how long relists run at Config.Period after the event stream has missed a change.
+const distrustPeriod = time.Minute
 
 // A loop is the state that only Run's goroutine accesses.
 type loop struct {
@@ -22,15 +22,15 @@ type loop struct {
 	out      outbox
 	stream   streamState
 
-	listing       bool
-	listed        bool      // the last relist succeeded
-	number        int       // successful relists so far
-	listBegan     time.Time // start of the last relist, successful or not
-	listEnded     time.Time
-	distrustUntil time.Time
-	slow          time.Duration // the current relist period while the stream is reliable
-	slowly        bool          // the last relist was scheduled with the slow period
-	notBefore     time.Time     // earliest time of the next slow relist
+	listing        bool      // a relist is in progress
+	listed         bool      // the last relist succeeded
+	listCount      int       // successful relists so far
+	listBegan      time.Time // start of the last relist, successful or not
+	listEnded      time.Time
+	distrustUntil  time.Time     // the event stream counts as unreliable until then
+	slowPeriod     time.Duration // the current relist period while the stream is reliable
+	usedSlowPeriod bool          // the last relist was scheduled with the slow period
+	notBefore      time.Time     // earliest time of the next slow relist
 
 	lists       chan listResult    // unbuffered
 	inspections chan inspectResult // unbuffered; senders give up when ctx is done
@@ -63,7 +63,7 @@ func (g *Generator) Run(ctx context.Context) error {
 		slots:       newSlots(g.cfg.Inspections),
 		deferred:    deferrals{},
 		listed:      true, // so that a first failure is logged
-		slow:        g.cfg.SlowPeriod,
+		slowPeriod:  g.cfg.SlowPeriod,
 		lists:       make(chan listResult),
 		inspections: make(chan inspectResult),
 	}
@@ -118,7 +118,7 @@ func (l *loop) nextList(now time.Time) time.Time {
 	if !l.reliesOnStream(now) {
 		return l.listEnded.Add(l.cfg.Period)
 	}
-	if due := l.listEnded.Add(l.slow); due.After(l.notBefore) {
+	if due := l.listEnded.Add(l.slowPeriod); due.After(l.notBefore) {
 		return due
 	}
 	return l.notBefore
@@ -127,26 +127,28 @@ func (l *loop) nextList(now time.Time) time.Time {
 // resetSlowPeriod resets the relist period to SlowPeriod, because events are most likely to be
 // missed while pods are changing. It does not cause an immediate relist.
 func (l *loop) resetSlowPeriod(now time.Time) {
-	if l.slow == l.cfg.SlowPeriod {
+	if l.slowPeriod == l.cfg.SlowPeriod {
 		return
 	}
 	l.notBefore = l.nextList(now)
 	if soon := now.Add(l.cfg.SlowPeriod); soon.Before(l.notBefore) {
 		l.notBefore = soon
 	}
-	l.slow = l.cfg.SlowPeriod
+	l.slowPeriod = l.cfg.SlowPeriod
 }
 
 // reliesOnStream reports whether the slow period applies: the stream is reliable, and a relist has
 // started since it became so.
 func (l *loop) reliesOnStream(now time.Time) bool {
-	reliable := l.reliableSince(now)
-	return !reliable.IsZero() && l.listed && l.listBegan.After(reliable) && now.After(l.distrustUntil)
+	since := l.reliableSince(now)
+	reliable := !since.IsZero() && now.After(l.distrustUntil)
+	relistedSince := l.listed && l.listBegan.After(since)
+	return reliable && relistedSince
 }
 
 // reliableSince returns the time from which the event stream is assumed to report every change, or
-// zero. The stream has no handshake, so it counts from its first event or after it has stayed open
-// for two periods.
+// zero. The stream has no handshake. It therefore counts as reliable from its first event, or once it
+// has stayed open for twice Config.Period.
 func (l *loop) reliableSince(now time.Time) time.Time {
 	settled := l.stream.opened.Add(2 * l.cfg.Period)
 	switch {
@@ -165,7 +167,7 @@ func (l *loop) startList(ctx context.Context, calls *sync.WaitGroup, now time.Ti
 	if !l.listBegan.IsZero() {
 		l.metrics.listInterval.Observe(now.Sub(l.listBegan).Seconds())
 	}
-	l.slowly = l.reliesOnStream(now)
+	l.usedSlowPeriod = l.reliesOnStream(now)
 	l.listing = true
 	l.listBegan = now
 	l.health.began(call{name: listCall}, now)
@@ -201,12 +203,13 @@ func (l *loop) startInspection(ctx context.Context, calls *sync.WaitGroup, p *sl
 	})
 }
 
+// readInbox applies the stream events, triggers and deferrals that other goroutines have reported.
 func (l *loop) readInbox() {
 	in := l.inbox.drain()
 	now := time.Now()
 	if in.stream.broke && !l.reliableSince(now).IsZero() {
 		l.listEnded = l.listEnded.Add(-l.cfg.Period) // events may have been lost: relist now
-		l.slow = l.cfg.SlowPeriod
+		l.slowPeriod = l.cfg.SlowPeriod
 	}
 	l.stream = in.stream
 	for uid := range in.deferred {
@@ -238,7 +241,7 @@ func (l *loop) readInbox() {
 // owner is either already removed, or new and covered by its sandbox's event.
 func (l *loop) markOwners(ids map[string]struct{}, now time.Time) {
 	for _, p := range l.slots.byUID {
-		owns := slices.ContainsFunc(p.seen, func(r recorded) bool {
+		owns := slices.ContainsFunc(p.inspected, func(r recorded) bool {
 			_, ok := ids[r.id]
 			return ok
 		})
@@ -262,7 +265,7 @@ func (l *loop) handleList(result listResult) {
 			l.log.Warn("cannot list pods in the runtime; retrying", "err", result.err)
 		}
 		l.listed = false
-		l.health.setUnlisted(result.began)
+		l.health.listFailed(result.began)
 		return
 	}
 
@@ -271,26 +274,26 @@ func (l *loop) handleList(result listResult) {
 	}
 	l.listed = true
 	l.metrics.lastSeen.Set(float64(now.Unix()))
-	if l.slowly {
-		l.slow = min(2*l.slow, l.cfg.IdlePeriod)
+	if l.usedSlowPeriod {
+		l.slowPeriod = min(2*l.slowPeriod, l.cfg.IdlePeriod)
 	}
 
-	l.number++
+	l.listCount++
 	for i := range result.pods {
 		p := l.slots.get(result.pods[i].UID)
-		p.listed = l.number
+		p.lastListed = l.listCount
 		l.compare(p, &result.pods[i], result.began)
 	}
 
 	for _, p := range l.slots.byUID {
-		if p.unreported {
+		if p.eventOverdue {
 			l.missedEvent(p)
 		}
-		if p.listed != l.number {
-			l.absent(p, result.began)
+		if p.lastListed != l.listCount {
+			l.handleAbsent(p, result.began)
 		}
 	}
-	l.health.setListed(result.began, len(result.pods))
+	l.health.listSucceeded(result.began, len(result.pods))
 	l.cfg.Cache.UpdateTime(result.began) // this skips the changed pods, which are marked stale
 }
 
@@ -300,7 +303,7 @@ func (l *loop) compare(p *slot, pod *observed.Pod, began time.Time) {
 	if p.inspectedAt.After(began) {
 		return // the inspection is newer
 	}
-	if p.seen != nil && p.seen.matches(pod) {
+	if p.inspected != nil && p.inspected.matches(pod) {
 		return
 	}
 	l.known.put(*pod)
@@ -309,24 +312,24 @@ func (l *loop) compare(p *slot, pod *observed.Pod, began time.Time) {
 	}
 	eventReceived := p.busy || p.due || l.deferred.pending(p.uid)
 	if !eventReceived && !l.reliableSince(began).IsZero() {
-		p.byList = true
-		l.slow = l.cfg.SlowPeriod // until it is known whether the event was late or missed
+		p.foundByList = true
+		l.slowPeriod = l.cfg.SlowPeriod // until it is known whether the event was late or missed
 	}
 	l.cfg.Cache.MarkStale(pod.UID, began)
 	l.slots.mark(p)
 }
 
-// absent handles a pod that the relist that started at began did not show.
-func (l *loop) absent(p *slot, began time.Time) {
+// handleAbsent handles a pod that the relist that started at began did not show.
+func (l *loop) handleAbsent(p *slot, began time.Time) {
 	switch {
-	case p.inspectedAt.After(began):
+	case p.inspectedAt.After(began): // the inspection is newer than the relist
 	case p.busy || p.due || l.deferred.pending(p.uid):
 		l.slots.mark(p) // let an inspection decide
 	default:
 		if p.notified && !l.reliableSince(began).IsZero() {
 			l.missedEvent(p)
 		}
-		l.gone(p, began)
+		l.recordGone(p, began)
 	}
 }
 
@@ -351,17 +354,17 @@ func (l *loop) handleInspection(result inspectResult) {
 	}
 	pod := podOf(result.status)
 	if len(pod.Sandboxes)+len(pod.Containers) == 0 {
-		l.gone(p, result.began)
+		l.recordGone(p, result.began)
 		return
 	}
 
-	changed := p.seen == nil || !p.seen.matches(&pod)
+	changed := p.inspected == nil || !p.inspected.matches(&pod)
 	if changed {
-		p.unreported = p.unreported || p.byList
-		p.seen = recordOf(&pod)
+		p.eventOverdue = p.eventOverdue || p.foundByList
+		p.inspected = recordOf(&pod)
 		l.known.put(pod)
 	}
-	p.byList = false
+	p.foundByList = false
 	l.cfg.Cache.Set(p.uid, l.withLastIPs(result.status), nil, result.began)
 	if changed || failedBefore {
 		l.resetSlowPeriod(now)
@@ -370,8 +373,8 @@ func (l *loop) handleInspection(result inspectResult) {
 	}
 }
 
-// gone records that the pod did not exist in the runtime at the given time.
-func (l *loop) gone(p *slot, at time.Time) {
+// recordGone records that the pod did not exist in the runtime at the given time.
+func (l *loop) recordGone(p *slot, at time.Time) {
 	l.cfg.Cache.Delete(p.uid, at)
 	l.health.setFailing(p.uid, time.Time{})
 	l.known.drop(p.uid)
@@ -379,7 +382,7 @@ func (l *loop) gone(p *slot, at time.Time) {
 		l.resetSlowPeriod(time.Now())
 		l.out.push(observed.Event{UID: p.uid, Kind: observed.PodGone})
 	}
-	p.seen = nil
+	p.inspected = nil
 	p.notified = false
 	p.sawStreamEvent()
 	if !p.due && !p.busy {
@@ -391,8 +394,8 @@ func (l *loop) gone(p *slot, at time.Time) {
 func (l *loop) missedEvent(p *slot) {
 	p.sawStreamEvent()
 	l.metrics.missed.Inc()
-	l.distrustUntil = time.Now().Add(distrust)
-	l.slow = l.cfg.SlowPeriod
+	l.distrustUntil = time.Now().Add(distrustPeriod)
+	l.slowPeriod = l.cfg.SlowPeriod
 	l.log.Debug("event stream missed a change; relisting more often for a while", "podUID", p.uid)
 }
 

@@ -111,17 +111,21 @@ func podOf(s *observed.Status) observed.Pod {
 // exists in the runtime.
 type slot struct {
 	uid         types.UID
-	listed      int       // number of the last relist that showed the pod
-	seen        record    // as of the last successful inspection; nil if none
+	lastListed  int       // number of the last relist that showed the pod
+	inspected   record    // the result of the last successful inspection; nil if none
 	inspectedAt time.Time // start of that inspection
 
-	due   bool
-	busy  bool
-	again bool // marked while busy
+	due   bool // the slot is queued for an inspection
+	busy  bool // an inspection is in progress
+	again bool // the slot was marked while it was busy
 
-	byList     bool // a relist found a change that no stream event has reported
-	unreported bool // an inspection confirmed that; the event may still arrive before the next relist
-	notified   bool // an event for the pod was queued for the receiver
+	// foundByList is set when a relist finds a change that no stream event has reported.
+	foundByList bool
+	// eventOverdue is set when an inspection confirms that change. The stream event counts as missed
+	// unless it arrives before the next relist ends.
+	eventOverdue bool
+	// notified is set once an event for the pod has been queued for the receiver of Generator.Events.
+	notified bool
 
 	failures int       // consecutive failed inspections
 	failedAt time.Time // start of the first of them
@@ -131,17 +135,18 @@ type slot struct {
 
 // sawStreamEvent records that the event stream reported the pod.
 func (p *slot) sawStreamEvent() {
-	p.byList = false
-	p.unreported = false
+	p.foundByList = false
+	p.eventOverdue = false
 }
 
-// slots contains all slots and the two queues of due ones. It is passive and not safe for concurrent
-// use.
+// slots contains all slots and the two queues of due slots. A slot is a suspect if its last inspection
+// timed out. Suspects have their own queue and a lower limit, so that they do not delay other pods.
+// slots starts no goroutines and is not safe for concurrent use.
 type slots struct {
 	byUID   map[types.UID]*slot
-	failing map[types.UID]*slot // waiting for their retry time
+	failing map[types.UID]*slot // the slots whose last inspection failed
 
-	queue, suspects         []*slot // due, in order
+	queue, suspects         []*slot // the due slots, in order
 	limit, suspectLimit     int     // maximum number of busy slots
 	running, suspectRunning int     // current number of busy slots
 }
