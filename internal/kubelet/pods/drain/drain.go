@@ -53,8 +53,8 @@ type syncer interface {
 type Drainer struct {
 	Runtime runtime
 
-	// Desired contains the pods whose spec is known; Syncer stops those. Any other pod gets the grace
-	// period recorded on its containers, and no hooks. Both fields are optional.
+	// Desired contains the pods whose spec is known, and Syncer stops these pods. Any other pod gets
+	// the grace period recorded on its containers, and no hooks. Both fields are optional.
 	Desired []*v1.Pod
 	Syncer  syncer
 }

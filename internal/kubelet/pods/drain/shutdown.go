@@ -60,7 +60,7 @@ func (s *Shutdown) WaitFinished(ctx context.Context, uid types.UID) error {
 }
 
 // Resume restarts the static pods among terminated, which no controller would recreate. It removes
-// their remains; the sync loop then finds them missing and starts them.
+// each pod from the workers. The sync loop then finds a desired pod without a worker, and starts it.
 func (s *Shutdown) Resume(terminated []*v1.Pod) {
 	for _, pod := range terminated {
 		if staticpod.IsStatic(pod) {

@@ -36,7 +36,8 @@ type Run struct {
 	Namespace string `json:"namespace"`
 	Pod       string `json:"pod"`
 	PodUID    string `json:"podUID"`
-	// Owners are the pod's controller and, last, its workload. A static pod has its name in the manifest.
+	// Owners are the pod's controller and, last, its workload, such as a Deployment. The only owner of a
+	// static pod is the pod itself, under the name that it has in its manifest.
 	Owners      []Owner   `json:"owners,omitempty"`
 	Container   string    `json:"container"`
 	ContainerID string    `json:"containerID"` // without the runtime's scheme
@@ -60,7 +61,7 @@ type Termination struct {
 	// therefore do not show the exits that the stop caused.
 	Observed *observed.Status
 	Reported v1.PodStatus
-	// Reason is the reason in the pod's status afterwards.
+	// Reason is the reason in the pod's status after the pod was stopped.
 	Reason string
 	Time   time.Time
 }
@@ -115,15 +116,15 @@ func lastRuns(status *observed.Status, name string) (last, previous *observed.Co
 
 // exitCause returns why a run that ended by itself counts as failed, or "".
 func (t Termination) exitCause(c *observed.ContainerStatus) string {
-	neverEnds := t.Pod.Spec.RestartPolicy == v1.RestartPolicyAlways
+	shouldRunForever := t.Pod.Spec.RestartPolicy == v1.RestartPolicyAlways
 	// A reboot, or a restart of the pod, ends the containers together with their sandbox.
-	interrupted := neverEnds && c.SandboxID != t.Observed.ReadySandbox().GetId()
+	interrupted := shouldRunForever && c.SandboxID != t.Observed.ReadySandbox().GetId()
 	switch {
 	case interrupted:
 		return ""
 	case c.ExitCode != 0 && c.Reason == reason.OOMKilled:
 		return "ran out of memory"
-	case c.ExitCode != 0, neverEnds && t.isRegular(c.Name):
+	case c.ExitCode != 0, shouldRunForever && t.isRegular(c.Name): // a server must not exit, even with code 0
 		return fmt.Sprintf("exited with code %d", c.ExitCode)
 	default:
 		return ""
@@ -150,6 +151,7 @@ func (t Termination) stopCause(c *observed.ContainerStatus) string {
 	}
 }
 
+// isRegular reports whether the named container is in spec.containers, unlike an init container.
 func (t Termination) isRegular(name string) bool {
 	return slices.ContainsFunc(t.Pod.Spec.Containers, func(c v1.Container) bool { return c.Name == name })
 }

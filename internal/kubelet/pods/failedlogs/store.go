@@ -127,7 +127,8 @@ func (s *Store) reclaim(budget int64) error {
 	return nil
 }
 
-// A storedFile is a retained log with the bytes that it counts for.
+// A storedFile is a retained log. Its charge is the number of bytes that count against the size limit:
+// the file's size, but at least minCharge.
 type storedFile struct {
 	Run
 	charge int64

@@ -60,8 +60,9 @@ type Freezer struct {
 	thawed map[types.UID]time.Time // when the last freeze of a pod ended
 }
 
+// A claimLock is the state of one WithLock call. All claims of the request share it.
 type claimLock struct {
-	frozen   sets.Set[types.UID] // guarded by Freezer.mu
+	frozen   sets.Set[types.UID] // the pods that the lock has frozen; guarded by Freezer.mu
 	cancel   context.CancelCauseFunc
 	released chan struct{} // closed once its pods are thawed
 }
@@ -77,7 +78,7 @@ func (f *Freezer) Recover(ctx context.Context) error { return f.cfg.Cgroups.Thaw
 // A Request asks for a lock.
 type Request struct {
 	Claim string `json:"claim"` // NAMESPACE/NAME
-	// MoreClaims are locked along with Claim. An example is a claim that shares its directory.
+	// MoreClaims are locked along with Claim. An example is a claim that shares Claim's directory.
 	MoreClaims []string `json:"moreClaims,omitempty"`
 	// Pods lists the pods that use the data without a claim. They are treated like the pods of the claims.
 	Pods []types.UID `json:"pods,omitempty"`
@@ -94,7 +95,7 @@ func (r Request) affects(pod *v1.Pod) bool {
 }
 
 // WithLock locks a claim while use runs, and passes the frozen running pods to use. The context of use is
-// cancelled if the lock fails. WithLock returns nil only if no pod ran before use returned.
+// cancelled if the lock fails. WithLock returns nil only if the pods stayed frozen until use returned.
 func (f *Freezer) WithLock(ctx context.Context, r Request, use func(ctx context.Context, frozen []*v1.Pod)) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -158,13 +159,13 @@ func (f *Freezer) freeze(ctx context.Context, r Request, lock *claimLock) (runni
 	}
 
 	for _, pod := range pods {
-		has, err := f.cfg.Cgroups.HasProcesses(pod.UID)
+		hasProcesses, err := f.cfg.Cgroups.HasProcesses(pod.UID)
 		switch {
 		case err != nil:
 			return nil, err
-		case has && r.Exclusive:
+		case hasProcesses && r.Exclusive:
 			return nil, fmt.Errorf("%w by pod %s", ErrInUse, pod.Name)
-		case has:
+		case hasProcesses:
 			running = append(running, pod)
 		}
 	}
@@ -262,6 +263,7 @@ func (f *Freezer) WaitForClaims(ctx context.Context, pod *v1.Pod) error {
 		}
 		select {
 		case <-lock.released:
+			// Start over, because a claim that was checked earlier may have been locked meanwhile.
 			return f.WaitForClaims(ctx, pod)
 		case <-ctx.Done():
 			return fmt.Errorf("claim %s is being backed up or imported: %w", claim, ctx.Err())

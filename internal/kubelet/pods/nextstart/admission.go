@@ -55,7 +55,8 @@ func withUnlimitedDevices(n podadmit.Node, pods []*v1.Pod) podadmit.Node {
 	for _, pod := range pods {
 		for _, c := range criconfig.Containers(pod) {
 			for name := range c.Resources.Requests {
-				if strings.Contains(string(name), "/") {
+				isExtended := strings.Contains(string(name), "/")
+				if isExtended {
 					allocatable[name] = *resource.NewQuantity(math.MaxInt64, resource.DecimalSI)
 				}
 			}

@@ -14,14 +14,15 @@ import (
 // missingImages checks that a pod could start without a registry, which may be unreachable at a boot
 // or may no longer have the image.
 func (n Node) missingImages(pod *v1.Pod) []obstacle {
-	users := criconfig.Containers(pod)
+	// An image volume is checked like a container that has only an image and a pull policy.
+	containers := criconfig.Containers(pod)
 	for _, v := range pod.Spec.Volumes {
 		if v.Image != nil {
-			users = append(users, &v1.Container{Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
+			containers = append(containers, &v1.Container{Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
 		}
 	}
 	var obstacles []obstacle
-	for _, c := range users {
+	for _, c := range containers {
 		o, found := n.missingImage(pod, c)
 		if found && !slices.Contains(obstacles, o) {
 			obstacles = append(obstacles, o)
@@ -30,6 +31,7 @@ func (n Node) missingImages(pod *v1.Pod) []obstacle {
 	return obstacles
 }
 
+// missingImage returns the obstacle, if any, that keeps one container from getting its image.
 func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool) {
 	ref, err := criconfig.Image(c.Image)
 	if err != nil {
@@ -43,7 +45,7 @@ func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool
 	image, err := n.Image(ref)
 	switch {
 	case err != nil:
-		return obstacle{}, false
+		return obstacle{}, false // an image whose state cannot be read is assumed to be present
 	case image != nil:
 		secret, lost := n.lostPullSecret(pod)
 		if !lost || !n.NeedsPullSecret(c.Image, image) {

@@ -44,7 +44,8 @@ type Node struct {
 	ProfileMissing func(name string) bool
 	// Status returns the runtime's last status of a pod, or nil.
 	Status func(types.UID) *observed.Status
-	// FingerprintKey is the key with which the containers' fingerprints were recorded.
+	// FingerprintKey is the key with which the containers' fingerprints were recorded. A fingerprint
+	// identifies the values of ConfigMaps and Secrets that a container started with; see [configuse].
 	FingerprintKey configuse.KeyFunc
 }
 
@@ -64,7 +65,12 @@ func Problems(n Node, pods []*v1.Pod) []health.Problem {
 			continue
 		}
 		obstacles := slices.Concat(
-			n.missingObjects(pod), n.missingAccount(pod), n.missingImages(pod), n.missingHandler(pod), n.missingFiles(pod), rejections[pod.UID],
+			n.missingObjects(pod),
+			n.missingAccount(pod),
+			n.missingImages(pod),
+			n.missingHandler(pod),
+			n.missingFiles(pod),
+			rejections[pod.UID],
 		)
 		for _, o := range obstacles {
 			problems = append(problems, health.Problem{
@@ -88,6 +94,7 @@ func startsAgain(pod *v1.Pod) bool {
 	return pod.Spec.RestartPolicy != v1.RestartPolicyNever || metav1.GetControllerOfNoCopy(pod) != nil
 }
 
+// missingObjects checks the ConfigMaps and Secrets that a pod requires, and their keys.
 func (n Node) missingObjects(pod *v1.Pod) []obstacle {
 	var obstacles []obstacle
 	for _, gap := range configuse.Missing(pod, n.Object) {

@@ -75,6 +75,7 @@ func CPUHandler(allocate func(pod *v1.Pod, others []*v1.Pod) error) Handler {
 	return func(pod *v1.Pod, others []*v1.Pod) Decision { return afterAllocation(allocate(pod, others)) }
 }
 
+// afterAllocation returns the decision for the result of a device or CPU allocation.
 func afterAllocation(err error) Decision {
 	if err == nil {
 		return Decision{}

@@ -12,9 +12,9 @@ var yes = rule{}
 // all marks a field that is supported together with all nested fields.
 var all = rule{whole: true}
 
-// others marks a field that belongs to the scheduler, the API server or a controller. The upstream
+// ignored marks a field that belongs to the scheduler, the API server or a controller. The upstream
 // kubelet ignores it too.
-var others = rule{whole: true}
+var ignored = rule{whole: true}
 
 // no marks an unsupported field.
 var no = rule{whole: true, unsupported: true}
@@ -38,8 +38,8 @@ var fields = map[string]rule{
 	"dnsPolicy":                                yes,
 	"nodeSelector":                             yes,
 	"serviceAccountName":                       yes,
-	"serviceAccount":                           others, // deprecated alias of serviceAccountName
-	"automountServiceAccountToken":             others, // an admission plugin adds the volume
+	"serviceAccount":                           ignored, // deprecated alias of serviceAccountName
+	"automountServiceAccountToken":             ignored, // an admission plugin adds the volume
 	"nodeName":                                 yes,
 	"hostNetwork":                              yes,
 	"hostPID":                                  yes,
@@ -64,32 +64,32 @@ var fields = map[string]rule{
 	"subdomain":                                yes,
 	"affinity":                                 yes,
 	"affinity.nodeAffinity":                    all,
-	"affinity.podAffinity":                     others,
-	"affinity.podAntiAffinity":                 others,
-	"schedulerName":                            others,
+	"affinity.podAffinity":                     ignored,
+	"affinity.podAntiAffinity":                 ignored,
+	"schedulerName":                            ignored,
 	"tolerations":                              all,
 	"hostAliases":                              all,
-	"priorityClassName":                        others, // an admission plugin sets priority from it
+	"priorityClassName":                        ignored, // an admission plugin sets priority from it
 	"priority":                                 yes,
 	"dnsConfig":                                all,
 	"readinessGates":                           all,
 	"runtimeClassName":                         yes,
 	"enableServiceLinks":                       yes,
-	"preemptionPolicy":                         others,
+	"preemptionPolicy":                         ignored,
 	"overhead":                                 yes,
-	"topologySpreadConstraints":                others,
+	"topologySpreadConstraints":                ignored,
 	"setHostnameAsFQDN":                        yes,
 	"os":                                       all,
 	"hostUsers":                                yes,
-	"schedulingGates":                          others,
+	"schedulingGates":                          ignored,
 	"resourceClaims":                           all,
 	"resources":                                yes,
 	"resources.limits":                         yes,
 	"resources.requests":                       yes,
 	"resources.claims":                         no, // the API rejects it too
 	"hostnameOverride":                         yes,
-	"schedulingGroup":                          others,
-	"evictionResponders":                       others,
+	"schedulingGroup":                          ignored,
+	"evictionResponders":                       ignored,
 
 	"container.name":                                     yes,
 	"container.image":                                    yes,

@@ -22,10 +22,11 @@ const (
 	reasonTaintToleration = "TaintToleration"
 )
 
-// resources rejects a pod that requests more than is available.
+// resources rejects a pod that requests more than the other pods leave of the node's allocatable
+// resources.
 func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
-	free := n.Node.Status.Allocatable
-	if r := fits(v1.ResourcePods, 1, int64(len(others)), free.Pods().Value()); r != nil {
+	allocatable := n.Node.Status.Allocatable
+	if r := checkCapacity(v1.ResourcePods, 1, int64(len(others)), allocatable.Pods().Value()); r != nil {
 		return r
 	}
 	want := podRequests(pod)
@@ -40,8 +41,8 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 			used[name] += amount(name, theirs)
 		}
 	}
-	for _, name := range inOrder(want) {
-		if r := fits(name, amount(name, want), used[name], amount(name, free)); r != nil {
+	for _, name := range namesInCheckOrder(want) {
+		if r := checkCapacity(name, amount(name, want), used[name], amount(name, allocatable)); r != nil {
 			return r
 		}
 	}
@@ -53,8 +54,8 @@ func podRequests(pod *v1.Pod) v1.ResourceList {
 	return resourcehelper.PodRequests(podclaims.WithoutExtended(pod), resourcehelper.PodResourcesOptions{})
 }
 
-// inOrder returns the resource names in the order in which upstream checks them.
-func inOrder(list v1.ResourceList) []v1.ResourceName {
+// namesInCheckOrder returns the resource names in the order in which upstream checks them.
+func namesInCheckOrder(list v1.ResourceList) []v1.ResourceName {
 	rank := []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory, v1.ResourceEphemeralStorage}
 	var names []v1.ResourceName
 	for name := range list {
@@ -83,7 +84,8 @@ func amount(name v1.ResourceName, list v1.ResourceList) int64 {
 	return q.Value()
 }
 
-func fits(name v1.ResourceName, request, used, capacity int64) *Rejection {
+// checkCapacity returns nil if request fits into capacity beside what is used, and otherwise the rejection.
+func checkCapacity(name v1.ResourceName, request, used, capacity int64) *Rejection {
 	if used+request <= capacity {
 		return nil
 	}
@@ -93,8 +95,8 @@ func fits(name v1.ResourceName, request, used, capacity int64) *Rejection {
 	}
 }
 
-// predicate returns a rejection formatted like those of the scheduler's filters.
-func predicate(name, why string) *Rejection {
+// predicateFailure returns a rejection formatted like those of the scheduler's filters.
+func predicateFailure(name, why string) *Rejection {
 	return &Rejection{Reason: name, Message: fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
@@ -102,13 +104,13 @@ func predicate(name, why string) *Rejection {
 func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node)
 	if err != nil {
-		return predicate(reasonNodeAffinity, err.Error())
+		return predicateFailure(reasonNodeAffinity, err.Error())
 	}
 	if !ok {
-		return predicate(reasonNodeAffinity, "node(s) didn't match Pod's node affinity/selector")
+		return predicateFailure(reasonNodeAffinity, "node(s) didn't match Pod's node affinity/selector")
 	}
 	if pod.Spec.NodeName != "" && pod.Spec.NodeName != n.Node.Name {
-		return predicate("NodeName", "node(s) didn't match the requested node name")
+		return predicateFailure("NodeName", "node(s) didn't match the requested node name")
 	}
 	return nil
 }
@@ -123,7 +125,9 @@ type hostPort struct {
 // conflicts reports whether p and q are mutually exclusive. The wildcard address conflicts with
 // every address.
 func (p hostPort) conflicts(q hostPort) bool {
-	return p.port == q.port && p.protocol == q.protocol && (p.ip == q.ip || p.ip == anyIP || q.ip == anyIP)
+	samePort := p.port == q.port && p.protocol == q.protocol
+	addressesOverlap := p.ip == q.ip || p.ip == anyIP || q.ip == anyIP
+	return samePort && addressesOverlap
 }
 
 const anyIP = "0.0.0.0"
@@ -154,7 +158,7 @@ func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	for _, other := range others {
 		for _, taken := range hostPorts(other) {
 			if slices.ContainsFunc(want, taken.conflicts) {
-				return predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
+				return predicateFailure("NodePorts", "node(s) didn't have free ports for the requested pod ports")
 			}
 		}
 	}
@@ -170,7 +174,7 @@ func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	for i := range n.Node.Spec.Taints {
 		taint := &n.Node.Spec.Taints[i]
 		if taint.Effect == v1.TaintEffectNoExecute && !tolerated(pod, taint) {
-			return predicate(reasonTaintToleration, "node(s) had taints that the pod didn't tolerate")
+			return predicateFailure(reasonTaintToleration, "node(s) had taints that the pod didn't tolerate")
 		}
 	}
 	return nil
@@ -178,13 +182,16 @@ func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 
 func tolerated(pod *v1.Pod, taint *v1.Taint) bool {
 	return slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
+		otherEffect := t.Effect != "" && t.Effect != taint.Effect
+		otherKey := t.Key != "" && t.Key != taint.Key
 		switch {
-		case t.Effect != "" && t.Effect != taint.Effect, t.Key != "" && t.Key != taint.Key:
+		case otherEffect, otherKey:
 			return false
 		case t.Operator == v1.TolerationOpExists:
 			return true
 		default:
-			return (t.Operator == "" || t.Operator == v1.TolerationOpEqual) && t.Key == taint.Key && t.Value == taint.Value
+			requiresEqual := t.Operator == "" || t.Operator == v1.TolerationOpEqual
+			return requiresEqual && t.Key == taint.Key && t.Value == taint.Value
 		}
 	})
 }

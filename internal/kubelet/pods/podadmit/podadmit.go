@@ -135,6 +135,7 @@ func groups(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	return nil
 }
 
+// apparmor rejects a pod that needs an AppArmor profile on a host that cannot enforce it.
 func apparmor(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if n.AppArmor {
 		return nil

@@ -31,12 +31,13 @@ func AdmitOrPreempt(n Node, pod *v1.Pod, others []*v1.Pod) (*Preemption, *Reject
 	if rejection == nil || n.Node == nil || !isCritical(pod) {
 		return nil, rejection
 	}
+	// Preemption only frees capacity, so the pod must pass every other check.
 	for _, reject := range checks(n, nil) {
 		if r := reject(n, pod, others); r != nil {
 			return nil, r
 		}
 	}
-	lack := missing(n, pod, others)
+	lack := shortageFor(n, pod, others)
 	chosen, ok := victims(pod, others, lack)
 	if !ok {
 		return nil, &Rejection{reason.UnexpectedAdmissionError, "Unexpected error while attempting to recover from admission failure: " +
@@ -67,19 +68,19 @@ type need struct {
 type shortage []need
 
 // String formats the shortage as upstream does.
-func (ns shortage) String() string {
+func (short shortage) String() string {
 	var b strings.Builder
-	for _, n := range ns {
+	for _, n := range short {
 		fmt.Fprintf(&b, "(res: %v, q: %d), ", n.name, n.quantity)
 	}
 	return "[" + b.String() + "]"
 }
 
-// missing returns what a pod requests beyond the free capacity.
-func missing(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
-	var ns shortage
+// shortageFor returns what a pod requests beyond the free capacity.
+func shortageFor(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
+	var short shortage
 	want := podRequests(pod)
-	for _, name := range append([]v1.ResourceName{v1.ResourcePods}, inOrder(want)...) {
+	for _, name := range append([]v1.ResourceName{v1.ResourcePods}, namesInCheckOrder(want)...) {
 		request := requested(pod, name)
 		if request == 0 {
 			continue
@@ -89,10 +90,10 @@ func missing(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
 			lack += requested(other, name)
 		}
 		if lack > 0 {
-			ns = append(ns, need{name, lack})
+			short = append(short, need{name, lack})
 		}
 	}
-	return ns
+	return short
 }
 
 func requested(pod *v1.Pod, name v1.ResourceName) int64 {
@@ -102,10 +103,10 @@ func requested(pod *v1.Pod, name v1.ResourceName) int64 {
 	return amount(name, podRequests(pod))
 }
 
-// less returns the shortage that remains after pods have terminated.
-func (ns shortage) less(pods ...*v1.Pod) shortage {
+// after returns the shortage that remains after pods have terminated.
+func (short shortage) after(pods ...*v1.Pod) shortage {
 	var left shortage
-	for _, n := range ns {
+	for _, n := range short {
 		for _, p := range pods {
 			n.quantity -= requested(p, n.name)
 		}
@@ -118,9 +119,9 @@ func (ns shortage) less(pods ...*v1.Pod) shortage {
 
 // distance measures how far a pod is from covering the shortage: the sum of the squared uncovered
 // fraction of each resource.
-func (ns shortage) distance(pod *v1.Pod) float64 {
+func (short shortage) distance(pod *v1.Pod) float64 {
 	var d float64
-	for _, n := range ns {
+	for _, n := range short {
 		if left := n.quantity - requested(pod, n.name); left > 0 {
 			part := float64(left) / float64(n.quantity)
 			d += part * part
@@ -130,7 +131,7 @@ func (ns shortage) distance(pod *v1.Pod) float64 {
 }
 
 // victims returns the pods to preempt, or false if all candidates together do not suffice.
-func victims(pod *v1.Pod, others []*v1.Pod, ns shortage) ([]*v1.Pod, bool) {
+func victims(pod *v1.Pod, others []*v1.Pod, short shortage) ([]*v1.Pod, bool) {
 	byClass := map[v1.PodQOSClass][]*v1.Pod{}
 	for _, other := range others {
 		if canPreempt(pod, other) {
@@ -138,42 +139,48 @@ func victims(pod *v1.Pod, others []*v1.Pod, ns shortage) ([]*v1.Pod, bool) {
 			byClass[class] = append(byClass[class], other)
 		}
 	}
-	best := byClass[v1.PodQOSBestEffort]
-	burst := byClass[v1.PodQOSBurstable]
+	bestEffort := byClass[v1.PodQOSBestEffort]
+	burstable := byClass[v1.PodQOSBurstable]
 	guaranteed := byClass[v1.PodQOSGuaranteed]
-	guaranteedVictims, ok := closest(guaranteed, ns.less(slices.Concat(best, burst)...))
+
+	// Each class covers only the shortage that remains once all pods of the lower classes, and the
+	// victims from the higher classes, have terminated.
+	remaining := short.after(slices.Concat(bestEffort, burstable)...)
+	guaranteedVictims, ok := pickClosest(guaranteed, remaining)
 	if !ok {
 		return nil, false
 	}
-	burstVictims, ok := closest(burst, ns.less(slices.Concat(best, guaranteedVictims)...))
+	remaining = short.after(slices.Concat(bestEffort, guaranteedVictims)...)
+	burstableVictims, ok := pickClosest(burstable, remaining)
 	if !ok {
 		return nil, false
 	}
-	bestVictims, ok := closest(best, ns.less(slices.Concat(burstVictims, guaranteedVictims)...))
-	return slices.Concat(bestVictims, burstVictims, guaranteedVictims), ok
+	remaining = short.after(slices.Concat(burstableVictims, guaranteedVictims)...)
+	bestEffortVictims, ok := pickClosest(bestEffort, remaining)
+	return slices.Concat(bestEffortVictims, burstableVictims, guaranteedVictims), ok
 }
 
-// closest repeatedly picks the pod closest to the remaining shortage until none remains. It returns
+// pickClosest repeatedly picks the pod closest to the remaining shortage until none remains. It returns
 // false if all pods together do not suffice.
-func closest(pods []*v1.Pod, ns shortage) (chosen []*v1.Pod, ok bool) {
+func pickClosest(pods []*v1.Pod, short shortage) (chosen []*v1.Pod, ok bool) {
 	left := slices.Clone(pods)
-	for len(ns) > 0 {
+	for len(short) > 0 {
 		if len(left) == 0 {
 			return nil, false
 		}
 		next := slices.MinFunc(left, func(a, b *v1.Pod) int {
-			return cmp.Or(cmp.Compare(ns.distance(a), ns.distance(b)), cheaper(a, b))
+			return cmp.Or(cmp.Compare(short.distance(a), short.distance(b)), compareCandidates(a, b))
 		})
-		ns = ns.less(next)
+		short = short.after(next)
 		chosen = append(chosen, next)
 		left = slices.DeleteFunc(left, func(p *v1.Pod) bool { return p == next })
 	}
 	return chosen, true
 }
 
-// cheaper breaks ties between candidates: by memory and then CPU request, as upstream, then lower
+// compareCandidates breaks ties between candidates: by memory and then CPU request, as upstream, then lower
 // priority first, then newer first.
-func cheaper(a, b *v1.Pod) int {
+func compareCandidates(a, b *v1.Pod) int {
 	return cmp.Or(
 		cmp.Compare(requested(a, v1.ResourceMemory), requested(b, v1.ResourceMemory)),
 		cmp.Compare(requested(a, v1.ResourceCPU), requested(b, v1.ResourceCPU)),

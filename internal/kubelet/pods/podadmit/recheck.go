@@ -29,11 +29,13 @@ func RecheckStaleNode(refresh func() <-chan struct{}, next Handler) Handler {
 	rechecks := map[types.UID]recheck{}
 	return func(pod *v1.Pod, others []*v1.Pod) Decision {
 		maps.DeleteFunc(rechecks, func(_ types.UID, r recheck) bool { return time.Since(r.started) > recheckPeriod })
-		// Check this before deciding, or a read could end between the decision and the check.
+		// Check whether the read has ended before calling next. Otherwise a read could end after next
+		// has decided on the old Node, and that decision would count as final.
 		r, started := rechecks[pod.UID]
-		fresh := started && closed(r.done)
+		nodeIsFresh := started && closed(r.done)
 		d := next(pod, others)
-		if fresh || len(d.Preempt) > 0 || !dependsOnNodeEdits(d.Reason) || staticpod.IsStatic(pod) {
+		rejectedForNodeEdits := len(d.Preempt) == 0 && dependsOnNodeEdits(d.Reason)
+		if nodeIsFresh || !rejectedForNodeEdits || staticpod.IsStatic(pod) {
 			return d
 		}
 		if !started {

@@ -35,8 +35,10 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if pod.Spec.SecurityContext == nil {
 		return nil
 	}
-	shared := map[sysctl.Namespace]bool{
-		sysctl.NetNamespace: pod.Spec.HostNetwork, sysctl.IPCNamespace: pod.Spec.HostIPC, sysctl.UserNamespace: !criconfig.UsesUserNamespace(pod),
+	sharedWithHost := map[sysctl.Namespace]bool{
+		sysctl.NetNamespace:  pod.Spec.HostNetwork,
+		sysctl.IPCNamespace:  pod.Spec.HostIPC,
+		sysctl.UserNamespace: !criconfig.UsesUserNamespace(pod),
 	}
 	for _, s := range pod.Spec.SecurityContext.Sysctls {
 		name := criconfig.SysctlName(s.Name)
@@ -45,7 +47,7 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 		switch {
 		case !listed(safe, name) && !listed(n.UnsafeSysctls, name):
 			why = "not allowlisted"
-		case shared[namespace]:
+		case sharedWithHost[namespace]:
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)
 		}
 		if why != "" {

@@ -19,8 +19,8 @@ type fieldError struct {
 
 func (e *fieldError) Error() string { return e.path + ": " + e.why }
 
-// atoms are the struct types that are treated as scalars.
-var atoms = map[reflect.Type]bool{
+// scalarTypes are the struct types that are treated as scalars.
+var scalarTypes = map[reflect.Type]bool{
 	reflect.TypeFor[resource.Quantity]():  true,
 	reflect.TypeFor[intstr.IntOrString](): true,
 	reflect.TypeFor[metav1.Time]():        true,
@@ -112,7 +112,7 @@ func keyOf(t reflect.Type, key string) string {
 	}
 }
 
-func isStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !atoms[t] }
+func isStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !scalarTypes[t] }
 
 func jsonName(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")

@@ -108,7 +108,8 @@ func (f *Dirs) SweepLogs(known func(types.UID) bool) error {
 	}
 	var errs []error
 	for _, e := range entries {
-		parts := strings.Split(e.Name(), "_") // no component contains an underscore
+		// A pod's log directory is named NAMESPACE_NAME_UID. No component contains an underscore.
+		parts := strings.Split(e.Name(), "_")
 		isPodLogDir := e.IsDir() && len(parts) == 3 && parts[2] != ""
 		if !isPodLogDir || known(types.UID(parts[2])) {
 			continue

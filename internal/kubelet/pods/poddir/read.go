@@ -26,13 +26,15 @@ func (f *Dirs) ReadIn(dir, name string, limit int64) (content []byte, err error)
 	return content, err
 }
 
+// openRegular opens the regular file name below dir for reading. It checks the type through an O_PATH
+// handle, which does not open the file, and then opens that same file through /proc.
 func openRegular(dir, name string) (*os.File, error) {
 	root, err := os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	handle, err := find(int(root.Fd()), name)
+	handle, err := openHandle(int(root.Fd()), name)
 	if err != nil {
 		return nil, err
 	}
@@ -47,8 +49,8 @@ func openRegular(dir, name string) (*os.File, error) {
 	return os.Open(fmt.Sprintf("/proc/self/fd/%d", handle.Fd()))
 }
 
-// find returns an O_PATH handle for name below the directory root.
-func find(root int, name string) (*os.File, error) {
+// openHandle returns an O_PATH handle for name below the directory root.
+func openHandle(root int, name string) (*os.File, error) {
 	for {
 		fd, err := unix.Openat2(root, name, &unix.OpenHow{
 			Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,

@@ -88,8 +88,8 @@ func (f *Dirs) CompressLog(path string) error {
 	return f.inLogs(path, func(dir *os.Root, name string) error {
 		tmp := name + ".gz.tmp"
 		if err := compress(dir, name, tmp); err != nil {
-			if gone := dir.Remove(tmp); !errors.Is(gone, fs.ErrNotExist) {
-				err = errors.Join(err, gone)
+			if removeErr := dir.Remove(tmp); !errors.Is(removeErr, fs.ErrNotExist) {
+				err = errors.Join(err, removeErr)
 			}
 			return err
 		}

@@ -22,25 +22,26 @@ import (
 // container and retain while the container runs. Unlike the container's mount table, the file is available
 // with every runtime.
 func (f *Dirs) HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool {
-	below := criconfig.ContainerDir("/", uid, c.Name)
+	relativeDir := criconfig.ContainerDir("/", uid, c.Name)
 	for _, m := range c.Mounts {
 		mounted := m.GetHostPath()
-		if strings.HasSuffix(filepath.Dir(mounted), below) {
-			return isStale(mounted, filepath.Join(f.root, below, filepath.Base(mounted)), c.StartedAt)
+		if strings.HasSuffix(filepath.Dir(mounted), relativeDir) {
+			return isStale(mounted, filepath.Join(f.root, relativeDir, filepath.Base(mounted)), c.StartedAt)
 		}
 	}
 	return false
 }
 
-// isStale reports whether the file at current differs from the file that a container mounted from the path
-// mounted at the given time. An I/O error is not taken as proof of a stale mount.
-func isStale(mounted, current string, at time.Time) bool {
-	theirs, errMounted := os.Stat(mounted)
-	ours, errCurrent := os.Stat(current)
+// isStale reports whether a container has mounted another file than the file that is now at the path
+// current. The container started at startedAt, and mounted is the host path of its mount. An I/O error is
+// not taken as proof of a stale mount.
+func isStale(mounted, current string, startedAt time.Time) bool {
+	mountedInfo, errMounted := os.Stat(mounted)
+	currentInfo, errCurrent := os.Stat(current)
 	if err := errors.Join(errMounted, errCurrent); err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	if !os.SameFile(theirs, ours) {
+	if !os.SameFile(mountedInfo, currentInfo) {
 		return true
 	}
 	var stat unix.Statx_t
@@ -50,5 +51,5 @@ func isStale(mounted, current string, at time.Time) bool {
 	// A copy was created after the container started, and after the modification time that it inherited. The
 	// second test guards against a clock that was set back while the container started.
 	created := time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec))
-	return created.After(at) && created.After(ours.ModTime())
+	return created.After(startedAt) && created.After(currentInfo.ModTime())
 }

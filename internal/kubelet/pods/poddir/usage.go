@@ -30,7 +30,7 @@ func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsSt
 		if !e.IsDir() {
 			continue
 		}
-		usage, err := count(ctx, filepath.Join(dir, e.Name()))
+		usage, err := measureDir(ctx, filepath.Join(dir, e.Name()))
 		if err != nil {
 			return nil, err
 		}
@@ -39,9 +39,9 @@ func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsSt
 	return logs, nil
 }
 
-// count measures a directory. If ctx is done it returns the partial result. A missing directory is
+// measureDir measures a directory. If ctx is done it returns the partial result. A missing directory is
 // empty.
-func count(ctx context.Context, dir string) (stats.FsStats, error) {
+func measureDir(ctx context.Context, dir string) (stats.FsStats, error) {
 	used, err := diskusage.Measure(ctx, dir, diskusage.Options{})
 	if errors.Is(err, fs.ErrNotExist) || ctx.Err() != nil {
 		err = nil

@@ -56,8 +56,8 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 
-	counts := map[bool]struct{ desired, active int }{}
-	debugged := 0
+	counts := map[bool]struct{ desired, active int }{} // by whether the pod is static
+	ephemeralCount := 0
 	for _, pod := range pods {
 		count := counts[staticpod.IsStatic(pod)]
 		count.desired++
@@ -65,7 +65,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 			count.active++
 		}
 		counts[staticpod.IsStatic(pod)] = count
-		debugged += len(pod.Spec.EphemeralContainers)
+		ephemeralCount += len(pod.Spec.EphemeralContainers)
 	}
 
 	gauge(nodeName, 1, c.cfg.Node)
@@ -74,7 +74,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		gauge(active, counts[static].active, staticLabel(static))
 	}
 	gauge(mirrors, counts[true].active+leaving)
-	gauge(ephemeral, debugged)
+	gauge(ephemeral, ephemeralCount)
 	countWorkers(workers, gauge)
 }
 
@@ -86,6 +86,7 @@ func staticLabel(static bool) string {
 	return ""
 }
 
+// A workKey contains the label values of one series of kubelet_working_pods.
 type workKey struct{ lifecycle, config, static string }
 
 // countWorkers counts workers by state. It emits every label combination, so that a series does not

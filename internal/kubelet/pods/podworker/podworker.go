@@ -135,9 +135,11 @@ type Workers struct {
 	mu struct {
 		sync.Mutex
 		workers map[types.UID]*worker
-		queues  map[string][]*worker // by namespace/name, in arrival order; only the first may run
-		idle    []*worker            // workers that have no goroutine yet
-		synced  bool                 // SyncKnown was called: a pod without a worker is not running
+		// queues contains the workers of static pods and orphans, by namespace/name and in arrival
+		// order. A static pod starts only when its worker is the first in its queue.
+		queues    map[string][]*worker
+		unstarted []*worker // workers that have no goroutine yet
+		synced    bool      // SyncKnown was called: a pod without a worker is not running
 	}
 }
 
@@ -159,7 +161,7 @@ func (w *Workers) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		for _, k := range w.takeIdle() {
+		for _, k := range w.takeUnstarted() {
 			wg.Go(func() { w.work(ctx, k) })
 		}
 		select {
@@ -174,12 +176,12 @@ func (w *Workers) Run(ctx context.Context) error {
 // never closed.
 func (w *Workers) PodFinished() <-chan struct{} { return w.ended }
 
-func (w *Workers) takeIdle() []*worker {
+func (w *Workers) takeUnstarted() []*worker {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	idle := w.mu.idle
-	w.mu.idle = nil
-	return idle
+	unstarted := w.mu.unstarted
+	w.mu.unstarted = nil
+	return unstarted
 }
 
 // work runs one worker's steps until it has finished or ctx is done.
@@ -199,9 +201,9 @@ func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	}
 	j := w.begin(ctx, k)
 	if j == nil {
-		return delay{time: w.cfg.Resync}, true // another pod of this name comes first
+		return delay{duration: w.cfg.Resync}, true // another pod of this name comes first
 	}
-	stop := w.whileBusy(k, j)
+	stop := w.monitorStep(k, j)
 	terminal, err := w.sync(j)
 	stop()
 	next, more = w.advance(k, j, terminal, err)
@@ -209,9 +211,9 @@ func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	return next, more
 }
 
-// whileBusy periodically calls Config.Busy, and interrupts a step that outlasts the pod's deadline.
+// monitorStep periodically calls Config.Busy, and interrupts a step that outlasts the pod's deadline.
 // No call is in progress once stop has returned.
-func (w *Workers) whileBusy(k *worker, j *job) (stop func()) {
+func (w *Workers) monitorStep(k *worker, j *job) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -253,15 +255,15 @@ func (w *Workers) sync(j *job) (terminal bool, err error) {
 	case lifecycle.Terminating:
 		return false, w.cfg.Syncer.SyncTerminating(j.ctx, j.pod, status, &j.grace)
 	case lifecycle.Terminated:
-		return false, w.terminated(j, status)
+		return false, w.syncTerminated(j, status)
 	default:
 		return w.cfg.Syncer.SyncPod(j.ctx, j.pod, j.mirror, status)
 	}
 }
 
-// terminated releases the pod's resources, reports it as finished, and removes its dead containers
+// syncTerminated releases the pod's resources, reports it as finished, and removes its dead containers
 // while the final status is sent to the API server.
-func (w *Workers) terminated(j *job, status *observed.Status) error {
+func (w *Workers) syncTerminated(j *job, status *observed.Status) error {
 	if err := w.cfg.Syncer.SyncTerminated(j.ctx, j.pod, status); err != nil {
 		return err
 	}

@@ -323,8 +323,8 @@ func TestRandom(t *testing.T) {
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.mu.queues) != 0 || len(w.mu.idle) != 0 {
-			t.Errorf("left at the end: queues %v, idle %v", w.mu.queues, w.mu.idle)
+		if len(w.mu.queues) != 0 || len(w.mu.unstarted) != 0 {
+			t.Errorf("left at the end: queues %v, idle %v", w.mu.queues, w.mu.unstarted)
 		}
 	})
 }

@@ -20,6 +20,7 @@ func (w *Workers) Update(req lifecycle.Request) {
 	k := w.mu.workers[req.UID()]
 	switch {
 	case k == nil:
+		// Without a worker, only an orphan has anything to remove.
 		if req.Kind != lifecycle.Remove || req.Orphan != nil {
 			w.addLocked(&req)
 		}
@@ -88,7 +89,7 @@ func (w *Workers) addLocked(req *lifecycle.Request) *worker {
 	if req.Orphan != nil || staticpod.IsStatic(req.Pod) {
 		w.mu.queues[k.fullName] = append(w.mu.queues[k.fullName], k)
 	}
-	w.mu.idle = append(w.mu.idle, k)
+	w.mu.unstarted = append(w.mu.unstarted, k)
 	w.spawn.Notify()
 	return k
 }

@@ -52,7 +52,9 @@ type worker struct {
 	orphan   *lifecycle.Orphan // leftovers to remove; nil if none
 	removed  bool              // the source has removed the pod
 
-	restart *lifecycle.Request // the next instance of this UID
+	// restart is the request that starts the next instance of this UID once this worker has finished.
+	// It is nil unless the source has removed the pod and added it again.
+	restart *lifecycle.Request
 
 	grace      int64     // seconds; 0 unless terminating
 	graceSince time.Time // start of the grace period; zero if not started
@@ -60,7 +62,7 @@ type worker struct {
 	createdAt    time.Time          // when the worker was created
 	begun        bool               // the first step has started
 	cancel       context.CancelFunc // cancels the step in progress; nil if none
-	last         time.Time          // end of the last step
+	lastStepEnd  time.Time          // the next step needs a status that is newer than this
 	failures     int                // consecutive failed steps
 	failure      string             // error of the last step
 	failingSince time.Time          // time of the first consecutive failure; zero if none
@@ -93,8 +95,8 @@ const minGrace = 1
 
 // A delay is how long a worker waits before its next step.
 type delay struct {
-	time   time.Duration
-	failed bool // the last step failed, so minTriggerDelay applies
+	duration time.Duration
+	failed   bool // the last step failed, so minTriggerDelay applies
 }
 
 // accept applies a request to the worker and reports whether the step in progress must be
@@ -132,9 +134,9 @@ func startsTermination(req *lifecycle.Request) bool {
 	}
 }
 
-// shrinkGrace sets the grace period to the shorter of the deletion grace period and the requested period,
-// falling back to the pod's spec. It never extends the period, and reports whether it shortened a period that
-// was already set.
+// shrinkGrace sets the grace period to the shorter of the deletion grace period and the requested period.
+// Without either, the first call uses the pod's spec. shrinkGrace never extends the period. It reports
+// whether it shortened a period that was already set.
 func (k *worker) shrinkGrace(requested *int64) bool {
 	if k.pod == nil {
 		k.grace = minGrace
@@ -157,11 +159,11 @@ func (k *worker) shrinkGrace(requested *int64) bool {
 		return false
 	}
 
-	was := k.grace
-	if seconds := max(*want, minGrace); was == 0 || seconds < was {
+	previous := k.grace
+	if seconds := max(*want, minGrace); previous == 0 || seconds < previous {
 		k.grace = seconds
 		k.graceSince = time.Time{}
-		return was != 0
+		return previous != 0
 	}
 	return false
 }
@@ -185,7 +187,7 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 		mirror: k.mirror,
 		orphan: k.orphan,
 		grace:  k.grace,
-		after:  k.last,
+		after:  k.lastStepEnd,
 		began:  time.Now(),
 		first:  !k.begun,
 	}
@@ -200,7 +202,8 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 			k.graceSince = now
 		}
 		// A retried step does not restart the grace period.
-		j.grace = max(k.grace-int64(now.Sub(k.graceSince)/time.Second), minGrace)
+		elapsed := int64(now.Sub(k.graceSince) / time.Second)
+		j.grace = max(k.grace-elapsed, minGrace)
 	}
 	j.ctx, j.cancel = context.WithCancel(ctx)
 	k.cancel = j.cancel
@@ -217,21 +220,22 @@ func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next del
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	k.cancel = nil
-	k.last = now
+	k.lastStepEnd = now
 	if err != nil {
 		if interrupted {
 			return delay{}, true // a newer request is handled at once
 		}
 		k.failures++
 		w.logFailure(k, j, err)
-		return delay{time: w.untilDeadline(k, j, w.backoff(k)), failed: true}, true
+		return delay{duration: w.untilDeadline(k, j, w.backoff(k)), failed: true}, true
 	}
 
 	w.logRecovery(k)
+	stillSyncing := j.state == lifecycle.Syncing && k.state == lifecycle.Syncing // no termination was requested meanwhile
 	switch {
-	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing && !terminal:
-		return delay{time: w.untilDeadline(k, j, w.resync(k, now))}, true
-	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing:
+	case stillSyncing && !terminal:
+		return delay{duration: w.untilDeadline(k, j, w.resync(k, now))}, true
+	case stillSyncing:
 		k.state = lifecycle.Terminating
 		k.shrinkGrace(nil)
 	case j.state == lifecycle.Terminating:
@@ -241,7 +245,8 @@ func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next del
 			return delay{}, false
 		}
 	case j.state == lifecycle.Terminated && j.orphan == nil && k.removed:
-		k.orphan = remains(k.pod) // the pod was removed, so its logs are not needed
+		// The pod was removed, so its logs are not needed. One more step removes them as an orphan's.
+		k.orphan = remains(k.pod)
 	case j.state == lifecycle.Terminated:
 		w.finishLocked(k, now)
 		return delay{}, false
@@ -264,7 +269,7 @@ func (w *Workers) finishLocked(k *worker, now time.Time) {
 		if k.restart != nil {
 			// Older statuses in the cache belong to the old instance.
 			successor := w.addLocked(k.restart)
-			successor.last = now
+			successor.lastStepEnd = now
 		}
 	}
 	w.ended.Notify()
@@ -304,15 +309,17 @@ func (w *Workers) backoff(k *worker) time.Duration {
 // resync returns the delay before the next sync of a healthy pod.
 func (w *Workers) resync(k *worker, now time.Time) time.Duration {
 	due := now.Add(w.cfg.Resync + spread(w.cfg.Resync/2, k.uid, 0))
-	d := max(due.Truncate(w.cfg.Resync/notify.Slots).Sub(now), w.cfg.Resync) // batch wakeups with other pods
+	aligned := due.Truncate(w.cfg.Resync / notify.Slots) // so that several pods wake up together
+	d := max(aligned.Sub(now), w.cfg.Resync)
 	if at, ok := w.cfg.RetryAt(k.pod); ok {
 		d = min(d, max(at.Sub(now), w.cfg.RetryMin))
 	}
 	return d
 }
 
-// pendingDeadline returns the deadline of pod. It reports false if the step j began after the deadline of the
-// pod version that j syncs, because such a step detects the exceeded deadline by itself.
+// pendingDeadline returns when the activeDeadlineSeconds of pod expire. pod may be a newer version than
+// the step j syncs. The result is false if j began after the deadline of its own version, because such a
+// step detects the exceeded deadline by itself.
 func (w *Workers) pendingDeadline(pod *v1.Pod, j *job) (time.Time, bool) {
 	if j.state != lifecycle.Syncing {
 		return time.Time{}, false
@@ -352,15 +359,16 @@ func spread(d time.Duration, uid types.UID, salt int) time.Duration {
 // sleep waits until the next step is due, a request arrives or Trigger is called. It returns false
 // when ctx is done.
 func (k *worker) sleep(ctx context.Context, p delay) bool {
-	due := time.NewTimer(p.time)
+	due := time.NewTimer(p.duration)
 	defer due.Stop()
 	triggers := k.triggers
-	var floorOver <-chan time.Time
+	var triggerDelayOver <-chan time.Time
 	if p.failed {
-		floor := time.NewTimer(minTriggerDelay)
-		defer floor.Stop()
+		// Ignore triggers until minTriggerDelay has passed.
+		triggerDelay := time.NewTimer(minTriggerDelay)
+		defer triggerDelay.Stop()
 		triggers = nil
-		floorOver = floor.C
+		triggerDelayOver = triggerDelay.C
 	}
 
 	for {
@@ -373,9 +381,9 @@ func (k *worker) sleep(ctx context.Context, p delay) bool {
 			return true
 		case <-due.C:
 			return true
-		case <-floorOver:
+		case <-triggerDelayOver:
 			triggers = k.triggers
-			floorOver = nil
+			triggerDelayOver = nil
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// command runs an exec probe, which succeeds if it exits with 0 in time. The command runs in the
+// probeExec runs an exec probe, which succeeds if it exits with 0 in time. The command runs in the
 // container's environment. $(NAME) expands only variables with a literal value in the spec, because
 // the others are not known here.
-func (h *Handler) command(ctx context.Context, command []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
+func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
 	expanded := slices.Clone(command)
 	for i := range expanded {
 		expanded[i] = criconfig.Expand(expanded[i], func(name string) (string, bool) { return literalEnv(c, name) })

@@ -18,8 +18,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// call runs a gRPC probe, which succeeds if the health service reports SERVING.
-func (h *Handler) call(ctx context.Context, action *v1.GRPCAction, podIP string, timeout time.Duration) (bool, string, error) {
+// probeGRPC runs a gRPC probe, which succeeds if the health service reports SERVING.
+func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, podIP string, timeout time.Duration) (bool, string, error) {
 	host, err := hostOr("", podIP)
 	if err != nil {
 		return false, "", err

@@ -28,9 +28,9 @@ type executor interface {
 // match the upstream kubelet's. It is safe for concurrent use.
 type Handler struct {
 	exec  executor
-	agent string
+	agent string // the User-Agent of HTTP and gRPC probes
 	http  *http.Client
-	h2c   *http.Client
+	h2c   *http.Client // for HTTP/2 without TLS
 }
 
 // NewHandler returns a Handler for a Kubernetes version such as v1.37.2. Its user agent is then
@@ -50,17 +50,17 @@ func agent(version string) string {
 func (h *Handler) Probe(ctx context.Context, probe *v1.Probe, c *v1.Container, containerID, podIP string) (ok bool, output string, err error) {
 	timeout := time.Duration(max(probe.TimeoutSeconds, 1)) * time.Second
 	if probe.Exec != nil {
-		return h.command(ctx, probe.Exec.Command, c, containerID, timeout)
+		return h.probeExec(ctx, probe.Exec.Command, c, containerID, timeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	switch {
 	case probe.HTTPGet != nil:
-		return h.get(ctx, probe.HTTPGet, c, podIP)
+		return h.probeHTTP(ctx, probe.HTTPGet, c, podIP)
 	case probe.TCPSocket != nil:
-		return h.connect(ctx, probe.TCPSocket, c, podIP)
+		return h.probeTCP(ctx, probe.TCPSocket, c, podIP)
 	case probe.GRPC != nil:
-		return h.call(ctx, probe.GRPC, podIP, timeout)
+		return h.probeGRPC(ctx, probe.GRPC, podIP, timeout)
 	default:
 		return false, "", errors.New("the probe has no handler")
 	}
@@ -95,8 +95,8 @@ func portOf(port intstr.IntOrString, c *v1.Container) (int32, error) {
 	return number, nil
 }
 
-// dialer returns a dialer whose connections stay in TIME-WAIT for one second rather than a minute.
-// Many probes would otherwise exhaust the node's ephemeral ports (kubernetes/kubernetes#89898).
+// dialer returns a dialer that sets SO_LINGER to one second on each connection, as upstream's prober
+// does (kubernetes/kubernetes#89898).
 func dialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {

@@ -41,8 +41,8 @@ func httpClient(h2c bool) *http.Client {
 	}}
 }
 
-// get runs an HTTP probe, which succeeds on a 2xx or 3xx status.
-func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Container, podIP string) (bool, string, error) {
+// probeHTTP runs an HTTP probe, which succeeds on a 2xx or 3xx status.
+func (h *Handler) probeHTTP(ctx context.Context, action *v1.HTTPGetAction, c *v1.Container, podIP string) (bool, string, error) {
 	req, err := h.request(ctx, action, c, podIP)
 	if err != nil {
 		return false, "", err

@@ -62,7 +62,8 @@ type Config struct {
 	Metrics  prometheus.Registerer // optional
 	Log      *slog.Logger
 
-	// Frozen reports whether a pod has been frozen at any time since start. It is not probed then.
+	// Frozen reports whether a pod has been frozen, as for a backup, at any time since start. A frozen
+	// pod is not probed, and the result of a probe that overlaps a freeze is discarded.
 	Frozen func(uid types.UID, start time.Time) bool
 }
 
@@ -100,9 +101,11 @@ func (k key) offset(period time.Duration) time.Duration {
 type Prober struct {
 	cfg     Config
 	metrics *metrics
-	began   time.Time // containers started earlier belong to a previous kubelet process
+	// began is when the Prober was created. A container that started earlier was started by a previous
+	// kubelet process.
+	began time.Time
 
-	updates chan types.UID // unbuffered: changed is the queue
+	updates chan types.UID // unbuffered; the field changed queues the updates
 	wake    notify.Signal  // Run has a worker to start or an update to send
 
 	mu        sync.Mutex // guards the fields below
@@ -221,11 +224,11 @@ func (p *Prober) Updates() <-chan types.UID { return p.updates }
 func (p *Prober) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	var offered types.UID
+	var offered types.UID // the update that waits for the receiver; empty if none
 	for {
 		for _, w := range p.takeUnstarted() {
 			wctx, cancel := context.WithCancel(ctx)
-			if !p.arm(w, cancel) {
+			if !p.setCancel(w, cancel) {
 				cancel()
 				continue
 			}
@@ -237,7 +240,7 @@ func (p *Prober) Run(ctx context.Context) error {
 		if offered == "" {
 			offered = p.takeChanged()
 		}
-		var announce chan<- types.UID
+		var announce chan<- types.UID // nil disables the send below
 		if offered != "" {
 			announce = p.updates
 		}
@@ -259,9 +262,9 @@ func (p *Prober) takeUnstarted() []*worker {
 	return taken
 }
 
-// arm stores a worker's cancel function. It returns false if the worker was removed before it
+// setCancel stores a worker's cancel function. It returns false if the worker was removed before it
 // started.
-func (p *Prober) arm(w *worker, cancel context.CancelFunc) bool {
+func (p *Prober) setCancel(w *worker, cancel context.CancelFunc) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w.cancel = cancel

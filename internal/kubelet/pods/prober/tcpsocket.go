@@ -9,8 +9,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// connect runs a TCP probe, which succeeds if a connection can be established.
-func (h *Handler) connect(ctx context.Context, action *v1.TCPSocketAction, c *v1.Container, podIP string) (bool, string, error) {
+// probeTCP runs a TCP probe, which succeeds if a connection can be established.
+func (h *Handler) probeTCP(ctx context.Context, action *v1.TCPSocketAction, c *v1.Container, podIP string) (bool, string, error) {
 	host, err := hostOr(action.Host, podIP)
 	if err != nil {
 		return false, "", err

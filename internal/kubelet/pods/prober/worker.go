@@ -54,8 +54,8 @@ type worker struct {
 	id     string    // the container last seen
 	due    time.Time // time of the next probe
 	paused bool
-	last   bool // the last result
-	streak int  // consecutive occurrences of last
+	lastOK bool // the last result
+	streak int  // how many consecutive probes had that result
 }
 
 func newWorker(p *Prober, name key, pod *v1.Pod, c *v1.Container, probe *v1.Probe) *worker {
@@ -93,13 +93,13 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 	if container.ID != w.id && !w.adopt(container, now) {
 		return poll
 	}
-	if container.State != observed.Running || w.paused || w.blocked() {
+	if container.State != observed.Running || w.paused || w.awaitsStartup() {
 		return poll
 	}
 	if wait := w.due.Sub(now); wait > 0 {
 		return wait
 	}
-	if w.startedBefore(container) { // a static pod's mirror may have arrived since adopt
+	if w.adoptStartupResult(container) { // a static pod's mirror may have arrived since adopt
 		return poll
 	}
 	w.runProbe(ctx, w.ip(status))
@@ -112,7 +112,7 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 // heavy to be run in bursts, and failures are counted at their exact period.
 func (w *worker) nextDue(now time.Time) time.Time {
 	due := now.Add(w.period())
-	if !w.last || w.probe.Exec != nil || w.period() < minAlignedPeriod {
+	if !w.lastOK || w.probe.Exec != nil || w.period() < minAlignedPeriod {
 		return due
 	}
 	return notify.Align(due.Add(-time.Second/2), time.Second, 0)
@@ -121,8 +121,8 @@ func (w *worker) nextDue(now time.Time) time.Time {
 // adopt resets the worker for a new container. It returns false while it is unknown whether that
 // container has already passed its startup probe.
 func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
-	old := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
-	if old && w.key.kind == startup {
+	predatesKubelet := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
+	if predatesKubelet && w.key.kind == startup {
 		if _, known := w.p.cfg.Reported.Get(w.key.uid); !known {
 			return false
 		}
@@ -135,18 +135,19 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	if !c.StartedAt.IsZero() {
 		w.due = c.StartedAt.Add(seconds(w.probe.InitialDelaySeconds))
 	}
-	if old {
+	if predatesKubelet {
 		if spread := now.Add(w.key.offset(w.period())); w.due.Before(spread) {
 			w.due = spread
 		}
 	}
-	w.startedBefore(c)
+	w.adoptStartupResult(c)
 	return true
 }
 
-// startedBefore completes a startup probe whose container a previous kubelet process reported as
-// started, and reports whether it did. Probing again long after startup could kill the container.
-func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
+// adoptStartupResult marks a startup probe as successful if a previous kubelet process reported its
+// container as started. It reports whether it did so. Probing again long after startup could kill the
+// container.
+func (w *worker) adoptStartupResult(c *observed.ContainerStatus) bool {
 	if w.key.kind != startup || c.StartedAt.IsZero() || !c.StartedAt.Before(w.p.began) {
 		return false
 	}
@@ -170,8 +171,8 @@ func reportedStarted(status *v1.PodStatus, name, id string) bool {
 	return false
 }
 
-// blocked reports whether the probe waits for the container's startup probe.
-func (w *worker) blocked() bool {
+// awaitsStartup reports whether the probe waits for the container's startup probe.
+func (w *worker) awaitsStartup() bool {
 	if w.key.kind == startup || w.c.StartupProbe == nil {
 		return false
 	}
@@ -214,10 +215,10 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 	if err != nil {
 		return // an unknown result changes nothing
 	}
-	if ok != w.last {
+	if ok != w.lastOK {
 		w.streak = 0
 	}
-	w.last = ok
+	w.lastOK = ok
 	w.streak++
 	threshold := w.probe.FailureThreshold
 	if ok {

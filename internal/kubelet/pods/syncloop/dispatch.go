@@ -16,7 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// handleDelivery merges a delivery into the desired pods and dispatches the resulting updates.
+// handleDelivery merges a delivery into the desired pods and dispatches the resulting updates. A delivery
+// is one report from a source of pods, such as the API server or the manifest directory.
 func (l *Loop) handleDelivery(d desired.Delivery) {
 	for _, u := range l.cfg.Desired.Merge(d, time.Now()) {
 		if len(u.Pods) > 0 {
@@ -31,7 +32,8 @@ func (l *Loop) handleDelivery(d desired.Delivery) {
 	l.admitResizes()
 	l.emitProblemEvents()
 	l.publish()
-	if l.lastMirrorSync != (mirrorState{l.staticVersion, l.allSeen()}) {
+	current := mirrorState{staticVersion: l.staticVersion, allSeen: l.allSeen()}
+	if l.lastMirrorSync != current {
 		l.setMirrors()
 	}
 	if l.allSeen() {
@@ -61,6 +63,7 @@ func (l *Loop) dispatch(u desired.Update) {
 	}
 }
 
+// split separates the mirror pods from the pods that the node runs.
 func split(pods []*v1.Pod) (own, mirrors []*v1.Pod) {
 	for _, p := range pods {
 		if staticpod.IsMirror(p) {
@@ -73,8 +76,8 @@ func split(pods []*v1.Pod) (own, mirrors []*v1.Pod) {
 }
 
 // add handles new pods. Running pods go first, so that their resources count when the others are
-// admitted; the rest are ordered by age, as upstream does. Restored pods were admitted by a
-// previous kubelet process and skip admission.
+// admitted; the rest are ordered by age, as upstream does. restored is true for pods from the
+// checkpoint. A previous kubelet process admitted these pods, so they skip admission.
 func (l *Loop) add(pods []*v1.Pod, restored bool) {
 	running := l.running()
 	pods = slices.Clone(pods)
@@ -106,7 +109,7 @@ func (l *Loop) add(pods []*v1.Pod, restored bool) {
 // name that have no worker, because a previous kubelet process created them.
 func (l *Loop) create(p *v1.Pod) {
 	if staticpod.IsStatic(p) {
-		known := l.states()
+		known := l.workerStates()
 		for _, o := range l.cfg.Runtime.Pods() {
 			sameName := o.Namespace == p.Namespace && o.Name == p.Name
 			if !sameName || o.UID == p.UID || l.pods[o.UID] != nil {
@@ -121,6 +124,7 @@ func (l *Loop) create(p *v1.Pod) {
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: p, Mirror: l.mirrorOf(p)})
 }
 
+// update handles a new version of a desired pod.
 func (l *Loop) update(p *v1.Pod) {
 	l.observe(p)
 	p = l.allocated(p)
@@ -166,6 +170,8 @@ func (l *Loop) reconcile(p *v1.Pod) {
 	}
 }
 
+// remove handles a pod that its source has removed. Its termination is deferred while pods that depend
+// on it are terminating.
 func (l *Loop) remove(p *v1.Pod) {
 	l.deletePod(p)
 	delete(l.rejected, p.UID)
@@ -191,10 +197,10 @@ func (l *Loop) admit(p *v1.Pod) bool {
 	}
 
 	l.pendingAdmission.Delete(p.UID)
-	was, before := l.rejected[p.UID]
+	previous, wasRejected := l.rejected[p.UID]
 	if v.Reason == "" || len(v.Preempt) > 0 {
 		l.startPreemption(p, v)
-		if before {
+		if wasRejected {
 			delete(l.rejected, p.UID)
 			l.cfg.Statuses.Admit(p.UID)
 			l.cfg.Log.Info("previously rejected pod admitted", "pod", fullName(p), "podUID", p.UID)
@@ -202,10 +208,10 @@ func (l *Loop) admit(p *v1.Pod) bool {
 		return true
 	}
 
-	now := rejection{v.Reason, v.Message}
-	l.rejected[p.UID] = now
-	if before && was == now {
-		return false
+	current := rejection{v.Reason, v.Message}
+	l.rejected[p.UID] = current
+	if wasRejected && previous == current {
+		return false // this rejection has been reported already
 	}
 
 	l.cfg.Log.Warn("pod rejected", "pod", fullName(p), "podUID", p.UID, "reason", v.Reason, "detail", v.Message)
@@ -248,7 +254,7 @@ func (l *Loop) retryPendingAdmissions() {
 
 // active returns the pods that use node resources, other than except.
 func (l *Loop) active(except *v1.Pod) []*v1.Pod {
-	states := l.states()
+	states := l.workerStates()
 	var active []*v1.Pod
 	for uid, p := range l.pods {
 		_, rejected := l.rejected[uid]
@@ -289,7 +295,7 @@ func (l *Loop) handleMirrors(op desired.Op, mirrors []*v1.Pod) {
 		return
 	}
 	terminating := map[string][]*v1.Pod{}
-	for _, p := range l.terminating(lifecycle.Finished) {
+	for _, p := range l.removedStaticUpTo(lifecycle.Finished) {
 		terminating[fullName(p)] = append(terminating[fullName(p)], p)
 	}
 
@@ -298,7 +304,7 @@ func (l *Loop) handleMirrors(op desired.Op, mirrors []*v1.Pod) {
 		name := fullName(m)
 		if op != desired.OpRemove {
 			l.mirrors[name] = m
-		} else if now := l.mirrors[name]; now != nil && now.UID == m.UID { // unless it was already replaced
+		} else if current := l.mirrors[name]; current != nil && current.UID == m.UID { // unless it was already replaced
 			delete(l.mirrors, name)
 		}
 		if p := l.static[name]; p != nil {
@@ -312,9 +318,9 @@ func (l *Loop) handleMirrors(op desired.Op, mirrors []*v1.Pod) {
 	}
 }
 
-// terminating returns the static pods that were removed from their source and whose workers are not
-// past the state last.
-func (l *Loop) terminating(last lifecycle.State) []*v1.Pod {
+// removedStaticUpTo returns the static pods that were removed from their source and whose workers are in the
+// state last or in an earlier state.
+func (l *Loop) removedStaticUpTo(last lifecycle.State) []*v1.Pod {
 	var terminating []*v1.Pod
 	for _, info := range l.cfg.Workers.Snapshot() {
 		if p := info.Pod; p != nil && info.Removed && info.State <= last && staticpod.IsStatic(p) {
@@ -332,18 +338,19 @@ func (l *Loop) setMirrors() {
 	l.cfg.Mirrors.Set(static, l.removedStaticPods(), mirrors, l.allSeen())
 }
 
+// allSeen reports whether every source has delivered its full set of pods.
 func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }
 
 func (l *Loop) problems() []health.Problem {
 	var problems []health.Problem
-	for _, f := range l.cfg.Desired.Conflicts() {
+	for _, conflict := range l.cfg.Desired.Conflicts() {
 		problems = append(problems, health.Problem{
 			Code:     health.PodConflict,
 			Severity: health.Error,
-			Object:   health.Pod(f.Pod.Namespace, f.Pod.Name),
-			Message:  f.Message,
-			Since:    l.emitted[keyOf(f)],
-			Source:   f.Source,
+			Object:   health.Pod(conflict.Pod.Namespace, conflict.Pod.Name),
+			Message:  conflict.Message,
+			Since:    l.emitted[keyOf(conflict)],
+			Source:   conflict.Source,
 		})
 	}
 	for uid, r := range l.resizes {
@@ -356,20 +363,22 @@ func (l *Loop) problems() []health.Problem {
 
 // emitProblemEvents emits an event for each new problem.
 func (l *Loop) emitProblemEvents() {
-	now := map[problemKey]time.Time{}
-	for _, f := range l.cfg.Desired.Conflicts() {
-		key := keyOf(f)
+	current := map[problemKey]time.Time{}
+	for _, conflict := range l.cfg.Desired.Conflicts() {
+		key := keyOf(conflict)
 		since, emitted := l.emitted[key]
 		if !emitted {
 			since = time.Now()
-			l.cfg.Log.Warn("ignoring conflicting pod", "pod", fullName(f.Pod), "source", f.Source, "detail", f.Message)
-			l.cfg.Recorder.Event(f.Pod, v1.EventTypeWarning, reason.FailedValidation, f.Message)
+			l.cfg.Log.Warn("ignoring conflicting pod", "pod", fullName(conflict.Pod), "source", conflict.Source, "detail", conflict.Message)
+			l.cfg.Recorder.Event(conflict.Pod, v1.EventTypeWarning, reason.FailedValidation, conflict.Message)
 		}
-		now[key] = since
+		current[key] = since
 	}
-	l.emitted = now
+	l.emitted = current
 }
 
-func keyOf(f desired.Conflict) problemKey { return problemKey{f.Source, f.Message, f.Pod.UID} }
+func keyOf(conflict desired.Conflict) problemKey {
+	return problemKey{conflict.Source, conflict.Message, conflict.Pod.UID}
+}
 
 func fullName(p *v1.Pod) string { return p.Namespace + "/" + p.Name }

@@ -14,8 +14,9 @@ import (
 )
 
 // housekeep reconciles all actual state with the desired state, which repairs whatever a lost or
-// early message left behind. orphans is false when a finished worker triggers the call, because the
-// runtime's pod list lags slightly and would still show that pod.
+// early message left behind. If orphans is true, it also terminates the pods that only the runtime
+// knows. orphans is false when a finished worker triggers the call, because the runtime's pod list lags
+// slightly and would still show that worker's pod.
 func (l *Loop) housekeep(orphans bool) {
 	l.retryRejected()
 	if len(l.resizes) > 0 {
@@ -36,10 +37,10 @@ func (l *Loop) housekeep(orphans bool) {
 	if orphans {
 		l.terminateOrphans()
 	}
-	states := l.states()
+	states := l.workerStates()
 	l.cfg.Store.Forget(func(uid types.UID) bool {
-		_, working := states[uid]
-		return working || l.pods[uid] != nil
+		_, hasWorker := states[uid]
+		return hasWorker || l.pods[uid] != nil
 	})
 	l.setMirrors()
 	l.sweep.Notify()
@@ -57,9 +58,9 @@ func (l *Loop) retryRejected() {
 // addMissing starts desired pods that have no worker. That happens when a UID is added again after
 // its previous instance has finished.
 func (l *Loop) addMissing() {
-	states := l.states()
+	states := l.workerStates()
 	for uid, p := range l.pods {
-		if _, working := states[uid]; working {
+		if _, hasWorker := states[uid]; hasWorker {
 			continue
 		}
 		_, rejected := l.rejected[uid]
@@ -73,7 +74,7 @@ func (l *Loop) addMissing() {
 // waits for its dependencies is not an orphan: the runtime may have its containers from before a
 // reboot, and its files must be retained.
 func (l *Loop) terminateOrphans() {
-	states := l.states()
+	states := l.workerStates()
 	for _, o := range l.cfg.Runtime.Pods() {
 		_, hasWorker := states[o.UID]
 		isDesired := l.pods[o.UID] != nil
@@ -93,7 +94,8 @@ func orphan(o *observed.Pod) lifecycle.Request {
 	}
 }
 
-func (l *Loop) states() map[types.UID]lifecycle.Info {
+// workerStates returns the state of each pod that has a worker.
+func (l *Loop) workerStates() map[types.UID]lifecycle.Info {
 	states := map[types.UID]lifecycle.Info{}
 	for _, info := range l.cfg.Workers.Snapshot() {
 		states[info.UID] = info
@@ -105,14 +107,14 @@ func (l *Loop) states() map[types.UID]lifecycle.Info {
 func (l *Loop) running() sets.Set[types.UID] {
 	running := sets.New[types.UID]()
 	for _, p := range l.cfg.Runtime.Pods() {
-		if runs(&p) {
+		if isRunning(&p) {
 			running.Insert(p.UID)
 		}
 	}
 	return running
 }
 
-func runs(p *observed.Pod) bool {
+func isRunning(p *observed.Pod) bool {
 	for i := range p.Containers {
 		if p.Containers[i].State == observed.Running {
 			return true
@@ -128,7 +130,7 @@ func runs(p *observed.Pod) bool {
 
 // runSweeper calls Config.Sweep on each signal until ctx is done.
 func (l *Loop) runSweeper(ctx context.Context) {
-	failure := ""
+	lastError := ""
 	for {
 		select {
 		case <-ctx.Done():
@@ -139,31 +141,31 @@ func (l *Loop) runSweeper(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case err == nil && failure != "":
+		case err == nil && lastError != "":
 			l.cfg.Log.Info("cleanup of orphaned pods recovered")
-			failure = ""
-		case err != nil && err.Error() != failure:
+			lastError = ""
+		case err != nil && err.Error() != lastError:
 			l.cfg.Log.Warn("cannot clean up orphaned pods; retrying", "err", err)
 			if l.cfg.Node != nil {
 				l.cfg.Recorder.Event(l.cfg.Node, v1.EventTypeWarning, reason.ContainerGCFailed, err.Error())
 			}
-			failure = err.Error()
+			lastError = err.Error()
 		}
 	}
 }
 
-// known returns a predicate for the pods that must not be swept: those with a worker, desired pods
-// that may get one later, and those that still exist in the runtime and so may still use their
-// files.
+// known returns a predicate for the pods whose files Config.Sweep must not remove. These are the pods
+// with a worker, the desired pods, which may get a worker later, and the pods that still exist in the
+// runtime and so may still use their files.
 func (l *Loop) known() func(uid types.UID) bool {
 	known := sets.New[types.UID]()
 	for _, o := range l.cfg.Runtime.Pods() {
 		known.Insert(o.UID)
 	}
 	l.mu.Lock()
-	wanted := l.mu.pods
+	desiredPods := l.mu.pods
 	l.mu.Unlock()
-	for _, p := range wanted {
+	for _, p := range desiredPods {
 		known.Insert(p.UID)
 	}
 	return func(uid types.UID) bool { return known.Has(uid) || l.cfg.Known(uid) }

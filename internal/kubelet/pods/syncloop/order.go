@@ -45,7 +45,7 @@ func (l *Loop) start(p *v1.Pod) {
 // runsNamed reports whether the runtime is running any pod with the namespace and name of p.
 func (l *Loop) runsNamed(p *v1.Pod) bool {
 	for _, o := range l.cfg.Runtime.Pods() {
-		if o.Namespace == p.Namespace && o.Name == p.Name && runs(&o) {
+		if o.Namespace == p.Namespace && o.Name == p.Name && isRunning(&o) {
 			return true
 		}
 	}
@@ -56,7 +56,7 @@ func (l *Loop) runsNamed(p *v1.Pod) bool {
 // state has changed.
 func (l *Loop) syncOrder() (changed bool) {
 	changed = l.checkPreemptions()
-	for uid, t := range l.awaitingDependencies {
+	for uid, wait := range l.awaitingDependencies {
 		p := l.pods[uid]
 		if p == nil {
 			delete(l.awaitingDependencies, uid)
@@ -70,8 +70,8 @@ func (l *Loop) syncOrder() (changed bool) {
 			changed = true
 			continue
 		}
-		if why != t.why {
-			t.why = why
+		if why != wait.why {
+			wait.why = why
 			changed = true
 			l.reportDependencyWait(p, why)
 		}
@@ -115,7 +115,7 @@ func (l *Loop) hasTerminatingDependents(p *v1.Pod) bool {
 			return true
 		}
 	}
-	for _, other := range l.terminating(lifecycle.Terminated - 1) {
+	for _, other := range l.removedStaticUpTo(lifecycle.Terminated - 1) {
 		if startorder.DependsOn(other, p) {
 			return true
 		}
@@ -125,14 +125,14 @@ func (l *Loop) hasTerminatingDependents(p *v1.Pod) bool {
 
 func (l *Loop) dependencyProblems() []health.Problem {
 	var problems []health.Problem
-	for uid, t := range l.awaitingDependencies {
-		if p := l.pods[uid]; p != nil && t.why.Message != "" {
+	for uid, wait := range l.awaitingDependencies {
+		if p := l.pods[uid]; p != nil && wait.why.Message != "" {
 			problems = append(problems, health.Problem{
 				Code:     health.DependencyNotReady,
 				Severity: health.Error,
 				Object:   health.Pod(p.Namespace, p.Name),
-				Message:  t.why.Message,
-				Since:    t.since,
+				Message:  wait.why.Message,
+				Since:    wait.since,
 			})
 		}
 	}
@@ -142,5 +142,5 @@ func (l *Loop) dependencyProblems() []health.Problem {
 // removedStaticPods returns the static pods that were removed from their source and have not
 // finished yet.
 func (l *Loop) removedStaticPods() []*v1.Pod {
-	return slices.AppendSeq(l.terminating(lifecycle.Finished-1), maps.Values(l.deferredStops))
+	return slices.AppendSeq(l.removedStaticUpTo(lifecycle.Finished-1), maps.Values(l.deferredStops))
 }

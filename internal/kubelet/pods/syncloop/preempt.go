@@ -28,8 +28,8 @@ const minPreemptionWait = 10 * time.Second
 
 // A preemption is the state of an admitted pod that waits for its victims to terminate.
 type preemption struct {
-	terminating []types.UID
-	until       time.Time // the pod starts at this time even if victims remain
+	victims []types.UID
+	until   time.Time // the pod starts at this time even if victims remain
 }
 
 // startPreemption kills the victims named by v and makes p wait for them.
@@ -37,11 +37,12 @@ func (l *Loop) startPreemption(p *v1.Pod, v Verdict) {
 	if len(v.Preempt) == 0 {
 		return
 	}
-	states := l.states()
+	states := l.workerStates()
 	r := &preemption{until: time.Now().Add(minPreemptionWait)}
 	for _, victim := range v.Preempt {
-		r.terminating = append(r.terminating, victim.UID)
-		if at := time.Now().Add(graceOf(victim) * 3 / 2); at.After(r.until) {
+		r.victims = append(r.victims, victim.UID)
+		timeout := graceOf(victim) * 3 / 2
+		if at := time.Now().Add(timeout); at.After(r.until) {
 			r.until = at
 		}
 		l.preempt(p, victim, states[victim.UID], v.Resource)
@@ -49,7 +50,7 @@ func (l *Loop) startPreemption(p *v1.Pod, v Verdict) {
 	l.awaitingPreemption[p.UID] = r
 }
 
-// preempt kills one victim. A victim that is itself still waiting to start loses its place.
+// preempt kills one victim. A victim that is itself still waiting to start is never started.
 func (l *Loop) preempt(p, victim *v1.Pod, info lifecycle.Info, resourceName string) {
 	if info.State >= lifecycle.Terminating {
 		return // already terminating
@@ -69,14 +70,14 @@ func (l *Loop) checkPreemptions() (changed bool) {
 	if len(l.awaitingPreemption) == 0 {
 		return false
 	}
-	states := l.states()
+	states := l.workerStates()
 	for uid, r := range l.awaitingPreemption {
 		p := l.pods[uid]
-		waits := slices.ContainsFunc(r.terminating, func(other types.UID) bool {
-			info, working := states[other]
-			return working && info.State < lifecycle.Terminated
+		victimsRemain := slices.ContainsFunc(r.victims, func(other types.UID) bool {
+			info, hasWorker := states[other]
+			return hasWorker && info.State < lifecycle.Terminated
 		})
-		if p != nil && waits && time.Now().Before(r.until) {
+		if p != nil && victimsRemain && time.Now().Before(r.until) {
 			continue
 		}
 		delete(l.awaitingPreemption, uid)

@@ -47,28 +47,28 @@ func (l *Loop) publish() {
 // published returns the desired pods ordered by namespace and name, given the previous list and the
 // pods touched since. It does not modify before, which readers may still use. A few changes cost a
 // copy rather than a sort.
-func published(before []*v1.Pod, wanted map[types.UID]*v1.Pod, touched []*v1.Pod) []*v1.Pod {
+func published(before []*v1.Pod, byUID map[types.UID]*v1.Pod, touched []*v1.Pod) []*v1.Pod {
 	if len(touched) == 0 {
 		return before
 	}
 	if len(touched) > len(before)/8 {
-		return slices.SortedFunc(maps.Values(wanted), byName)
+		return slices.SortedFunc(maps.Values(byUID), byName)
 	}
-	now := slices.Clone(before)
+	list := slices.Clone(before)
 	for _, p := range touched {
-		i, found := slices.BinarySearchFunc(now, p, byName)
-		switch want := wanted[p.UID]; {
+		i, found := slices.BinarySearchFunc(list, p, byName)
+		switch want := byUID[p.UID]; {
 		case want == nil || byName(want, p) != 0: // removed or renamed
 			if found {
-				now = slices.Delete(now, i, i+1)
+				list = slices.Delete(list, i, i+1)
 			}
 		case found:
-			now[i] = want
+			list[i] = want
 		default:
-			now = slices.Insert(now, i, want)
+			list = slices.Insert(list, i, want)
 		}
 	}
-	return now
+	return list
 }
 
 func byName(a, b *v1.Pod) int {

@@ -111,6 +111,7 @@ func (l *Loop) admitResizes() {
 	}
 }
 
+// A rank contains the properties by which admitResizes orders the resizes.
 type rank struct {
 	grows      bool
 	priority   int32
@@ -141,7 +142,12 @@ func (r rank) compare(s rank) int {
 			return 1
 		}
 	}
-	return cmp.Or(falseFirst(r.grows, s.grows), cmp.Compare(s.priority, r.priority), falseFirst(s.guaranteed, r.guaranteed), r.since.Compare(s.since))
+	return cmp.Or(
+		falseFirst(r.grows, s.grows),           // resizes that do not grow first
+		cmp.Compare(s.priority, r.priority),    // then the higher priority
+		falseFirst(s.guaranteed, r.guaranteed), // then Guaranteed pods
+		r.since.Compare(s.since),               // then the older request
+	)
 }
 
 func (l *Loop) admitResize(uid types.UID, r *resize) {
@@ -166,21 +172,22 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 func (l *Loop) postponeResize(r *resize, conditionReason, eventReason, message string) {
 	p := r.wanted
 	uid := r.wanted.UID
-	now := allocation.Pending{Reason: conditionReason, Message: message, Generation: p.Generation}
-	if r.pending == now {
+	pending := allocation.Pending{Reason: conditionReason, Message: message, Generation: p.Generation}
+	if r.pending == pending {
 		return
 	}
-	if r.pending.Generation != now.Generation || r.pending.Reason != now.Reason {
-		l.cfg.Log.Warn("pod resize is pending", "pod", fullName(p), "podUID", uid, "reason", now.Reason, "detail", message)
-		l.cfg.Recorder.Event(p, v1.EventTypeWarning, eventReason, allocation.EventMessage(now.Reason, p, message))
+	if r.pending.Generation != pending.Generation || r.pending.Reason != pending.Reason {
+		l.cfg.Log.Warn("pod resize is pending", "pod", fullName(p), "podUID", uid, "reason", pending.Reason, "detail", message)
+		l.cfg.Recorder.Event(p, v1.EventTypeWarning, eventReason, allocation.EventMessage(pending.Reason, p, message))
 	}
-	emitted := r.pending.Generation
-	r.pending = now
-	l.cfg.Resizes.SetPending(p, &now)
-	if emitted == now.Generation || l.waitsToStart(uid) {
+	sameGeneration := r.pending.Generation == pending.Generation
+	r.pending = pending
+	l.cfg.Resizes.SetPending(p, &pending)
+	if sameGeneration || l.waitsToStart(uid) {
 		l.cfg.Workers.Trigger(uid)
 		return
 	}
+	// The resize is decided now, so the worker gets the new generation, still with the old resources.
 	current := allocation.Preserve(p, l.pods[uid])
 	l.setPod(current)
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: current})

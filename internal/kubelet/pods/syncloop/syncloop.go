@@ -71,7 +71,8 @@ type statusStore interface {
 	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
 
-// runtime is the result of the last relist. No method blocks.
+// runtime is the result of the last relist, the periodic listing of the container runtime's pods. No
+// method blocks.
 type runtime interface {
 	Pods() []observed.Pod
 	Healthy() error // nil after the first relist, for as long as relists succeed
@@ -176,18 +177,18 @@ type Loop struct {
 	sweep      notify.Signal         // wakes the sweeper
 
 	synced     chan struct{} // closed by markSynced
-	markSynced func()        // called once every source has been applied
+	markSynced func()        // called once the pods of every source have been applied
 
 	// Accessed only by Run's goroutine.
 	pods                 map[types.UID]*v1.Pod // desired pods with their allocated resources; no mirror pods
 	static               map[string]*v1.Pod    // the static pods in pods, by namespace/name
-	touched              []*v1.Pod             // added to, changed in or removed from pods since the last publish
+	touched              []*v1.Pod             // the pods that were added, changed or removed since the last publish
 	mirrors              map[string]*v1.Pod    // by namespace/name
 	staticVersion        int                   // incremented on each change to static or mirrors
-	lastMirrorSync       mirrorState           // as of the last setMirrors
+	lastMirrorSync       mirrorState           // the state at the last call of setMirrors
 	rejected             map[types.UID]rejection
-	pendingAdmission     sets.Set[types.UID]           // Admit returned Wait
-	resizes              map[types.UID]*resize         // requested, not allocated
+	pendingAdmission     sets.Set[types.UID]           // pods for which Config.Admit returned Wait
+	resizes              map[types.UID]*resize         // resizes that are requested and not allocated yet
 	awaitingDependencies map[types.UID]*dependencyWait // admitted, waiting for other pods to be ready
 	awaitingPreemption   map[types.UID]*preemption     // admitted, waiting for victims to terminate
 	deferredStops        map[types.UID]*v1.Pod         // removed from their source, waiting for dependents to terminate
@@ -295,6 +296,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
+// waitForList waits for the first successful relist. It returns false if ctx is done.
 func (l *Loop) waitForList(ctx context.Context) bool {
 	poll := time.NewTicker(l.cfg.ListPoll)
 	defer poll.Stop()
