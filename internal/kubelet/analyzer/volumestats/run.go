@@ -149,30 +149,45 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (unmounted bool) {
 		known = map[string]*volume{}
 		a.mu.pods[pod.UID] = known
 	}
-	if len(known) == len(pod.Spec.Volumes) && allHavePaths(known) {
+	if allHavePaths(pod, known) {
 		return false
 	}
 
 	mounted := a.cfg.Paths.Paths(pod.UID)
 	for i := range pod.Spec.Volumes {
-		name := pod.Spec.Volumes[i].Name
-		path, ok := mounted[name]
+		spec := &pod.Spec.Volumes[i]
+		if podvolumes.ByRuntime(spec) {
+			continue
+		}
+		path, ok := mounted[spec.Name]
 		if !ok {
 			unmounted = true
 			continue
 		}
-		if known[name] == nil {
-			known[name] = &volume{}
+
+		v := known[spec.Name]
+		if v == nil {
+			v = &volume{}
+			known[spec.Name] = v
 		}
-		known[name].path = path
+		if v.path != path {
+			v.path = path
+			v.measuring = false // handleResult drops the result for the old path
+		}
 	}
 	return unmounted
 }
 
-// allHavePaths reports whether every volume has a path. Restored volumes start without one.
-func allHavePaths(known map[string]*volume) bool {
-	for _, v := range known {
-		if v.path == "" {
+// allHavePaths reports whether known has a path for every volume that the kubelet mounts for the pod.
+// A volume whose stats were restored from the disk starts without a path.
+func allHavePaths(pod *v1.Pod, known map[string]*volume) bool {
+	for i := range pod.Spec.Volumes {
+		spec := &pod.Spec.Volumes[i]
+		if podvolumes.ByRuntime(spec) {
+			continue
+		}
+		v := known[spec.Name]
+		if v == nil || v.path == "" {
 			return false
 		}
 	}

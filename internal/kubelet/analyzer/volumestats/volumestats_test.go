@@ -50,6 +50,26 @@ func TestFirstMeasurementIsImmediate(t *testing.T) {
 	})
 }
 
+// The runtime mounts an image volume, so the analyzer must not poll for its path.
+func TestImageVolumeIsNotAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		p := pod("u", "data", "image")
+		p.Spec.Volumes[1].VolumeSource = v1.VolumeSource{Image: &v1.ImageVolumeSource{Reference: "app"}}
+		w.pods = []*v1.Pod{p}
+		w.hidden["/u/image"] = true
+		a, stop := run(t, w.config())
+		defer stop()
+		advance(0)
+
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.updateLocked(p) {
+			t.Error("the pod counts as having a volume that is not mounted yet")
+		}
+	})
+}
+
 // An emptyDir's capacity is its sizeLimit. Its available space is the smaller of the remaining
 // limit and the free disk space.
 func TestSizeIsTheLimit(t *testing.T) {
