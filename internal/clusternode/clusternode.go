@@ -92,12 +92,14 @@ type Config struct {
 
 // A Node is one node of a cluster.
 type Node struct {
-	cfg       Config
-	log       *slog.Logger
-	metrics   *prometheus.Registry
-	release   func() error // unlocks the root directory; nil until it is locked
-	identity  *certmanager.Identity
-	clients   func() *x509.CertPool // client CAs of the kubelet API; nil disables client certificate authentication
+	cfg      Config
+	log      *slog.Logger
+	metrics  *prometheus.Registry
+	release  func() error // unlocks the root directory; nil until it is locked
+	identity *certmanager.Identity
+	// clientCAs returns the CAs of the kubelet API's clients. If it is nil, clients cannot
+	// authenticate with certificates.
+	clientCAs func() *x509.CertPool
 	sockets   sockets
 	kubelet   *kubelet.Kubelet
 	manifests *manifestdir.Dir // nil unless configured
@@ -133,11 +135,11 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 
-	agent, err := n.kubeletConfig()
+	kubeletCfg, err := n.kubeletConfig()
 	if err != nil {
 		return nil, err
 	}
-	n.kubelet, err = kubelet.New(agent)
+	n.kubelet, err = kubelet.New(kubeletCfg)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +156,7 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		HealthListener:    n.sockets.health,
 		ReadOnlyListeners: n.sockets.readOnly,
 		Certificate:       n.identity.Certificate,
-		ClientCAs:         n.clients,
+		ClientCAs:         n.clientCAs,
 		CgroupDriver:      n.cfg.Kubelet.CgroupDriver,
 		LogLinks:          n.cfg.LogLinks,
 		ImageCredentials:  n.imageCredentials,
@@ -222,7 +224,7 @@ func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *in
 	config.QPS = float32(*qps)
 	config.Burst = int(burst)
 	if config.QPS == 0 {
-		config.QPS = -1
+		config.QPS = -1 // For client-go, 0 selects a default limit, and a negative value disables it.
 	}
 	config.Wrap(requests.Wrap)
 	config.Wrap(retryafter.Jitter)
@@ -257,7 +259,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	components.Add("handover", resizes.Run)
 	components.Add("kubelet", n.kubelet.Run)
-	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")}).Run)
+	heap := heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")})
+	components.Add("heap", heap.Run)
 	if n.manifests != nil {
 		components.Add("static pod directory", n.manifests.Run)
 	}

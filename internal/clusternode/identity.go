@@ -13,7 +13,7 @@ import (
 func (n *Node) openIdentity() (err error) {
 	k := n.cfg.Kubelet
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
-		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).CertPool
+		n.clientCAs = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).CertPool
 	}
 	n.identity, err = certmanager.New(certmanager.Config{
 		Node:            n.cfg.Name,

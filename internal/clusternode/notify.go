@@ -12,7 +12,8 @@ import (
 func (n *Node) notifier() *sdnotify.Notifier {
 	ready := make(chan struct{})
 	close(ready)
-	started := false // the sync loop has run; only the notifier's goroutine uses it
+	// started is set once the kubelet has been healthy. Only the notifier's goroutine uses it.
+	started := false
 	cfg := n.cfg.Notify
 	cfg.Ready = ready
 	cfg.Log = n.log.With("component", "servicemanager")

@@ -59,11 +59,12 @@ func resolve(ctx context.Context, host string) (string, error) {
 		return "", err
 	}
 	first := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Unmap().Is4() })
+	// Without an IPv4 address, the index is -1 and the first address is used.
 	return all[max(0, first)].Unmap().String(), nil
 }
 
 // listen listens on an address that the host may not have yet: a pod bridge is created with the
-// first pod.
+// first pod. addressField and portField name the configuration fields in errors.
 func listen(ctx context.Context, addressField, address, portField string, port int32) (net.Listener, error) {
 	addr, err := netip.ParseAddr(address)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 
 // adoptUpstream makes the kubelet continue from the state of an upstream kubelet, if one has used
 // the root directory.
-func (c *Config) adoptUpstream(agent *kubelet.Config) error {
+func (c *Config) adoptUpstream(cfg *kubelet.Config) error {
 	if !handover.UsedByUpstream(c.Root) {
 		return nil
 	}
@@ -29,8 +29,9 @@ func (c *Config) adoptUpstream(agent *kubelet.Config) error {
 	if err != nil {
 		return err
 	}
-	agent.AdoptedUID = static.Adopt
-	agent.DeviceCheckpointDir = c.DevicePluginDir // upstream's is there whatever its root directory
+	cfg.AdoptedUID = static.Adopt
+	// Upstream writes its device checkpoint to the device plugin directory, whatever its root directory.
+	cfg.DeviceCheckpointDir = c.DevicePluginDir
 	return nil
 }
 
@@ -67,9 +68,10 @@ func (c *Config) CheckHandover(ctx context.Context) (findings []string, err erro
 	if err != nil {
 		return findings, err
 	}
-	ofStatic, errStatic := handover.CheckStaticPods(static, kubelet.NewCheck(c.Name, c.Kubelet.AllowedUnsafeSysctls...), c.Kubelet.PodLogsDir)
-	ofAPI, errAPI := c.checkCluster(ctx)
-	return slices.Concat(findings, ofStatic, ofAPI), errors.Join(errStatic, errAPI)
+	checkManifest := kubelet.NewCheck(c.Name, c.Kubelet.AllowedUnsafeSysctls...)
+	staticFindings, errStatic := handover.CheckStaticPods(static, checkManifest, c.Kubelet.PodLogsDir)
+	clusterFindings, errCluster := c.checkCluster(ctx)
+	return slices.Concat(findings, staticFindings, clusterFindings), errors.Join(errStatic, errCluster)
 }
 
 // checkCluster checks the version of the control plane, and the node's pods in the API.
@@ -82,7 +84,7 @@ func (c *Config) checkCluster(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 
-	config.QPS = -1 // the requests are sequential
+	config.QPS = -1 // The requests are sequential, so they need no rate limit.
 	client, err := kubeapi.New(config)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ func (c *Config) Validate() error {
 		errs = append(errs, errors.New("--bootstrap-kubeconfig needs --kubeconfig, the file that it writes"))
 	}
 	if (c.ProviderConfig == "") != (c.ProviderBinDir == "") {
+		// With only one of the two settings, providers returns its error without reading a file.
 		_, err := providers(*c)
 		errs = append(errs, err)
 	}
@@ -36,8 +37,9 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkMode checks a node without an API server. Without any source it would only remove the pods
-// that it finds, which is more likely a forgotten flag than the intention.
+// checkMode checks the settings of a node that has no API server. It rejects a node that has no
+// static pod directory or URL either. Such a node would only remove the pods that it finds, so a
+// flag was probably forgotten.
 func (n *Node) checkMode() error {
 	k := n.cfg.Kubelet
 	if n.cfg.Kubeconfig != "" {
@@ -78,7 +80,8 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 	if c.Kubeconfig != "" {
 		flag := "--kubeconfig"
 		_, _, err := certmanager.LoadKubeconfig(c.Kubeconfig)
-		if isUnavailable(err) && !errors.Is(err, fs.ErrPermission) && c.Bootstrap != "" {
+		isMissing := isUnavailable(err) && !errors.Is(err, fs.ErrPermission)
+		if isMissing && c.Bootstrap != "" {
 			flag = "--bootstrap-kubeconfig"
 			_, _, err = certmanager.LoadKubeconfig(c.Bootstrap)
 		}
@@ -90,10 +93,11 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 	}
 	if c.ProviderConfig != "" && c.ProviderBinDir != "" {
 		_, err := providers(*c)
+		// The error of providers begins with the flag, which record would repeat.
 		record("--image-credential-provider-config", errors.Unwrap(err))
 	}
 
-	// The node starts despite the following.
+	// The node starts even if the following files are invalid, so they cause only warnings.
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		if err := certfile.NewPool(ca, nil, func(error) {}).Err(); err != nil {
 			warnings = append(warnings, fmt.Sprintf("authentication.x509.clientCAFile: not usable on this host: %v", err))
@@ -105,6 +109,7 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 	return warnings, errors.Join(errs...)
 }
 
+// isUnavailable reports whether err means that a file is missing or may not be read.
 func isUnavailable(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) ||
 		errors.Is(err, certmanager.ErrNoKubeconfig) || errors.Is(err, certmanager.ErrNoCertificate)

@@ -113,18 +113,18 @@ func (i *Identity) openClient() error {
 	if note != "" {
 		i.log.Warn("kubeconfig is readable by other users", "detail", note)
 	}
-	unfinished := errors.Is(err, ErrNoKubeconfig) || errors.Is(err, ErrNoCertificate)
-	if unfinished && i.cfg.Bootstrap != "" {
+	lacksCredentials := errors.Is(err, ErrNoKubeconfig) || errors.Is(err, ErrNoCertificate)
+	if lacksCredentials && i.cfg.Bootstrap != "" {
 		return i.firstBootstrap(store)
 	}
-	if unfinished {
+	if lacksCredentials {
 		return fmt.Errorf("%w: write one (kubeadm join does), or give one with a token in --bootstrap-kubeconfig, so that the node can request a certificate", err)
 	}
 	if err != nil {
 		return err
 	}
 
-	first, has, err := pairOf(config, store)
+	first, usesCertificate, err := clientCertificate(config, store)
 	switch {
 	case err != nil && i.cfg.Bootstrap == "":
 		return fmt.Errorf("kubeconfig %s: %w", i.cfg.Kubeconfig, err)
@@ -133,29 +133,31 @@ func (i *Identity) openClient() error {
 	}
 
 	if i.cfg.Rotate && first != nil && !expired(first) {
-		if err := seed(store, config); err != nil {
+		if err := seedStore(store, config); err != nil {
 			i.log.Warn("cannot copy the kubeconfig's certificate into the certificate directory", "err", err)
 		}
 	}
-	if has && (i.cfg.Rotate || i.cfg.Bootstrap != "") {
+	if usesCertificate && (i.cfg.Rotate || i.cfg.Bootstrap != "") {
 		return i.manageClient(store, config, first)
 	}
 
 	// client-go reloads everything else itself: tokens, token files, exec plugins and certificate
 	// files.
 	i.api = config
-	if has {
-		return i.usable(first)
+	if usesCertificate {
+		return i.checkUsable(first)
 	}
 	return nil
 }
 
-// seed copies a pair embedded in a kubeconfig into an empty store. "kubeadm init" points the
-// kubeconfig at the store only if it finds a pair there; otherwise the kubeconfig, which kubeadm
-// uses too, expires after a year.
-func seed(store *Store, config *rest.Config) error {
+// seedStore copies the certificate and key that a kubeconfig embeds into an empty store. "kubeadm
+// init" points the kubeconfig at the store only if it finds a [Pair] there. Otherwise the
+// kubeconfig, which kubeadm uses too, expires after a year.
+func seedStore(store *Store, config *rest.Config) error {
 	_, err := store.Current()
-	if empty := errors.Is(err, ErrEmptyStore); !empty || len(config.CertData) == 0 || len(config.KeyData) == 0 {
+	isEmpty := errors.Is(err, ErrEmptyStore)
+	embedsPair := len(config.CertData) > 0 && len(config.KeyData) > 0
+	if !isEmpty || !embedsPair {
 		return nil
 	}
 	_, err = store.Put(config.CertData, config.KeyData)
@@ -185,9 +187,10 @@ func (i *Identity) firstBootstrap(store *Store) error {
 	return i.manageClient(store, config, nil)
 }
 
-// pairOf returns the client certificate that a kubeconfig embeds or names. has is whether the
-// kubeconfig authenticates by certificate; pair is nil if that is not issued yet.
-func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool, err error) {
+// clientCertificate returns the client certificate that a kubeconfig embeds or names.
+// usesCertificate reports whether the kubeconfig authenticates with a certificate at all. pair is
+// nil if that certificate has not been issued yet.
+func clientCertificate(config *rest.Config, store *Store) (pair *tls.Certificate, usesCertificate bool, err error) {
 	switch {
 	case len(config.CertData) > 0 && len(config.KeyData) > 0:
 		c, err := tls.X509KeyPair(config.CertData, config.KeyData)
@@ -212,24 +215,25 @@ func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool,
 	return c, true, nil
 }
 
-// manageClient creates the manager of the client certificate.
+// manageClient creates the manager of the client certificate, and makes API requests use the
+// manager's certificate. first is the kubeconfig's certificate, or nil.
 func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Certificate) error {
 	i.api = rest.AnonymousClientConfig(config)
 	m := newManager(managerConfig{
-		what:     "client certificate",
-		store:    store,
-		first:    first,
-		renew:    i.cfg.Rotate,
-		signer:   certificatesv1.KubeAPIServerClientKubeletSignerName,
-		usage:    certificatesv1.UsageClientAuth,
-		template: func() *x509.CertificateRequest { return &x509.CertificateRequest{Subject: subject(i.cfg.Node)} },
-		client:   i.requests,
-		failed:   i.explain,
-		metrics:  clientMetrics(i.cfg.Metrics),
-		log:      i.log.With("source", "client"),
+		what:      "client certificate",
+		store:     store,
+		first:     first,
+		renew:     i.cfg.Rotate,
+		signer:    certificatesv1.KubeAPIServerClientKubeletSignerName,
+		usage:     certificatesv1.UsageClientAuth,
+		template:  func() *x509.CertificateRequest { return &x509.CertificateRequest{Subject: subject(i.cfg.Node)} },
+		client:    i.requestClient,
+		addRemedy: i.explain,
+		metrics:   clientMetrics(i.cfg.Metrics),
+		log:       i.log.With("source", "client"),
 	})
 	if i.cfg.Bootstrap == "" {
-		if err := i.usable(m.get()); err != nil {
+		if err := i.checkUsable(m.get()); err != nil {
 			return err
 		}
 	}
@@ -246,8 +250,8 @@ func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Ce
 	return nil
 }
 
-// usable returns an error if c is nil or expired.
-func (i *Identity) usable(c *tls.Certificate) error {
+// checkUsable returns an error if c is nil or expired.
+func (i *Identity) checkUsable(c *tls.Certificate) error {
 	switch {
 	case c == nil:
 		return fmt.Errorf("the client certificate of kubeconfig %s does not exist: give a kubeconfig with a token in --bootstrap-kubeconfig (kubeadm token create), so that the node can request one", i.cfg.Kubeconfig)
@@ -262,9 +266,10 @@ func (i *Identity) errExpired(c *tls.Certificate) error {
 		i.cfg.Kubeconfig, c.Leaf.NotAfter.UTC().Format("2006-01-02 15:04:05 MST"))
 }
 
-// requests returns the client for requesting a client certificate. It authenticates with the
-// current certificate if that is valid, else with the bootstrap kubeconfig, read again.
-func (i *Identity) requests(valid bool) (kubeapi.CertificateSigningRequests, error) {
+// requestClient returns the client for requesting a client certificate. If valid is set, it
+// authenticates with the current certificate. Otherwise it uses the bootstrap kubeconfig, which it
+// reads again.
+func (i *Identity) requestClient(valid bool) (kubeapi.CertificateSigningRequests, error) {
 	config := i.Client()
 	if !valid {
 		if i.cfg.Bootstrap == "" {
@@ -307,6 +312,7 @@ func (i *Identity) openServing() error {
 	return err
 }
 
+// manageServing creates the manager of a serving certificate that the cluster issues.
 func (i *Identity) manageServing() error {
 	var first *tls.Certificate
 	if i.cfg.ServingCert != "" {
@@ -328,9 +334,9 @@ func (i *Identity) manageServing() error {
 		client: func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return newRequests(i.Client())
 		},
-		failed:  func(_ bool, err error) error { return err },
-		metrics: serverMetrics(i.cfg.Metrics),
-		log:     i.log.With("source", "server"),
+		addRemedy: func(_ bool, err error) error { return err },
+		metrics:   serverMetrics(i.cfg.Metrics),
+		log:       i.log.With("source", "server"),
 	})
 	i.server = m
 	i.serving = func() (*tls.Certificate, error) {

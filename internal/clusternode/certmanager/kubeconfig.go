@@ -86,7 +86,9 @@ func check(path string, config *clientcmdapi.Config) error {
 		return fmt.Errorf("kubeconfig %s: its current context names the user %q, which it does not define: kubectl config set-credentials %[2]s --kubeconfig %[1]s …", path, current.AuthInfo)
 	}
 
-	if user := config.AuthInfos[current.AuthInfo]; user != nil && user.ClientCertificate != "" && len(user.ClientCertificateData) == 0 {
+	user := config.AuthInfos[current.AuthInfo]
+	usesCertificateFile := user != nil && user.ClientCertificate != "" && len(user.ClientCertificateData) == 0
+	if usesCertificateFile {
 		if _, err := os.Stat(user.ClientCertificate); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("kubeconfig %s: %w: %s", path, ErrNoCertificate, user.ClientCertificate)
 		}
@@ -97,8 +99,8 @@ func check(path string, config *clientcmdapi.Config) error {
 	return nil
 }
 
-// WriteKubeconfig writes a kubeconfig, mode 0600, for the API of c, with the certificate and key in
-// the file pair.
+// WriteKubeconfig writes a kubeconfig, mode 0600, for the API of c. pair is the path of the file
+// that contains both the client certificate and its key.
 func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 	ca := c.CAData
 	if len(ca) == 0 && c.CAFile != "" {
@@ -115,7 +117,8 @@ func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 		CertificateAuthorityData: ca,
 		TLSServerName:            c.ServerName,
 	}
-	if c.Proxy != nil { // clientcmd builds it from the constant proxy-url
+	// clientcmd builds c.Proxy from the kubeconfig's proxy-url, so it returns that URL for any request.
+	if c.Proxy != nil {
 		if u, err := c.Proxy(nil); err == nil && u != nil {
 			cluster.ProxyURL = u.String()
 		}

@@ -40,12 +40,13 @@ type managerConfig struct {
 	// first is an externally provided pair, used until the store has a newer one. Optional.
 	first *tls.Certificate
 	// renew enables requesting a new certificate when the current one is due or does not cover the
-	// template's names. Otherwise only the first is requested.
+	// template's names. Otherwise a certificate is requested only if there is no unexpired one.
 	renew bool
-	// client returns the client for a request; valid is whether the current certificate is.
+	// client returns the client for a request. valid reports whether there is an unexpired
+	// certificate, with which the request could authenticate.
 	client func(valid bool) (kubeapi.CertificateSigningRequests, error)
-	// failed adds a remedy for the operator to a request's error.
-	failed func(valid bool, err error) error
+	// addRemedy adds a remedy for the operator to a request's error. valid is as for client.
+	addRemedy func(valid bool, err error) error
 
 	metrics managerMetrics
 	log     *slog.Logger
@@ -62,7 +63,8 @@ type managerConfig struct {
 // use.
 type manager struct {
 	managerConfig
-	has chan struct{} // closed by newManager or run once there is a valid certificate
+	// available is closed, by newManager or run, once there is a valid certificate.
+	available chan struct{}
 
 	mu      sync.Mutex // guards the fields below
 	current *tls.Certificate
@@ -72,7 +74,7 @@ type manager struct {
 
 // newManager loads the existing certificate, if any.
 func newManager(cfg managerConfig) *manager {
-	m := &manager{managerConfig: cfg, has: make(chan struct{})}
+	m := &manager{managerConfig: cfg, available: make(chan struct{})}
 	m.use(cfg.first, time.Time{})
 	pair, err := cfg.store.Current()
 	switch {
@@ -85,7 +87,7 @@ func newManager(cfg managerConfig) *manager {
 	default:
 		m.log.Warn("cannot use the stored certificate; requesting a new one", "err", err)
 	}
-	m.metrics.observe(m)
+	m.metrics.registerTTL(m)
 	return m
 }
 
@@ -121,10 +123,10 @@ func (m *manager) use(c *tls.Certificate, since time.Time) {
 	m.current = c
 	m.since = since
 	select {
-	case <-m.has:
+	case <-m.available:
 	default:
 		if !expired(c) {
-			close(m.has)
+			close(m.available)
 		}
 	}
 }
@@ -157,7 +159,7 @@ func (m *manager) state() error {
 	return nil
 }
 
-func (m *manager) set(lastErr error) {
+func (m *manager) setLastErr(lastErr error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lastErr = lastErr
@@ -169,7 +171,7 @@ func (m *manager) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		m.refresh()
 		if !m.needsRequest() {
-			m.set(nil)
+			m.setLastErr(nil)
 			retry.Sleep(ctx, m.nextCheck())
 			continue
 		}
@@ -180,7 +182,7 @@ func (m *manager) run(ctx context.Context) {
 		}
 		if err == nil {
 			failures = 0
-			m.set(nil)
+			m.setLastErr(nil)
 			m.metrics.renewed(before)
 			continue
 		}
@@ -228,7 +230,8 @@ func (m *manager) nextCheck() time.Duration {
 	if !m.renew {
 		return renewalCheckInterval
 	}
-	return max(time.Second, min(renewalCheckInterval, time.Until(due(m.current.Leaf, m.since))))
+	untilRenewal := time.Until(renewalTime(m.current.Leaf, m.since))
+	return max(time.Second, min(renewalCheckInterval, untilRenewal))
 }
 
 // needsRequest reports whether a certificate must be requested.
@@ -246,13 +249,13 @@ func (m *manager) needsRequest() bool {
 	if t := m.template(); t != nil && !covers(current.Leaf, t) {
 		return true
 	}
-	return !time.Now().Before(due(current.Leaf, since))
+	return !time.Now().Before(renewalTime(current.Leaf, since))
 }
 
-// due returns the renewal time: at 70 to 90 percent of the certificate's lifetime, as upstream. The
+// renewalTime returns the time at 70 to 90 percent of the certificate's lifetime, as upstream. The
 // fraction is derived from the certificate, so it is the same after a restart. Signers backdate
 // NotBefore, so the lifetime starts at since if that is known.
-func due(leaf *x509.Certificate, since time.Time) time.Time {
+func renewalTime(leaf *x509.Certificate, since time.Time) time.Time {
 	start := leaf.NotBefore
 	if since.After(start) && since.Before(leaf.NotAfter) {
 		start = since

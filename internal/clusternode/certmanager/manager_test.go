@@ -161,8 +161,8 @@ func (w *world) manager(first *tls.Certificate) *manager {
 			}
 			return w.api, nil
 		},
-		failed:  func(_ bool, err error) error { return err },
-		metrics: serverMetrics(prometheus.NewRegistry()), log: slog.New(slog.NewTextHandler(w, nil)),
+		addRemedy: func(_ bool, err error) error { return err },
+		metrics:   serverMetrics(prometheus.NewRegistry()), log: slog.New(slog.NewTextHandler(w, nil)),
 	})
 }
 
@@ -465,7 +465,7 @@ func TestDue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			seen := map[time.Time]bool{}
 			for i := range byte(100) {
-				got := due(&x509.Certificate{Raw: []byte{i}, NotBefore: start, NotAfter: start.Add(100 * time.Minute)}, test.since)
+				got := renewalTime(&x509.Certificate{Raw: []byte{i}, NotBefore: start, NotAfter: start.Add(100 * time.Minute)}, test.since)
 				if got.Before(start.Add(test.from)) || got.After(start.Add(test.to)) {
 					t.Errorf("due %v after its start, want %v to %v", got.Sub(start), test.from, test.to)
 				}

@@ -10,17 +10,18 @@ import (
 
 // managerMetrics are the metrics of one certificate. The zero value records nothing.
 type managerMetrics struct {
-	registry prometheus.Registerer
-	ttl      string               // name of the remaining lifetime gauge
-	errors   prometheus.Counter   // failed attempts
-	lived    prometheus.Histogram // the previous certificate's age at rotation, in seconds
+	registry      prometheus.Registerer
+	ttlName       string               // name of the remaining lifetime gauge
+	errors        prometheus.Counter   // failed attempts
+	ageAtRotation prometheus.Histogram // the previous certificate's age at rotation, in seconds
 }
 
-// The names are upstream's, which differ in form between client and server.
+// clientMetrics registers the metrics of the client certificate. Its names and those of
+// serverMetrics are upstream's, which is why they differ in form.
 func clientMetrics(r prometheus.Registerer) managerMetrics {
 	return registered(managerMetrics{
 		registry: r,
-		ttl:      "kubelet_certificate_manager_client_ttl_seconds",
+		ttlName:  "kubelet_certificate_manager_client_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubelet_certificate_manager_client_expiration_renew_errors", Help: "Failed attempts to renew the client certificate.",
 		}),
@@ -30,11 +31,11 @@ func clientMetrics(r prometheus.Registerer) managerMetrics {
 func serverMetrics(r prometheus.Registerer) managerMetrics {
 	return registered(managerMetrics{
 		registry: r,
-		ttl:      "kubelet_certificate_manager_server_ttl_seconds",
+		ttlName:  "kubelet_certificate_manager_server_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubelet_server_expiration_renew_errors", Help: "Failed attempts to renew the serving certificate.",
 		}),
-		lived: prometheus.NewHistogram(prometheus.HistogramOpts{
+		ageAtRotation: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "kubelet_certificate_manager_server_rotation_seconds",
 			Help:    "Seconds between the start of a serving certificate's validity and that of its successor.",
 			Buckets: []float64{60, 3600, 14400, 86400, 604800, 2592000, 7776000, 15552000, 31104000, 124416000},
@@ -44,19 +45,19 @@ func serverMetrics(r prometheus.Registerer) managerMetrics {
 
 func registered(m managerMetrics) managerMetrics {
 	m.registry.MustRegister(m.errors)
-	if m.lived != nil {
-		m.registry.MustRegister(m.lived)
+	if m.ageAtRotation != nil {
+		m.registry.MustRegister(m.ageAtRotation)
 	}
 	return m
 }
 
-// observe registers the gauge of the certificate's remaining lifetime.
-func (m managerMetrics) observe(mgr *manager) {
+// registerTTL registers the gauge of the certificate's remaining lifetime.
+func (m managerMetrics) registerTTL(mgr *manager) {
 	if m.registry == nil {
 		return
 	}
 	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: m.ttl, Help: "Seconds until the certificate expires; negative once it has; +Inf without one.",
+		Name: m.ttlName, Help: "Seconds until the certificate expires; negative once it has; +Inf without one.",
 	}, func() float64 {
 		c := mgr.get()
 		if c == nil {
@@ -73,7 +74,7 @@ func (m managerMetrics) failed() {
 }
 
 func (m managerMetrics) renewed(before *tls.Certificate) {
-	if m.lived != nil && before != nil {
-		m.lived.Observe(time.Since(before.Leaf.NotBefore).Seconds())
+	if m.ageAtRotation != nil && before != nil {
+		m.ageAtRotation.Observe(time.Since(before.Leaf.NotBefore).Seconds())
 	}
 }

@@ -35,7 +35,7 @@ var errUnusable = errors.New("the CertificateSigningRequest of this key is unusa
 
 // A rejection is a CertificateSigningRequest that was denied or failed.
 type rejection struct {
-	request         string // name
+	request         string // the name of the CertificateSigningRequest
 	kind            certificatesv1.RequestConditionType
 	reason, message string
 }
@@ -70,10 +70,11 @@ func (m *manager) obtain(ctx context.Context) error {
 		if isRejected || errors.Is(err, errUnusable) {
 			return errors.Join(err, m.store.DropKey()) // the same request would be rejected again
 		}
-		return m.failed(valid, err)
+		return m.addRemedy(valid, err)
 	}
 
 	pair, err := m.store.Put(issued, key.PEM)
+	// If Put returns a pair together with an error, the pair is in use and only the cleanup has failed.
 	if pair.Certificate == nil {
 		return errors.Join(err, m.store.DropKey())
 	}

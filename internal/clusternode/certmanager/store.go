@@ -29,8 +29,8 @@ var ErrEmptyStore = errors.New("there is no certificate yet")
 const (
 	// maxSize limits a file's size in bytes.
 	maxSize = 1 << 20
-	// retainedPairs covers the current pair and the previous one, to which an operator can roll
-	// back.
+	// retainedPairs is the number of pairs that stay on disk: the current pair, and the previous
+	// pair, to which an operator can roll back.
 	retainedPairs = 2
 	// stamp is upstream's timestamp format in file names. It sorts chronologically.
 	stamp = "2006-01-02-15-04-05"
@@ -54,13 +54,13 @@ type Pair struct {
 // directory. A Store is not safe for concurrent use.
 type Store struct {
 	dir, name string
-	stamped   *regexp.Regexp // matches the file names of pairs
+	pairName  *regexp.Regexp // matches the file names of pairs
 }
 
 // NewStore returns the store with the given name, such as kubelet-client, in dir, which need not
 // exist yet.
 func NewStore(dir, name string) *Store {
-	return &Store{dir: dir, name: name, stamped: regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `-\d{4}(-\d\d){5}\.pem$`)}
+	return &Store{dir: dir, name: name, pairName: regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `-\d{4}(-\d\d){5}\.pem$`)}
 }
 
 // CurrentFile returns the path of the symlink to the pair in use.
@@ -92,7 +92,7 @@ func (s *Store) Current() (Pair, error) {
 }
 
 // Put stores a certificate chain and its key, both PEM, as the pair in use, and removes the pending
-// key.
+// key and old pairs. If only that removal fails, Put returns the pair together with the error.
 func (s *Store) Put(cert, key []byte) (Pair, error) {
 	data := slices.Concat(onlyCertificates(cert), key)
 	if _, err := tls.X509KeyPair(data, data); err != nil {
@@ -116,7 +116,7 @@ func (s *Store) Put(cert, key []byte) (Pair, error) {
 	}
 	// The pair is in use now, so the remaining steps are only cleanup.
 	errKey := s.DropKey()
-	errOldPairs := s.clean(file)
+	errOldPairs := s.removeOldPairs(file)
 	return pair, errors.Join(errKey, errOldPairs)
 }
 
@@ -144,20 +144,22 @@ func (s *Store) link(file string) error {
 	return atomicfile.SyncDir(s.dir)
 }
 
-// clean removes old pairs.
-func (s *Store) clean(current string) error {
+// removeOldPairs removes all but the retainedPairs newest pairs. It never removes the file current.
+func (s *Store) removeOldPairs(current string) error {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return fmt.Errorf("remove old certificates: %w", err)
 	}
 	var pairs []string // oldest first, without the current one
 	for _, e := range entries {
-		if name := e.Name(); s.stamped.MatchString(name) && name != current {
+		if name := e.Name(); s.pairName.MatchString(name) && name != current {
 			pairs = append(pairs, name)
 		}
 	}
 	var errs []error
-	for _, name := range pairs[:max(0, len(pairs)-retainedPairs+1)] {
+	const retainedOld = retainedPairs - 1
+	excess := max(0, len(pairs)-retainedOld)
+	for _, name := range pairs[:excess] {
 		errs = append(errs, os.Remove(s.path(name)))
 	}
 	return errors.Join(errs...)
@@ -186,9 +188,10 @@ func (s *Store) keyFile() string { return s.path(s.name + ".key.tmp") }
 func (s *Store) Key() (PendingKey, error) {
 	data, _, err := regularfile.ReadAll(s.keyFile(), maxSize)
 	if err == nil {
+		// A corrupt key is replaced below.
 		if key, err := parseKey(data); err == nil {
 			return key, nil
-		} // a corrupt key is replaced
+		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return PendingKey{}, fmt.Errorf("read the key of a certificate request: %w", err)
 	}

@@ -23,8 +23,8 @@ type transport struct {
 	base    *tls.Config
 	config  *rest.Config
 
-	mu   sync.Mutex // guards the fields below
-	cert *tls.Certificate
+	mu   sync.Mutex       // guards the fields below
+	cert *tls.Certificate // the certificate that http presents
 	http *http.Transport
 }
 
@@ -41,7 +41,7 @@ func newTransport(m *manager, stopped <-chan struct{}, config *rest.Config) (*tr
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	select {
-	case <-t.manager.has:
+	case <-t.manager.available:
 	default:
 		if err := t.wait(r); err != nil {
 			if r.Body != nil {
@@ -56,7 +56,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 // wait waits for the first certificate.
 func (t *transport) wait(r *http.Request) error {
 	select {
-	case <-t.manager.has:
+	case <-t.manager.available:
 		return nil
 	case <-r.Context().Done():
 		return fmt.Errorf("%w: %w", t.manager.state(), r.Context().Err())

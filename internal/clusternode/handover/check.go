@@ -57,16 +57,17 @@ func CheckStaticPods(s *StaticPods, check func(manifest.Document) []manifest.Pro
 	}
 
 	if s.cfg.URL != "" {
-		return findings, nil // any other static pod may come from there
+		return findings, nil // A pod that has no manifest file may come from the URL.
 	}
 	dirs, err := os.ReadDir(podvolumes.Layout(s.cfg.Root).Pods())
 	if err != nil {
 		return nil, err
 	}
 
-	isHash := regexp.MustCompile(`^[0-9a-f]{32}$`) // the API's UIDs have dashes
+	// The UID of a static pod is a hash in hexadecimal. The UIDs of the API's pods have dashes.
+	staticUID := regexp.MustCompile(`^[0-9a-f]{32}$`)
 	for _, dir := range dirs {
-		if uid := dir.Name(); isHash.MatchString(uid) && !desired[types.UID(uid)] {
+		if uid := dir.Name(); staticUID.MatchString(uid) && !desired[types.UID(uid)] {
 			findings = append(findings, fmt.Sprintf("static pod %s would be stopped: no valid manifest matches it. Holdfast reads only files that end in .yaml, .yml or .json", podName(logs, uid)))
 		}
 	}
@@ -87,7 +88,9 @@ func podName(logs, uid string) string {
 	if len(dirs) == 0 {
 		return "with UID " + uid
 	}
-	return strings.Replace(strings.TrimSuffix(filepath.Base(dirs[0]), "_"+uid), "_", "/", 1)
+	// The directory is named NAMESPACE_NAME_UID.
+	namespaceAndName := strings.TrimSuffix(filepath.Base(dirs[0]), "_"+uid)
+	return strings.Replace(namespaceAndName, "_", "/", 1)
 }
 
 // CheckPods describes the API's pods on a node that use a field or a PersistentVolume that Holdfast
@@ -97,7 +100,8 @@ func CheckPods(ctx context.Context, client *kubeapi.Client, node string) (findin
 	if err != nil {
 		return nil, fmt.Errorf("list the pods of node %s: %w", node, err)
 	}
-	if len(pods.Items) == 0 { // with a wrong name, the check would pass whatever the node runs
+	// A wrong node name also yields no pods, and the check would then pass whatever the node runs.
+	if len(pods.Items) == 0 {
 		if _, err := client.Nodes.Get(ctx, node, metav1.GetOptions{}); err != nil {
 			return nil, fmt.Errorf("get node %s: %w: pass the kubelet's --hostname-override and --kubeconfig", node, err)
 		}

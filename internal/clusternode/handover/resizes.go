@@ -29,9 +29,11 @@ const (
 // Resizes maintains the upstream kubelet's records of pod resources. Holdfast itself gets these from
 // the pods' status and from the runtime.
 //
-// With outdated records, upstream would repeat a resize, which may restart a container. Without any,
-// it assumes that every resize is complete, and rejects a running pod whose resize does not fit. So
-// the records are absent while Holdfast runs, and are written when it stops.
+// With outdated records, upstream would repeat a resize, which may restart a container. So Resizes
+// removes the records while Holdfast runs.
+//
+// Without records, upstream assumes that every resize is complete, and rejects a running pod whose
+// resize does not fit. So Resizes writes the records when Holdfast stops.
 type Resizes struct {
 	Root string
 	// Synced is closed once Pods is complete.
@@ -72,7 +74,7 @@ func (r Resizes) save() error {
 	resizing := false
 	for _, pod := range r.Pods() {
 		if staticpod.IsStatic(pod) {
-			continue // never resized
+			continue // A static pod is never resized.
 		}
 		applied := pod
 		if hasCondition(pod, v1.PodResizeInProgress) {
@@ -85,7 +87,8 @@ func (r Resizes) save() error {
 	}
 
 	if !resizing && !UsedByUpstream(r.Root) {
-		return nil // 0.2.0 rejects a directory with these files
+		// Holdfast 0.2.0 rejects a root directory with these files, so they are not written needlessly.
+		return nil
 	}
 	if err := writeRecord(filepath.Join(r.Root, allocatedFile), allocated); err != nil {
 		return err

@@ -36,9 +36,9 @@ type StaticPods struct {
 	cfg StaticConfig
 	log *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
-	adopted map[types.UID]types.UID
-	unsaved bool
+	mu      sync.Mutex              // guards the fields below
+	adopted map[types.UID]types.UID // upstream's UID, by the UID that Holdfast computes
+	unsaved bool                    // adopted has changes that the state file lacks
 }
 
 const stateVersion = 1
@@ -94,6 +94,7 @@ func (s *StaticPods) Adopt(d manifest.Document, source string, own types.UID) ty
 	return uid
 }
 
+// lookupLocked returns the result of Adopt, without recording it.
 func (s *StaticPods) lookupLocked(d manifest.Document, source string, own types.UID) types.UID {
 	uids, err := staticpod.UpstreamUIDs(d.Written, s.cfg.Node, source, s.location(d, source))
 	if err != nil {

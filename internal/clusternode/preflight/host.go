@@ -28,7 +28,8 @@ type Host struct {
 	Swaps    []string // active swap files and devices
 	// NoSwapControl is set if the cgroup v2 memory controller cannot limit swap.
 	NoSwapControl bool
-	// Untuned lists the tunables whose value differs.
+	// Untuned lists the sysctls that differ from what the upstream kubelet sets, as NAME=VALUE with
+	// the desired value.
 	Untuned []string
 }
 
@@ -60,6 +61,7 @@ func lacksSwapControl(hierarchy fs.FS) bool {
 	return len(memory) > 0 && len(swap) == 0
 }
 
+// untuned returns the tunables that exist in sysctls and do not have their desired value.
 func untuned(sysctls fs.FS) []string {
 	return slices.DeleteFunc(slices.Clone(tunables), func(setting string) bool {
 		name, want, _ := strings.Cut(setting, "=")
@@ -93,7 +95,7 @@ func (h Host) Check(k *v1beta1.KubeletConfiguration) error {
 		errs = append(errs, fmt.Errorf("swap is enabled on %s: disable it with swapoff -a and remove it from /etc/fstab, or set failSwapOn: false", strings.Join(h.Swaps, ", ")))
 	}
 	if len(h.Untuned) > 0 && k.ProtectKernelDefaults {
-		errs = append(errs, fmt.Errorf("protectKernelDefaults: %s", h.tune()))
+		errs = append(errs, fmt.Errorf("protectKernelDefaults: %s", h.tuningAdvice()))
 	}
 	return errors.Join(errs...)
 }
@@ -111,12 +113,12 @@ func (h Host) Warnings() []string {
 		all = append(all, "pods may be swapped out, as the kernel does not account for swap: boot with the kernel parameter swapaccount=1")
 	}
 	if len(h.Untuned) > 0 {
-		all = append(all, h.tune())
+		all = append(all, h.tuningAdvice())
 	}
 	return all
 }
 
-func (h Host) tune() string {
+func (h Host) tuningAdvice() string {
 	return fmt.Sprintf("kernel settings differ from those of other Kubernetes nodes: write %s into a file in /etc/sysctl.d, and run sysctl --system", strings.Join(h.Untuned, ", "))
 }
 

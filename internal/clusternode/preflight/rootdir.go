@@ -56,7 +56,7 @@ func LockRootDir(ctx context.Context, dir string) (release func() error, err err
 	if upstreamRuns(ctx, dir) {
 		err = fmt.Errorf("%s: %w: stop the upstream kubelet (systemctl disable --now kubelet); its pods keep running", dir, ErrRunning)
 	} else {
-		err = adopt(dir)
+		err = markRootDir(dir)
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -64,8 +64,8 @@ func LockRootDir(ctx context.Context, dir string) (release func() error, err err
 	return lock.Close, nil
 }
 
-// upstreamRuns reports whether a kubelet that does not know the lock serves the pod resources API
-// in dir.
+// upstreamRuns reports whether an upstream kubelet is running in dir. That kubelet does not take
+// Holdfast's lock, so it is detected by the socket of its pod resources API.
 func upstreamRuns(ctx context.Context, dir string) bool {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, "pod-resources", "kubelet.sock"))
 	if err != nil {
@@ -82,7 +82,8 @@ func CheckRootDir(dir string) error {
 	return err
 }
 
-func adopt(dir string) error {
+// markRootDir validates dir, and writes markFile unless dir already has it.
+func markRootDir(dir string) error {
 	marked, err := inspect(dir)
 	if err != nil || marked {
 		return err
@@ -112,6 +113,7 @@ func inspect(dir string) (marked bool, err error) {
 	return marked, checkVolumes(dir)
 }
 
+// readMark returns an error if data, the content of markFile, is damaged or has a newer version.
 func readMark(path string, data []byte) error {
 	var m mark
 	if err := json.Unmarshal(data, &m); err != nil || m.Version < 1 {
@@ -134,7 +136,10 @@ func checkVolumes(dir string) error {
 			uid := parts[1]
 			kind := podvolumes.Kind(parts[3])
 			name := parts[4]
-			if kind != podvolumes.EmptyDir && !kind.UsableOffline() {
+			// UsableOffline covers every supported kind but emptyDir and hostPath, and a hostPath volume
+			// has no directory here.
+			isSupported := kind == podvolumes.EmptyDir || kind.UsableOffline()
+			if !isSupported {
 				errs = append(errs, fmt.Errorf("%s: %w: volume %s of the pod with UID %s is of kind %s. Move that pod to another node while the upstream kubelet runs",
 					dir, ErrUpstream, name, uid, strings.ReplaceAll(string(kind), "~", "/")))
 			}

@@ -62,7 +62,8 @@ func checkSupported(server *utilversion.Version) error {
 	return nil
 }
 
-// kubeletVersion returns the version to report to a server, which is nil if it is not known.
+// kubeletVersion returns the version that the kubelet reports to an API server of the given version.
+// server is nil if that version is not known.
 func kubeletVersion(server *utilversion.Version) string {
 	if server == nil || server.AtLeast(ownVersion()) {
 		return version.Kubernetes

@@ -44,7 +44,8 @@ func Run(ctx context.Context, family iptables.Family, log *slog.Logger) error {
 		switch {
 		case err == nil || logged || ctx.Err() != nil:
 			// There is nothing new to log.
-		case errors.Is(err, exec.ErrNotFound) || family == iptables.IPv6: // a host may lack either
+		case errors.Is(err, exec.ErrNotFound) || family == iptables.IPv6:
+			// A host need not have iptables, nor IPv6, so this is no warning.
 			log.Info("not creating the iptables utility chains", "err", err)
 		default:
 			log.Warn("cannot create the iptables utility chains; will retry", "err", err)
@@ -106,7 +107,8 @@ func ensureChain(ctx context.Context, family iptables.Family, table, chain strin
 	return nil
 }
 
-// ensureRule adds a rule to the IPv4 filter table with the command add, unless the chain has it.
+// ensureRule adds a rule to the IPv4 filter table, unless the chain has it. add is the iptables
+// command: -A to append the rule, or -I to insert it first.
 func ensureRule(ctx context.Context, add, chain string, rule ...string) error {
 	if _, err := iptables.Run(ctx, "filter", slices.Concat([]string{"-C", chain}, rule)...); err == nil {
 		return nil
