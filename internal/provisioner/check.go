@@ -25,8 +25,8 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 	}
 	cache := volumecache.New()
 	records := ledger.New(cfg.StateDir)
-	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, Cache: cache, Log: cfg.Log})
-	if err := populate.Once(ctx); err != nil {
+	pvPopulator := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, Cache: cache, Log: cfg.Log})
+	if err := pvPopulator.Once(ctx); err != nil {
 		return nil, nil, err
 	}
 

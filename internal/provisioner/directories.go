@@ -55,7 +55,8 @@ func (p *Provisioner) Undelete(ctx context.Context, u lifecycle.Undeletion) (str
 	return p.directories.Undelete(ctx, u)
 }
 
-// Takeover makes the held directory of a class this node's. It erases nothing.
+// Takeover makes this node the owner of the held pool at hostDir. A pool is the directory that
+// contains the volumes of a directory class. Takeover erases nothing.
 func (p *Provisioner) Takeover(ctx context.Context, hostDir string) error {
 	return p.directories.Takeover(ctx, hostDir)
 }

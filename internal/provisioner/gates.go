@@ -27,6 +27,8 @@ func (p *Provisioner) CheckMount(pv *v1.PersistentVolume, claim *v1.PersistentVo
 	case p.reconciler != nil:
 		return p.reconciler.CheckMount(pv)
 	}
+	// Without a reconciler there are no records of disks. Stale returns a pointer, and a nil pointer
+	// must not be returned as a non-nil error.
 	if err := lifecycle.Stale(pv, lifecycle.Record{}, p.node()); err != nil {
 		return err
 	}
@@ -40,18 +42,19 @@ func (p *Provisioner) CheckClaim(claim *v1.PersistentVolumeClaim) error {
 	if p.reconciler != nil {
 		path = p.reconciler.Reserved(claim)
 	}
-	// The provisioner of directories makes its own claims wait.
+	// Only a claim for a disk is checked against the directory volumes here. The provisioner of
+	// directories itself delays the claims of its classes.
 	_, wantsDisk := p.settings().StorageClassMap[helpers.GetPersistentVolumeClaimClass(claim)]
 	if path == "" && wantsDisk {
 		path = p.directories.Reserved(claim)
 	}
 
-	switch named := claim.Annotations[lifecycle.AnnRecover]; {
+	switch recoverName := claim.Annotations[lifecycle.AnnRecover]; {
 	case path != "":
 		return fmt.Errorf(`waits for its data at %s (see "holdfast disks"); the annotation %s selects that data by name, or an empty volume with the value %q`,
 			path, lifecycle.AnnRecover, lifecycle.RecoverNone)
-	case wantsDisk && named != "" && named != lifecycle.RecoverNone:
-		return fmt.Errorf("names the data %q in the annotation %s, but no disk has that for its namespace; correct or remove the annotation", named, lifecycle.AnnRecover)
+	case wantsDisk && recoverName != "" && recoverName != lifecycle.RecoverNone:
+		return fmt.Errorf("names the data %q in the annotation %s, but no disk has that for its namespace; correct or remove the annotation", recoverName, lifecycle.AnnRecover)
 	default:
 		return nil
 	}

@@ -39,7 +39,8 @@ const (
 // DefaultPodsDir is the pods directory of a kubelet with the default root directory.
 const DefaultPodsDir = "/var/lib/kubelet/pods"
 
-// healthScans is the number of discovery periods between reads of an idle solid-state disk.
+// healthScans is the number of discovery periods between two health checks, which read an idle
+// solid-state disk.
 const healthScans = 30
 
 // Config configures a Provisioner.
@@ -96,7 +97,7 @@ type Provisioner struct {
 	events     *telemetry.Reporter
 	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
-	reloaded   []notify.Signal
+	reloaded   []notify.Signal // the signals that onReload has returned
 	ledger     *ledger.Ledger
 	disks      *diskprobe.Inventory   // nil without a reconciler
 	populator  *populator.Populator   // nil without a reconciler
@@ -132,7 +133,8 @@ func New(cfg Config) (*Provisioner, error) {
 		p.addDiscovery()
 	}
 	if cfg.SingleNode {
-		// CheckMount and CheckClaim are called before Run, which reports a record that cannot be read.
+		// CheckMount and CheckClaim need the records, and may be called before Run. The error is
+		// ignored here, because Run reports a record that cannot be read.
 		_ = p.ledger.Load()
 	}
 
@@ -188,15 +190,15 @@ func (p *Provisioner) addDiscovery() {
 	disks := p.disks
 	rescan := p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
-	populate := populator.New(populator.Config{
+	pvPopulator := populator.New(populator.Config{
 		Client:     cfg.Client,
 		NodeName:   cfg.NodeName,
 		SingleNode: cfg.SingleNode,
 		Cache:      cache,
 		Log:        cfg.Log,
 	})
-	p.populator = populate
-	discover := discoverer.New(discoverer.Config{
+	p.populator = pvPopulator
+	diskDiscoverer := discoverer.New(discoverer.Config{
 		Cache:     cache,
 		Inventory: disks,
 		Settings:  p.settings,
@@ -233,16 +235,16 @@ func (p *Provisioner) addDiscovery() {
 		Tracker:     table,
 		Jobs:        jobs,
 		ResetRoot:   wiper.ResetRoot,
-		VerifyCache: populate.Verify,
-		ListPVs:     populate.ListPVs,
+		VerifyCache: pvPopulator.Verify,
+		ListPVs:     pvPopulator.ListPVs,
 		Period:      cfg.DiscoveryPeriod,
 		Events:      p.events,
 		Metrics:     p.metrics,
 		Log:         cfg.Log,
 	})
-	p.components.AddReady("populator", populate.Run, populate.Synced())
+	p.components.AddReady("populator", pvPopulator.Run, pvPopulator.Synced())
 	p.components.Add("hotplug watcher", watcher.Run)
-	p.components.AddReady("discoverer", discover.Run, discover.Scanned())
+	p.components.AddReady("discoverer", diskDiscoverer.Run, diskDiscoverer.Scanned())
 	p.components.Add("process table", table.Run)
 	p.components.Add("reconciler", p.reconciler.Run)
 }

@@ -78,14 +78,14 @@ func (c *Cleaner) SetBytesPerSecond(n int64) {
 type Request struct {
 	Path     string
 	Identity diskprobe.Identity     // the expected volume at Path
-	Allow    []diskprobe.HazardKind // the hazards that the configuration accepts
+	Allow    []diskprobe.HazardKind // the reasons against a wipe that the configuration overrides
 	Spec     Spec
 	// Mounted indicates that the kubelet will mount a filesystem from this device, so the wipe must
 	// leave it blank or with one filesystem. FSType, if set, is the required type.
 	Mounted bool
 	FSType  string
-	// Root are the attributes that the root directory of a mount point is reset to. If they are
-	// unknown, it is reset to neutral ones.
+	// Root has the attributes that the root directory of a mount point is reset to. If Root is nil,
+	// the directory gets those of a new filesystem.
 	Root *diskprobe.RootAttributes
 	// DirtyDigest, if known, is [diskprobe.Findings.Digest] of a device before the first attempt. A
 	// command that leaves a device with that digest has failed, unless the device is blank.
@@ -96,8 +96,8 @@ type Request struct {
 	Resume Checkpoint
 	// Checkpoint, if set, is called on the caller's goroutine every few seconds.
 	Checkpoint func(Checkpoint)
-	// Confirm, if set, is called by Clean after it has acquired the volume and before the first
-	// write, so no other cleaner can invalidate the result. An error aborts the wipe.
+	// Confirm, if set, is called by Clean before the first write. An error aborts the wipe. The volume
+	// is already acquired then, so no other cleaner can invalidate what Confirm has checked.
 	Confirm func(context.Context) error
 	// Progress, if set, is called on the caller's goroutine, at most once a second.
 	Progress func(Progress)
@@ -241,14 +241,14 @@ func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, 
 	}, nil
 }
 
-// A wipe is the state of one call.
+// A wipe is the state of one call of a Cleaner's method, which has acquired the volume.
 type wipe struct {
 	cleaner  *Cleaner
 	req      Request
-	spec     Spec // resolved
+	spec     Spec // the result of req.resolveSpec
 	volume   *diskprobe.Volume
-	output   string
-	reported time.Time
+	output   string    // the last lines that a command printed
+	reported time.Time // when req.Progress was last called
 }
 
 func (w *wipe) clean(ctx context.Context) (verified string, err error) {
@@ -292,7 +292,7 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 		err = d.overwrite(ctx, 0, passes)
 	case Random:
 		err = d.overwrite(ctx, passes, 1)
-	default:
+	default: // Discard and Mkfs
 		verified, err = d.zeroOut(ctx, w.spec.ReadBack)
 	}
 	if err != nil {
@@ -350,7 +350,8 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 }
 
 // finalCheck returns the content of the volume after the wipe. It fails if the method cannot have
-// left that content, if the next pod could not use it, or if the volume has gained a user.
+// left that content, or if the next pod could not use it. It also fails if the volume has come into
+// use during the wipe.
 func (w *wipe) finalCheck() (diskprobe.Findings, error) {
 	found, err := w.volume.Content()
 	if err != nil {
@@ -362,7 +363,7 @@ func (w *wipe) finalCheck() (diskprobe.Findings, error) {
 	isMountable := found.Filesystem != "" && !hasWrongType
 	switch {
 	case found.Empty:
-	// An empty volume is a valid result of every method.
+		// An empty volume is a valid result of every method.
 	case !mayFormat:
 		return found, fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
 	case w.req.Mounted && !isMountable:
@@ -379,8 +380,9 @@ func (w *wipe) sync() error {
 	return os.NewSyscallError("syncfs", unix.Syncfs(int(w.volume.File.Fd())))
 }
 
-// forgetPartitions makes the kernel drop the partitions that a tenant created. The ioctl fails on
-// devices that do not support partitions, and no data depends on it.
+// forgetPartitions makes the kernel drop the partitions that the volume's last user created. The
+// error is ignored: the ioctl fails on devices that do not support partitions, and no data depends
+// on it.
 func (w *wipe) forgetPartitions() { _ = unix.IoctlSetInt(int(w.volume.File.Fd()), unix.BLKRRPART, 0) }
 
 // device returns the volume as a device, positioned at the request's checkpoint if that is valid.

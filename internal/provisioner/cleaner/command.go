@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// command runs the user's cleaner. Its intended result on a device is unknown, but it must not
-// leave the tenant's filesystem unchanged.
+// command runs the user's cleaner. What the command should leave on a device is unknown. But if the
+// device had a signature, such as a filesystem's, the command must not leave the device unchanged.
 func (w *wipe) command(ctx context.Context) error {
 	if w.volume.Identity.Kind == diskprobe.Filesystem {
 		return w.run(ctx, w.spec.Command, "LOCAL_PV_FILESYSTEM="+w.req.Path)
@@ -42,7 +42,8 @@ func (w *wipe) command(ctx context.Context) error {
 	return nil
 }
 
-// mkfs passes the device as an inherited descriptor, which a changed link cannot redirect.
+// mkfs creates a filesystem on the device. It passes the device as an inherited descriptor, because
+// the volume's path may be a link that changes to another device.
 func (w *wipe) mkfs(ctx context.Context) error {
 	fsType := cmp.Or(w.spec.FSType, "ext4")
 	if err := w.run(ctx, []string{"mkfs." + fsType, mkfsFlags[fsType], "/proc/self/fd/3"}); err != nil {
@@ -135,7 +136,7 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 type output struct {
 	log  *slog.Logger
 	line []byte // the incomplete last line
-	last []byte
+	last []byte // the end of the complete lines, at most tailSize bytes
 }
 
 // tailSize leaves space for the rest of an event message, which is limited to 1,024 bytes.

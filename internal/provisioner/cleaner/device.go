@@ -24,15 +24,18 @@ const (
 	chunkSize = 1 << 20
 	inFlight  = 4
 
-	// A wipe can be stopped only between two system calls. The range of a zero-out request starts at
-	// firstRange and is adjusted so that a request takes about rangeDuration.
+	// A zero-out is a request to the kernel to zero a range of the device. A wipe can be stopped only
+	// between two system calls, so the range is adjusted until a request takes about rangeDuration.
+	// It starts at firstRange bytes, and never exceeds maxRange.
 	firstRange    = 64 << 20
 	maxRange      = 16 << 30
 	rangeDuration = time.Second
-	discardSize   = 1 << 30
+	// discardSize is the range of one discard request, in bytes.
+	discardSize = 1 << 30
 
-	// A zero-out is verified with this many markers of markerSize bytes. A device of up to
-	// readBackSize bytes is read entirely, which takes about as long.
+	// A marker is a non-zero block of markerSize bytes. It is written before a zero-out, and must read
+	// as zero afterwards. A device of up to readBackSize bytes gets no markers and is read entirely,
+	// which takes about as long.
 	markers      = 16
 	markerSize   = 4096
 	readBackSize = 64 << 20
@@ -40,8 +43,8 @@ const (
 	checkpointInterval = 5 * time.Second
 )
 
-// storage is a block device. Its reports of success are verified by reading. ReadAt and WriteAt
-// are called concurrently.
+// storage is a block device. It may report success without having done the work, so the result is
+// verified by reading. ReadAt and WriteAt are called concurrently.
 type storage interface {
 	io.ReaderAt
 	io.WriterAt
@@ -119,8 +122,9 @@ func newDevice(s storage, size int64, limiter *rate.Limiter, progress func(Progr
 
 func (d *device) whole() extent { return extent{0, d.size} }
 
-// signatureExtents returns where signatures can be: near both ends (the last copy of a LUKS2 header
-// is at 4 MiB), and at the two copies of a btrfs superblock.
+// signatureExtents returns where signatures can be: the bytes that identify a filesystem, a partition
+// table or the like. They are near both ends (the last copy of a LUKS2 header is at 4 MiB), and at
+// the two copies of a btrfs superblock.
 func (d *device) signatureExtents() []extent {
 	extents := []extent{{0, min(5<<20, d.size)}, {max(0, d.size-2<<20), d.size}}
 	for _, start := range []int64{64 << 20, 256 << 30} {
@@ -131,8 +135,9 @@ func (d *device) signatureExtents() []extent {
 	return extents
 }
 
-// reset discards the device and overwrites its signatures. A discard is only a hint, which devices
-// ignore wholly or partly, and which some advertise and then reject with an I/O error.
+// reset discards the device and overwrites its signatures. A discard is only a hint, so its errors
+// are ignored. Devices may ignore a discard wholly or partly. Some advertise the operation and then
+// reject it with an I/O error.
 func (d *device) reset(ctx context.Context) error {
 	for offset := int64(0); offset < d.size && ctx.Err() == nil; offset += discardSize {
 		d.progress(Progress{"discarding", offset, d.size})
@@ -159,7 +164,7 @@ func (d *device) zeroExtents(ctx context.Context, extents []extent) error {
 // zeroOut has the kernel zero the device, and returns what it verified. If the device rejects the
 // operation or does not honor it, zeroOut overwrites the device instead.
 func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, err error) {
-	// Markers expose a device that only claims to zero, even if the tenant's data is sparse.
+	// Markers expose a device that only claims to zero, even if most of it was zero before.
 	verified = VerifiedZero
 	check := []extent{d.whole()}
 	if !readBack && d.size > readBackSize {
@@ -188,7 +193,8 @@ func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, e
 	if resumed {
 		return d.zeroOut(ctx, readBack)
 	}
-	// The overwrite saves no checkpoints. A resumed wipe would use the zero-out again for the rest.
+	// The overwrite saves no checkpoints, because a wipe that resumed from one would use the failed
+	// zero-out for the rest of the device.
 	d.checkpoint = func(position) {}
 	return VerifiedZero, d.overwrite(ctx, 0, 1)
 }
@@ -226,7 +232,7 @@ func (d *device) zeroRanges(ctx context.Context) error {
 	for offset < d.size {
 		d.progress(Progress{"zeroing", offset, d.size})
 		if d.limiter.Limit() != rate.Inf {
-			size = chunkSize
+			size = chunkSize // throttle accounts for at most one chunk at a time
 		}
 		n := min(size, d.size-offset)
 		if err := d.throttle(ctx, n); err != nil {
@@ -351,8 +357,8 @@ func (d *device) saveCheckpoint(p position) error {
 	return nil
 }
 
-// throttle waits until n bytes may be transferred. Limiter.WaitN would fail ahead of a deadline,
-// with an error that is not the context's.
+// throttle waits until n bytes may be transferred. It does not use Limiter.WaitN, which fails
+// early if the wait would pass the context's deadline, and with an error that is not the context's.
 func (d *device) throttle(ctx context.Context, n int64) error {
 	if delay := d.limiter.ReserveN(time.Now(), int(min(n, chunkSize))).Delay(); delay > 0 {
 		select {

@@ -16,14 +16,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// permanent reports whether an extended attribute can be replaced but never removed.
-func permanent(name string) bool {
+// isPermanent reports whether an extended attribute can be replaced but never removed.
+func isPermanent(name string) bool {
 	return name == "security.selinux" || name == "security.SMACK64" || strings.HasPrefix(name, "system.nfs4_")
 }
 
-// resetRoot removes a tenant's traces from the root directory of an empty mount point: owner, mode,
-// inode flags, ACLs, other extended attributes and timestamps. want may be nil. It fails unless the
-// directory is empty and has the desired attributes afterwards.
+// resetRoot removes the traces of the volume's last user, its tenant, from the root directory of an
+// empty mount point: owner, mode, inode flags, ACLs, other extended attributes and timestamps. If want
+// is nil, [neutralRoot] supplies the desired attributes. resetRoot fails unless the directory is
+// empty and has the desired attributes afterwards.
 func resetRoot(dir *os.File, want *diskprobe.RootAttributes) error {
 	if err := checkEmpty(dir); err != nil {
 		return err
@@ -104,7 +105,7 @@ func removeAttributes(dir *os.File, want *diskprobe.RootAttributes) error {
 	names, err := diskprobe.ListAttributes(dir)
 	for _, name := range names {
 		isDesired := want != nil && want.Extended[name] != nil
-		if permanent(name) || isDesired {
+		if isPermanent(name) || isDesired {
 			continue
 		}
 		if err := unix.Fremovexattr(int(dir.Fd()), name); err != nil && !errors.Is(err, unix.ENODATA) {

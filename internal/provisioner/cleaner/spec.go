@@ -52,6 +52,7 @@ type Spec struct {
 	Command []string `json:"command,omitempty"`
 }
 
+// method returns s.Method, or its default for volumes of a kind.
 func (s Spec) method(kind diskprobe.Kind) Method {
 	switch {
 	case s.Method != "":

@@ -107,7 +107,7 @@ func (c Client) Warnings(ctx context.Context) (warnings []string, err error) {
 	return warnings, err
 }
 
-// Wipe requests the wipe of the entry at a host path.
+// Wipe requests the wipe of the volume at a host path, as Entries reports it.
 func (c Client) Wipe(ctx context.Context, path string) error {
 	_, err := c.do(ctx, http.MethodPost, "/wipe?path="+url.QueryEscape(path))
 	return err
@@ -123,7 +123,8 @@ func (c Client) Undelete(ctx context.Context, u lifecycle.Undeletion) (outcome s
 	return outcome, err
 }
 
-// Takeover makes the held directory of a class the node's.
+// Takeover makes the node the owner of the held pool at hostDir. A pool is the directory that
+// contains the volumes of a directory class.
 func (c Client) Takeover(ctx context.Context, hostDir string) error {
 	_, err := c.do(ctx, http.MethodPost, "/takeover?path="+url.QueryEscape(hostDir))
 	return err

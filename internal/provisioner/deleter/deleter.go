@@ -27,7 +27,8 @@ import (
 
 const (
 	requestTimeout = 30 * time.Second
-	// Progress events back off, to stay within client-go's limit of one in five minutes.
+	// The time between two progress events grows from firstProgress to longestProgress, to stay within
+	// client-go's limit of one event in five minutes.
 	firstProgress   = 2 * time.Second
 	longestProgress = 15 * time.Minute
 )
@@ -110,6 +111,7 @@ func (d *Deleter) verifyBlank(ctx context.Context, task lifecycle.Task, progress
 	return succeeded(task.Record, report)
 }
 
+// succeeded converts the report of a verified wipe into the result of the task.
 func succeeded(r lifecycle.Record, report cleaner.Report) lifecycle.Cleaning {
 	proof := &lifecycle.Proof{
 		PVUID:    r.PVUID,
@@ -131,7 +133,7 @@ func succeeded(r lifecycle.Record, report cleaner.Report) lifecycle.Cleaning {
 // ResetRoot resets the root directory of an empty mount point to its recorded attributes.
 func (d *Deleter) ResetRoot(ctx context.Context, task lifecycle.Task) error {
 	req := request(task)
-	req.Spec = cleaner.Spec{}
+	req.Spec = cleaner.Spec{} // The class's cleaner does not run.
 	return d.cleaner.ResetRoot(ctx, req)
 }
 

@@ -15,7 +15,6 @@ import (
 )
 
 // Backoff between failed cleaning attempts.
-
 const (
 	initialBackoff = time.Second
 	maxBackoff     = 5 * time.Minute
@@ -31,8 +30,9 @@ type TableConfig struct {
 	Changed func(path string)
 }
 
-// A Table is the cleanup tracker. It runs at most one cleaning per record ID and a bounded number
-// per node, in FIFO order, and backs off after a failure.
+// A Table schedules the cleanings of a node and tracks their state. It runs at most one cleaning for
+// each volume, which it knows by the ID of its [lifecycle.Record]. It runs a bounded number of
+// cleanings at once, in FIFO order, and backs off after a failure.
 //
 //	queued ─► running ─► succeeded
 //	   ▲          ▼
@@ -44,19 +44,20 @@ type Table struct {
 	cfg  TableConfig
 	wake notify.Signal
 
-	mu      sync.Mutex // guards the fields below, and those of the rows
-	rows    map[string]*row
+	mu      sync.Mutex      // guards the fields below, and those of the rows
+	rows    map[string]*row // by record ID
 	queue   []*row
 	running int
 }
 
+// A row is the cleaning of one volume, across its attempts.
 type row struct {
 	task     lifecycle.Task
 	state    lifecycle.Cleaning
 	failures int
 	cancel   context.CancelFunc // set while an attempt runs
 	done     chan struct{}      // closed by the attempt when it ends
-	dropped  bool
+	dropped  bool               // set by Drop; the running attempt removes the row when it ends
 }
 
 // NewTable returns an empty table.
@@ -74,7 +75,8 @@ func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
 		r = &row{}
 		t.rows[task.Record.ID] = r
 	}
-	due := !time.Now().Before(r.state.RetryAt) || !reflect.DeepEqual(task.Record.Class, r.task.Record.Class)
+	backoffExpired := !time.Now().Before(r.state.RetryAt)
+	due := backoffExpired || !reflect.DeepEqual(task.Record.Class, r.task.Record.Class)
 	isRetry := r.state.Err != nil && due
 	if !known || isRetry {
 		r.state = lifecycle.Cleaning{Progress: "queued"}

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// preserved changes the reclaim policy of a claimed PV to Retain. Where RBAC does not permit that,
-// the record alone prevents the wipe.
+// preserved decides about a claimed PV whose [Record.Preserve] is set. The step changes the reclaim
+// policy to Retain. Where RBAC does not permit that, the record alone prevents the wipe.
 func preserved(f Facts) Step {
 	step := rest(StateBound, ReasonPreserved, "%s, so its data is retained when the claim is deleted", f.Record.Preserve)
 	if stateOf(f.PV) == StateReleased {
@@ -21,6 +21,7 @@ func preserved(f Facts) Step {
 	return step
 }
 
+// stateOf returns the state that follows from the PV alone.
 func stateOf(pv *v1.PersistentVolume) State {
 	switch {
 	case localpv.ClaimUID(pv) == "":
@@ -33,7 +34,7 @@ func stateOf(pv *v1.PersistentVolume) State {
 
 // inService reports what needs attention on an offered or bound volume.
 func inService(f Facts) Step {
-	step := resized(f)
+	step := checkSize(f)
 	err := lastingHazards(f)
 	if err != nil && step.Reason == "" && !f.Record.Retain {
 		return rest(step.State, ReasonWipeBlocked, "will not be wiped at its release: %v", err)
@@ -41,13 +42,16 @@ func inService(f Facts) Step {
 	return step
 }
 
-// lastingHazards returns the hazards that would remain after the volume's pods have stopped.
+// lastingHazards returns the reasons against a wipe ([diskprobe.Hazard]) that would remain after the
+// volume's pods have stopped.
 func lastingHazards(f Facts) error {
 	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool { return h.Kind == diskprobe.InUse })
 	return diskprobe.Findings{Hazards: hazards}.Check(f.Class.Allow)
 }
 
-func resized(f Facts) Step {
+// checkSize compares the volume's size with the capacity of its PV. If the volume has grown, the step
+// raises the capacity, unless the PV is bound and its class does not allow expansion.
+func checkSize(f Facts) Step {
 	state := stateOf(f.PV)
 	was := f.PV.Spec.Capacity.Storage()
 	now := localpv.Capacity(f.Entry.Size)
@@ -93,16 +97,16 @@ func released(f Facts) Step {
 }
 
 // clean starts the wipe once no pod has the volume. A pod's containers can outlive the Pod object
-// and the claim, for example after a forced deletion.
+// and the claim, for example after a forced deletion. waiting is the state to report until then.
 func clean(f Facts, waiting State) Step {
-	i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod })
+	podHazard := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod })
 	switch {
 	case f.CheckErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
 	case f.ConflictsErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.ConflictsErr))
-	case i >= 0:
-		return poll(rest(waiting, ReasonInUse, "not wiped yet: %s", f.Usage.Hazards[i].Detail))
+	case podHazard >= 0:
+		return poll(rest(waiting, ReasonInUse, "not wiped yet: %s", f.Usage.Hazards[podHazard].Detail))
 	case f.Usage.Pod != "":
 		return poll(rest(waiting, ReasonInUse, "not wiped yet: the kubelet still has it set up for the pod with UID %s", f.Usage.Pod))
 	}

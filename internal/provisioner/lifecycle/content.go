@@ -13,7 +13,7 @@ import (
 // byContent decides about a volume that has no PV and no other user.
 func byContent(f Facts) Step {
 	r := f.record()
-	policy, why := evaluate(f)
+	policy, why := contentPolicy(f)
 	switch {
 	case policy == settings.Wipe:
 		return save(r.wiping(f.Entry.Identity))
@@ -21,7 +21,8 @@ func byContent(f Facts) Step {
 		return save(r.wiping(f.Entry.Identity))
 	case policy == settings.Hold:
 		return held(f, why)
-	case r.dirty(): // an empty mount point
+	case r.dirty():
+		// The only used volume that the policy offers is a mount point without files.
 		return Step{Action: ResetRoot, Record: r.emptied()}
 	case f.StorageClass == nil:
 		return rest(StateFree, ReasonNotOffered,
@@ -31,7 +32,8 @@ func byContent(f Facts) Step {
 	}
 }
 
-// held returns the step for a volume with data. It is a problem if the data may be a claim's.
+// held returns the step for a volume whose data waits for the operator. The step reports a problem
+// only if the data may be a claim's.
 func held(f Facts, why string) Step {
 	step := rest(StateHeld, ReasonNotOffered, "%s", why)
 	if r := f.Record; r.dirty() || f.Lookalike != "" {
@@ -43,20 +45,20 @@ func held(f Facts, why string) Step {
 	return step
 }
 
-// evaluate decides from content and history whether a volume without a PV is offered, wiped first,
+// contentPolicy decides from content and history whether a volume without a PV is offered, wiped first,
 // or held, and returns the reason for holding it.
 //
 // An empty filesystem is known to be empty. A device only appears empty, because only its ends are
 // read, so its record takes precedence over the probe.
-func evaluate(f Facts) (_ settings.Policy, why string) {
+func contentPolicy(f Facts) (_ settings.Policy, why string) {
 	const wipeIt = "; wipe it to have it offered"
 	r := f.Record
 	found := f.Findings
 	policy := f.Class.DirtyVolumePolicy
-	device := f.Entry.Kind == diskprobe.Block
-	untouched := found.Empty || (device && r.Proof.matches(found, f.Class.VolumeMode))
+	isDevice := f.Entry.Kind == diskprobe.Block
+	untouched := found.Empty || (isDevice && r.Proof.matches(found, f.Class.VolumeMode))
 	switch {
-	case !device && found.Empty:
+	case !isDevice && found.Empty:
 		return settings.Offer, ""
 	case r.Phase == PhaseClean && untouched:
 		return settings.Offer, ""
@@ -78,14 +80,15 @@ func evaluate(f Facts) (_ settings.Policy, why string) {
 		// In the remaining cases, no claim has ever used the volume.
 	case found.Empty && policy != settings.Wipe:
 		return settings.Offer, ""
-	case device && !f.Class.AllowsSignatures(found.Signatures):
+	case isDevice && !f.Class.AllowsSignatures(found.Signatures):
 		return settings.Hold, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, found.Signatures)
 	}
 	return policy, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy", found.Content)
 }
 
-// unusable distinguishes a stray entry from a broken disk.
-func unusable(err error) State {
+// stateOfUnusable returns the state of an entry that failed with err. An entry that is not a volume
+// at all is ignored, and any other error means a broken disk.
+func stateOfUnusable(err error) State {
 	for _, stray := range []error{fs.ErrNotExist, diskprobe.ErrNotMountPoint, diskprobe.ErrUnsupported, diskprobe.ErrNoCapacity, diskprobe.ErrBadName} {
 		if errors.Is(err, stray) {
 			return StateIgnored

@@ -19,19 +19,20 @@ func Decide(f Facts) Step {
 	return withPV(f)
 }
 
+// withPV decides about a volume whose PV is not stale. It first brings the record up to date.
 func withPV(f Facts) Step {
 	problem, mismatched := mismatch(f.Entry, expectedIdentity(f))
 	// An operator may request the wipe of a released volume that cannot be identified, but not of a
 	// volume that is provably another.
 	mayBeOwnVolume := !mismatched || problem.Reason == ReasonUnidentified
-	surrendered := f.WipeRequested && localpv.Reclaimable(f.PV) && mayBeOwnVolume
-	isInUseByClaim := f.claimed() && !surrendered && !mismatched
+	wipeGranted := f.WipeRequested && localpv.Reclaimable(f.PV) && mayBeOwnVolume
+	isInUseByClaim := f.claimed() && !wipeGranted && !mismatched
 	if isInUseByClaim && mustRecheckAtBinding(f) && f.Findings == nil {
 		return Step{Action: Recheck}
 	}
 
 	deleting := f.PV.DeletionTimestamp != nil
-	r := observed(f, mismatched, surrendered)
+	r := observedRecord(f, mismatched, wipeGranted)
 	switch {
 	case !reflect.DeepEqual(r, f.Record):
 		return save(r)
@@ -54,11 +55,12 @@ func withPV(f Facts) Step {
 	}
 }
 
-// observed returns the record that the facts about a volume with a PV call for.
-func observed(f Facts, mismatched, surrendered bool) Record {
+// observedRecord returns the record of a volume with a PV, updated from the facts. mismatched is the
+// result of [mismatch]. wipeGranted is set if an operator's request for a wipe is accepted.
+func observedRecord(f Facts, mismatched, wipeGranted bool) Record {
 	r := f.record()
 	r.Identity = expectedIdentity(f)
-	if surrendered {
+	if wipeGranted {
 		r = r.surrendered(f.Entry.Identity)
 	} else if f.claimed() {
 		r.Preserve = cmp.Or(r.Preserve, preserveReason(f, mismatched))
@@ -90,6 +92,7 @@ func expectedIdentity(f Facts) diskprobe.Identity {
 	}
 }
 
+// withoutPV decides about a volume that has no PV of this provisioner.
 func withoutPV(f Facts) Step {
 	if step, ok := stalled(f, StateFailed); ok && f.recorded() {
 		return step
@@ -99,7 +102,7 @@ func withoutPV(f Facts) Step {
 	case f.Entry.Err != nil && f.recorded():
 		return rest(StateVanished, "", "%v", f.Entry.Err)
 	case f.Entry.Err != nil:
-		return rest(unusable(f.Entry.Err), ReasonNotOffered, "%v", f.Entry.Err)
+		return rest(stateOfUnusable(f.Entry.Err), ReasonNotOffered, "%v", f.Entry.Err)
 	case !f.Class.Accepts(f.Entry.Kind):
 		return rest(StateIgnored, ReasonNotOffered, "is a mount point, but class %q has volumeMode Block", f.ClassName)
 	case len(f.Conflicts) > 0:

@@ -18,10 +18,12 @@ import (
 type Facts struct {
 	// DueAt is the time of the change or poll that these facts were gathered for.
 	DueAt time.Time
-	// The volume.
+	// Path is the host path of an entry in a discovery directory, and Entry is the volume that it
+	// leads to.
 	Path  string
 	Entry diskprobe.Entry
-	// Record is that of the PV or, without a PV, of the entry's identity. It is zero for a new volume.
+	// Record is the PV's record. Without a PV, it is the record that matches the entry's identity. It is
+	// zero for a new volume.
 	Record Record
 	// Findings is nil until a Probe or Recheck step has been executed.
 	Findings *diskprobe.Findings
@@ -49,7 +51,7 @@ type Facts struct {
 type Provenance struct {
 	// History is the record that the PV is checked against; see [Stale].
 	History Record
-	// Inherited is [localpv.Inherited].
+	// Inherited is set if the PV was created for an earlier Node of the same name.
 	Inherited bool
 	// Retired is set if the PV's own class no longer covers its path.
 	Retired bool
@@ -71,7 +73,8 @@ type Sharing struct {
 	Conflicts []Conflict
 	// ConflictsErr is set if Conflicts may be incomplete, because a path could not be resolved.
 	ConflictsErr error
-	// Lookalike is the path of a dirty volume that is indistinguishable from this new entry.
+	// Lookalike is the last path of a recorded volume that may contain data, and that this new entry
+	// cannot be distinguished from.
 	Lookalike string
 	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
 	WasExposed bool
@@ -141,10 +144,10 @@ func (f Facts) claimedElsewhere() bool {
 // writtenWhileIdle reports whether a volume that is new or clean was written to. It needs Findings.
 func (f Facts) writtenWhileIdle() bool {
 	isIdle := !f.recorded() || f.Record.Phase == PhaseClean
-	return isIdle && written(f, f.Findings.Hazards)
+	return isIdle && wasWritten(f, f.Findings.Hazards)
 }
 
-// hazards returns what rules out both an offer and a wipe. It needs Findings.
+// hazards returns the reasons against both an offer and a wipe, or nil. It needs Findings.
 func (f Facts) hazards() error { return f.Findings.Check(f.Class.Allow) }
 
 // onSystemDisk reports whether one of the hazards is the operating system.

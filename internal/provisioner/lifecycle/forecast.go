@@ -47,6 +47,8 @@ func AtRelease(f Facts) (Outcome, string) {
 	if localpv.ClaimUID(f.PV) == "" {
 		blocker = diskprobe.Findings{Hazards: f.Usage.Hazards}.Check(f.Class.Allow)
 	}
+
+	// Simulate the release, and follow the decisions until a step does more than save the record.
 	f.PV = f.PV.DeepCopy()
 	f.Usage = diskprobe.Usage{}
 	f.JustBound = false

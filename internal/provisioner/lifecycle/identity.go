@@ -38,9 +38,9 @@ func Exposed(f Facts) bool {
 	return isIdentified && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
 }
 
-// firstIdentity returns the identity of a PV that has no record. Upstream's PVs have no identity
-// annotation, so the volume at their path is trusted if it matches their mode and capacity;
-// otherwise the identity is zero.
+// firstIdentity returns the identity of a PV that has no record. It is normally in the PV's
+// annotation. Upstream's PVs have no such annotation, so the volume at the PV's path is trusted if it
+// matches the PV's mode and capacity. The result is zero if the identity is unknown.
 func firstIdentity(f Facts) diskprobe.Identity {
 	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
 		if id, err := diskprobe.ParseIdentity(text); err == nil {
@@ -63,7 +63,8 @@ func firstIdentity(f Facts) diskprobe.Identity {
 	return f.Entry.Identity
 }
 
-// mismatch reports whether entry is not provably the recorded volume.
+// mismatch reports true unless entry is provably the recorded volume. The step then describes the
+// problem: the volume has vanished, cannot be identified, or was replaced.
 func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
 	if entry.Err != nil {
 		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true

@@ -16,7 +16,7 @@ const (
 	// kernel's own error recovery for a disk takes 30 seconds or more.
 	stallTolerance = time.Minute
 	// releasedGracePeriod is how long the replacement of a released volume must have been in place.
-	// It is short, because no data depends on it.
+	// The PV is withdrawn only after that time. It is short, because no data depends on it.
 	releasedGracePeriod = 10 * time.Second
 )
 
@@ -49,6 +49,8 @@ func missing(f Facts, problem Step) Step {
 		return problem
 	}
 
+	// Another volume is at the path, and the PV is either bound or due to be wiped. The original counts
+	// as lost once the replacement has outlasted the grace period, and is unused and empty.
 	problem = poll(problem)
 	switch {
 	case f.ProblemAge < grace:

@@ -66,23 +66,26 @@ func withdrawalReason(f Facts) string {
 	}
 
 	for _, c := range f.Conflicts {
-		// Of two unbound PVs, the PV from another source is retained, or else the first by name.
+		// A claimed PV takes precedence, and so does a PV that was not discovered. Of two unbound,
+		// discovered PVs, the first by name is retained.
 		otherPVWins := c.PV != nil && (!localpv.Unbound(c.PV) || !localpv.Discovered(c.PV) || c.PV.Name < f.PV.Name)
 		if c.Pool || otherPVWins {
 			return c.String()
 		}
 	}
 
-	// With a ClaimUID, an operator has removed the claimRef to pass the data on.
+	// A used volume may remain offered only if its record names a claim. In that case an operator has
+	// removed the PV's claimRef, to pass that claim's data on to another claim.
 	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
 		return "may hold a claim's data"
 	}
 	return ""
 }
 
-// unsafeToOffer returns the hazards that withdraw an unbound PV. If another provisioner offered the
-// PV, the hazards that a configuration could allow are ignored. If an operator is passing the
-// volume's data on, only the use by a pod counts.
+// unsafeToOffer returns the hazards for which an unbound PV is withdrawn. There are two exceptions.
+// If another provisioner offered the PV, the hazards that a configuration could allow are ignored.
+// If an operator has removed the claimRef to pass the volume's data on to another claim, only the
+// use by a pod counts.
 func unsafeToOffer(f Facts) error {
 	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool {
 		if f.Record.Offer == nil || f.Record.Phase != PhaseOffered {
@@ -115,7 +118,9 @@ func rechecked(f Facts) Record {
 	case r.Offer != nil:
 		offer = *r.Offer
 	case f.StorageClass != nil && !f.PV.CreationTimestamp.Before(&f.StorageClass.CreationTimestamp):
-		offer.Policy = classPolicy(f) // a class is immutable, so a difference is the operator's edit of the PV
+		// The PV was created with the policy of this class, which is immutable. If the two differ now, an
+		// operator has edited the PV.
+		offer.Policy = classPolicy(f)
 	}
 
 	if policy == classPolicy(f) {
@@ -134,7 +139,7 @@ func changedSinceOffer(f Facts) bool {
 	r := f.Record
 	found := f.Findings
 	switch {
-	case written(f, f.Usage.Hazards):
+	case wasWritten(f, f.Usage.Hazards):
 		return true
 	case r.Offer != nil:
 		// An operator who has emptied a mount point has left nothing to protect.
@@ -148,8 +153,9 @@ func changedSinceOffer(f Facts) bool {
 	return offeredEmpty(f)
 }
 
-// offeredEmpty reports whether the PV shows that its volume was empty when it was offered. Upstream,
-// whose PVs have no identity, offers any content, and a wipe may leave a new filesystem.
+// offeredEmpty reports whether the PV shows that its volume was empty when it was offered. A PV
+// without an identity does not show that: it is upstream's, which offers any content. Nor does a PV
+// that follows a wipe, which may leave a new filesystem.
 func offeredEmpty(f Facts) bool {
 	annotations := f.PV.Annotations
 	hasIdentity := annotations[localpv.AnnIdentity] != ""
@@ -157,10 +163,12 @@ func offeredEmpty(f Facts) bool {
 	return hasIdentity && !wasWiped && f.Class.DirtyVolumePolicy != settings.Offer
 }
 
-// written reports whether the volume was written to since f.Record.Writes was taken, or may have
-// been by a pod that has it. A link that a pod has left from before a reboot may lead to any
-// device, so a pod does not count against a device that has had no writes.
-func written(f Facts, hazards []diskprobe.Hazard) bool {
+// wasWritten reports whether the volume was written to since f.Record.Writes was taken.
+//
+// If the two write counters cannot be compared, a pod that has the volume is assumed to have written
+// to it. The exception is a device whose counter is zero: the pod's link may be left from before a
+// reboot, and then may lead to any device.
+func wasWritten(f Facts, hazards []diskprobe.Hazard) bool {
 	was := f.Record.Writes
 	now := f.Findings.Writes
 	if now.Epoch != "" && now.Epoch == was.Epoch {
@@ -169,7 +177,7 @@ func written(f Facts, hazards []diskprobe.Hazard) bool {
 	return usedByPod(hazards) && (now.Epoch == "" || now.Sectors > 0)
 }
 
-// classPolicy returns "" if the StorageClass does not exist.
+// classPolicy returns the reclaim policy of the StorageClass, or "" if the class does not exist.
 func classPolicy(f Facts) v1.PersistentVolumeReclaimPolicy {
 	if f.StorageClass == nil {
 		return ""
@@ -177,8 +185,8 @@ func classPolicy(f Facts) v1.PersistentVolumeReclaimPolicy {
 	return ptr.Deref(f.StorageClass.ReclaimPolicy, v1.PersistentVolumeReclaimDelete)
 }
 
-// offeredBlank reports whether an offered volume is known to contain no data. A device that another
-// provisioner offered is not, because only its ends were read.
+// offeredBlank reports whether an offered volume is known to contain no data. That is not known of a
+// device that another provisioner offered, because only the ends of the device were read.
 func offeredBlank(f Facts) bool {
 	r := f.Record
 	switch {
@@ -193,8 +201,9 @@ func offeredBlank(f Facts) bool {
 	}
 }
 
-// followClass gives an unbound PV the reclaim policy of its class: Retain always, and Delete only
-// if the class has changed and the volume is verified to be blank.
+// followClass returns the step that gives an unbound PV the reclaim policy of its class, and false if
+// there is none. A change to Retain is always made. A change to Delete is made only if the class has
+// changed and the volume is verified to be blank.
 func followClass(f Facts) (Step, bool) {
 	r := f.Record
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
@@ -249,7 +258,8 @@ func awaitsFirstPod(f Facts) bool {
 	return f.Record.Offer != nil && f.CheckErr == nil && f.Usage.PodsVisible && !usedByPod(f.Usage.Hazards)
 }
 
-// mustRecheckAtBinding reports whether the claim is too new to have written anything.
+// mustRecheckAtBinding reports whether the claim is too new to have written anything. A change of the
+// content then predates the claim, and must not be wiped at the claim's release.
 func mustRecheckAtBinding(f Facts) bool {
 	return f.JustBound && f.Record.Phase == PhaseOffered && f.Usage.Pod == "" && awaitsFirstPod(f)
 }

@@ -60,7 +60,7 @@ type Record struct {
 	PV       string    `json:"pv,omitempty"`
 	PVUID    types.UID `json:"pvUID,omitempty"`
 	ClaimUID types.UID `json:"claimUID,omitempty"`
-	// Claim is NAMESPACE/NAME of the claim with ClaimUID. 0.2.0 did not record it.
+	// Claim is NAMESPACE/NAME of the claim with ClaimUID. Holdfast 0.2.0 did not record it.
 	Claim string `json:"claim,omitempty"`
 	// Released is set once that claim's deletion was observed.
 	Released bool `json:"released,omitempty"`
@@ -125,8 +125,8 @@ func (p *Proof) matches(found *diskprobe.Findings, mode v1.PersistentVolumeMode)
 	case p.Digest != "":
 		return p.Digest == found.Digest
 	}
-	// Proofs without a digest record whatever was found after the wipe, even after a zeroing method
-	// and even if no pod could mount it.
+	// A proof without a digest records whatever was found after the wipe. That content is accepted only
+	// if the method can have left it, which a zeroing method cannot, and if a pod could use it.
 	zeroing := []cleaner.Method{cleaner.Discard, cleaner.Zero, cleaner.Random}
 	wasZeroed := slices.Contains(zeroing, cleaner.Method(p.Method))
 	isUsable := mode == v1.PersistentVolumeBlock || found.Filesystem != ""
@@ -151,6 +151,7 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	r.PVUID = pv.UID
 	r.Retain = pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete
 	if r.Retain && claim != "" {
+		// The PV's own policy protects the data from now on.
 		r.Preserve = ""
 	}
 
@@ -165,7 +166,8 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 		return r.withClaimOf(pv)
 	case claim != "":
 		return r.used().withClaimOf(pv)
-	case r.Phase == PhaseWiping && (r.Retain || !localpv.Unbound(pv)): // an operator is rescuing the data
+	case r.Phase == PhaseWiping && (r.Retain || !localpv.Unbound(pv)):
+		// An operator has removed the claim from the PV, and retained or reserved the PV to rescue the data.
 		return r.used().withoutClaim()
 	case r.Phase != PhaseUsed && r.Phase != PhaseWiping:
 		r.Phase = PhaseOffered
@@ -201,7 +203,8 @@ func (r Record) used() Record {
 	return r
 }
 
-// preserving returns the record of a volume whose data only an operator may give up, for a reason.
+// preserving returns the record of a volume whose data only an operator may give up. reason becomes
+// [Record.Preserve].
 func (r Record) preserving(id diskprobe.Identity, reason string) Record {
 	r = r.used().withoutClaim()
 	r.Identity = id
@@ -211,7 +214,7 @@ func (r Record) preserving(id diskprobe.Identity, reason string) Record {
 }
 
 // wiping returns the record that permits the wipe of a volume without a PV. The volume's root
-// directory is not recorded: it may be a tenant's, like the files.
+// directory is not recorded, because a claim may have changed its attributes, as it has the files.
 func (r Record) wiping(id diskprobe.Identity) Record {
 	r.Phase = PhaseWiping
 	r.Identity = id

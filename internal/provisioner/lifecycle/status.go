@@ -104,7 +104,7 @@ func (s Status) Explain() string {
 }
 
 // Problem returns the problem of a volume, if it needs an operator's attention. A disk that was
-// removed while it had no PV does not, nor does a new one with data.
+// removed while it had no PV is no problem. Nor is a new disk that contains data.
 func (s Status) Problem() (_ health.Problem, ok bool) {
 	p := health.Problem{Code: s.Code, Severity: health.Error, File: s.Path, Message: cmp.Or(s.Warning, s.Reason), Hint: s.Hint}
 	switch {
@@ -131,7 +131,7 @@ func (s Status) Problem() (_ health.Problem, ok bool) {
 
 // An Undeletion requests the data of a deleted directory volume for a claim.
 type Undeletion struct {
-	// Path is that of its [Status].
+	// Path is the [Status.Path] of the volume in the trash.
 	Path string
 	// Claim is NAMESPACE/NAME. Default: the claim that had the volume.
 	Claim string

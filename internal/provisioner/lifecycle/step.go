@@ -54,6 +54,7 @@ type Step struct {
 	RetryAfter time.Duration
 }
 
+// rest returns a step that only reports a state. If reason is not empty, an event is emitted.
 func rest(state State, reason, format string, args ...any) Step {
 	return Step{Action: Rest, State: state, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }

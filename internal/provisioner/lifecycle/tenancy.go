@@ -25,11 +25,12 @@ const (
 
 // A Node is the installation that the provisioner serves. The zero value is a node of a cluster.
 type Node struct {
-	// Standalone indicates that there is one tenant, so that a claim's name entitles it to data.
+	// Standalone indicates a standalone node. All its claims belong to one owner, so a new claim is
+	// entitled to the data of an earlier claim of the same name.
 	Standalone bool
 	// ID differs between a standalone node and a copy of it.
 	ID string
-	// New indicates that the node never ran 0.2.0, whose PVs have no [localpv.AnnNodeID].
+	// New indicates that the node never ran Holdfast 0.2.0, whose PVs have no [localpv.AnnNodeID].
 	New bool
 }
 
@@ -43,17 +44,22 @@ func (n Node) Foreign(pv *v1.PersistentVolume) bool {
 
 // A Tenant is the last claim that had a volume, disk or directory.
 type Tenant struct {
-	Claim     string // NAMESPACE/NAME
-	Volume    string // what AnnRecover calls its data
-	Released  bool   // its deletion was observed
+	// Claim is the claim's NAMESPACE/NAME.
+	Claim string
+	// Volume is the value of AnnRecover that selects the claim's data.
+	Volume string
+	// Released is set once the claim's deletion was observed.
+	Released bool
+	// Ephemeral is set if the claim is a pod's generic ephemeral volume.
 	Ephemeral bool
 }
 
-// Owns reports whether the data belongs to the claim's name.
+// Owns reports whether the data still belongs to the claim's name: the claim was not seen to be
+// deleted, and is not ephemeral.
 func (t Tenant) Owns() bool { return t.Claim != "" && !t.Released && !t.Ephemeral }
 
 // Abandoned reports whether the data is that of an ephemeral volume whose pod has disappeared along
-// with its API objects. The caller knows that it has no PV.
+// with its API objects. The result is valid only for a volume that has no PV.
 func (t Tenant) Abandoned() bool { return t.Ephemeral && !t.Released }
 
 // Entitles reports whether a new claim is to get the data of t.
@@ -75,7 +81,8 @@ func (n Node) RecoveryHint(t Tenant) string {
 // replaceClaim says what to do about a bound claim, which cannot change its volume.
 const replaceClaim = "if the claim exists with another volume, first delete it and its pods, which erases that volume unless its reclaim policy is Retain"
 
-// HeldHint is the remedy for the data of t while it has no PV. A claim may have taken its name since.
+// HeldHint is the remedy for the data of t while it has no PV. Another claim of the same name may have
+// been bound since.
 func (n Node) HeldHint(t Tenant) string {
 	if n.Standalone && t.Owns() {
 		return fmt.Sprintf("to get the data back, create the claim %s again (%s); or create another claim in its namespace with the annotation %s=%s; a wipe erases the data",
@@ -121,21 +128,21 @@ func (r Record) Recoverable() bool { return r.Phase == PhaseUsed && r.Claim != "
 func inherit(f Facts) Step {
 	claim := f.Claim
 	capacity := localpv.Capacity(f.Entry.Size)
-	var misfit string
+	var requirement string
 	switch {
 	case f.StorageClass == nil, helpers.GetPersistentVolumeClaimClass(claim) != f.ClassName:
-		misfit = fmt.Sprintf("the storageClassName %q, which must exist", f.ClassName)
+		requirement = fmt.Sprintf("the storageClassName %q, which must exist", f.ClassName)
 	case claim.Spec.Resources.Requests.Storage().Cmp(*capacity) > 0:
-		misfit = fmt.Sprintf("a size of at most %s", capacity)
+		requirement = fmt.Sprintf("a size of at most %s", capacity)
 	case ptr.Deref(claim.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != f.Class.VolumeMode:
-		misfit = fmt.Sprintf("the volumeMode %s", f.Class.VolumeMode)
+		requirement = fmt.Sprintf("the volumeMode %s", f.Class.VolumeMode)
 	default:
 		return Step{Action: Create, Record: f.record(), State: StateBound, Heir: claim}
 	}
 
 	step := poll(rest(StateHeld, ReasonNotOffered, "holds the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
 	step.Code = health.VolumeHeld
-	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", misfit, AnnRecover, RecoverNone)
+	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", requirement, AnnRecover, RecoverNone)
 	return step
 }
 
@@ -153,12 +160,13 @@ func Stale(pv *v1.PersistentVolume, r Record, node Node) *StaleError {
 	case own && !r.isNewerThan(pv):
 		return nil
 	case own:
-	// The PV has returned to an earlier state, as after the restore of an older store.
+		// The PV has returned to an earlier state, as after the restore of an older store.
 	case pv.Annotations[localpv.AnnIdentity] == "": // The PV is upstream's, which writes no records.
 		return nil
 	case r.Phase == "" || r.Preserve == preservedForeign:
 		return node.CheckOrigin(pv)
 	case r.Phase == PhaseUsed && localpv.Bound(pv) && (localpv.ClaimUID(pv) == r.ClaimUID || node.Retains(r.Tenant(), pv)):
+		// The PV is not the recorded one, but it is bound to the claim that owns the data.
 		return nil
 	}
 
@@ -213,13 +221,15 @@ func (r Record) isNewerThan(pv *v1.PersistentVolume) bool {
 	switch claim := localpv.ClaimUID(pv); {
 	case r.ClaimUID == "":
 		return false
-	case claim == r.ClaimUID: // a claim does not return from its deletion
+	case claim == r.ClaimUID:
+		// A wipe follows the claim's deletion, so a PV that is still bound to the claim is an older version.
 		return localpv.Bound(pv) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped)
 	case r.Stamped:
 		return types.UID(pv.Annotations[localpv.AnnLastClaim]) != r.ClaimUID
 	default:
-		// RBAC did not permit stamping the PV. An operator who removes the claimRef to pass the data on
-		// leaves AnnBoundByController in place, which an older copy of the PV lacks.
+		// The PV has no AnnLastClaim, because RBAC did not permit the patch. AnnBoundByController serves
+		// instead: a copy from before the binding lacks it. An operator who removes the claimRef to pass
+		// the data on leaves it in place.
 		claimStillExists := r.Phase == PhaseUsed && !r.Released
 		wasEverBound := metav1.HasAnnotation(pv.ObjectMeta, helpers.AnnBoundByController)
 		return claimStillExists && localpv.Unbound(pv) && !wasEverBound

@@ -44,8 +44,9 @@ const (
 	// AnnCondition is the reason of the warning event about the PV's current problem. The status of
 	// a PV has no conditions field.
 	AnnCondition = wellknown.VolumeCondition
-	// AnnLastClaim is the UID of the last claim that the provisioner has seen on the PV. It outlasts
-	// the claimRef, and so distinguishes a PV whose data is being passed on from an older version.
+	// AnnLastClaim is the UID of the last claim that the provisioner has seen on the PV. It remains when
+	// an operator removes the claimRef to pass the data on to another claim. That distinguishes such a
+	// PV from a copy that was made before the PV was bound.
 	AnnLastClaim = "holdfast.dev/last-claim"
 	// AnnNodeID is the ID of the standalone node that has the volume. A copy of the node has another.
 	AnnNodeID = "holdfast.dev/node-id"
@@ -60,8 +61,8 @@ func Name(entry, node, class string) string {
 	return fmt.Sprintf("local-pv-%x", h.Sum32())
 }
 
-// FallbackName is used when another volume has the [Name]: 32 bits collide in a
-// large cluster.
+// FallbackName returns the name of the PV if another volume already has its [Name]. That name is a
+// hash of 32 bits, which collides in a large cluster.
 func FallbackName(hostPath, node, class string) string {
 	sum := sha256.Sum256([]byte(hostPath + "\x00" + node + "\x00" + class))
 	return fmt.Sprintf("local-pv-%x", sum[:10])
@@ -129,7 +130,7 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 		pv.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
 	}
 	if s.UseAlphaAPI {
-		// In addition to the field, without which the API rejects a local PV.
+		// The field NodeAffinity remains set as well, because the API rejects a local PV without it.
 		text, _ := json.Marshal(v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: affinity}) // only strings: cannot fail
 		pv.Annotations[AnnAlphaAffinity] = string(text)
 	}
@@ -183,7 +184,8 @@ func AffinityKeys(pv *v1.PersistentVolume) []string {
 }
 
 // ForOldHostname reports whether pv was created for a disk of node, and selects a hostname label that
-// node no longer has. A user's copy of such a PV for another node has another name, and is excluded.
+// node no longer has. A user's copy of such a PV for another node does not count. It is recognized by
+// its name, which is not the generated one.
 func ForOldHostname(pv *v1.PersistentVolume, node *v1.Node) bool {
 	if !Owned(pv, node) || !Elsewhere(pv, node) {
 		return false
@@ -212,6 +214,7 @@ func Discovered(pv *v1.PersistentVolume) bool {
 	return pv.Spec.Local != nil && strings.HasPrefix(pv.Annotations[AnnProvisionedBy], provisionerPrefix)
 }
 
+// uidSuffix matches what follows the node's name in [ProvisionerName]: "-" and a UID, or nothing.
 var uidSuffix = regexp.MustCompile(`^(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$`)
 
 // Owned reports whether a provisioner created pv for this Node, or for an earlier Node of the same

@@ -38,7 +38,8 @@ type Config struct {
 	Classes                      []string
 	ClaimDelay, Interval, Resync time.Duration
 	Workers                      int
-	// DryRun also disables leader election, in which this replica could displace an active one.
+	// DryRun only logs the deletions. It also disables leader election, because this replica could
+	// otherwise win the Lease from a replica that does delete.
 	DryRun bool
 	// Elect enables leader election. Unless MustElect is also set, the controller runs without it
 	// if its role does not cover Leases.

@@ -42,6 +42,7 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		addPath(localpv.Path(pv))
 	}
 
+	// An alias is another entry of the scan whose storage overlaps this entry's.
 	aliases := map[string]*volumecache.Entry{}
 	for path, other := range scan.Entries {
 		if path != f.Path && overlap(&f.Entry, &other.Entry) {
@@ -75,8 +76,8 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		}
 	}
 
-	// Records also know of a PV that is being created, of an adopted one whose entry was renamed, and
-	// of a volume that is between two PVs.
+	// The records reveal three more cases: a PV that is being created, a PV of upstream's whose entry
+	// was renamed, and a volume whose old PV is deleted and whose next PV does not exist yet.
 	mayConflict := func(rec *lifecycle.Record) bool {
 		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
 			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
@@ -88,7 +89,10 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		if f.PV != nil {
 			continue
 		}
-		if rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry) {
+		// A further record of this same volume, without a PV, is no conflict if the volume's decisive
+		// record is at this path.
+		isOwnRecord := rec.PV == "" && r.detachedRecord(f.Entry).Path == f.Path && isVolume(&rec, &f.Entry)
+		if !isOwnRecord {
 			conflicts = append(conflicts, lifecycle.Conflict{Path: rec.Path})
 		}
 	}
@@ -128,7 +132,8 @@ func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path s
 
 	c.mu.Unlock()
 	entry := target()
-	if unresolved(entry) { // it delays wipes, so the next call tries again
+	if unresolved(entry) {
+		// An unresolved path delays wipes, so the result is not cached.
 		c.mu.Lock()
 		delete(c.targets, path)
 		c.mu.Unlock()
@@ -153,7 +158,8 @@ func (r *Reconciler) locatePath(ctx context.Context, scan *volumecache.Scan, pat
 	for _, pool := range scan.Settings.DirectoryClassMap {
 		translate(pool.HostDir, cmp.Or(pool.MountDir, pool.HostDir))
 	}
-	return new(r.cfg.Inventory.Locate(ctx, local, local == path))
+	onHost := local == path // A path that was not translated is resolved in the host's mount namespace.
+	return new(r.cfg.Inventory.Locate(ctx, local, onHost))
 }
 
 // foreignClaim reports whether pv has or had a claim and belongs to another creator.
@@ -164,7 +170,8 @@ func (r *Reconciler) foreignClaim(pv *v1.PersistentVolume) bool {
 // syncOverlapping handles the PVs of other creators at path, including deleted ones. It queues the
 // entries that share their storage and, if one had a claim, marks those entries as used.
 func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan, path string, pvs []*v1.PersistentVolume) error {
-	if len(scan.Entries) == 0 || !slices.ContainsFunc(pvs, func(pv *v1.PersistentVolume) bool { return !r.owns(pv) }) {
+	isForeign := func(pv *v1.PersistentVolume) bool { return !r.owns(pv) }
+	if len(scan.Entries) == 0 || !slices.ContainsFunc(pvs, isForeign) {
 		return nil
 	}
 	target := r.locatePath(ctx, scan, path)
@@ -182,7 +189,8 @@ func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan
 				return err
 			}
 		}
-		// Aliases are polled. Touching them too would make two aliases queue each other forever.
+		// If path is itself a usable entry, the other entry is polled and need not be queued. Two such
+		// entries would otherwise queue each other forever.
 		if e := scan.Entries[path]; e == nil || e.Err != nil {
 			r.cfg.Cache.Touch(other)
 		}
@@ -218,14 +226,15 @@ func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) erro
 	isUnused := f.CheckErr == nil && len(f.Usage.Hazards) == 0
 	if isUnused && f.Entry.Kind == diskprobe.Filesystem && len(r.recordsOf(f.Entry)) == 0 {
 		if found, err := r.cfg.Inventory.Recheck(ctx, f.Entry); err == nil && found.Empty {
-			f.Findings = &found // the root directory of a replacement, before a pod changes it
+			// Record the attributes of the replacement's root directory, before a pod changes them.
+			f.Findings = &found
 		}
 	}
 	return r.recordUse(f, f.Record.Retain)
 }
 
 // recordUse records that f.Entry may contain a claim's data. It adds a record, because another
-// worker may be writing the volume's existing record.
+// worker may be writing the volume's existing record. retain is set if the data is to be retained.
 func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	known := r.recordsOf(f.Entry)
 	used := lifecycle.Record{
@@ -233,7 +242,7 @@ func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 		Identity: f.Entry.Identity,
 		Path:     f.Path,
 		Class:    f.Class,
-		Retain:   retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
+		Retain:   retain || len(known) == 0, // an unknown volume may contain other data, which must not be destroyed
 	}
 	if f.Findings != nil && len(known) == 0 {
 		used.Root = f.Findings.Root

@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// locate finds the class that covers path. ClassName is left empty for a class that exists only in
-// a record.
-func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Facts, bool) {
+// findClass returns facts with only the path and the class that covers it, or false if no class does.
+// ClassName is left empty for a class that exists only in a record.
+func (r *Reconciler) findClass(scan *volumecache.Scan, path string) (lifecycle.Facts, bool) {
 	classes := scan.Settings.StorageClassMap
 	if e := scan.Entries[path]; e != nil {
 		return lifecycle.Facts{Path: path, ClassName: e.Class, Class: classes[e.Class]}, true
@@ -46,7 +46,7 @@ func (r *Reconciler) entry(ctx context.Context, scan *volumecache.Scan, f lifecy
 			return e.Entry
 		}
 	}
-	mountPath, _ := f.Class.MountPath(f.Path) // locate has checked it
+	mountPath, _ := f.Class.MountPath(f.Path) // findClass has checked the path.
 	return r.cfg.Inventory.Inspect(ctx, mountPath)
 }
 
@@ -64,10 +64,12 @@ func (r *Reconciler) owned(pvs []*v1.PersistentVolume) []*v1.PersistentVolume {
 	return slices.DeleteFunc(slices.Clone(pvs), func(pv *v1.PersistentVolume) bool { return !r.owns(pv) })
 }
 
+// recordsOf returns the records of the volume that entry leads to, at whatever path.
 func (r *Reconciler) recordsOf(entry diskprobe.Entry) []lifecycle.Record {
 	return r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &entry) })
 }
 
+// recordOf returns the record of pv, or a zero record.
 func (r *Reconciler) recordOf(pv *v1.PersistentVolume) lifecycle.Record {
 	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.PV == pv.Name && rec.Describes(pv) }))
 }
@@ -77,6 +79,7 @@ func (r *Reconciler) detachedRecord(entry diskprobe.Entry) lifecycle.Record {
 	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.PV == "" && isVolume(rec, &entry) }))
 }
 
+// isVolume reports whether entry is provably the volume that rec describes.
 func isVolume(rec *lifecycle.Record, entry *diskprobe.Entry) bool {
 	return entry.Err == nil && rec.Identity.Compare(entry.Identity) == diskprobe.Same
 }
@@ -91,7 +94,8 @@ func mayBeVolume(rec *lifecycle.Record, path string, entry *diskprobe.Entry) boo
 }
 
 // dirtiest returns the record that requires the most caution, or a zero record. A disk has several
-// if it had several PVs when it was adopted, or was exposed to a claim.
+// records if it had several PVs when the provisioner first saw it, or if the claim of another PV may
+// have accessed it ([lifecycle.Exposed]).
 func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 	order := []lifecycle.Phase{lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseWiped, lifecycle.PhaseUnsure, lifecycle.PhaseUsed, lifecycle.PhaseWiping}
 	for _, rec := range records {
@@ -105,6 +109,7 @@ func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 	return worst
 }
 
+// factsWithPV completes f, which has the path, the class and the entry, for a volume with the given PV.
 func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
 	f.PV = pv
 	f.Inherited = localpv.Inherited(pv, r.cfg.Cache.Node())
@@ -149,8 +154,8 @@ func (r *Reconciler) justBound(pv *v1.PersistentVolume) bool {
 	return bound != nil && bound.After(r.created) && time.Since(bound.Time).Abs() < justBoundWindow
 }
 
-// addUsage sets f.Usage. The tables of the last scan suffice unless a wipe, a withdrawal or the
-// retention of data depends on the result.
+// addUsage sets f.Usage, which says what uses the volume. The usage at the time of the last scan
+// normally suffices. It is read again if a wipe, a withdrawal or the retention of data depends on it.
 func (r *Reconciler) addUsage(ctx context.Context, f *lifecycle.Facts) {
 	if f.Entry.Err != nil {
 		return
@@ -182,6 +187,7 @@ func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
 	return r.detachedRecord(f.Entry)
 }
 
+// factsWithoutPV completes f for a volume that has no PV of this provisioner.
 func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) lifecycle.Facts {
 	f.Node = r.cfg.Node
 	if f.Entry.Err != nil {
@@ -201,8 +207,9 @@ func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan,
 			if rec.Phase == lifecycle.PhaseClean || !mayBeVolume(rec, f.Path, &f.Entry) {
 				return false
 			}
-			there := scan.Entries[rec.Path]
-			return there == nil || !isVolume(rec, &there.Entry) // otherwise that volume is present elsewhere
+			// If the record's volume is still at its own path, this entry is another volume.
+			atRecordedPath := scan.Entries[rec.Path]
+			return atRecordedPath == nil || !isVolume(rec, &atRecordedPath.Entry)
 		}
 		f.Lookalike = dirtiest(r.cfg.Ledger.Select(isLookalike)).Path
 	case f.Record.Phase == lifecycle.PhaseWiping:

@@ -29,7 +29,7 @@ func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
 			Phase:   cmp.Or(pv.Status.Phase, v1.VolumePending),
 			Outcome: lifecycle.OutcomeBlocked,
 		}
-		switch f, configured := r.locate(scan, path); {
+		switch f, configured := r.findClass(scan, path); {
 		case !r.owns(pv):
 			forecast.Outcome = lifecycle.OutcomeIgnored
 			forecast.Reason = "was not created by this node's provisioner"

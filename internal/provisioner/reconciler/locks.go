@@ -21,7 +21,8 @@ type storageLock struct {
 	released chan struct{} // closed by unlock
 }
 
-// lock fails only if ctx is done first.
+// lock waits until no other lock has the same path or overlapping storage. It fails only if ctx is
+// done first.
 func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.Entry) (unlock func(), err error) {
 	want := &storageLock{path, entry, make(chan struct{})}
 	for other := l.tryLock(want); other != nil; other = l.tryLock(want) {
@@ -52,6 +53,7 @@ func (l *storageLocks) tryLock(want *storageLock) *storageLock {
 	return nil
 }
 
+// overlap reports whether two entries are both usable and share storage.
 func overlap(a, b *diskprobe.Entry) bool {
 	return a.Err == nil && b.Err == nil && a.Overlaps(*b)
 }

@@ -25,8 +25,8 @@ type observation struct {
 	since    time.Time
 }
 
-// observe returns for how long path has led to entry.
-func (r *Reconciler) observe(path string, entry diskprobe.Entry) time.Duration {
+// observationAge returns for how long path has led to entry.
+func (r *Reconciler) observationAge(path string, entry diskprobe.Entry) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last, known := r.observations[path]
@@ -51,7 +51,8 @@ func (r *Reconciler) originalAttached(scan *volumecache.Scan, f lifecycle.Facts)
 	return f.Record.Identity.Serial != f.Entry.Identity.Serial && r.cfg.Inventory.Attached(f.Record.Identity)
 }
 
-// verificationID is the tracker ID of the verification of the replacement at path.
+// verificationID returns the ID under which the tracker runs the check that the device at path is
+// blank. That device has replaced the PV's volume, and has no record yet.
 func verificationID(path string) string { return "verify " + path }
 
 // verifyReplacement ensures that the device at f.Path is being read. Once it has proven to be
@@ -72,13 +73,13 @@ func (r *Reconciler) verifyReplacement(ctx context.Context, f *lifecycle.Facts) 
 	if c.Identity.Compare(f.Entry.Identity) != diskprobe.Same {
 		return c, errStale
 	}
-	rec.ID = ""
+	rec.ID = "" // Save assigns the ID of a new record.
 	rec, err = r.cfg.Ledger.Save(rec.Wiped(c))
 	if err != nil {
 		return c, err
 	}
 	f.ReplacementBlank = true
-	return c, r.prune(ctx, lifecycle.Facts{Path: f.Path, Entry: f.Entry, Record: rec})
+	return c, r.deleteObsoleteRecords(ctx, lifecycle.Facts{Path: f.Path, Entry: f.Entry, Record: rec})
 }
 
 // reportLoss applies the class's lostVolumePolicy. The event on the claim is emitted by publish.
@@ -97,7 +98,8 @@ func (r *Reconciler) reportLoss(ctx context.Context, f lifecycle.Facts, step lif
 // controller are left alone, because nothing would recreate them.
 func (r *Reconciler) deleteClaim(ctx context.Context, claim *v1.ObjectReference) error {
 	core := r.cfg.Client.CoreV1()
-	// Pods are listed first: if the claim still exists afterwards, they are not its successor's.
+	// The pods are listed first. If the claim still exists afterwards, none of them can belong to a new
+	// claim of the same name.
 	pods, err := core.Pods(claim.Namespace).List(ctx, metav1.ListOptions{
 		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", r.cfg.Cache.Node().Name).String(),
 	})

@@ -58,17 +58,17 @@ func (r *Reconciler) recheck(ctx context.Context, f *lifecycle.Facts) {
 func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
 	start := time.Now()
 	node := r.cfg.Cache.Node()
-	if err := r.prune(ctx, f); err != nil {
+	if err := r.deleteObsoleteRecords(ctx, f); err != nil {
 		return failed(f, err)
 	}
 	if scan.Settings.SetPVOwnerRef {
 		// The garbage collector would immediately delete a PV owned by a previous Node object.
-		now, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
+		current, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
 		if err != nil {
 			return failed(f, fmt.Errorf("get the Node that is to own the PersistentVolume: %w", err))
 		}
 		node = node.DeepCopy()
-		node.UID = now.UID
+		node.UID = current.UID
 	}
 
 	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
@@ -106,7 +106,8 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	return outcome{report: newReport(f, step)}
 }
 
-// create records that a claim may get the volume, and only then creates pv.
+// create saves rec, which says that a claim may get the volume, and only then creates pv. old is the
+// record to revert to if the API rejects pv.
 func (r *Reconciler) create(ctx context.Context, pv *v1.PersistentVolume, old, rec lifecycle.Record) (*v1.PersistentVolume, lifecycle.Record, error) {
 	rec, err := r.cfg.Ledger.Save(rec.Observe(pv))
 	if err != nil {
@@ -163,9 +164,9 @@ func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolu
 	return nil
 }
 
-// prune deletes the records that are obsolete once the volume can be offered. The record of a
-// removed dirty disk is retained in case the disk returns.
-func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
+// deleteObsoleteRecords deletes the records that are obsolete once the volume can be offered.
+// The record of a removed dirty disk is retained in case the disk returns.
+func (r *Reconciler) deleteObsoleteRecords(ctx context.Context, f lifecycle.Facts) error {
 	obsolete := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isObsolete(rec, &f) })
 	for _, rec := range obsolete {
 		if err := r.stopCleaning(ctx, rec); err != nil {
@@ -229,8 +230,8 @@ func recordAnnotations(f lifecycle.Facts) map[string]string {
 	return annotations
 }
 
-// patch updates the labels, annotations, capacity and reclaim policy of a PV. Safety depends on it as
-// little as possible, because upstream's RBAC does not permit it.
+// patch updates the labels, annotations, capacity and reclaim policy of a PV. Upstream's RBAC does
+// not permit the request, so the safety of data depends on it as little as possible.
 func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
 		return nil
@@ -264,7 +265,8 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	}
 
 	labels := map[string]string{}
-	elsewhere := localpv.Elsewhere(f.PV, r.cfg.Cache.Node()) // the labels would hide a copy from its node
+	// A user may have copied the PV for another node. This node's labels would hide it from that node.
+	elsewhere := localpv.Elsewhere(f.PV, r.cfg.Cache.Node())
 	for key, value := range r.nodeLabels() {
 		if value != f.PV.Labels[key] && !elsewhere {
 			labels[key] = value
@@ -284,10 +286,12 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 
 	_, err = r.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, f.PV.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
-	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err): // the watch delivers the newer version
+	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err):
+		// The watch delivers the newer version of the PV, which causes another sync.
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("patch PersistentVolume %s: %w", f.PV.Name, err)
 	case !r.patchDenied.Swap(true):
+		// Only the first denial after a resync is reported.
 		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity, reclaim policy, labels and annotations of existing PersistentVolumes are not updated; `+
 			`add this rule to the provisioner's ClusterRole: {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}`)
 	}

@@ -44,7 +44,7 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 		return c, err
 	}
 
-	// The tracker retains the result until it is persisted.
+	// The result is persisted first, and only then dropped from the tracker.
 	f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c))
 	if err != nil {
 		return c, err
@@ -55,7 +55,7 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 	if err := r.cfg.Tracker.Drop(ctx, f.Record.ID); err != nil {
 		return c, err
 	}
-	return c, r.prune(ctx, *f)
+	return c, r.deleteObsoleteRecords(ctx, *f)
 }
 
 // saveDirtyDigest records the content of a device before a custom command first runs on it, so that
@@ -117,6 +117,8 @@ func (r *Reconciler) jobName(scan *volumecache.Scan, f lifecycle.Facts) string {
 	return "cleanup-" + pvName
 }
 
+// awaitCleaning returns the outcome for a cleaning that is queued, running or has failed. It does not
+// block: the tracker triggers another sync when the cleaning's state changes.
 func (r *Reconciler) awaitCleaning(ctx context.Context, f lifecycle.Facts, c lifecycle.Cleaning) outcome {
 	if c.Err == nil {
 		out := outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateCleaning})}
@@ -141,9 +143,9 @@ func (r *Reconciler) stopCleaning(ctx context.Context, rec lifecycle.Record) err
 	return r.cfg.Jobs.Remove(ctx, rec.Job)
 }
 
-// remove deletes the PV if it is still the version that the decision was based on. The record is
+// deletePV deletes the PV if it is still the version that the decision was based on. The record is
 // updated when the watch reports the deletion.
-func (r *Reconciler) remove(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
+func (r *Reconciler) deletePV(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
 	start := time.Now()
 	err := r.cfg.Client.CoreV1().PersistentVolumes().Delete(ctx, f.PV.Name, metav1.DeleteOptions{
 		Preconditions: &metav1.Preconditions{UID: &f.PV.UID, ResourceVersion: &f.PV.ResourceVersion},

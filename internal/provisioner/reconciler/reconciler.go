@@ -41,6 +41,7 @@ type ledger interface {
 	Delete(id string) error
 }
 
+// A tracker runs the cleanings in the background, and reports their state by record ID.
 type tracker interface {
 	Ensure(lifecycle.Task) lifecycle.Cleaning
 	Drop(ctx context.Context, id string) error
@@ -82,15 +83,16 @@ type Reconciler struct {
 	// A sync locks its path first, and then the storage that the path leads to.
 	paths, storage storageLocks
 	resolved       resolvedPaths
-	// These are set until the next resync.
+	// These are set once RBAC has denied a patch of a PV, or a list of claims. The request is not
+	// attempted again until the next resync clears them.
 	patchDenied, claimsDenied atomic.Bool
 
 	mu           sync.Mutex // guards the fields below
 	running      bool
-	reports      map[string]report
-	observations map[string]observation
-	unsynced     sets.Set[string] // paths of the first scan that have not been synced yet
-	pending      sets.Set[string] // paths that are queued, or whose last step failed
+	reports      map[string]report      // by path
+	observations map[string]observation // by path
+	unsynced     sets.Set[string]       // paths of the first scan that have not been synced yet
+	pending      sets.Set[string]       // paths that are queued, or whose last step failed
 	// dueAt has the time of the last change of each path that awaits a sync or the retry of one.
 	dueAt map[string]time.Time
 }
@@ -213,8 +215,8 @@ func (r *Reconciler) takeDueAt(path string) time.Time {
 	return at
 }
 
-// restoreDueAt lets the retry of a failed sync use the same result of VerifyCache, unless the path
-// has changed again.
+// restoreDueAt gives the retry of a failed sync the same due time, unless the path has changed again.
+// The retry can then reuse the expensive scan that VerifyCache has begun since that time.
 func (r *Reconciler) restoreDueAt(path string, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

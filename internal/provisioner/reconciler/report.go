@@ -76,6 +76,7 @@ func (r *Reconciler) publish(path string, out outcome) {
 	case errors.Is(out.err, errStale):
 		return
 	case out.err.Error() != out.Reason:
+		// An error that is itself the reason in the status is logged with the event below.
 		r.cfg.Log.Warn("cannot update a volume", "path", path, "err", out.err)
 	}
 
@@ -135,7 +136,8 @@ func PodsWarning(inv *diskprobe.Inventory) string {
 	return ""
 }
 
-// warnAboutPods is called at every resync, because events expire.
+// warnAboutPods emits the result of [PodsWarning] as an event and a metric. It is called at every
+// resync, because events expire.
 func (r *Reconciler) warnAboutPods() {
 	visible := 1.0
 	if warning := PodsWarning(r.cfg.Inventory); warning != "" {

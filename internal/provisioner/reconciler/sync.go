@@ -71,7 +71,7 @@ func (r *Reconciler) syncPath(ctx context.Context, why trigger) outcome {
 	path := why.path
 	scan := r.cfg.Cache.Scan()
 	live, deleted := r.cfg.Cache.PVsAt(path)
-	f, ok := r.locate(scan, path)
+	f, ok := r.findClass(scan, path)
 	if err := r.syncOverlapping(ctx, scan, path, slices.Concat(live, deleted)); err != nil {
 		return failed(lifecycle.Facts{Path: path}, err)
 	}
@@ -84,7 +84,7 @@ func (r *Reconciler) syncPath(ctx context.Context, why trigger) outcome {
 		return outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true}
 	}
 	f.Entry = r.entry(ctx, scan, f)
-	f.ProblemAge = r.observe(path, f.Entry)
+	f.ProblemAge = r.observationAge(path, f.Entry)
 	f.DueAt = why.at
 	f.WipeRequested = why.wipe != nil && why.wipe.Compare(f.Entry.Identity) == diskprobe.Same
 	unlock, err := r.storage.lock(ctx, path, f.Entry)
@@ -95,7 +95,9 @@ func (r *Reconciler) syncPath(ctx context.Context, why trigger) outcome {
 	return r.syncLocked(ctx, scan, f, deleted)
 }
 
-// syncLocked requires the storage lock. handled are the deleted PVs that syncOverlapping has seen.
+// syncLocked advances the volume once for each of its PVs, or once if it has none. The caller has
+// locked the storage. handled are the deleted PVs that syncOverlapping has seen: if the cache has
+// gained another since, the sync must start again.
 func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, handled []*v1.PersistentVolume) outcome {
 	live, deleted := r.cfg.Cache.PVsAt(f.Path)
 	if len(deleted) != len(handled) {
@@ -109,13 +111,13 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 
 	owned := r.owned(live)
 	if len(owned) == 0 {
-		return r.advanceFrom(ctx, scan, func() lifecycle.Facts { return r.factsWithoutPV(ctx, scan, f) })
+		return r.gatherAndAdvance(ctx, scan, func() lifecycle.Facts { return r.factsWithoutPV(ctx, scan, f) })
 	}
 	// Upstream can create two PVs for one path.
 	var out outcome
 	for _, pv := range owned {
 		gather := func() lifecycle.Facts { return r.factsWithPV(ctx, scan, f, pv) }
-		next := r.advanceFrom(ctx, scan, gather)
+		next := r.gatherAndAdvance(ctx, scan, gather)
 		// Every PV is advanced, and the first failure is reported.
 		if out.err == nil {
 			out = next
@@ -125,8 +127,9 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 	return out
 }
 
-// advanceFrom updates the records that concern other claims on the volume, and then advances it.
-func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, gather func() lifecycle.Facts) outcome {
+// gatherAndAdvance gathers the facts and advances the volume. It first updates the records of data
+// that claims of other PVs have left on the volume, and gathers the facts again if it did so.
+func (r *Reconciler) gatherAndAdvance(ctx context.Context, scan *volumecache.Scan, gather func() lifecycle.Facts) outcome {
 	f := gather()
 	changed, err := r.recordForeignClaim(ctx, f)
 	if err != nil {
@@ -137,7 +140,7 @@ func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, ga
 	// volume.
 	givesUpSharedData := f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0
 	if givesUpSharedData && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
-		if err := r.prune(ctx, f); err != nil {
+		if err := r.deleteObsoleteRecords(ctx, f); err != nil {
 			return failed(f, err)
 		}
 		changed = true
@@ -206,6 +209,7 @@ func (r *Reconciler) detachRecords(ctx context.Context, path string, live, delet
 	return nil
 }
 
+// confirmGone returns nil if the API confirms that the PV of rec, which the cache lacks, is deleted.
 func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) error {
 	pv, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, rec.PV, metav1.GetOptions{})
 	switch {
@@ -284,7 +288,7 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		case lifecycle.Create:
 			return r.offer(ctx, scan, f, step)
 		case lifecycle.Withdraw, lifecycle.Delete:
-			return r.remove(ctx, f, step)
+			return r.deletePV(ctx, f, step)
 		case lifecycle.ReportLoss:
 			return r.reportLoss(ctx, f, step)
 		case lifecycle.Rest:
@@ -297,9 +301,11 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 	return failed(f, ctx.Err())
 }
 
-// checkNoHiddenPV returns an error if step offers the volume or decides to erase it, and the facts may
-// lack a PV that shares its storage. [Reconciler.ConfirmWipe] checks a wipe when it begins, which
-// suffices for the wipe of a released volume: other PVs delay that wipe, but do not revoke it.
+// checkNoHiddenPV guards a step that offers the volume or decides to erase it. It returns an error if
+// the facts may lack a PV that shares the volume's storage, because the watch may have omitted it.
+//
+// The ordinary wipe of a released volume is not checked here. Other PVs only delay that wipe, so it
+// suffices that [Reconciler.ConfirmWipe] checks it when it begins.
 func (r *Reconciler) checkNoHiddenPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) error {
 	if r.cfg.Node.Standalone {
 		return nil // A standalone node's watch has no selector, and its API is in this process.
@@ -375,6 +381,8 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 	return r.cfg.Ledger.Save(next)
 }
 
+// rest executes a Rest step: it patches the PV, and schedules the next sync if no notification would
+// cause one.
 func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
 	// A problem stops a running wipe. A timeout does not, because a disk may be slow to respond while
 	// it is being wiped.
@@ -400,13 +408,14 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 		out.retryAt = time.Now().Add(step.RetryAfter)
 	}
 	if step.Policy != "" && !f.PatchDenied && r.patchDenied.Load() {
-		out.poll = true // the decision is different without the permission
+		// The patch of the policy has just been denied. Decide chooses another step once it knows that.
+		out.poll = true
 	}
 	return out
 }
 
-// differsFromScan reports whether the entry was observed in a state that the scans missed, in which
-// case they would not report the end of that state either.
+// differsFromScan reports whether the entry is in another state than the last scan found. If the scans
+// have missed that state, they will not report its end either, so the caller must poll.
 func (r *Reconciler) differsFromScan(f lifecycle.Facts) bool {
 	scanned := r.cfg.Cache.Scan().Entries[f.Path]
 	if scanned == nil {

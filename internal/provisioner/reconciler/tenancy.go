@@ -31,14 +31,15 @@ func (r *Reconciler) history(pv *v1.PersistentVolume) lifecycle.Record {
 // CheckMount returns an error if a pod must not use pv, which is [localpv.Discovered]. It consults
 // only the records, and so works before Run.
 func (r *Reconciler) CheckMount(pv *v1.PersistentVolume) error {
+	// Stale returns a pointer, and a nil pointer must not be returned as a non-nil error.
 	if err := lifecycle.Stale(pv, r.history(pv), r.cfg.Node); err != nil {
 		return err
 	}
 	return nil
 }
 
-// Reserved returns the path of a disk whose data is for a pending claim, or "". It prompts a sync
-// of that path, which binds the two. It works before Run.
+// Reserved returns the path of a disk whose data a pending claim is entitled to, or "". It triggers a
+// sync of that path, which binds the disk to the claim. It works before Run.
 func (r *Reconciler) Reserved(claim *v1.PersistentVolumeClaim) (path string) {
 	for _, rec := range r.inheritances(claim) {
 		r.cfg.Cache.Touch(rec.Path)
@@ -66,7 +67,8 @@ func (r *Reconciler) claim(ctx context.Context, f lifecycle.Facts) (*v1.Persiste
 	case f.PV == nil || !r.cfg.Node.Standalone || localpv.ClaimUID(f.PV) == "" || localpv.Released(f.PV):
 		return nil, nil
 	case f.Record.Stamped && f.Record.ClaimUID == localpv.ClaimUID(f.PV) && !f.Record.Ephemeral:
-		return nil, nil // it was read, and cannot become ephemeral
+		// The claim is needed only to learn whether it is ephemeral. An earlier sync has found that it is not.
+		return nil, nil
 	}
 	ref := f.PV.Spec.ClaimRef
 	byName := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, ref.Name).String()}
@@ -86,7 +88,8 @@ func (r *Reconciler) heir(ctx context.Context, f lifecycle.Facts) (*v1.Persisten
 		isOnlyInheritance := len(records) == 1 && records[0].ID == f.Record.ID
 		return claim.DeletionTimestamp == nil && mayBind && isOnlyInheritance
 	}
-	// A held disk is polled for as long as it is held, so the server's cache is asked first.
+	// A held disk is polled for as long as it is held, so the server's cache is queried first. A
+	// consistent read then confirms the candidate.
 	candidate, err := r.findClaim(ctx, namespace, metav1.ListOptions{ResourceVersion: "0"}, inherits)
 	if candidate == nil {
 		return nil, err

@@ -35,7 +35,8 @@ func Load(dir string) (s *Settings, warnings []string, err error) {
 }
 
 // read returns the files of one version of the directory. The kubelet updates
-// a ConfigMap by swapping the link ..data, and then removes the old version.
+// a ConfigMap by swapping the link ..data, and then removes the old version. So
+// read starts again if the link has changed while it read the files.
 func read(dir string) (map[string]string, error) {
 	link := filepath.Join(dir, "..data")
 	for {

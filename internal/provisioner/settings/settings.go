@@ -155,7 +155,8 @@ func (s *Settings) Complete() error {
 			p = append(p, fmt.Errorf("storageClassMap.%s.%w", name, err))
 		}
 		for _, other := range s.ClassNames() {
-			p.check(c.DeviceSelector == nil || other == name || filepath.Clean(s.StorageClassMap[other].HostDir) != c.HostDir,
+			sharesDir := other != name && filepath.Clean(s.StorageClassMap[other].HostDir) == c.HostDir
+			p.check(c.DeviceSelector == nil || !sharesDir,
 				"storageClassMap.%s.hostDir: a class with a deviceSelector cannot share its directory with class %s", name, other)
 		}
 	}
@@ -201,7 +202,7 @@ func (c Class) withDefaults() Class {
 	return c
 }
 
-func (c Class) validate(jobs bool) (p problems) {
+func (c Class) validate(usesJobs bool) (p problems) {
 	p.check(filepath.IsAbs(c.HostDir), "hostDir: an absolute path is required, got %q", c.HostDir)
 	p.check(filepath.IsAbs(c.MountDir), "mountDir: an absolute path is required, got %q", c.MountDir)
 	oneOf(&p, "volumeMode", c.VolumeMode, v1.PersistentVolumeFilesystem, v1.PersistentVolumeBlock)
@@ -228,7 +229,7 @@ func (c Class) validate(jobs bool) (p problems) {
 		err := c.BlockCleaner.Validate(diskprobe.Block)
 		p.check(err == nil, "blockCleaner: %w", err)
 		p.check(c.BlockCleanerCommand == nil, "blockCleaner: set either this or blockCleanerCommand")
-		p.check(!jobs, "blockCleaner: a Job runs a command; use blockCleanerCommand or turn useJobForCleaning off")
+		p.check(!usesJobs, "blockCleaner: a Job runs a command; use blockCleanerCommand or turn useJobForCleaning off")
 	}
 
 	p.check(c.FSCleanerCommand == nil || len(c.FSCleanerCommand) > 0, "fsCleanerCommand: is empty; name a command or leave the key out")
@@ -287,6 +288,7 @@ func (c Class) AllowsSignatures(found []string) bool {
 
 type problems []error
 
+// check adds a problem unless ok is true.
 func (p *problems) check(ok bool, format string, args ...any) {
 	if !ok {
 		*p = append(*p, fmt.Errorf(format, args...))

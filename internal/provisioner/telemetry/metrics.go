@@ -15,11 +15,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
+// upstream is the prefix of the names of upstream's metrics.
 const upstream = "local_volume_provisioner_"
 
 // Metrics are the metrics of one provisioner.
 type Metrics struct {
-	// In-process cleanings. As upstream, the last two only increase.
+	// Running, Succeeded and Failed count the cleanings in this process. Succeeded and Failed only
+	// increase, but are gauges, as upstream's are.
 	Running, Succeeded, Failed prometheus.Gauge
 	// ConfigValid is 0 while the configuration on disk is invalid, else 1.
 	ConfigValid prometheus.Gauge

@@ -60,7 +60,7 @@ func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check fu
 	}
 
 	// The success of an earlier PV's Job proves nothing, so such a Job is replaced.
-	isCurrent := job != nil && job.DeletionTimestamp == nil && job.Labels[labelPVUID] == owner(task.Record)
+	isCurrent := job != nil && job.DeletionTimestamp == nil && job.Labels[labelPVUID] == ownerID(task.Record)
 	if !isCurrent {
 		job, err = c.create(ctx, task, check)
 		if err != nil {
@@ -69,20 +69,20 @@ func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check fu
 	}
 
 	for polls := 1; job.Status.Succeeded == 0; polls++ {
-		if err := failure(job); err != nil {
+		if err := jobFailure(job); err != nil {
 			return time.Time{}, err
 		}
 		if !retry.Sleep(ctx, retry.JitteredBackoff(polls, firstPoll, maxPoll)) {
 			return time.Time{}, ctx.Err()
 		}
-		now, err := c.get(ctx, job.Name)
+		current, err := c.get(ctx, job.Name)
 		switch {
 		case err != nil:
 			// The Job continues while the API is unreachable.
-		case now == nil || now.UID != job.UID:
+		case current == nil || current.UID != job.UID:
 			return time.Time{}, fmt.Errorf("job %s was deleted before it had finished", job.Name)
 		default:
-			job = now
+			job = current
 		}
 	}
 	return job.CreationTimestamp.Time, nil
@@ -154,7 +154,7 @@ func (c *Controller) get(ctx context.Context, name string) (*batchv1.Job, error)
 	return job, nil
 }
 
-func failure(job *batchv1.Job) error {
+func jobFailure(job *batchv1.Job) error {
 	for _, c := range job.Status.Conditions {
 		if c.Type == batchv1.JobFailed && c.Status == v1.ConditionTrue {
 			return fmt.Errorf("job %s failed: %s", job.Name, c.Message)
@@ -163,8 +163,8 @@ func failure(job *batchv1.Job) error {
 	return nil
 }
 
-// owner returns the UID of the PV that a Job cleans, or the record ID if there is no PV.
-func owner(r lifecycle.Record) string { return cmp.Or(string(r.PVUID), r.ID) }
+// ownerID returns the UID of the PV that a Job cleans, or the record ID if there is no PV.
+func ownerID(r lifecycle.Record) string { return cmp.Or(string(r.PVUID), r.ID) }
 
 func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	node := c.cache.Node()
@@ -172,7 +172,7 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	hostname := node.Labels[v1.LabelHostname]
 	meta := metav1.ObjectMeta{
 		Name:        task.Record.Job,
-		Labels:      map[string]string{v1.LabelHostname: node.Name, labelPV: task.Record.PV, labelPVUID: owner(task.Record)},
+		Labels:      map[string]string{v1.LabelHostname: node.Name, labelPV: task.Record.PV, labelPVUID: ownerID(task.Record)},
 		Annotations: map[string]string{"device": task.Entry.Path, "start-time": now.Format(time.RFC3339Nano)},
 	}
 	if len(node.Name) > validation.LabelValueMaxLength {
@@ -186,7 +186,8 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	pod := v1.PodSpec{
 		RestartPolicy: v1.RestartPolicyOnFailure,
 		NodeSelector:  map[string]string{v1.LabelHostname: hostname},
-		// Two nodes may share a hostname label, and the other has other disks.
+		// Two nodes may share a hostname label, so the affinity also requires this node's name. On the
+		// other node, the Job would clean another disk.
 		Affinity: &v1.Affinity{NodeAffinity: &v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &v1.NodeSelector{
 			NodeSelectorTerms: []v1.NodeSelectorTerm{{MatchFields: []v1.NodeSelectorRequirement{{
 				Key:      metav1.ObjectNameField,
@@ -199,7 +200,7 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 			Name:            "cleaner",
 			Image:           c.image,
 			Command:         class.BlockCleanerCommand,
-			Env:             []v1.EnvVar{{Name: "LOCAL_PV_BLKDEVICE", Value: literal(task.Entry.Path)}},
+			Env:             []v1.EnvVar{{Name: "LOCAL_PV_BLKDEVICE", Value: escapeExpansion(task.Entry.Path)}},
 			SecurityContext: &v1.SecurityContext{Privileged: new(true)},
 		}},
 	}
@@ -216,5 +217,5 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	}}
 }
 
-// literal prevents the kubelet from expanding $(NAME) and $$ in a variable's value.
-func literal(s string) string { return strings.ReplaceAll(s, "$", "$$") }
+// escapeExpansion prevents the kubelet from expanding $(NAME) and $$ in a variable's value.
+func escapeExpansion(s string) string { return strings.ReplaceAll(s, "$", "$$") }

@@ -37,7 +37,7 @@ type Config struct {
 	Warn func(reason, message string)
 }
 
-// maxScanDelay bounds the delay between two scans while changes arrive continually.
+// maxScanDelay bounds the pause after a scan, which otherwise lasts as long as the scan took.
 const maxScanDelay = 50 * time.Millisecond
 
 // A Discoverer updates the discovery entries in a cache.
@@ -56,7 +56,8 @@ func (d *Discoverer) Scanned() <-chan struct{} { return d.scanned }
 
 // Run scans until ctx is done.
 func (d *Discoverer) Run(ctx context.Context) error {
-	// The state directory has the records of classes that are no longer configured.
+	// The state directory is acquired even if there is no class to scan. It may have the records of
+	// classes that are no longer configured.
 	if err := d.cfg.Acquire(); err != nil {
 		d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
 	}
@@ -130,13 +131,16 @@ func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name
 		return err
 	}
 
-	// The directory is locked after the scan, which has a timeout and so proves that it responds.
+	// The directory is locked only after the scan. The scan has a timeout, so its success proves that
+	// the directory responds.
 	if err := d.cfg.Acquire(class.MountDir); err != nil {
 		return err
 	}
 	for _, e := range entries {
 		path := filepath.Join(class.HostDir, e.Name)
-		if first := scan.Entries[path]; first == nil || !scan.Settings.StorageClassMap[first.Class].Accepts(e.Kind) {
+		earlier := scan.Entries[path]
+		isAssigned := earlier != nil && scan.Settings.StorageClassMap[earlier.Class].Accepts(e.Kind)
+		if !isAssigned {
 			scan.Entries[path] = &volumecache.Entry{Entry: e, Class: name}
 		}
 	}

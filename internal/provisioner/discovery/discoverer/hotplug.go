@@ -25,9 +25,9 @@ import (
 // growing filesystem or a failing disk. The caller rescans on each signal and also periodically, so
 // an unavailable event source is only logged.
 type Watcher struct {
-	log     *slog.Logger
-	changed func()
-	reset   notify.Signal // the set of directories changed
+	log         *slog.Logger
+	changed     func()
+	dirsChanged notify.Signal
 
 	mu struct {
 		sync.Mutex
@@ -38,7 +38,7 @@ type Watcher struct {
 // NewWatcher returns a Watcher that calls changed, which must not block, from Run's goroutine:
 // after every change, and whenever it starts a new watch.
 func NewWatcher(log *slog.Logger, changed func()) *Watcher {
-	return &Watcher{log: log, changed: changed, reset: notify.NewSignal()}
+	return &Watcher{log: log, changed: changed, dirsChanged: notify.NewSignal()}
 }
 
 // SetDirs replaces the watched directories, which need not exist yet. It may be called from any
@@ -49,7 +49,7 @@ func (w *Watcher) SetDirs(dirs []string) {
 	defer w.mu.Unlock()
 	if !slices.Equal(w.mu.dirs, dirs) {
 		w.mu.dirs = dirs
-		w.reset.Notify()
+		w.dirsChanged.Notify()
 	}
 }
 
@@ -78,7 +78,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	wg.Go(func() {
 		for done := false; !done; {
 			select {
-			case <-w.reset:
+			case <-w.dirsChanged:
 			case <-ctx.Done():
 				done = true
 			}
@@ -89,11 +89,11 @@ func (w *Watcher) Run(ctx context.Context) error {
 }
 
 func (w *Watcher) poll(ctx context.Context, interrupt int) error {
-	mounts, closeMounts := w.source("mount table", openMountTable)
+	mounts, closeMounts := w.openSource("mount table", openMountTable)
 	defer closeMounts()
-	uevents, closeUevents := w.source("uevents", openUevents)
+	uevents, closeUevents := w.openSource("uevents", openUevents)
 	defer closeUevents()
-	inotify, closeInotify := w.source("inotify", openInotify)
+	inotify, closeInotify := w.openSource("inotify", openInotify)
 	defer closeInotify()
 
 	fds := []unix.PollFd{
@@ -120,8 +120,8 @@ func (w *Watcher) poll(ctx context.Context, interrupt int) error {
 	return nil
 }
 
-// source returns the descriptor of a source of events, or -1, which poll(2) ignores.
-func (w *Watcher) source(name string, open func() (int, error)) (fd int, closeIt func()) {
+// openSource returns the descriptor of a source of events, or -1, which poll(2) ignores.
+func (w *Watcher) openSource(name string, open func() (int, error)) (fd int, closeFD func()) {
 	fd, err := open()
 	if err != nil {
 		w.log.Warn("some changes of volumes will be found by the periodic scan only", "source", name, "err", err)
@@ -197,7 +197,8 @@ func (f *dirWatches) set(dirs []string) {
 	}
 }
 
-// add watches dir for name.
+// add watches dir for changes of the entry name, or of any entry if name is empty. If dir is missing,
+// add watches its parent for the creation of dir.
 func (f *dirWatches) add(dir, name string) error {
 	const mask = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR
 	watch, err := unix.InotifyAddWatch(f.inotify, dir, mask)
@@ -219,8 +220,11 @@ func missing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(e
 // directory itself, or indicates that events were lost.
 func (f *dirWatches) relevant(events []byte) bool {
 	for len(events) >= unix.SizeofInotifyEvent {
-		names := f.names[int(int32(binary.NativeEndian.Uint32(events)))]
-		end := min(unix.SizeofInotifyEvent+int(binary.NativeEndian.Uint32(events[12:])), len(events))
+		// These are the fields wd and len of struct inotify_event. The name follows the struct.
+		watch := int(int32(binary.NativeEndian.Uint32(events)))
+		nameLength := int(binary.NativeEndian.Uint32(events[12:]))
+		names := f.names[watch]
+		end := min(unix.SizeofInotifyEvent+nameLength, len(events))
 		name := string(bytes.TrimRight(events[unix.SizeofInotifyEvent:end], "\x00"))
 		if name == "" || slices.Contains(names, "") || slices.Contains(names, name) {
 			return true

@@ -80,18 +80,19 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	return errors.Join(errs...)
 }
 
-// desired returns the devices that must have a link, by its name.
+// desired returns the devices that must have a link, by the link's name. It warns of each selected
+// device that has no stable ID.
 func (l *Linker) desired(s *Selector, devices []diskprobe.Device, hostDir string) map[string]diskprobe.Device {
 	var warnings []string
 	desired := map[string]diskprobe.Device{}
 	selected := s.Select(devices)
 	identify := l.inventory.StableIDs()
 	for _, d := range devices {
-		matches := slices.Contains(selected, d)
+		isSelected := slices.Contains(selected, d)
 		switch id, err := identify(d); {
-		case err == nil && (matches || l.claimed(filepath.Join(hostDir, LinkName(id)))):
+		case err == nil && (isSelected || l.claimed(filepath.Join(hostDir, LinkName(id)))):
 			desired[LinkName(id)] = d
-		case err != nil && matches:
+		case err != nil && isSelected:
 			warning := d.Path + " " + Unidentified(err)
 			warnings = append(warnings, warning)
 			if !slices.Contains(l.warned[hostDir], warning) {
@@ -125,8 +126,9 @@ func bootLink(hostDir, name string) string {
 	return filepath.Join(bootDir, fmt.Sprintf("%x-%s", sum[:4], name))
 }
 
-// link points path at a device: through udev's name for it, which works even before the provisioner
-// has started, or else through fallback.
+// link makes path a symlink to a device. It prefers udev's name for the device in byIDDir, which works
+// even before the provisioner has started. Otherwise path points at fallback, a link in bootDir, and
+// fallback points at the device.
 func link(d diskprobe.Device, path, fallback string) error {
 	if target, _ := os.Readlink(path); filepath.Dir(target) == byIDDir && deviceAt(target) == d.Number {
 		return nil

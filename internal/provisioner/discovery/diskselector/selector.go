@@ -36,7 +36,9 @@ type Selector struct {
 // Validate returns all errors in s.
 func (s *Selector) Validate() error {
 	var errs []error
-	if s.MinSize == nil && s.MaxSize == nil && s.Rotational == nil && len(s.Models)+len(s.Paths) == 0 {
+	hasSize := s.MinSize != nil || s.MaxSize != nil
+	hasGlobs := len(s.Models) > 0 || len(s.Paths) > 0
+	if !hasSize && !hasGlobs && s.Rotational == nil {
 		errs = append(errs, errors.New("it would match every disk: set minSize, maxSize, models, rotational or paths"))
 	}
 	isMinInvalid := s.MinSize != nil && s.MinSize.Sign() < 0
@@ -102,7 +104,7 @@ func (s *Selector) matchesPaths(d diskprobe.Device, atPaths map[uint64]bool) boo
 		return d.Physical && !isPartition
 	}
 	if isPartition && atPaths[d.Whole] {
-		return false // The partitions of a selectable disk may be those of its tenant.
+		return false // The disk itself can be selected, and its claim may have created the partitions.
 	}
 	return atPaths[d.Number]
 }

@@ -22,7 +22,7 @@ import (
 const (
 	// nodePollPeriod is the longest time between two polls. The shortest is half of it.
 	nodePollPeriod = 2 * time.Minute
-	// New PVs cause earlier polls. However many the cluster has, the long-term rate is limited.
+	// A new PV causes an earlier poll. These limit the rate of polls, however many PVs are created.
 	nodePollsPerSecond = 1.0 / 60
 	nodePollBurst      = 5
 )
@@ -31,14 +31,16 @@ const (
 type nodeLabels struct {
 	pollNow notify.Signal
 
-	reading chan struct{} // a lock that is held while the Node is read, and guards readAt
-	readAt  time.Time     // when the last successful read began
+	// reading is locked, by a send, while the Node is read. It guards readAt. Unlike with a mutex, the
+	// wait for it can be cancelled.
+	reading chan struct{}
+	readAt  time.Time // when the last successful read began
 
 	mu         sync.Mutex       // guards the fields below, and the replacement of the cache's Node
 	keys       sets.Set[string] // the label keys by which the watch's local PVs have selected nodes
 	changedAt  time.Time        // when any label last changed
 	noHostname bool             // the Node has lost its hostname label
-	endWatch   func()           // ends the current watch of PVs, whose successor lists again
+	endWatch   func()           // ends the current watch of PVs; the next watch lists them again
 	outdated   bool             // one of keys has changed, and the PVs have not been listed since
 	relistedAt time.Time        // when outdated was last cleared
 }
@@ -71,8 +73,9 @@ func (l *nodeLabels) beginWatch(ctx context.Context) (context.Context, context.C
 	return ctx, cancel
 }
 
-// listed records that the cache has a list of the watch with the given context. It reports whether
-// that list has replaced an outdated one.
+// listed records that a watch has listed the PVs into the cache. watch is its context, from
+// beginWatch. listed reports whether the new list has replaced an outdated list. The list of a watch
+// that has ended does not count, because it may be outdated itself.
 func (l *nodeLabels) listed(watch context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

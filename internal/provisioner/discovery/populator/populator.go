@@ -62,9 +62,12 @@ type Populator struct {
 	cfg    Config
 	synced chan struct{} // closed by Run
 
-	hidden     *pvscan.Shared            // finds the PVs of this node that the selector omits
-	unselect   notify.Signal             // ends the watch that has a selector
-	unselected atomic.Pointer[time.Time] // when the cache first had all PVs; nil until then
+	// hidden finds the PVs of this node that the watch's label selector omits.
+	hidden *pvscan.Shared
+	// dropSelector replaces the watch that has a selector with a watch of all PVs.
+	dropSelector notify.Signal
+	// completeSince is when the watch of all PVs first filled the cache. It is nil until then.
+	completeSince atomic.Pointer[time.Time]
 
 	all         *pvscan.Shared // finds all PVs of this node
 	watch       watchState
@@ -75,13 +78,13 @@ type Populator struct {
 // New returns a populator. It starts nothing.
 func New(cfg Config) *Populator {
 	p := &Populator{
-		cfg:         cfg,
-		synced:      make(chan struct{}),
-		unselect:    notify.NewSignal(),
-		mislabelled: newPVQueue(),
-		labels:      newNodeLabels(),
+		cfg:          cfg,
+		synced:       make(chan struct{}),
+		dropSelector: notify.NewSignal(),
+		mislabelled:  newPVQueue(),
+		labels:       newNodeLabels(),
 	}
-	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: p.reaches})
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: p.concernsNode})
 	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Match: p.isHidden})
 	return p
 }
@@ -170,7 +173,7 @@ func (p *Populator) Once(ctx context.Context) error {
 	for i := range classes.Items {
 		p.setClass(&classes.Items[i])
 	}
-	pvs, err := pvscan.Filter{Match: p.reaches}.List(ctx, p.cfg.Client)
+	pvs, err := pvscan.Filter{Match: p.concernsNode}.List(ctx, p.cfg.Client)
 	if err != nil {
 		return err
 	}

@@ -16,10 +16,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// Verify reports whether neither the selector nor an outdated label of the Node hid a PV from a caller
-// that read the cache at or after since.
-// If it returns false, the cache is being completed and will report its paths as changed. Run must
-// be running.
+// Verify reports whether a caller that read the cache at or after since saw every PV of this node.
+// Two things can hide a PV: the watch's label selector, and an outdated label of the cached Node.
+// If Verify returns false, the cache is being completed and will report its paths as changed. Run
+// must be running.
 //
 // It waits for a scan of all labelled PVs, which callers share. Call it only before a step that a
 // hidden PV would forbid. It fails while the watch is interrupted, because the cache may then lack
@@ -35,8 +35,8 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 	if !p.labels.currentSince(since) {
 		return false, nil
 	}
-	if unselected := p.unselected.Load(); unselected != nil {
-		return !since.Before(*unselected), nil
+	if completeSince := p.completeSince.Load(); completeSince != nil {
+		return !since.Before(*completeSince), nil
 	}
 
 	hidden, err := p.hidden.Since(ctx, p.labels.unchangedSince(scanSince))
@@ -44,7 +44,7 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 		return false, err
 	}
 	if len(hidden) > 0 {
-		p.reveal(hidden[0])
+		p.watchAllPVs(hidden[0])
 		return false, nil
 	}
 	return p.labels.currentSince(since), nil
@@ -67,15 +67,16 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 && p.unselected.Load() == nil {
-		p.reveal(pvs[i])
+	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 && p.completeSince.Load() == nil {
+		p.watchAllPVs(pvs[i])
 	}
 	return pvs, nil
 }
 
-// reaches reports whether pv concerns this node. A PV that a claim has used here, or that was created
-// for a disk here, continues to do so after the node has lost the label that it selects.
-func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
+// concernsNode reports whether a pod on this node can use pv, or pv may have data here. The node may
+// have lost the label that pv selects. A cached PV then still counts if a claim has used it, or if
+// it was created for a discovered disk.
+func (p *Populator) concernsNode(pv *v1.PersistentVolume) bool {
 	if localpv.Reaches(pv, p.cfg.Cache.Node()) {
 		return true
 	}
@@ -92,13 +93,13 @@ func (p *Populator) isCached(pv *v1.PersistentVolume) bool {
 }
 
 func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
-	return p.reaches(pv) && localpv.Hidden(pv, p.cfg.NodeName)
+	return p.concernsNode(pv) && localpv.Hidden(pv, p.cfg.NodeName)
 }
 
-// reveal makes the populator watch all PVs, because the selector has hidden a PV of this node.
-func (p *Populator) reveal(hidden *v1.PersistentVolume) {
+// watchAllPVs makes the populator watch all PVs, because the selector has hidden a PV of this node.
+func (p *Populator) watchAllPVs(hidden *v1.PersistentVolume) {
 	p.cfg.Log.Warn("a PersistentVolume of this node has another node's holdfast.dev/node-hash labels; watching all PersistentVolumes", "volume", hidden.Name)
-	p.unselect.Notify()
+	p.dropSelector.Notify()
 }
 
 // followVolumes caches this node's PVs until ctx is done. It calls listed after each list.
@@ -110,8 +111,8 @@ func (p *Populator) followVolumes(ctx context.Context, listed func()) {
 		return
 	}
 	completed := sync.OnceFunc(func() {
-		p.unselected.Store(new(time.Now()))
-		p.cfg.Cache.TouchAll() // a sync that began before now has failed Verify
+		p.completeSince.Store(new(time.Now()))
+		p.cfg.Cache.TouchAll() // Verify has failed for the syncs that began earlier, so repeat them.
 	})
 	p.watchVolumes(ctx, "", p.cfg.Cache.DeletePV, func() {
 		completed()
@@ -130,7 +131,7 @@ func (p *Populator) followSelected(ctx context.Context, listed func()) {
 		p.watchVolumes(ctx, localpv.NodeSelector(p.cfg.NodeName), removed, listed)
 	})
 	select {
-	case <-p.unselect:
+	case <-p.dropSelector:
 	case <-ctx.Done():
 	}
 }
@@ -151,12 +152,12 @@ func (p *Populator) shouldCache(pv *v1.PersistentVolume) bool {
 	if !p.cfg.SingleNode && localpv.Mislabelled(pv, p.cfg.Cache.Node()) {
 		p.mislabelled.add(pv)
 	}
-	if p.reaches(pv) || p.isCached(pv) {
+	if p.concernsNode(pv) || p.isCached(pv) {
 		return true
 	}
 	isNew := pv.Status.Phase == v1.VolumePending
 	if isNew && !localpv.Discovered(pv) {
-		p.labels.pollNow.Notify() // it may select a label that the node has just got
+		p.labels.pollNow.Notify() // The PV may select a label that the node has just gained.
 	}
 	return false
 }
@@ -166,10 +167,10 @@ func (p *Populator) watchUntilRelabelled(ctx context.Context, selector string, r
 	defer cancel()
 	cfg := pvscan.Filter{Selector: selector, Match: p.shouldCache}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
 		OnReplace: func(pvs []*v1.PersistentVolume) {
-			pvs = slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return !p.reaches(pv) })
+			pvs = slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return !p.concernsNode(pv) })
 			p.cfg.Cache.ReplacePVs(pvs)
 			if p.labels.listed(ctx) {
-				p.cfg.Cache.TouchAll() // a sync that began before now has failed Verify
+				p.cfg.Cache.TouchAll() // Verify has failed for the syncs that began earlier, so repeat them.
 			}
 			listed()
 		},
@@ -189,8 +190,9 @@ func (p *Populator) watchUntilRelabelled(ctx context.Context, selector string, r
 	listwatch.New(cfg).Run(ctx)
 }
 
-// handleRemoval handles a PV that has left the selection. The server reports a PV that got another
-// node's labels as deleted, and the disk of such a PV must not be taken for free.
+// handleRemoval handles a PV that the watch with a selector reports as deleted. The server also
+// reports that for a PV that has only gained another node's labels. The disk of such a PV is not
+// free, so handleRemoval confirms the deletion first.
 func (p *Populator) handleRemoval(ctx context.Context, last *v1.PersistentVolume) {
 	// Only its claim delays the deletion of a PV, so a terminating PV without a claim is really gone.
 	if last.DeletionTimestamp != nil && last.Status.Phase != v1.VolumeBound {
@@ -205,7 +207,7 @@ func (p *Populator) handleRemoval(ctx context.Context, last *v1.PersistentVolume
 			return fmt.Errorf("confirm the deletion of PersistentVolume %s: %w", last.Name, err)
 		}
 		if err == nil && current.UID == last.UID {
-			p.reveal(current)
+			p.watchAllPVs(current)
 		} else {
 			p.cfg.Cache.DeletePV(last)
 		}

@@ -69,8 +69,8 @@ func (w *watchState) liveSince(t time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// A timedSource records how long a request for a watch is pending. client-go retries one that gets
-// status 429 for minutes before it returns an error.
+// A timedSource records how long a request for a watch is pending. If the server responds with status
+// 429, client-go retries the request for minutes before it returns an error.
 type timedSource struct {
 	listwatch.Source[*v1.PersistentVolume]
 	state *watchState

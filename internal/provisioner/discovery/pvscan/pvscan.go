@@ -71,6 +71,7 @@ type Shared struct {
 	next *scan      // requested, and not begun; nil if no goroutine needs one
 }
 
+// A scan is one list of the PersistentVolumes that match the filter.
 type scan struct {
 	began time.Time
 	done  chan struct{} // closed by Run, after it has set the fields below
@@ -136,7 +137,7 @@ func (s *Shared) finish(finished *scan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if finished.err != nil {
-		s.last = nil // the retries of its callers need a new scan
+		s.last = nil // A caller that retries must get a new scan, not this error again.
 	}
 	close(finished.done)
 }

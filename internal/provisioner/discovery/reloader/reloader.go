@@ -34,7 +34,7 @@ type Config struct {
 type Reloader struct {
 	cfg      Config
 	current  atomic.Pointer[settings.Settings]
-	reported []string
+	reported []string // the problems of the last reload, which are not reported again
 }
 
 // New loads the settings, and fails if they are not valid.

@@ -54,7 +54,8 @@ func (e *Entry) equal(o *Entry) bool {
 	return fmt.Sprint(e.Err) == fmt.Sprint(o.Err)
 }
 
-// A Cache also tracks which paths have changed, for one consumer.
+// A Cache stores the observed state of the volumes. It also tracks which paths have changed, for the
+// one consumer that calls TakeChanged.
 type Cache struct {
 	signal notify.Signal
 
@@ -68,6 +69,7 @@ type Cache struct {
 	changed   sets.Set[string]
 }
 
+// An annotatedPV is a PV with the parsed value of its [localpv.AnnIdentity].
 type annotatedPV struct {
 	pv       *v1.PersistentVolume
 	identity diskprobe.Identity
@@ -252,7 +254,9 @@ func (c *Cache) PVsAt(path string) (live, deleted []*v1.PersistentVolume) {
 }
 
 // PVs returns all PVs, in no particular order.
-func (c *Cache) PVs() []*v1.PersistentVolume { return c.PVsOutside(&Scan{}) }
+func (c *Cache) PVs() []*v1.PersistentVolume {
+	return c.PVsOutside(&Scan{}) // Every PV is outside an empty scan.
+}
 
 // PVsOutside returns the PVs whose path is not a usable entry of scan, in no particular order.
 func (c *Cache) PVsOutside(scan *Scan) (outside []*v1.PersistentVolume) {

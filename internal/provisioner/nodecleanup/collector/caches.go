@@ -29,7 +29,8 @@ func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 		AddFunc:    func(any) { changed.Notify() },
 		DeleteFunc: func(any) { changed.Notify() },
 		UpdateFunc: func(before, after any) {
-			if before == after || !maps.Equal(before.(metav1.Object).GetLabels(), after.(metav1.Object).GetLabels()) {
+			isResync := before == after // A resync delivers the same pointer twice.
+			if isResync || !maps.Equal(before.(metav1.Object).GetLabels(), after.(metav1.Object).GetLabels()) {
 				changed.Notify()
 			}
 		},
@@ -47,7 +48,7 @@ func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 	return cached, nil
 }
 
-// trim drops the bulk of an object, which no decision reads.
+// trim drops the managed fields, which are the bulk of an object and which no decision reads.
 func trim(object any) (any, error) {
 	if o, ok := object.(metav1.Object); ok {
 		o.SetManagedFields(nil)

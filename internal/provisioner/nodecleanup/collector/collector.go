@@ -31,8 +31,9 @@ import (
 
 // Config configures a Collector. All fields but Resync, ClaimDelay and DryRun are required.
 type Config struct {
-	Client   kubernetes.Interface
-	Metadata metadata.Interface // of the same API server, for nodes
+	Client kubernetes.Interface
+	// Metadata reads the metadata of nodes from the same API server as Client.
+	Metadata metadata.Interface
 	// Classes are the storage classes whose volumes may be deleted.
 	Classes []string
 	// ClaimDelay is how long a node must remain absent before a claim is deleted.
@@ -67,7 +68,7 @@ type orphan struct {
 	due    time.Time // when the claim is to be deleted
 	warned bool      // the event on the claim was emitted
 	failed bool      // the last step failed; retry at the next interval
-	done   bool
+	done   bool      // nothing is left to do for the target
 }
 
 // orphans are keyed by the UID of the object to delete.
@@ -142,9 +143,10 @@ func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) o
 	return found
 }
 
-// ready returns the orphans whose next step is due. Volumes and retries wait for a sweep.
+// ready returns the orphans whose next step is due. sweep is set at the start and once per
+// Config.Interval. Only then are volumes deleted and failed steps retried.
 func (all orphans) ready(now time.Time, sweep bool) []*orphan {
-	return slices.DeleteFunc(slices.Collect(maps.Values(all)), func(o *orphan) bool {
+	mustWait := func(o *orphan) bool {
 		switch {
 		case o.done:
 			return true
@@ -153,10 +155,12 @@ func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 		default:
 			return o.warned && now.Before(o.due)
 		}
-	})
+	}
+	return slices.DeleteFunc(slices.Collect(maps.Values(all)), mustWait)
 }
 
-// nextDue fires when the first delay after now expires, or never if there is none.
+// nextDue returns a channel that fires when the next claim is due to be deleted. It returns nil,
+// which never fires, if no claim is due after now.
 func (all orphans) nextDue(now time.Time) <-chan time.Time {
 	var first time.Time
 	for _, o := range all {

@@ -46,8 +46,8 @@ func (s nodeSet) lost(pv *v1.PersistentVolume) bool {
 	})
 }
 
-// hosts returns the hostnames that a volume's affinity allows, sorted. The
-// expressions of a term must all hold, and one term is enough.
+// hosts returns the hostnames that a volume's affinity allows, sorted. A node must satisfy all
+// expressions of a term, and any one of the terms.
 func hosts(pv *v1.PersistentVolume) []string {
 	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
 		return nil

@@ -2,7 +2,7 @@ package collector
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics have upstream's names and labels, except for orphans.
+// metrics are the collector's metrics. All but orphans have upstream's names and labels.
 type metrics struct {
 	volumesDeleted, volumesFailed *prometheus.CounterVec
 	claimsDeleted, claimsFailed   prometheus.Counter

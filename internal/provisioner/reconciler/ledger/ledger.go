@@ -33,8 +33,9 @@ import (
 const Subdir = ".holdfast"
 
 const (
-	version       = 1
-	maxFileSize   = 1 << 20 // bytes
+	version     = 1
+	maxFileSize = 1 << 20 // bytes
+	// hangThreshold is how long a disk operation may block before Healthy reports it.
 	hangThreshold = 15 * time.Second
 )
 
@@ -62,7 +63,9 @@ type Ledger struct {
 	mu      sync.RWMutex // guards records
 	records map[string]*stored
 
-	operations sync.Map // *time.Time, the start of a disk operation in progress, to its directory
+	// operations has an entry for each disk operation in progress. The key is its start, a *time.Time
+	// that is unique as a pointer, and the value is its directory.
+	operations sync.Map
 }
 
 // New returns a ledger that writes to stateDir, which may be empty.
@@ -172,8 +175,9 @@ func (l *Ledger) Close() (err error) {
 	return err
 }
 
-// load loads all records of dir, or none on error. If owner is set, it removes outdated copies.
-func (l *Ledger) load(dir string, owner bool) error {
+// load loads all records of dir, or none on error. If removeOutdated is set, it removes the older
+// file of a record that has two. The caller must then have locked the directory.
+func (l *Ledger) load(dir string, removeOutdated bool) error {
 	if err := checkPrivate(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -212,7 +216,7 @@ func (l *Ledger) load(dir string, owner bool) error {
 			s, older = older, s
 		}
 		l.records[s.ID] = s
-		if owner {
+		if removeOutdated {
 			err = errors.Join(err, s.supersede(older))
 		}
 	}

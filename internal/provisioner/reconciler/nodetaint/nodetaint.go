@@ -44,15 +44,15 @@ func New(cfg Config) *Remover { return &Remover{cfg} }
 
 // Run blocks until ctx is done.
 func (r *Remover) Run(ctx context.Context) error {
-	var removed string // the key
+	var removedKey string
 	for attempts := 1; ; attempts++ {
-		var again <-chan time.Time
+		var nextAttempt <-chan time.Time
 		s := r.cfg.Settings()
-		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removed {
-			again = time.After(retry.JitteredBackoff(attempts, initialBackoff, maxBackoff))
+		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removedKey {
+			nextAttempt = time.After(retry.JitteredBackoff(attempts, initialBackoff, maxBackoff))
 			if r.cfg.Settled(s) {
 				if err := r.remove(ctx, key); err == nil {
-					removed = key
+					removedKey = key
 				} else if ctx.Err() == nil {
 					r.cfg.Log.Warn("cannot remove the not-ready taint", "err", err)
 				}
@@ -61,7 +61,7 @@ func (r *Remover) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-again:
+		case <-nextAttempt:
 		case <-r.cfg.Reloaded:
 			attempts = 0
 		}
