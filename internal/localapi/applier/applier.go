@@ -53,11 +53,11 @@ const (
 	LabelValue = "folder"
 	// LabelAdopted marks an object that existed before its document.
 	LabelAdopted = "adopted"
-	// FileAnnotation holds an object's file, relative to the manifest directory.
+	// FileAnnotation contains an object's file, relative to the manifest directory.
 	FileAnnotation = "holdfast.dev/manifest-file"
 	// PruneAnnotation exempts an object from pruning if its value is "false".
 	PruneAnnotation = "holdfast.dev/prune"
-	// StampAnnotation holds the stamp of a pod template. See [Applier.Update].
+	// StampAnnotation contains the stamp of a pod template. See [Applier.Update].
 	StampAnnotation = "holdfast.dev/config-digest"
 )
 
@@ -66,7 +66,7 @@ type Config struct {
 	// API is a client configuration with full access. Required.
 	API *rest.Config
 	// StateFile, if set, persists the accepted documents. Its directory must
-	// exist. It is written with mode 0600 because it holds Secrets.
+	// exist. It is written with mode 0600 because it contains Secrets.
 	StateFile string
 	// TombstoneFile, if set, persists what is remembered of missing documents.
 	TombstoneFile string
@@ -109,8 +109,10 @@ type Applier struct {
 	metadata  metadata.Interface
 	dynamic   dynamic.Interface
 
-	desired    atomic.Pointer[desiredState]
-	handedOver atomic.Bool // an object of an untracked kind may have become managed
+	desired atomic.Pointer[desiredState]
+	// handedOver is set when Helm has handed an object over; see [Applier.DeleteForHelm]. The object's
+	// kind may not be tracked, so the next reconcile searches all kinds.
+	handedOver atomic.Bool
 	wake       notify.Signal
 	tombstones *tombstones
 	progress   atomic.Pointer[progress]
@@ -119,17 +121,19 @@ type Applier struct {
 	// Owned by Run.
 	accepted *acceptedSet
 	applied  map[manifest.Key]applied
-	// tracked holds the kinds that may have managed objects. It is nil until the
+	// tracked contains the kinds that may have managed objects. It is nil until the
 	// first reconcile, which searches all kinds.
-	tracked  map[schema.GroupKind]bool
-	retained map[manifest.Key]bool // already logged as not pruned
+	tracked map[schema.GroupKind]bool
+	// retained contains the objects that the last pruning retained, so that each is logged only once.
+	retained map[manifest.Key]bool
 	problems []manifest.Problem
 	warnings []health.Problem
 }
 
 // desiredState is the input of a reconcile.
 type desiredState struct {
-	docs   []manifest.Document
+	docs []manifest.Document
+	// stamps and prune are described at [Applier.Update].
 	stamps map[manifest.Key]string
 	prune  bool
 }
@@ -172,8 +176,8 @@ func New(cfg Config) (*Applier, error) {
 // Update sets the desired documents. It never blocks. If prune is true, objects
 // that are not in docs are pruned, so docs must be complete.
 //
-// stamps holds a text for some workloads. It is added to their pod templates, so a new
-// stamp starts a rollout.
+// A stamp is a text that is added to a workload's pod template as [StampAnnotation], so a new
+// stamp starts a rollout. A workload need not have an entry in stamps.
 func (a *Applier) Update(docs []manifest.Document, stamps map[manifest.Key]string, prune bool) {
 	a.desired.Store(&desiredState{docs: docs, stamps: stamps, prune: prune})
 	a.wake.Notify()
@@ -224,11 +228,11 @@ func (a *Applier) Run(ctx context.Context) error {
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.
 		awaitsKind := r.missingKind && backoff < a.cfg.MaxRetry
-		if !r.retry && !awaitsKind {
+		if !r.needsRetry && !awaitsKind {
 			retryDue = nil
 		}
-		if r.next > 0 {
-			deadline = time.After(r.next)
+		if r.nextDeadline > 0 {
+			deadline = time.After(r.nextDeadline)
 		}
 	}
 }

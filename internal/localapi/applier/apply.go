@@ -27,13 +27,17 @@ var (
 
 // applied records the last successful apply of an object.
 type applied struct {
-	doc        manifest.Document
-	fields     string // see ownedFields
+	doc manifest.Document
+	// fields is the result of ownedFields after the apply.
+	fields     string
 	autoscaled bool
 	stamp      string
 	at         time.Time
-	reverts    int     // recent applies of an unchanged document
-	contest    contest // what the last of them reverted
+	// reverts counts the recent applies of an unchanged document. Each of them undid a change or a
+	// deletion by another client.
+	reverts int
+	// contest is the field that the last revert restored.
+	contest contest
 }
 
 // ensure applies a document unless its object is known to match it.
@@ -57,7 +61,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 		// Back off, in case a controller keeps changing the same field.
 		elapsed := time.Since(last.at)
 		if last.reverts > 0 && elapsed < retry.Backoff(last.reverts, r.cfg.Retry, r.cfg.MaxRetry) {
-			r.retry = true
+			r.needsRetry = true
 			return nil
 		}
 		reverts = 1
@@ -71,11 +75,11 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 		return err
 	}
 
-	now := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], stamp: r.stamps[key], at: time.Now(), reverts: reverts}
+	record := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], stamp: r.stamps[key], at: time.Now(), reverts: reverts}
 	if reverts > 0 && live != nil {
-		now.contest = findContest(live, fields)
+		record.contest = findContest(live, fields)
 	}
-	r.applied[key] = now
+	r.applied[key] = record
 	return nil
 }
 
@@ -101,12 +105,12 @@ func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document
 }
 
 func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document) (fields string, err error) {
-	obj, err := r.plainConfiguration(key, d, LabelValue)
+	obj, err := r.decryptedConfiguration(key, d, LabelValue)
 	if err != nil {
 		return "", err
 	}
 	stampTemplate(obj, r.stamps[key])
-	if expires(obj) && r.hasRun(key, d) {
+	if isExpiringJob(obj) && r.hasRun(key, d) {
 		return "", nil
 	}
 
@@ -118,18 +122,18 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 		return "", err
 	}
 
-	now, err := serverSideApply(ctx, client, obj)
+	result, err := serverSideApply(ctx, client, obj)
 	if err != nil {
 		return "", err
 	}
 	r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
 
 	err = r.restoreCABundles(ctx, gvr, key)
-	return ownedFields(now), err
+	return ownedFields(result), err
 }
 
 func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document, old *object) (fields string, err error) {
-	obj, err := r.plainConfiguration(key, d, labelFor(old))
+	obj, err := r.decryptedConfiguration(key, d, labelFor(old))
 	if err != nil {
 		return "", err
 	}
@@ -145,12 +149,13 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	yieldInjected(obj, old, r.accepted.docs[key])
 
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
-	now, err := serverSideApply(ctx, client, obj)
+	result, err := serverSideApply(ctx, client, obj)
 	if strategy := staleStrategy(obj, err); strategy != "" {
-		now, err = switchStrategy(ctx, client, obj, strategy)
+		result, err = switchStrategy(ctx, client, obj, strategy)
 	}
+	// The old object was retained only in case its document returned. The document has returned with a
+	// change of an immutable field, so the old object is replaced.
 	if isImmutable(err) && r.isRemembered(key, old) {
-		// The document returned as another object, so there is nothing to preserve.
 		if err := r.delete(ctx, key, old); err != nil {
 			return "", err
 		}
@@ -159,10 +164,10 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
-	if old.ResourceVersion != now.ResourceVersion {
+	if old.ResourceVersion != result.ResourceVersion {
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
-	return ownedFields(now), nil
+	return ownedFields(result), nil
 }
 
 func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured, dryRun ...string) (*object, error) {
@@ -174,14 +179,15 @@ func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj
 	return client.Patch(ctx, obj.GetName(), types.ApplyPatchType, patch, opts)
 }
 
-// expires reports whether obj is a Job that is deleted after it finishes.
+// isExpiringJob reports whether obj is a Job that is deleted after it finishes.
 // Creating such a Job again would run it in an endless loop.
-func expires(obj *unstructured.Unstructured) bool {
+func isExpiringJob(obj *unstructured.Unstructured) bool {
 	ttl, _, _ := unstructured.NestedFieldNoCopy(obj.Object, "spec", "ttlSecondsAfterFinished")
 	return obj.GroupVersionKind().GroupKind() == jobKind && ttl != nil
 }
 
-// labelFor returns the value of Label for an existing object.
+// labelFor returns the value of Label for an existing object: LabelValue if the Applier created it, and
+// otherwise LabelAdopted.
 func labelFor(old *object) string {
 	if isManaged(old) && old.Labels[Label] == LabelValue {
 		return LabelValue

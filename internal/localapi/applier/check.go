@@ -45,7 +45,8 @@ func CheckListKeys(d manifest.Document) []manifest.Problem {
 	if err != nil || kindOf(d.Key) == podKind {
 		return nil
 	}
-	// The schemas of the built-in kinds take a few megabytes for good, so they are loaded only if needed.
+	// The schemas of the built-in kinds take a few megabytes that are never released, so they are loaded
+	// only if needed.
 	if !mayRepeatKey(obj.Object) {
 		return nil
 	}

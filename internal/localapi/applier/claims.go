@@ -19,9 +19,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// retainTemplateSizes replaces each size in a StatefulSet's claim templates that is
-// larger than the live one by the live one. The templates are immutable, so the
-// larger size reaches the claims through expandClaim instead.
+// retainTemplateSizes edits obj so that no claim template of a StatefulSet requests more than it does in
+// the live StatefulSet. The templates are immutable, so a larger size reaches the claims through
+// expandClaim instead.
 func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
 	if kindOf(key) != statefulSetKind {
 		return nil
@@ -48,7 +48,7 @@ func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj 
 	return nil
 }
 
-// syncClaims checks the claims that the documents' pods use.
+// syncClaims calls syncClaim for the claims that the documents' pods may use.
 func (r *round) syncClaims(ctx context.Context) error {
 	users := map[manifest.Key]manifest.Document{}
 	for key, d := range r.desired {
@@ -78,24 +78,27 @@ func (r *round) syncClaims(ctx context.Context) error {
 	return nil
 }
 
+// syncClaim warns if a claim that d uses is being deleted, and expands a claim whose template in d has
+// grown.
 func (r *round) syncClaim(ctx context.Context, d manifest.Document, claim *corev1.PersistentVolumeClaim) error {
-	template := templateOf(claim.Name, d.Key.Name, claimTemplates(d))
+	templateIndex := templateOf(claim.Name, d.Key.Name, claimTemplates(d))
 	field, mounted := mountedClaims(d)[claim.Name]
 	switch {
 	case claim.Status.Phase != corev1.ClaimBound:
 		return nil
 	case claim.DeletionTimestamp != nil && mounted:
 		return r.warnDeleting(ctx, d, field, claim)
-	case claim.DeletionTimestamp != nil && template >= 0:
-		return r.warnDeleting(ctx, d, fmt.Sprintf("spec.volumeClaimTemplates[%d]", template), claim)
-	case template >= 0 && r.accepted.docs[d.Key].Equal(d):
-		return r.expandClaim(ctx, d, template, claim)
+	case claim.DeletionTimestamp != nil && templateIndex >= 0:
+		return r.warnDeleting(ctx, d, fmt.Sprintf("spec.volumeClaimTemplates[%d]", templateIndex), claim)
+	case templateIndex >= 0 && r.accepted.docs[d.Key].Equal(d):
+		return r.expandClaim(ctx, d, templateIndex, claim)
 	default:
 		return nil
 	}
 }
 
-// mountedClaims returns the field of each claim that a document's pods mount by name.
+// mountedClaims returns the claims that a document's pods mount by name. It maps each name to the path of
+// the volume in the document.
 func mountedClaims(d manifest.Document) map[string]string {
 	pod, prefix := d.Pod()
 	if pod == nil {
@@ -127,8 +130,8 @@ func templateOf(claim, set string, templates []corev1.PersistentVolumeClaim) int
 }
 
 // expandClaim raises a claim's request to the size in its template.
-func (r *round) expandClaim(ctx context.Context, d manifest.Document, template int, claim *corev1.PersistentVolumeClaim) error {
-	size := claimTemplates(d)[template].Spec.Resources.Requests.Storage()
+func (r *round) expandClaim(ctx context.Context, d manifest.Document, templateIndex int, claim *corev1.PersistentVolumeClaim) error {
+	size := claimTemplates(d)[templateIndex].Spec.Resources.Requests.Storage()
 	if size.Cmp(*claim.Spec.Resources.Requests.Storage()) <= 0 {
 		return nil
 	}
@@ -141,7 +144,7 @@ func (r *round) expandClaim(ctx context.Context, d manifest.Document, template i
 		r.cfg.Log.Info("expanded a claim to the size in its template", "object", key.String(), "to", size.String())
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
 		r.watch(storageClassKind, anyChange)
-		field := fmt.Sprintf("spec.volumeClaimTemplates[%d].spec.resources.requests.storage", template)
+		field := fmt.Sprintf("spec.volumeClaimTemplates[%d].spec.resources.requests.storage", templateIndex)
 		message := fmt.Sprintf("cannot expand claim %s to %s: %v", claim.Name, size, err)
 		const remedy = "undo the edit, or set allowVolumeExpansion in the claim's StorageClass"
 		r.warnings = append(r.warnings, d.Warning(health.ClaimNotExpanded, field, message, remedy))

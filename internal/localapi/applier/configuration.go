@@ -15,8 +15,8 @@ import (
 // A decryptionError is the failure of Config.Decrypt.
 type decryptionError struct{ error }
 
-// plainConfiguration returns the object to apply for a document, which it decrypts if necessary.
-func (a *Applier) plainConfiguration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
+// decryptedConfiguration returns the object to apply for a document, which it decrypts if necessary.
+func (a *Applier) decryptedConfiguration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
 	if d.IsEncrypted() {
 		plaintext, err := a.cfg.Decrypt(d)
 		if err != nil {

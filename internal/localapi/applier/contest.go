@@ -12,16 +12,20 @@ import (
 // contestedAfter is the number of reverts in a row that cause a warning.
 const contestedAfter = 3
 
-// A contest is a field that was reverted. It is zero if none was.
+// A contest is a field that another client changed and the Applier reverted. It is zero if no field was
+// reverted.
 type contest struct {
-	field   string // as fieldpath prints it
-	manager string // who had set it; "" if it had been removed
+	// field is the path of the field, as package fieldpath prints it.
+	field string
+	// manager is the field manager that had set the field, or "" if the field had been removed.
+	manager string
 }
 
-// findContest returns the first field that Manager owns now and did not own in before.
-func findContest(before *object, now string) contest {
+// findContest returns the first field that Manager has regained by an apply. before is the object before
+// the apply, and ownedAfter is the result of ownedFields after it.
+func findContest(before *object, ownedAfter string) contest {
 	ownedBefore := parseFields(ownedFields(before))
-	regained := parseFields(now).Difference(ownedBefore)
+	regained := parseFields(ownedAfter).Difference(ownedBefore)
 
 	var first contest
 	for path := range regained.Leaves().All() {

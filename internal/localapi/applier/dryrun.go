@@ -12,14 +12,15 @@ import (
 
 // A Rejection is the API server's response to an edit that it would not accept.
 type Rejection struct {
-	Key      manifest.Key // of the document
+	// Key is the key of the edited document.
+	Key      manifest.Key
 	Problems []manifest.Problem
 	// Immutable is set if the edit changes a field that only a new object can have.
 	Immutable bool
 }
 
-// DryRun returns the edits that the API server would reject, and changes nothing. It skips those
-// whose object does not exist. It is safe for concurrent use, and does not need Run.
+// DryRun returns the edits that the API server would reject, and changes nothing. It skips an edit whose
+// object does not exist. It is safe for concurrent use, and does not need Run.
 func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejection, error) {
 	if len(edits) == 0 {
 		return nil, nil
@@ -55,9 +56,9 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 	return rejections, ctx.Err()
 }
 
-// dryRun sends what update would.
+// dryRun sends the apply that [round.update] would send, as a dry run.
 func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edit, old *object) error {
-	obj, err := s.plainConfiguration(key, edit.New, labelFor(old))
+	obj, err := s.decryptedConfiguration(key, edit.New, labelFor(old))
 	if err != nil {
 		return err
 	}

@@ -66,9 +66,10 @@ type Recorder struct {
 		current map[string][]manifest.Problem // by source
 	}
 
-	// Owned by Run.
-	reported map[string]manifest.Problem // by identity; a Warning has been written
-	count    int                         // events written, for unique names
+	// reported contains, by identity, the problems for which a Warning has been written.
+	reported map[string]manifest.Problem
+	// count is the number of attempts to write an event. It makes the names of events unique.
+	count int
 }
 
 // NewRecorder returns a Recorder. It starts nothing.
@@ -98,8 +99,8 @@ func (r *Recorder) current() map[string]manifest.Problem {
 	defer r.mu.Unlock()
 	all := map[string]manifest.Problem{}
 	for _, problems := range r.mu.current {
-		for _, f := range problems {
-			all[manifest.Identity(f).String()] = f
+		for _, problem := range problems {
+			all[manifest.Identity(problem).String()] = problem
 		}
 	}
 	return all
@@ -147,7 +148,7 @@ func (r *Recorder) write(ctx context.Context) error {
 			continue
 		}
 		problem := r.reported[id]
-		if err := r.create(ctx, corev1.EventTypeNormal, healedOf(problem), "resolved: "+problem.String()); err != nil {
+		if err := r.create(ctx, corev1.EventTypeNormal, healedReasonOf(problem), "resolved: "+problem.String()); err != nil {
 			return err
 		}
 		delete(r.reported, id)
@@ -155,8 +156,8 @@ func (r *Recorder) write(ctx context.Context) error {
 	return nil
 }
 
-func reasonOf(f manifest.Problem) string {
-	switch f.Reason {
+func reasonOf(problem manifest.Problem) string {
+	switch problem.Reason {
 	case manifest.ReasonDuplicate, manifest.ReasonRejected, manifest.ReasonNotApplied, manifest.ReasonInvalid, manifest.ReasonHelm:
 		return ReasonFailedValidation
 	case manifest.ReasonImageArchive:
@@ -166,8 +167,8 @@ func reasonOf(f manifest.Problem) string {
 	}
 }
 
-func healedOf(f manifest.Problem) string {
-	if f.Reason == manifest.ReasonImageArchive {
+func healedReasonOf(problem manifest.Problem) string {
+	if problem.Reason == manifest.ReasonImageArchive {
 		return ReasonImageArchiveHealed
 	}
 	return ReasonHealed

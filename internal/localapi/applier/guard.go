@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// checkData returns why deleting an object could separate an application from its
-// data, or "". It watches whatever would lift the reason.
+// checkData returns why deleting an object could separate an application from its data, or "". It requests
+// a watch for the changes that would end that reason.
 func (r *round) checkData(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
 	switch kindOf(key) {
 	case claimKind:
@@ -33,11 +33,11 @@ func (r *round) checkData(ctx context.Context, key manifest.Key, obj *object) (r
 // checkClaim retains a claim that has a volume or is about to get one. The reclaim
 // policy does not matter: a new claim would not get a retained volume either.
 func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
-	const bound = "it has a volume; only deleting it with kubectl gives up its data"
+	const hasVolume = "it has a volume; only deleting it with kubectl gives up its data"
 	isBound := obj.Annotations[volume.AnnBindCompleted] != ""
 	isProvisioning := obj.Annotations[volume.AnnSelectedNode] != ""
 	if isBound || isProvisioning {
-		return bound, nil
+		return hasVolume, nil
 	}
 
 	volumes, err := listTyped[corev1.PersistentVolume](ctx, r.session, volumeKind, "")
@@ -51,7 +51,7 @@ func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (
 		}
 		if ref.Namespace == key.Namespace && ref.Name == key.Name {
 			r.watch(volumeKind, anyChange)
-			return bound, nil
+			return hasVolume, nil
 		}
 	}
 	return "", nil
@@ -99,7 +99,7 @@ func (r *round) checkCRD(ctx context.Context, name string) (reason string, err e
 	return fmt.Sprintf("it still has objects, such as %s %s", kind.Kind, objects[0].Name), nil
 }
 
-// checkNamespace retains a namespace that documents still use, or that holds
+// checkNamespace retains a namespace that documents still use, or that contains
 // anything that would not be recreated or deleted anyway.
 func (r *round) checkNamespace(ctx context.Context, name string) (reason string, err error) {
 	for key := range r.desired {
@@ -129,7 +129,7 @@ func (r *round) checkNamespace(ctx context.Context, name string) (reason string,
 	return "", nil
 }
 
-// isGenerated reports whether a controller created the object, and it holds no data.
+// isGenerated reports whether a controller created the object, and the object contains no data.
 func isGenerated(kind schema.GroupKind, obj *object) bool {
 	switch {
 	case kind == claimKind:

@@ -27,8 +27,9 @@ const (
 	hookAnnotation             = "helm.sh/hook"
 )
 
-// claimsAnnotation marks an object that was handed over instead of being deleted by
-// Helm. It lists the claims that the object must outlive, as NAMESPACE/NAME,....
+// claimsAnnotation marks an object that was handed over: Helm wanted to delete it, and it became a managed
+// object without a document instead. The value lists the claims that the object must outlive, as
+// NAMESPACE/NAME, separated by commas.
 const claimsAnnotation = "holdfast.dev/release-claims"
 
 func isHandedOver(obj *object) bool {
@@ -53,11 +54,11 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 	members := ancestry{
 		session: s,
 		isRoot:  func(obj *object) bool { return ReleaseOf(obj) == release },
-		known:   map[types.UID]bool{},
+		visited: map[types.UID]bool{},
 	}
 	var errs []error
 	isMember := func(obj metav1.Object) bool {
-		refs, err := members.owners(ctx, obj)
+		refs, err := members.refsToRoot(ctx, obj)
 		errs = append(errs, err)
 		return len(refs) > 0 || ReleaseOf(obj) == release
 	}
@@ -157,6 +158,8 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 	}
 }
 
+// deleteForHelm is one attempt of [Applier.DeleteForHelm]. It returns errPending if the caller must repeat
+// the attempt.
 func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *object, d HelmDeletion) error {
 	kind := kindOf(key)
 	isHook := IsHook(obj)
@@ -206,11 +209,13 @@ func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *objec
 	}
 	runsPods := isWorkload(kind) || kind == podKind
 	if runsPods || isHook {
-		return errPending // until it is gone
+		return errPending // the caller waits until the object is gone
 	}
 	return nil
 }
 
+// handOver makes obj a managed object without a document. Pruning retains the object while one of the
+// claims exists.
 func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, claims []string) error {
 	if isManaged(obj) && !isHandedOver(obj) {
 		return nil // Run prunes it, and an apply would remove the fields of its former document
@@ -240,8 +245,9 @@ func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, cl
 	return nil
 }
 
-// checkRelease retains an object that Helm has handed over while a release of the
-// same name exists, which may use it again, or one of the release's claims.
+// checkRelease returns the reason to retain an object that Helm has handed over, or "". The object is
+// retained while a release of the same name exists, because that release may use it again. It is also
+// retained while one of the release's claims exists.
 func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
 	if !isHandedOver(obj) {
 		return "", nil

@@ -18,15 +18,16 @@ func IsHook(obj metav1.Object) bool {
 	return ok
 }
 
-// isInstallHook reports whether an object is a hook of installations that no upgrade replaces. Charts
-// generate their passwords that way.
+// isInstallHook reports whether an object is a hook that runs at an installation but not at an upgrade.
+// Charts generate their passwords in such hooks.
 func isInstallHook(obj *object) bool {
 	events := strings.ToLower(obj.Annotations[hookAnnotation])
 	return strings.Contains(events, "install") && !strings.Contains(events, "upgrade")
 }
 
 // hasDataSince reports whether a claim exists that may have been initialized with a hook's Secret. The
-// claims of a StatefulSet may not name their release, so any younger claim without another owner counts.
+// claims of a StatefulSet may not name their release. So a claim also counts if it has no other owner and
+// is not older than the Secret.
 func (s session) hasDataSince(ctx context.Context, secret *object, d HelmDeletion) (bool, error) {
 	claims, err := s.list(ctx, claimKind, secret.Namespace)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // An injectableField is a field that a controller commonly fills in at run time: a
-// CA bundle, or an empty value of a Secret. It need not be set.
+// CA bundle, or an empty value of a Secret. The field may be absent from parent.
 type injectableField struct {
 	path   fieldpath.Path
 	parent map[string]any
@@ -27,7 +27,7 @@ func (f injectableField) value() string {
 	return value
 }
 
-// isPlaceholder reports whether the field holds no certificate.
+// isPlaceholder reports whether the field contains no certificate.
 func (f injectableField) isPlaceholder() bool {
 	pem, _ := base64.StdEncoding.DecodeString(f.value())
 	return !bytes.Contains(pem, []byte("-----BEGIN CERTIFICATE-----"))
@@ -106,6 +106,6 @@ func otherManager(obj metav1.Object, path fieldpath.Path) string {
 // parseFields parses a serialized set of fields.
 func parseFields(fields string) *fieldpath.Set {
 	set := fieldpath.NewSet()
-	_ = set.FromJSON(strings.NewReader(fields)) // the API server stores only valid ones
+	_ = set.FromJSON(strings.NewReader(fields)) // the API server stores only valid sets
 	return set
 }

@@ -24,7 +24,7 @@ var (
 	namespaceKind    = schema.GroupKind{Kind: "Namespace"}
 	podKind          = schema.GroupKind{Kind: "Pod"}
 	serviceKind      = schema.GroupKind{Kind: "Service"}
-	bindingKind      = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "RoleBinding"}
+	roleBindingKind  = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "RoleBinding"}
 	secretKind       = schema.GroupKind{Kind: "Secret"}
 	statefulSetKind  = schema.GroupKind{Group: "apps", Kind: "StatefulSet"}
 	storageClassKind = schema.GroupKind{Group: "storage.k8s.io", Kind: "StorageClass"}
@@ -58,10 +58,10 @@ func storesData(kind schema.GroupKind) bool {
 	return kind == claimKind || kind == volumeKind || kind == namespaceKind || kind == crdKind
 }
 
-// dependencies are applied first, in this order. Retries make any order
-// converge; this one avoids failed attempts, and pods that start without their
+// dependencyKinds are the kinds that other objects depend on. They are applied first, in this order.
+// Retries make any order converge. This order avoids failed attempts, and pods that start without their
 // permissions or Service environment variables.
-var dependencies = []string{
+var dependencyKinds = []string{
 	"Namespace", "CustomResourceDefinition", "RuntimeClass", "PriorityClass", "StorageClass", "CSIDriver", "IngressClass",
 	"VolumeAttributesClass", "DeviceClass",
 	"PersistentVolume", "ClusterTrustBundle", "ResourceQuota", "LimitRange", "ServiceAccount", "ClusterRole", "Role",
@@ -71,14 +71,14 @@ var dependencies = []string{
 
 // rank orders kinds for applying. Pruning uses the reverse order.
 func rank(kind schema.GroupKind) int {
-	if i := slices.Index(dependencies, kind.Kind); i >= 0 {
+	if i := slices.Index(dependencyKinds, kind.Kind); i >= 0 {
 		return i
 	}
 	if kind.Group == "admissionregistration.k8s.io" {
 		// A webhook that is registered before its backend can block the backend.
-		return len(dependencies) + 1
+		return len(dependencyKinds) + 1
 	}
-	return len(dependencies)
+	return len(dependencyKinds)
 }
 
 func compareKinds(a, b schema.GroupKind) int {

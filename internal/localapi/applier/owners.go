@@ -21,8 +21,8 @@ import (
 type ancestry struct {
 	session
 	isRoot func(obj *object) bool
-	// known caches the result for each owner that has been read.
-	known map[types.UID]bool
+	// visited says, for each owner that has been read, whether it is a root or descends from a root.
+	visited map[types.UID]bool
 }
 
 // descendantsOf returns the ancestry whose only root is owner.
@@ -30,12 +30,12 @@ func (s session) descendantsOf(owner *object) ancestry {
 	return ancestry{
 		session: s,
 		isRoot:  func(*object) bool { return false },
-		known:   map[types.UID]bool{owner.UID: true},
+		visited: map[types.UID]bool{owner.UID: true},
 	}
 }
 
-// owners returns the owner references of obj that lead to a root.
-func (a ancestry) owners(ctx context.Context, obj metav1.Object) ([]metav1.OwnerReference, error) {
+// refsToRoot returns the owner references of obj that lead to a root.
+func (a ancestry) refsToRoot(ctx context.Context, obj metav1.Object) ([]metav1.OwnerReference, error) {
 	var found []metav1.OwnerReference
 	for _, ref := range obj.GetOwnerReferences() {
 		ok, err := a.leadsToRoot(ctx, obj.GetNamespace(), ref)
@@ -49,11 +49,13 @@ func (a ancestry) owners(ctx context.Context, obj metav1.Object) ([]metav1.Owner
 	return found, nil
 }
 
+// leadsToRoot reports whether the owner in ref is a root or descends from a root. namespace is the
+// namespace of the dependent.
 func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.OwnerReference) (bool, error) {
-	if result, ok := a.known[ref.UID]; ok {
+	if result, ok := a.visited[ref.UID]; ok {
 		return result, nil
 	}
-	a.known[ref.UID] = false // ends a cycle
+	a.visited[ref.UID] = false // ends a cycle
 
 	kind := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
 	res, ok := a.resources[kind]
@@ -73,9 +75,9 @@ func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.
 		return false, fmt.Errorf("get owner %s: %w", key, err)
 	}
 
-	refs, err := a.owners(ctx, owner)
-	a.known[ref.UID] = a.isRoot(owner) || len(refs) > 0
-	return a.known[ref.UID], err
+	refs, err := a.refsToRoot(ctx, owner)
+	a.visited[ref.UID] = a.isRoot(owner) || len(refs) > 0
+	return a.visited[ref.UID], err
 }
 
 // A dependent is an object with the owner references through which it descends from a root.
@@ -97,7 +99,7 @@ func (a ancestry) find(ctx context.Context, kind schema.GroupKind, namespace str
 		if kind == claimKind && isEphemeral(&obj) {
 			continue
 		}
-		refs, err := a.owners(ctx, &obj)
+		refs, err := a.refsToRoot(ctx, &obj)
 		if err != nil {
 			return nil, err
 		}
@@ -154,7 +156,9 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 	if err != nil {
 		return err
 	}
-	found := slices.Concat(secrets, data) // claims last: a retry finds the Secrets only through them
+	// The Secrets are detached first. If the data were detached first, a retry could return above without
+	// detaching the Secrets.
+	found := slices.Concat(secrets, data)
 	for _, d := range found {
 		if err := s.detach(ctx, d); err != nil {
 			return err
@@ -183,9 +187,10 @@ func (a ancestry) findData(ctx context.Context, namespace string) ([]dependent, 
 	return data, nil
 }
 
-// retainSetClaims sets the retention policy Retain in the StatefulSets that are
-// roots or descend from one, and returns the number of those with claim templates.
-// With Delete, their controller would attach the claims again.
+// retainSetClaims sets the claim retention policy to Retain in each StatefulSet that has claim templates
+// and is a root or descends from a root. With the policy Delete, the StatefulSet controller would attach
+// the claims again. retainSetClaims returns the number of these StatefulSets, or errPending until the
+// controller has observed their current specs.
 func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count int, err error) {
 	sets, err := listTyped[appsv1.StatefulSet](ctx, a.session, statefulSetKind, namespace)
 	if err != nil {
@@ -194,11 +199,11 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 
 	pending := false
 	for _, set := range sets {
-		refs, err := a.owners(ctx, &set)
+		refs, err := a.refsToRoot(ctx, &set)
 		if err != nil {
 			return 0, err
 		}
-		isRelated := a.known[set.UID] || len(refs) > 0
+		isRelated := a.visited[set.UID] || len(refs) > 0
 		createsClaims := len(set.Spec.VolumeClaimTemplates) > 0 && set.DeletionTimestamp == nil
 		if !isRelated || !createsClaims {
 			continue

@@ -8,8 +8,9 @@ import (
 
 // progress is the result of the last reconcile, for other goroutines.
 type progress struct {
-	desired  *desiredState
-	accepted map[manifest.Key][]byte // by the key of the document
+	desired *desiredState
+	// accepted contains the accepted text of each document, by the document's own key.
+	accepted map[manifest.Key][]byte
 }
 
 // publishProgress records that desired has been reconciled.

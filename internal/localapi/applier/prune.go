@@ -25,13 +25,15 @@ import (
 // stopTimeout is how long the pods of a deleted workload may take to stop before that is a problem.
 const stopTimeout = 5 * time.Minute
 
-// Exempt reports whether [PruneAnnotation] exempts an object from pruning. A misspelled value does.
+// Exempt reports whether [PruneAnnotation] exempts an object from pruning. Any value but "true" exempts
+// it, so a misspelled "false" does too.
 func Exempt(obj metav1.Object) bool {
 	value, ok := obj.GetAnnotations()[PruneAnnotation]
 	return ok && value != "true"
 }
 
-// prune deletes or releases the managed objects that have no document.
+// prune deletes the managed objects that have no document. An adopted object is released instead of
+// deleted.
 func (r *round) prune(ctx context.Context) {
 	var keys []manifest.Key
 	for key, obj := range r.live {
@@ -51,7 +53,7 @@ func (r *round) prune(ctx context.Context) {
 		reason, err := r.pruneOne(ctx, key, r.live[key])
 		switch {
 		case errors.Is(err, errPending), apierrors.IsConflict(err):
-			r.retry = true
+			r.needsRetry = true
 		case err != nil:
 			r.failed(ctx, key.String(), err)
 		case reason != "":
@@ -90,11 +92,11 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 		return reason, err
 	}
 
-	stateful, err := r.hasState(ctx, key, obj)
+	awaits, err := r.awaitsDocument(ctx, key, obj)
 	if err != nil {
 		return "", err
 	}
-	if stateful {
+	if awaits {
 		if left := r.tombstones.start(key); left > 0 {
 			r.wakeAfter(left)
 			return fmt.Sprintf("its document may return; it is deleted in %v", left.Round(time.Second)), nil
@@ -103,9 +105,10 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	return "", r.delete(ctx, key, obj)
 }
 
-// hasState reports whether an object holds something that its document would not
-// recreate, and can stay without running a pod or granting access.
-func (r *round) hasState(ctx context.Context, key manifest.Key, obj *object) (bool, error) {
+// awaitsDocument reports whether the deletion of an object waits for [Config.Remember], in case its
+// document returns. The object must contain state that its document would not recreate. It must also run
+// no pod and grant no access.
+func (r *round) awaitsDocument(ctx context.Context, key manifest.Key, obj *object) (bool, error) {
 	kind := kindOf(key)
 	switch {
 	case kind == jobKind:
@@ -115,8 +118,8 @@ func (r *round) hasState(ctx context.Context, key manifest.Key, obj *object) (bo
 	case !writtenByOthers(kind, obj):
 		return false, nil
 	}
-	active, err := r.ownsAny(ctx, obj, podKind, serviceKind, bindingKind)
-	return !active, err
+	ownsActiveObjects, err := r.ownsAny(ctx, obj, podKind, serviceKind, roleBindingKind)
+	return !ownsActiveObjects, err
 }
 
 // isToken reports whether an object is the Secret of a service account token.
@@ -174,8 +177,8 @@ func (s session) delete(ctx context.Context, key manifest.Key, obj *object) erro
 	return nil
 }
 
-// awaitPredecessors returns errPending if a new workload shares a claim with one
-// that is being pruned, as after a rename.
+// awaitPredecessors returns errPending if the new workload obj has a predecessor. A predecessor is a
+// workload that is being pruned and shares a claim with obj, as after a rename.
 func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) error {
 	claims := claimNames(obj)
 	if len(claims) == 0 {
@@ -225,7 +228,7 @@ func claimNames(workload *unstructured.Unstructured) []string {
 }
 
 // release gives up the fields of an adopted object. If the object would be invalid
-// without them, it keeps them and loses only the label and annotation.
+// without them, it retains them and loses only the label and annotation.
 func (r *round) release(ctx context.Context, key manifest.Key) error {
 	gvr := r.resources[kindOf(key)].gvr
 	client := r.client(key)

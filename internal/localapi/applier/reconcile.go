@@ -27,23 +27,33 @@ type object = metav1.PartialObjectMetadata
 // A round is one reconcile.
 type round struct {
 	session
-	desired    map[manifest.Key]manifest.Document // including Pods
-	live       map[manifest.Key]*object           // the managed objects at the start
-	unlisted   map[schema.GroupKind]bool          // kinds missing from live after an error
+	// desired contains all documents. It includes Pods, although they are not applied.
+	desired map[manifest.Key]manifest.Document
+	// live contains the managed objects as they were at the start of the round.
+	live map[manifest.Key]*object
+	// unlisted contains the kinds that could not be listed, and whose objects are missing from live.
+	unlisted map[schema.GroupKind]bool
+	// autoscaled contains the targets of HorizontalPodAutoscalers.
 	autoscaled map[manifest.Key]bool
 	stamps     map[manifest.Key]string
-	notCreated map[origin]bool // where a new object was rejected
+	// notCreated contains the origins in which a new object was rejected. That object may be the
+	// replacement of a renamed object, so nothing of its origin is pruned.
+	notCreated map[origin]bool
 
-	// Results.
-	problems    []manifest.Problem
-	warnings    []health.Problem
-	watches     map[watchKey]bool
-	retry       bool          // work is left
-	missingKind bool          // a document's kind is not served
-	next        time.Duration // until the earliest deadline, or 0
+	// The fields below are the results of the round.
+	problems []manifest.Problem
+	warnings []health.Problem
+	watches  map[watchKey]bool
+	// needsRetry is set if work is left.
+	needsRetry bool
+	// missingKind is set if the kind of a document is not served.
+	missingKind bool
+	// nextDeadline is the time until the earliest deadline, or 0 if there is none.
+	nextDeadline time.Duration
 }
 
-// An origin groups the objects that may be renames of each other.
+// An origin is the file and the kind of an object. Objects of the same origin may be renames of each
+// other.
 type origin struct {
 	file string
 	kind schema.GroupKind
@@ -91,7 +101,7 @@ func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, 
 	}
 	if err := a.accepted.save(); err != nil {
 		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
-		r.retry = true
+		r.needsRetry = true
 	}
 
 	if desired.prune {
@@ -143,7 +153,7 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 		if !ok {
 			if r.incomplete != nil {
 				r.tracked[kind] = true
-				r.retry = true
+				r.needsRetry = true
 			}
 			continue
 		}
@@ -182,7 +192,7 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 		return
 	}
 
-	r.retry = true
+	r.needsRetry = true
 	if apierrors.IsConflict(err) || errors.Is(err, errPending) { // a conflict: the object changed since it was read
 		return
 	}
@@ -207,7 +217,7 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 func (r *round) notServed(d manifest.Document) {
 	r.missingKind = true
 	if r.incomplete != nil {
-		r.retry = true
+		r.needsRetry = true
 	}
 	r.watch(crdKind, anyChange)
 	r.watch(apiServiceKind, anyChange)
@@ -217,7 +227,7 @@ func (r *round) notServed(d manifest.Document) {
 		_, group, _ := strings.Cut(key.Name, ".")
 		definesGroup := kindOf(key) == crdKind && group == d.GVK.Group
 		if definesGroup && time.Since(crd.at) < establishTimeout {
-			r.retry = true
+			r.needsRetry = true
 			return
 		}
 	}
@@ -236,14 +246,14 @@ func (r *round) watch(kind schema.GroupKind, on trigger) {
 
 // wakeAfter requests a reconcile after a positive duration at the latest.
 func (r *round) wakeAfter(d time.Duration) {
-	if r.next == 0 || d < r.next {
-		r.next = d
+	if r.nextDeadline == 0 || d < r.nextDeadline {
+		r.nextDeadline = d
 	}
 }
 
 // failed logs an error that belongs to no document, and requests a retry.
 func (r *round) failed(ctx context.Context, what string, err error) {
-	r.retry = true
+	r.needsRetry = true
 	if ctx.Err() == nil {
 		r.cfg.Log.Warn("cannot reconcile an object of the manifest directory", "object", what, "err", err)
 	}

@@ -25,9 +25,10 @@ const (
 
 // An Inventory compares the objects that a Helm release lists with those in the API.
 type Inventory struct {
-	// Missing, Terminating and Foreign hold the listed keys. A foreign object does not belong to the release.
+	// Missing, Terminating and Foreign contain keys as the release lists them. A foreign object exists,
+	// but does not belong to the release.
 	Missing, Terminating, Foreign []manifest.Key
-	// Resources holds those of the listed objects, as far as they are served.
+	// Resources contains the API resources of the listed objects, as far as they are served.
 	Resources []schema.GroupVersionResource
 }
 
@@ -70,8 +71,9 @@ func (a *Applier) InspectRelease(ctx context.Context, release types.NamespacedNa
 // ErrKindNotServed is the error for an object whose CRD or API version is gone.
 var ErrKindNotServed = errors.New("the API server does not serve kind")
 
-// CreateForHelm creates a missing object of a release as Helm would. If the release uses server-side
-// apply, so must this, or the next upgrade conflicts with the object's fields. It is safe for concurrent use.
+// CreateForHelm creates a missing object of a release as Helm would. serverSide must be true if the
+// release uses server-side apply, or else the next upgrade conflicts with the object's fields. It is safe
+// for concurrent use.
 func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedName, obj *unstructured.Unstructured, serverSide bool) error {
 	s, err := a.newSession(ctx)
 	if err != nil {

@@ -47,6 +47,7 @@ func addressesOf(service *unstructured.Unstructured) *addresses {
 	return a
 }
 
+// requestIPs adds the former cluster IPs to a Service's spec, unless the spec has its own.
 func (a *addresses) requestIPs(spec map[string]any) {
 	isSpecified := spec["clusterIP"] != nil || spec["clusterIPs"] != nil
 	if len(a.ClusterIPs) == 0 || isSpecified {
@@ -60,6 +61,7 @@ func (a *addresses) requestIPs(spec map[string]any) {
 	spec["clusterIPs"] = ips
 }
 
+// requestPorts adds each former node port to a Service's spec, unless the spec has its own.
 func (a *addresses) requestPorts(spec map[string]any) {
 	for _, port := range mappings(spec["ports"]) {
 		if nodePort, ok := a.NodePorts[portKey(port)]; ok && port["nodePort"] == nil {
@@ -101,7 +103,8 @@ func (r *round) restoreAddresses(ctx context.Context, client metadata.ResourceIn
 	return nil
 }
 
-// rememberAllocations records what others gave to an object that is about to be deleted.
+// rememberAllocations records in a tombstone the addresses or the CA bundles of an object that is about to
+// be deleted. An object of a kind that has neither loses its tombstone.
 func (s session) rememberAllocations(ctx context.Context, key manifest.Key) error {
 	kind := kindOf(key)
 	hasCABundles := kind == apiServiceKind || isWebhookConfiguration(kind)
@@ -158,8 +161,8 @@ func (r *round) isRemembered(key manifest.Key, obj *object) bool {
 	return isFromDocument && !storesData(kindOf(key))
 }
 
-// rememberJob records a Job whose document has gone missing and that has finished,
-// or may yet be deleted for that reason.
+// rememberJob records the digest of a Job whose document has gone missing. A finished Job may expire, and
+// hasRun then prevents it from running again when the same document returns.
 func (r *round) rememberJob(key manifest.Key, d manifest.Document) {
 	if kindOf(key) == jobKind {
 		r.tombstones.put(tombstone{Key: key, Job: digest(d)}) // forgotten if pruning deletes the Job

@@ -34,11 +34,11 @@ func (r *round) autoscalerTargets(ctx context.Context) (map[manifest.Key]bool, e
 // yieldReplicas edits obj so that applying it leaves spec.replicas to an autoscaler.
 //
 // Once the autoscaler has scaled, it owns the field, and obj omits it. Until then
-// Manager owns it, and omitting it would reset it to 1. Zero is always applied: it
+// Manager owns it, and omitting it would reset it to 1. Zero replicas are always applied: that
 // is the way to stop an autoscaled workload, and the autoscaler respects it.
 func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResource, obj *unstructured.Unstructured) error {
-	replicas, set, _ := unstructured.NestedInt64(obj.Object, "spec", "replicas")
-	if set && replicas == 0 {
+	replicas, hasReplicas, _ := unstructured.NestedInt64(obj.Object, "spec", "replicas")
+	if hasReplicas && replicas == 0 {
 		return nil
 	}
 	live, err := r.dynamic.Resource(gvr).Namespace(obj.GetNamespace()).Get(ctx, obj.GetName(), metav1.GetOptions{})
@@ -51,7 +51,7 @@ func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResour
 	}
 	obj.SetResourceVersion(live.GetResourceVersion()) // conflict if the autoscaler scales in the meantime
 	current, _, _ := unstructured.NestedInt64(live.Object, "spec", "replicas")
-	if !set && current > 0 {
+	if !hasReplicas && current > 0 {
 		mapping(obj.Object, "spec")["replicas"] = current
 	}
 	return nil

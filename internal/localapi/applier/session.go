@@ -15,7 +15,7 @@ import (
 )
 
 // A session accesses the API by kind, with the kinds that were served when it
-// began. Its methods use nothing that Run owns, so any goroutine can have one.
+// began. Its methods use nothing that Run owns, so any goroutine can use a session.
 type session struct {
 	*Applier
 	catalog

@@ -25,16 +25,17 @@ type stateFile struct {
 }
 
 type savedDocument struct {
-	File      string          `json:"file"`
-	Line      int             `json:"line"`
-	Namespace string          `json:"namespace,omitempty"` // of the object; Written may differ for a custom resource
+	File string `json:"file"`
+	Line int    `json:"line"`
+	// Namespace is the namespace of the object. For a custom resource, Written may name another namespace.
+	Namespace string          `json:"namespace,omitempty"`
 	Written   json.RawMessage `json:"written"`
 }
 
 // errNewer is returned for a state file written by a newer release.
 var errNewer = errors.New("run the release that wrote it, or delete the file")
 
-// An acceptedSet holds the last version of each desired document that the API
+// An acceptedSet contains the last version of each desired document that the API
 // server accepted. Documents loaded from disk have no Object.
 type acceptedSet struct {
 	path  string // "" if the set is not persisted
@@ -58,7 +59,7 @@ func (s *acceptedSet) remove(key manifest.Key) {
 	s.dirty = true
 }
 
-// load reads the state file. It only logs a corrupt one, because applying the
+// load reads the state file. It only logs a corrupt file, because applying the
 // manifests rebuilds it. The only error it returns is errNewer.
 func (s *acceptedSet) load(log *slog.Logger) error {
 	if s.path == "" {

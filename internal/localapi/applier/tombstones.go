@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// A tombstone is what is remembered of an object whose document is missing. It holds no secret.
+// A tombstone is what is remembered of an object whose document is missing. It contains no secret.
 type tombstone struct {
 	Key   manifest.Key `json:"key"`
 	Since time.Time    `json:"since"`
@@ -34,9 +34,9 @@ type tombstoneFile struct {
 	Tombstones []tombstone `json:"tombstones"`
 }
 
-// tombstones is a persistent set that is safe for concurrent use. An error of its
-// file is only logged, because pruning must work on a full disk. The file's loss
-// costs addresses, and restarts the waits.
+// tombstones is a persistent set that is safe for concurrent use. An error of its file is only logged,
+// because pruning must work on a full disk. If the file is lost, returning Services get new addresses, and
+// the waits before deletions start again.
 type tombstones struct {
 	path string // "" if the set is not persisted
 	ttl  time.Duration

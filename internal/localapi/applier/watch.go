@@ -67,6 +67,7 @@ func (s *watchSet) stop() {
 	s.running.Wait()
 }
 
+// run watches one resource until ctx is done, and notifies changed of the events that key.on selects.
 func (s *watchSet) run(ctx context.Context, key watchKey) {
 	fingerprints := map[types.UID]string{}
 	cfg := listwatch.Config[*object]{
