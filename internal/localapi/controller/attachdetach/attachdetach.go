@@ -162,6 +162,7 @@ func (c *Controller) detach(ctx context.Context, snap snapshot, a *storagev1.Vol
 		return err
 	}
 
+	// Decide again, with the live pods and node, and for this attachment only. snap is a copy.
 	snap.pods = nil
 	snap.nodes = map[string]*corev1.Node{node.Name: node}
 	for i := range pods.Items {
@@ -169,7 +170,7 @@ func (c *Controller) detach(ctx context.Context, snap snapshot, a *storagev1.Vol
 	}
 
 	snap.attachments = map[string]*storagev1.VolumeAttachment{a.Name: a}
-	if _, still := decide(snap); len(still) == 0 {
+	if _, confirmed := decide(snap); len(confirmed) == 0 {
 		return nil
 	}
 

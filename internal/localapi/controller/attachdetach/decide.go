@@ -48,7 +48,7 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 			continue
 		}
 		for i := range pod.Spec.Volumes {
-			if pv := snap.volume(pod, &pod.Spec.Volumes[i]); pv != nil {
+			if pv := snap.attachableVolume(pod, &pod.Spec.Volumes[i]); pv != nil {
 				a := attachmentOf(pv, pod.Spec.NodeName)
 				desired[a.Name] = a
 			}
@@ -81,8 +81,8 @@ func managed(a *storagev1.VolumeAttachment) bool {
 	return ok && len(digest) == hex.EncodedLen(sha256.Size) && a.Spec.Source.PersistentVolumeName != nil
 }
 
-// volume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
-func (snap snapshot) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
+// attachableVolume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
+func (snap snapshot) attachableVolume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
 	var claim *corev1.PersistentVolumeClaim
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -98,7 +98,11 @@ func (snap snapshot) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.Persisten
 		return nil
 	}
 	pv := snap.volumes[claim.Spec.VolumeName]
-	if pv == nil || pv.Spec.CSI == nil || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
+	if pv == nil || pv.Spec.CSI == nil {
+		return nil
+	}
+	isBoundToClaim := pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID == claim.UID
+	if !isBoundToClaim {
 		return nil
 	}
 
@@ -117,7 +121,7 @@ func (snap snapshot) unused(a *storagev1.VolumeAttachment) bool {
 		return false
 	}
 	for _, name := range node.Status.VolumesInUse {
-		// kubernetes.io/csi/DRIVER^HANDLE; a driver's name has no ^.
+		// A name has the form kubernetes.io/csi/DRIVER^HANDLE. DRIVER contains no ^.
 		driver, handle, ok := strings.Cut(strings.TrimPrefix(string(name), "kubernetes.io/csi/"), "^")
 		if ok && attachmentName(handle, driver, node.Name) == a.Name {
 			return false

@@ -8,9 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// interPodReasons returns the affinity and spread rules that exclude pod from the node. With one node,
-// each topology that the node has a label for is that node, so a term only tests whether some pod
-// on it matches.
+// interPodReasons returns the affinity and spread rules that exclude pod from the node. The only node is
+// the whole topology domain for each label that it has. So a term only tests whether some pod on the
+// node matches.
 func interPodReasons(pod *corev1.Pod, snap *snapshot) []string {
 	var reasons []string
 	if !affinitySatisfied(pod, snap) {
@@ -63,7 +63,7 @@ func violatesSpread(pod *corev1.Pod, snap *snapshot) bool {
 }
 
 // affinitySatisfied reports whether each required affinity term matches a pod on the node. As
-// upstream, a pod that matches all of its own terms may be the first.
+// upstream, a pod that matches all of its own terms may be the first of its group, and needs no match.
 func affinitySatisfied(pod *corev1.Pod, snap *snapshot) bool {
 	if pod.Spec.Affinity == nil || pod.Spec.Affinity.PodAffinity == nil {
 		return true

@@ -23,7 +23,9 @@ const (
 // Its methods may be called concurrently.
 type rejectionBackoff struct {
 	byOwner *flowcontrol.Backoff
-	expired notify.Signal // notified when a backoff ends
+	// expired is notified when a backoff ends. The Binder also uses it for every other reconciliation that
+	// no informer triggers.
+	expired notify.Signal
 }
 
 func newRejectionBackoff() rejectionBackoff {

@@ -40,7 +40,7 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// Node is the name of the only node. Required.
 	Node string
-	// CheckClaim may be nil.
+	// CheckClaim can make a pending claim wait for its volume. May be nil.
 	CheckClaim ClaimCheck
 	// Preemption lets a pod displace pods of lower priority. If it is off, the status of a pod that
 	// would displace others says so.
@@ -104,7 +104,7 @@ func (b *Binder) Run(ctx context.Context) error {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 	defer broadcaster.Shutdown()
 	defer b.gate.stop()
-	defer b.wakeAt(time.Time{})
+	defer b.stopTimer()
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: b.client.CoreV1().Events("")})
 	b.events = broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: corev1.DefaultSchedulerName})
 	b.gate.events = b.events

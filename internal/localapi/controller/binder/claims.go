@@ -10,9 +10,12 @@ import (
 
 // A claimPlan lists the writes that are needed to bind a pod's claims.
 type claimPlan struct {
-	prebind   []*corev1.PersistentVolume      // with their claim reference set
-	provision []*corev1.PersistentVolumeClaim // to be annotated with the node
-	pending   bool                            // some claim is not bound yet
+	// prebind contains the chosen volumes, with their claim reference already set.
+	prebind []*corev1.PersistentVolume
+	// provision contains the claims to annotate with the node, which starts their provisioning.
+	provision []*corev1.PersistentVolumeClaim
+	// pending is set if a claim is not bound yet.
+	pending bool
 }
 
 // claimKey returns a key of snapshot.claims.
@@ -34,7 +37,7 @@ func claimNames(pod *corev1.Pod) []string {
 
 // planClaims returns why the pod's claims exclude it from the node, and a plan for the claims that wait
 // for a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
-func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, s claimPlan) {
+func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, plan claimPlan) {
 	chosen := map[string]*corev1.PersistentVolume{}
 	for _, name := range claimNames(pod) {
 		claim := snap.claims[claimKey(pod.Namespace, name)]
@@ -44,10 +47,10 @@ func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, s claimPlan)
 		case claim.DeletionTimestamp != nil:
 			reasons = append(reasons, fmt.Sprintf("persistentvolumeclaim %q is being deleted", name))
 		case bound(claim):
-			reasons = append(reasons, snap.boundClaim(pod, claim)...)
+			reasons = append(reasons, snap.checkBoundClaim(pod, claim)...)
 		default:
-			s.pending = true
-			reasons = append(reasons, snap.unboundClaim(claim, chosen, &s)...)
+			plan.pending = true
+			reasons = append(reasons, snap.planUnboundClaim(claim, chosen, &plan)...)
 		}
 	}
 
@@ -59,7 +62,7 @@ func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, s claimPlan)
 			snap.volumes[i] = c
 		}
 	}
-	return nil, s
+	return nil, plan
 }
 
 // bound reports whether the volume controller has finished binding a claim.
@@ -68,7 +71,8 @@ func bound(claim *corev1.PersistentVolumeClaim) bool {
 	return claim.Spec.VolumeName != "" && done
 }
 
-func (snap *snapshot) boundClaim(pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) []string {
+// checkBoundClaim returns why pod cannot use a bound claim on the node.
+func (snap *snapshot) checkBoundClaim(pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) []string {
 	i := slices.IndexFunc(snap.volumes, func(v *corev1.PersistentVolume) bool { return v.Name == claim.Spec.VolumeName })
 	if i < 0 {
 		return []string{reasonVolumeGone}
@@ -89,11 +93,12 @@ func (snap *snapshot) usedByOther(pod *corev1.Pod, claim string) bool {
 	})
 }
 
-// unboundClaim plans a claim whose class waits for the first consumer. The volume controller binds
-// other claims by itself.
-func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen map[string]*corev1.PersistentVolume, s *claimPlan) []string {
+// planUnboundClaim adds to plan a claim whose class waits for the first consumer, or returns why the claim
+// gets no volume. The volume controller binds other claims by itself. chosen contains, by name, the
+// volumes that were chosen for the pod's claims so far.
+func (snap *snapshot) planUnboundClaim(claim *corev1.PersistentVolumeClaim, chosen map[string]*corev1.PersistentVolume, plan *claimPlan) []string {
 	class := volume.GetPersistentVolumeClaimClass(claim)
-	if !snap.classes[class] {
+	if !snap.waitsForConsumer[class] {
 		return []string{"pod has unbound immediate PersistentVolumeClaims"}
 	}
 	if claim.Spec.VolumeName != "" {
@@ -118,12 +123,12 @@ func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen m
 		}
 		chosen[v.Name] = v
 		if changed {
-			s.prebind = append(s.prebind, v)
+			plan.prebind = append(plan.prebind, v)
 		}
-	case snap.static[class]:
+	case snap.hasNoProvisioner[class]:
 		return []string{reasonNoVolume}
 	case claim.Annotations[volume.AnnSelectedNode] != snap.node.Name:
-		s.provision = append(s.provision, claim)
+		plan.provision = append(plan.provision, claim)
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func TestPlanClaims(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			snap := &snapshot{
 				node: testNode(nil), pods: tc.pods, volumes: tc.volumes, claims: map[string]*corev1.PersistentVolumeClaim{},
-				classes: map[string]bool{"late": true, "made": true}, static: map[string]bool{"late": true},
+				waitsForConsumer: map[string]bool{"late": true, "made": true}, hasNoProvisioner: map[string]bool{"late": true},
 			}
 			for _, c := range tc.claims {
 				snap.claims[claimKey(c.Namespace, c.Name)] = c
@@ -182,7 +182,7 @@ func TestPlanClaimsTakesVolumes(t *testing.T) {
 		claims: map[string]*corev1.PersistentVolumeClaim{
 			"default/a": testClaim("a", "late", nil), "default/b": testClaim("b", "late", nil),
 		},
-		classes: map[string]bool{"late": true}, static: map[string]bool{"late": true},
+		waitsForConsumer: map[string]bool{"late": true}, hasNoProvisioner: map[string]bool{"late": true},
 	}
 	if reasons, s := planClaims(testPod("p", mounts("a")), snap); len(reasons) > 0 || len(s.prebind) != 1 {
 		t.Fatalf("first pod: %v, %d volumes", reasons, len(s.prebind))

@@ -30,7 +30,7 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 		return b.reportDeviceError(ctx, pod, err)
 	}
 	if released, err := plan.Release(ctx, b.client); released {
-		snap.devices = nil
+		snap.devices = nil // a write makes the inventory outdated
 		b.retainNomination(pod, snap)
 		if err == nil && plan.Reason != "" {
 			b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", plan.Reason+"; allocating again")
@@ -76,10 +76,15 @@ func (b *Binder) reportDeviceError(ctx context.Context, pod *corev1.Pod, err err
 
 // wakeAt schedules a reconciliation in place of the one scheduled before. A zero time only cancels.
 func (b *Binder) wakeAt(deadline time.Time) {
-	if b.timer != nil {
-		b.timer.Stop()
-	}
+	b.stopTimer()
 	if !deadline.IsZero() {
 		b.timer = time.AfterFunc(time.Until(deadline), b.Notify)
+	}
+}
+
+// stopTimer cancels the reconciliation that wakeAt has scheduled, if there is one.
+func (b *Binder) stopTimer() {
+	if b.timer != nil {
+		b.timer.Stop()
 	}
 }

@@ -35,19 +35,23 @@ const (
 
 // A snapshot is the state that one reconciliation works from.
 type snapshot struct {
-	node       *corev1.Node
-	pods       []*corev1.Pod         // on the node and not terminated
+	node *corev1.Node
+	// pods are the pods that are on the node and have not terminated.
+	pods       []*corev1.Pod
 	namespaces map[string]labels.Set // labels by namespace
 	claims     map[string]*corev1.PersistentVolumeClaim
 	volumes    []*corev1.PersistentVolume
-	classes    map[string]bool // by class: binding waits for the first consumer
-	static     map[string]bool // by class: there is no provisioner
+	// waitsForConsumer says, by StorageClass, whether binding waits for the first consumer.
+	waitsForConsumer map[string]bool
+	// hasNoProvisioner says, by StorageClass, whether volumes are created statically.
+	hasNoProvisioner map[string]bool
 	// mustWait returns why a pending claim gets no volume yet, or "". May be nil.
 	mustWait func(*corev1.PersistentVolumeClaim) string
 
 	// nominated are the pending pods that reserve their resources against the pods considered after them.
 	nominated []*corev1.Pod
-	devices   *deviceclaims.Inventory // nil until a pod needs it, and after a write
+	// devices is loaded when a pod needs it. It is reset to nil after a write, which makes it outdated.
+	devices *deviceclaims.Inventory
 	// provided are the extended resources that the pod under consideration gets as devices.
 	provided []corev1.ResourceName
 	// deadline is the earliest end of a wait for a device, or zero.
@@ -63,8 +67,8 @@ func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
 	return &trial
 }
 
-// filter returns why pod cannot run on the node, or else the plan for its volumes. It must fit both
-// with and without the nominated pods, which may never be bound.
+// filter returns why pod cannot run on the node, or else the plan for its volumes. The pod must fit both
+// with and without the nominated pods, because those pods may never be bound.
 func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
 	reasons := fit(pod, snap)
 	if len(reasons) == 0 && len(snap.nominated) > 0 {
@@ -82,15 +86,16 @@ func fit(pod *corev1.Pod, snap *snapshot) []string {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(snap.node); err != nil || !ok {
 		reasons = append(reasons, reasonSelector)
 	}
-	reasons = append(reasons, taints(pod, snap.node)...)
-	reasons = append(reasons, resources(pod, snap)...)
+	reasons = append(reasons, taintReasons(pod, snap.node)...)
+	reasons = append(reasons, resourceReasons(pod, snap)...)
 	if portsConflict(pod, snap.pods) {
 		reasons = append(reasons, reasonPorts)
 	}
 	return append(reasons, interPodReasons(pod, snap)...)
 }
 
-func taints(pod *corev1.Pod, node *corev1.Node) []string {
+// taintReasons returns the cordon or the taint that excludes pod from the node.
+func taintReasons(pod *corev1.Pod, node *corev1.Node) []string {
 	logger := klog.TODO() // upstream's helper logs only tolerations that validation rejects
 	if node.Spec.Unschedulable {
 		cordon := corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
@@ -113,8 +118,8 @@ func taints(pod *corev1.Pod, node *corev1.Node) []string {
 	return nil
 }
 
-// pressureTaints omits DiskPressure, which does not always block pods. The kubelet taints the Node
-// while it does.
+// pressureTaints maps node conditions to their taints. It omits DiskPressure, which does not always block
+// pods. While disk pressure blocks pods, the kubelet itself taints the Node.
 var pressureTaints = map[corev1.NodeConditionType]string{
 	corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure,
 	corev1.NodePIDPressure:    corev1.TaintNodePIDPressure,
@@ -140,8 +145,9 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 	return derived
 }
 
-// resources compares the pod's requests with what the other pods leave free.
-func resources(pod *corev1.Pod, snap *snapshot) []string {
+// resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
+// free.
+func resourceReasons(pod *corev1.Pod, snap *snapshot) []string {
 	free := snap.node.Status.Allocatable.DeepCopy()
 	if free == nil {
 		return nil // not reported yet; the kubelet's own admission still applies
@@ -164,7 +170,9 @@ func resources(pod *corev1.Pod, snap *snapshot) []string {
 	for _, name := range sortedNames(requests) {
 		quantity := requests[name]
 		left := free[name]
-		if quantity.Cmp(apiresource.Quantity{}) > 0 && quantity.Cmp(left) > 0 && !slices.Contains(snap.provided, name) {
+		isRequested := quantity.Cmp(apiresource.Quantity{}) > 0
+		exceedsFree := isRequested && quantity.Cmp(left) > 0
+		if exceedsFree && !slices.Contains(snap.provided, name) {
 			reasons = append(reasons, "Insufficient "+string(name))
 		}
 	}
@@ -213,7 +221,9 @@ func hostPorts(pod *corev1.Pod) []hostPort {
 	}
 
 	for i := range pod.Spec.InitContainers {
-		if always := pod.Spec.InitContainers[i].RestartPolicy; always != nil && *always == corev1.ContainerRestartPolicyAlways {
+		policy := pod.Spec.InitContainers[i].RestartPolicy
+		isSidecar := policy != nil && *policy == corev1.ContainerRestartPolicyAlways
+		if isSidecar {
 			add(&pod.Spec.InitContainers[i])
 		}
 	}
@@ -222,8 +232,8 @@ func hostPorts(pod *corev1.Pod) []hostPort {
 
 // conflicts reports whether p and q cannot both be bound.
 func (p hostPort) conflicts(q hostPort) bool {
-	sharesAddress := p.ip == q.ip || p.any() || q.any()
+	sharesAddress := p.ip == q.ip || p.isWildcard() || q.isWildcard()
 	return p.port == q.port && p.protocol == q.protocol && sharesAddress
 }
 
-func (p hostPort) any() bool { return p.ip == "" || p.ip == "0.0.0.0" }
+func (p hostPort) isWildcard() bool { return p.ip == "" || p.ip == "0.0.0.0" }

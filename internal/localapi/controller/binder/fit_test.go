@@ -178,7 +178,7 @@ func TestNodeConditions(t *testing.T) {
 			node := testNode(func(n *corev1.Node) {
 				n.Status.Conditions = []corev1.NodeCondition{{Type: tc.condition, Status: tc.status}}
 			})
-			if diff := cmp.Diff(tc.want, taints(testPod("p", tc.pod), node)); diff != "" {
+			if diff := cmp.Diff(tc.want, taintReasons(testPod("p", tc.pod), node)); diff != "" {
 				t.Error("-want +got\n" + diff)
 			}
 			if tc.want != nil && !relevant(node, testNode(nil)) {

@@ -25,8 +25,10 @@ type claimGate struct {
 	retry  notify.Signal
 	events record.EventRecorder
 
-	timer         *time.Timer
-	waiting, last map[types.UID]string // the reasons in this reconciliation, and in the previous reconciliation
+	timer *time.Timer
+	// waiting contains, by claim, the reasons to wait in this reconciliation. last contains the reasons of
+	// the previous reconciliation, so that an event is emitted only for a new reason.
+	waiting, last map[types.UID]string
 }
 
 // reason returns why a pending claim must wait, or "". It emits an event on the claim, because a

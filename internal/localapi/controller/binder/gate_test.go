@@ -22,10 +22,10 @@ func TestClaimWaitsForItsData(t *testing.T) {
 		round := func() claimPlan {
 			defer gate.endRound()
 			_, plan := planClaims(pod, &snapshot{
-				node:    &corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{corev1.LabelHostname: "n"}}},
-				claims:  map[string]*corev1.PersistentVolumeClaim{"default/db": testClaim("db", "disk", nil)},
-				volumes: []*corev1.PersistentVolume{testVolume("spare", "disk", "n")},
-				classes: map[string]bool{"disk": true}, mustWait: gate.reason,
+				node:             &corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{corev1.LabelHostname: "n"}}},
+				claims:           map[string]*corev1.PersistentVolumeClaim{"default/db": testClaim("db", "disk", nil)},
+				volumes:          []*corev1.PersistentVolume{testVolume("spare", "disk", "n")},
+				waitsForConsumer: map[string]bool{"disk": true}, mustWait: gate.reason,
 			})
 			return plan
 		}

@@ -37,7 +37,8 @@ func (b *Binder) preemptOrReport(ctx context.Context, pod *corev1.Pod, snap *sna
 	return errors.Join(errPreempt, errReport)
 }
 
-// preempt deletes the victims of pod that are not terminating yet.
+// preempt deletes the victims of pod that are not terminating yet. The victims are the pods of lower
+// priority that must terminate for pod to fit.
 func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
 	// Budgets are needed too rarely to be watched.
 	budgets, err := b.client.PolicyV1().PodDisruptionBudgets(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
@@ -72,7 +73,7 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 	return nil
 }
 
-// deleteVictim deletes a pod gracefully. Its condition lets a Job tell preemption from a failure.
+// deleteVictim deletes a pod gracefully. The condition DisruptionTarget lets a Job tell preemption from a failure.
 func (b *Binder) deleteVictim(ctx context.Context, victim, preemptor *corev1.Pod) error {
 	err := b.patchStatus(ctx, victim, map[string]any{"conditions": []corev1.PodCondition{{
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonPreemptionByScheduler,

@@ -44,8 +44,8 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	var errs []error
 	// A static pod is never bound, yet it is the first consumer of its claims.
 	for _, pod := range snap.pods {
-		if reasons, s := planClaims(pod, snap); len(reasons) == 0 && s.pending {
-			errs = append(errs, b.apply(ctx, s))
+		if reasons, plan := planClaims(pod, snap); len(reasons) == 0 && plan.pending {
+			errs = append(errs, b.apply(ctx, plan))
 		}
 	}
 
@@ -133,7 +133,7 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 
 	snap := &snapshot{
 		node: node, volumes: volumes, namespaces: map[string]labels.Set{}, claims: map[string]*corev1.PersistentVolumeClaim{},
-		classes: map[string]bool{}, static: map[string]bool{}, mustWait: b.gate.reason,
+		waitsForConsumer: map[string]bool{}, hasNoProvisioner: map[string]bool{}, mustWait: b.gate.reason,
 	}
 	for _, pod := range pods {
 		if pod.Spec.NodeName == b.node && !terminal(pod) {
@@ -156,8 +156,8 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	}
 
 	for _, c := range classes {
-		snap.classes[c.Name] = c.VolumeBindingMode != nil && *c.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
-		snap.static[c.Name] = c.Provisioner == noProvisioner
+		snap.waitsForConsumer[c.Name] = c.VolumeBindingMode != nil && *c.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
+		snap.hasNoProvisioner[c.Name] = c.Provisioner == noProvisioner
 	}
 	return snap, nil
 }
@@ -176,8 +176,9 @@ func (b *Binder) schedule(ctx context.Context, pod *corev1.Pod, snap *snapshot) 
 	return b.bind(ctx, pod, snap)
 }
 
-// prepare reports whether the pod fits and has its volumes. If not, it starts to bind the volumes
-// or to preempt, which triggers the next reconciliation, or reports why neither helps.
+// prepare reports whether the pod fits and has its volumes. If it does not, prepare starts to bind the
+// volumes or to preempt other pods. Either triggers the next reconciliation. If neither helps, prepare
+// reports the reason in the pod's status.
 func (b *Binder) prepare(ctx context.Context, pod *corev1.Pod, snap *snapshot) (ready bool, err error) {
 	reasons, volumes := filter(pod, snap)
 	if len(reasons) > 0 {
@@ -190,7 +191,8 @@ func (b *Binder) prepare(ctx context.Context, pod *corev1.Pod, snap *snapshot) (
 	return true, nil
 }
 
-// retainNomination prevents the replacements of a pod's victims from taking the freed resources.
+// retainNomination continues to reserve the resources of a pod that was nominated earlier. Otherwise the
+// replacements of the pod's victims would take the freed resources.
 func (b *Binder) retainNomination(pod *corev1.Pod, snap *snapshot) {
 	if b.reported[pod.UID].nominated || pod.Status.NominatedNodeName == b.node {
 		snap.nominated = append(snap.nominated, pod)
@@ -219,16 +221,16 @@ func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, snap *snapshot) erro
 }
 
 // apply performs the writes of a plan.
-func (b *Binder) apply(ctx context.Context, s claimPlan) error {
+func (b *Binder) apply(ctx context.Context, plan claimPlan) error {
 	var errs []error
-	for _, v := range s.prebind {
+	for _, v := range plan.prebind {
 		// After a conflict, the newer version triggers the next reconciliation.
 		if _, err := b.client.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) {
 			errs = append(errs, fmt.Errorf("reserve volume %s for its claim: %w", v.Name, err))
 		}
 	}
 
-	for _, c := range s.provision {
+	for _, c := range plan.provision {
 		patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 			"resourceVersion": c.ResourceVersion,
 			"annotations":     map[string]string{volume.AnnSelectedNode: b.node},

@@ -28,7 +28,9 @@ type podStatus struct {
 func unavailable(reasons []string) string {
 	var parts []string
 	for _, reason := range reasons {
-		if !strings.HasPrefix(reason, "persistentvolumeclaim ") && !strings.HasPrefix(reason, "pod has ") && !strings.HasPrefix(reason, "resourceclaim") {
+		concernsVolumeClaim := strings.HasPrefix(reason, "persistentvolumeclaim ") || strings.HasPrefix(reason, "pod has ")
+		concernsResourceClaim := strings.HasPrefix(reason, "resourceclaim")
+		if !concernsVolumeClaim && !concernsResourceClaim {
 			reason = "1 " + reason
 		}
 		if !slices.Contains(parts, reason) {
@@ -48,7 +50,7 @@ func (b *Binder) reportAll(ctx context.Context, pods []*corev1.Pod, message stri
 
 // report sets the pod's condition and nominated node and emits an event, once per status.
 func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) error {
-	last, known := b.reported[pod.UID]
+	last, wasReported := b.reported[pod.UID]
 	if last == status {
 		return nil
 	}
@@ -59,7 +61,8 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 	}
 	if i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodScheduled }); i >= 0 {
 		old := pod.Status.Conditions[i]
-		if !known && old.Reason == condition.Reason && old.Message == status.message {
+		isUnchanged := old.Reason == condition.Reason && old.Message == status.message
+		if !wasReported && isUnchanged {
 			b.reported[pod.UID] = status // reported before a restart
 			return nil
 		}

@@ -17,8 +17,8 @@ func preemptionHelps(pod *corev1.Pod, snap *snapshot) bool {
 }
 
 // selectVictims returns the pods that must terminate for pod to fit, given that preemptionHelps. As
-// upstream, it removes all candidates and puts back as many as possible: first those whose
-// disruption would violate a budget, then the others, each by importance.
+// upstream, it removes all candidates and puts back as many as possible. The candidates whose disruption
+// would violate a PodDisruptionBudget are put back first. Within each group, the order is byImportance.
 //
 // Pods that are terminating are put back last. So a decision that is repeated while its victims
 // terminate selects no further pod.
@@ -98,7 +98,8 @@ func chargeBudgets(pod *corev1.Pod, budgets []policyv1.PodDisruptionBudget, allo
 	for i := range budgets {
 		budget := &budgets[i]
 		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
-		if err != nil || budget.Namespace != pod.Namespace || !selector.Matches(labels.Set(pod.Labels)) {
+		coversPod := err == nil && budget.Namespace == pod.Namespace && selector.Matches(labels.Set(pod.Labels))
+		if !coversPod {
 			continue
 		}
 		if _, charged := budget.Status.DisruptedPods[pod.Name]; !charged {

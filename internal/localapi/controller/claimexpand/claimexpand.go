@@ -109,7 +109,7 @@ func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume)
 	}
 
 	size = claim.Spec.Resources.Requests[corev1.ResourceStorage]
-	if has := claim.Status.Capacity[corev1.ResourceStorage]; size.Cmp(has) <= 0 {
+	if capacity := claim.Status.Capacity[corev1.ResourceStorage]; size.Cmp(capacity) <= 0 {
 		return resource.Quantity{}, false
 	}
 
@@ -150,7 +150,7 @@ func (c *Controller) reject(ctx context.Context, claim *corev1.PersistentVolumeC
 // expand updates the volume and the claim. The node starts when it has seen both updates, in either
 // order.
 func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, size resource.Quantity) error {
-	if has := pv.Spec.Capacity[corev1.ResourceStorage]; has.Cmp(size) != 0 && !discovered(pv) {
+	if capacity := pv.Spec.Capacity[corev1.ResourceStorage]; capacity.Cmp(size) != 0 && !discovered(pv) {
 		patch, err := json.Marshal(map[string]any{
 			"metadata": map[string]any{"resourceVersion": pv.ResourceVersion},
 			"spec":     map[string]any{"capacity": map[string]any{"storage": size.String()}},
@@ -163,7 +163,7 @@ func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeC
 		}
 	}
 
-	after := pending(claim, size, time.Now())
+	after := withResizePending(claim, size, time.Now())
 	if _, err := c.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, after, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("mark the resize as pending: %w", err)
 	}
@@ -171,8 +171,8 @@ func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeC
 	return nil
 }
 
-// pending returns a copy of the claim that is marked as waiting for the node.
-func pending(claim *corev1.PersistentVolumeClaim, size resource.Quantity, now time.Time) *corev1.PersistentVolumeClaim {
+// withResizePending returns a copy of the claim that is marked as waiting for the node.
+func withResizePending(claim *corev1.PersistentVolumeClaim, size resource.Quantity, now time.Time) *corev1.PersistentVolumeClaim {
 	out := claim.DeepCopy()
 	status := &out.Status
 	if status.AllocatedResources == nil {

@@ -30,7 +30,8 @@ import (
 // finalizer is the finalizer that upstream's claim protection removes.
 const finalizer = "kubernetes.io/pvc-protection"
 
-// recheckInterval is how often a deferred claim is compared with the static pods.
+// recheckInterval is how often a deferred claim is compared with the static pods. A claim is deferred
+// while the removal of its finalizer waits for a static pod.
 const recheckInterval = 500 * time.Millisecond
 
 // StaticPods returns the static pods of the node. known is false until the kubelet has read its
@@ -91,8 +92,8 @@ func (c *Controller) requeueUnused() int {
 	return len(c.deferred)
 }
 
-// deferRelease reports whether an update to claim would release it from a static pod, and if so
-// remembers the claim.
+// deferRelease reports whether an update to claim would remove the finalizer while a static pod uses the
+// claim. If so, it remembers the claim for requeueUnused.
 func (c *Controller) deferRelease(claim *v1.PersistentVolumeClaim) bool {
 	if claim.DeletionTimestamp == nil || slices.Contains(claim.Finalizers, finalizer) || !c.inUse(claim) {
 		return false

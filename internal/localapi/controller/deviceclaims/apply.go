@@ -15,8 +15,8 @@ import (
 	"k8s.io/dynamic-resource-allocation/resourceclaim"
 )
 
-// Release deallocates the pod's claims that it cannot use, so that the next plan allocates them
-// again. It reports whether there were any, in which case the plan is outdated.
+// Release deallocates the claims that the pod cannot use, so that the next plan allocates them again. It
+// reports whether there were such claims, in which case the plan is outdated.
 func (p Plan) Release(ctx context.Context, client kubernetes.Interface) (bool, error) {
 	released := p.unusable
 	if p.obsolete != nil {

@@ -26,7 +26,9 @@ func absentResources(pod *corev1.Pod, node *corev1.Node) []corev1.ResourceName {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(requests)), func(name corev1.ResourceName) bool {
 		requested := requests[name]
 		allocatable := node.Status.Allocatable[name]
-		return !strings.Contains(string(name), "/") || requested.IsZero() || !allocatable.IsZero()
+		isExtended := strings.Contains(string(name), "/")
+		isAbsent := !requested.IsZero() && allocatable.IsZero()
+		return !isExtended || !isAbsent
 	})
 }
 
@@ -59,7 +61,8 @@ func takesPrecedence(class, other *resourcev1.DeviceClass) bool {
 type extendedRequests struct {
 	resources []corev1.ResourceName
 	requests  []resourcev1.DeviceRequest
-	mappings  []corev1.ContainerExtendedResourceRequest // which container gets which request
+	// mappings says which container gets which request.
+	mappings []corev1.ContainerExtendedResourceRequest
 }
 
 func (inv *Inventory) extendedRequests(pod *corev1.Pod) extendedRequests {
@@ -82,6 +85,7 @@ func (e *extendedRequests) add(pod *corev1.Pod, name corev1.ResourceName, class 
 		e.mappings = append(e.mappings, corev1.ContainerExtendedResourceRequest{ContainerName: c.Name, ResourceName: string(name), RequestName: request})
 	}
 	initRequest := fmt.Sprintf("init-request-%d", index)
+	// later contains the requests of the containers and sidecars that start after the current container.
 	var later []resourcev1.DeviceRequest
 	var initCount int64
 	containers := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers)
@@ -92,7 +96,9 @@ func (e *extendedRequests) add(pod *corev1.Pod, name corev1.ResourceName, class 
 		if count == 0 {
 			continue
 		}
-		if i >= len(pod.Spec.InitContainers) || ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways {
+		isInitContainer := i < len(pod.Spec.InitContainers)
+		isSidecar := ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways
+		if !isInitContainer || isSidecar {
 			request := exactRequest(fmt.Sprintf("container-%d-request-%d", i, index), class, count)
 			later = slices.Insert(later, 0, request)
 			assign(c, request.Name)
@@ -126,8 +132,9 @@ func exactRequest(name, class string, count int64) resourcev1.DeviceRequest {
 // or nil.
 func (inv *Inventory) extendedClaim(pod *corev1.Pod) *resourcev1.ResourceClaim {
 	for _, claim := range inv.claims {
-		if claim.Annotations[resourcev1.ExtendedResourceClaimAnnotation] == "true" && claim.DeletionTimestamp == nil &&
-			claim.Namespace == pod.Namespace && metav1.IsControlledBy(claim, pod) {
+		isExtendedClaim := claim.Annotations[resourcev1.ExtendedResourceClaimAnnotation] == "true"
+		belongsToPod := claim.Namespace == pod.Namespace && metav1.IsControlledBy(claim, pod)
+		if isExtendedClaim && belongsToPod && claim.DeletionTimestamp == nil {
 			return claim
 		}
 	}
@@ -147,7 +154,8 @@ func newExtendedClaim(pod *corev1.Pod, requests []resourcev1.DeviceRequest) *res
 	}
 }
 
-// extendedClaimName differs between pods of one name, and between the requests of one pod.
+// extendedClaimName returns a name that differs between pods of the same name, and between different
+// requests of the same pod.
 func extendedClaimName(pod *corev1.Pod, requests []resourcev1.DeviceRequest) string {
 	const maxPrefix = 200
 	hash := fnv.New32a()

@@ -27,9 +27,10 @@ const cachedSelectors = 32
 
 // An Inventory is the state of the node's devices and claims at one time.
 type Inventory struct {
-	node      *corev1.Node
-	classes   classList
-	slices    []*resourcev1.ResourceSlice // with the taints of the rules
+	node    *corev1.Node
+	classes classList
+	// slices are the published devices, with the taints of the DeviceTaintRules added.
+	slices    []*resourcev1.ResourceSlice
 	claims    []*resourcev1.ResourceClaim
 	templates []*resourcev1.ResourceClaimTemplate
 	selectors *cel.Cache

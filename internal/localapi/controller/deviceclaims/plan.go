@@ -38,14 +38,19 @@ type Plan struct {
 	// Provided are the extended resources that the pod gets as devices.
 	Provided []corev1.ResourceName
 
-	pod      *corev1.Pod
-	claims   []*resourcev1.ResourceClaim
-	assigned map[*resourcev1.ResourceClaim]*resourcev1.AllocationResult // for the unallocated claims
-	extended *resourcev1.ResourceClaim                                  // one of claims, or nil
+	pod    *corev1.Pod
+	claims []*resourcev1.ResourceClaim
+	// assigned contains the allocation that the plan has found for each unallocated claim.
+	assigned map[*resourcev1.ResourceClaim]*resourcev1.AllocationResult
+	// extended is the element of claims that requests the pod's extended resources, or nil. mappings says
+	// which container gets which of its requests.
+	extended *resourcev1.ResourceClaim
 	mappings []corev1.ContainerExtendedResourceRequest
 
-	unusable []*resourcev1.ResourceClaim // to deallocate
-	obsolete *resourcev1.ResourceClaim   // an extended resource claim to delete, or nil
+	// unusable contains the claims that Release deallocates.
+	unusable []*resourcev1.ResourceClaim
+	// obsolete is an earlier claim for extended resources that Release deletes, or nil.
+	obsolete *resourcev1.ResourceClaim
 }
 
 // Plan decides on the devices of pod. It changes nothing. An error is worth a retry.
@@ -171,7 +176,9 @@ func bindingState(allocation *resourcev1.AllocationResult, statuses []resourcev1
 	for _, r := range allocation.Devices.Results {
 		var conditions []metav1.Condition
 		for _, s := range statuses {
-			if s.Driver == r.Driver && s.Pool == r.Pool && s.Device == r.Device && ptr.Deref(s.ShareID, "") == string(ptr.Deref(r.ShareID, "")) {
+			sameDevice := s.Driver == r.Driver && s.Pool == r.Pool && s.Device == r.Device
+			sameShare := ptr.Deref(s.ShareID, "") == string(ptr.Deref(r.ShareID, ""))
+			if sameDevice && sameShare {
 				conditions = s.Conditions
 			}
 		}

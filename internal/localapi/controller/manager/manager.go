@@ -51,10 +51,11 @@ type Usage interface {
 
 // Config configures a Manager. All fields but StaticPods, CheckClaim and Preemption are required.
 type Config struct {
-	// REST is the API server's own configuration. As returns a configuration with full permissions that
-	// acts as a user; program is the name of its field manager.
+	// REST is the API server's own client configuration.
 	REST *rest.Config
-	As   func(program, username string) *rest.Config
+	// As returns a client configuration with full permissions that acts as a user. program is the name of
+	// its field manager.
+	As func(program, username string) *rest.Config
 	// Informers is shared with the API server. The manager starts the informers
 	// that it adds.
 	Informers informers.SharedInformerFactory
@@ -85,7 +86,8 @@ type Manager struct {
 	anyInformers informerfactory.InformerFactory
 	ready        chan struct{}
 
-	// Set by the constructor of a controller without triggers, for those that start later.
+	// The constructors of the garbage collector and the binder set these fields. Both start at once, so
+	// the controllers that start later can use the fields.
 	graph     *garbagecollector.GraphBuilder
 	scheduler *binder.Binder
 }
@@ -200,7 +202,8 @@ func on(names ...string) []schema.GroupResource {
 	return resources
 }
 
-// loops adapts upstream's loops, which return only when ctx is done.
+// loops returns a runFunc that runs upstream's controller loops concurrently. Such a loop returns only
+// when ctx is done.
 func loops(runs ...func(context.Context)) runFunc {
 	return func(ctx context.Context) error {
 		var wg sync.WaitGroup

@@ -34,9 +34,11 @@ type anyInformers struct {
 type customInformer struct {
 	informers.GenericInformer
 
-	stop         context.CancelFunc // nil until started
-	missingSince time.Time          // zero if the resource was requested since it was last missing
-	version      string             // the last resource version before it went missing
+	stop context.CancelFunc // nil until started
+	// missingSince is when the resource was first found missing. ForResource resets it to zero.
+	missingSince time.Time
+	// version is the last resource version before the resource went missing.
+	version string
 }
 
 func newAnyInformers(typed informers.SharedInformerFactory, client metadata.Interface) *anyInformers {

@@ -49,8 +49,9 @@ func (m *Manager) migratingResources(ctx context.Context, client client) (sets.S
 	resources := sets.New[schema.GroupResource]()
 	for _, migration := range list.Items {
 		conditions := migration.Status.Conditions
-		if !meta.IsStatusConditionTrue(conditions, string(storagemigrationv1.MigrationSucceeded)) &&
-			!meta.IsStatusConditionTrue(conditions, string(storagemigrationv1.MigrationFailed)) {
+		hasSucceeded := meta.IsStatusConditionTrue(conditions, string(storagemigrationv1.MigrationSucceeded))
+		hasFailed := meta.IsStatusConditionTrue(conditions, string(storagemigrationv1.MigrationFailed))
+		if !hasSucceeded && !hasFailed {
 			resources.Insert(schema.GroupResource(migration.Spec.Resource))
 		}
 	}

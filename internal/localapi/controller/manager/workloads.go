@@ -43,7 +43,7 @@ const (
 func (m *Manager) workloadControllers() []descriptor {
 	return []descriptor{
 		{"deployments", account("deployment-controller"), on("deployments.apps"), m.deployments},
-		// Starting with the first Deployment saves its first rollout a wait.
+		// This controller starts with the first Deployment, so that the first rollout does not wait for it.
 		{"replicaSets", account("replicaset-controller"), on("replicasets.apps", "deployments.apps"), m.replicaSets},
 		{"replicationControllers", account("replication-controller"), on("replicationcontrollers"), m.replicationControllers},
 		{"statefulSets", account("statefulset-controller"), on("statefulsets.apps"), m.statefulSets},

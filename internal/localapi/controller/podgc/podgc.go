@@ -120,7 +120,8 @@ func (c *Collector) collect(ctx context.Context) error {
 
 	c.suspects = suspects
 	for _, pod := range pods {
-		if pod.DeletionTimestamp != nil && pod.Spec.NodeName == "" && !terminated(pod) {
+		wasDeletedUnbound := pod.DeletionTimestamp != nil && pod.Spec.NodeName == ""
+		if wasDeletedUnbound && !terminated(pod) {
 			errs = append(errs, c.delete(ctx, pod, "it was deleted before it was scheduled"))
 		}
 	}
@@ -139,6 +140,7 @@ func (c *Collector) collect(ctx context.Context) error {
 
 // withoutNode returns the pods that are bound to a node that does not exist.
 func withoutNode(pods []*corev1.Pod, nodes []*corev1.Node) []*corev1.Pod {
+	// An unbound pod has the node name "", and is not an orphan.
 	exists := map[string]bool{"": true}
 	for _, n := range nodes {
 		exists[n.Name] = true
