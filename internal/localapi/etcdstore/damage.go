@@ -53,9 +53,11 @@ func Check(dir string) error {
 	return checkFiles(dir)
 }
 
-// checkFreeSpace returns an error if there is too little space for the store in dir to start.
+// checkFreeSpace returns an error if there is too little space for the store in dir to start. It
+// first releases reserved space if that is necessary.
 func checkFreeSpace(dir string) error {
-	(&reserve{dir: dir}).release(minFreeToWrite, 0)
+	reserved := &reserve{dir: dir}
+	reserved.release(minFreeToWrite, 0)
 	required := uint64(minFreeToWrite)
 	if _, err := os.Stat(formatFile(dir)); errors.Is(err, fs.ErrNotExist) {
 		required = minFreeForNewStore

@@ -25,9 +25,11 @@ import (
 const (
 	// maxSocketPath is the longest path in a sockaddr_un, without the final 0.
 	maxSocketPath = 107
-	// storeQuota is far above what one node's objects need. The guard enforces it.
+	// storeQuota is the size to which the database may grow. It is far above what one node's objects need.
+	// The [guard] enforces it.
 	storeQuota = 256 << 20
-	// snapshotEntries bounds the log that etcd retains. The default of 10,000 serves followers, and
+	// snapshotEntries and catchUpEntries bound the log that etcd retains: the entries between two of its
+	// snapshots, and the entries that remain after a snapshot. The default of 10,000 serves followers, and
 	// there are none.
 	snapshotEntries, catchUpEntries = 500, 50
 	// logSegment is the size of a log file, of which etcd preallocates two or three. The default of
@@ -53,20 +55,25 @@ type Store struct {
 	log    *slog.Logger
 	crash  *crash
 	guard  *guard
-	lock   io.Closer // of dir; nil unless opened by Open
+	// lock is the lock on dir. It is nil unless the Store comes from Open.
+	lock io.Closer
 
 	// The fields below are owned by maintain.
-	retention     retention
-	allocated     int64     // preallocated length of the database
-	compactedAt   time.Time // start of the last early compaction
-	compactedSize int64     // bytes in use after it
+	retention retention
+	// allocated is the length of the database file that preallocate has allocated.
+	allocated int64
+	// compactedAt is when the last early compaction began, which drops all history to free space.
+	compactedAt time.Time
+	// compactedSize is the number of bytes that were in use after that compaction.
+	compactedSize int64
 }
 
 // etcdQuota returns etcd's own quota, which is only a backstop. It counts history and free pages,
 // and rejects every update, including those that deletions begin with.
 func etcdQuota(quota int64) int64 { return 2 * quota }
 
-// setLogSegment runs once per process, because the size is a global of etcd.
+// setLogSegment sets the size of etcd's log files. It runs once per process, because the size is a global
+// of etcd.
 var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
 
 // Config configures a Store. All exported fields are required.

@@ -50,20 +50,21 @@ const reasonFull metav1.StatusReason = "InsufficientStorage"
 type writeClass int
 
 const (
-	creation writeClass = iota // of an object
+	creation writeClass = iota // the creation of an object
 	growth                     // an update that enlarges an object
 	routine                    // keeps existing workloads running: statuses, endpoints, leases
 	cleanup                    // part of a deletion, or of scaling
 )
 
-// routinePrefixes are the keys whose creation is routine, because running workloads need them.
+// routinePrefixes are the keys whose creation is routine, because running workloads need them. Nodes are
+// stored under "minions".
 var routinePrefixes = []string{
 	KeyPrefix + "/endpointslices/", KeyPrefix + "/services/endpoints/", KeyPrefix + "/leases/", KeyPrefix + "/minions/",
 }
 
-// A guard rejects writes for which there is no space before they reach etcd. Reads and deletions
-// always pass, and writes are accepted again as soon as there is space. Its methods may be called
-// concurrently.
+// A guard rejects writes for which there is no space before they reach etcd. A shortage is a time in
+// which it rejects creations. Reads and deletions always pass, and writes are accepted again as soon
+// as there is space. Its methods may be called concurrently.
 type guard struct {
 	dir     string
 	quota   int64
@@ -71,18 +72,20 @@ type guard struct {
 	commit  func()       // commits the log to the database
 	reserve *reserve
 
-	ready       atomic.Bool               // the API has its default objects
-	uncommitted atomic.Int64              // bytes written since commit
-	alarm       atomic.Bool               // etcd reported that its own, higher quota is exhausted
-	lastCleanup atomic.Pointer[time.Time] // of the last deletion during a shortage; nil if none
-	short       chan struct{}             // signaled by a write during a shortage
+	bootstrapped atomic.Bool  // the API has its default objects
+	uncommitted  atomic.Int64 // bytes written since commit
+	alarm        atomic.Bool  // etcd reported that its own, higher quota is exhausted
+	// lastCleanup is the time of the last deletion or scaling during a shortage, or nil.
+	lastCleanup atomic.Pointer[time.Time]
+	// maintenanceDue is signaled by requestMaintenance, as for a write during a shortage.
+	maintenanceDue chan struct{}
 }
 
 func newGuard(s *Store) *guard {
 	backend := s.server.Server.Backend()
 	return &guard{
 		dir: s.dir, quota: s.quota, size: backend.SizeInUse, commit: backend.ForceCommit,
-		reserve: &reserve{dir: s.dir}, short: make(chan struct{}, 1),
+		reserve: &reserve{dir: s.dir}, maintenanceDue: make(chan struct{}, 1),
 	}
 }
 
@@ -94,7 +97,7 @@ func (s *Store) Guard(client kubernetes.Interface) kubernetes.Interface {
 
 // SetBootstrapped records that the API has created its default objects. Until then a small
 // creation is routine, so that a release with new default objects starts on a full store.
-func (s *Store) SetBootstrapped() { s.guard.ready.Store(true) }
+func (s *Store) SetBootstrapped() { s.guard.bootstrapped.Store(true) }
 
 // Shortage returns why new objects are rejected, or nil if they are not.
 func (s *Store) Shortage() *health.Problem { return s.guard.shortage(creation) }
@@ -171,13 +174,13 @@ func (g *guard) cleaningUp() bool {
 // requestMaintenance triggers a maintenance run at once.
 func (g *guard) requestMaintenance() {
 	select {
-	case g.short <- struct{}{}:
+	case g.maintenanceDue <- struct{}{}:
 	default:
 	}
 }
 
-// wrote commits when enough was written, to bound memory use.
-func (g *guard) wrote(bytes int) {
+// recordWrite counts written bytes, and commits once they reach maxUncommitted, to bound memory use.
+func (g *guard) recordWrite(bytes int) {
 	if g.uncommitted.Add(int64(bytes)) >= maxUncommitted {
 		g.uncommitted.Store(0)
 		g.commit()
@@ -214,7 +217,7 @@ func (g guarded) OptimisticPut(ctx context.Context, key string, value []byte, ex
 	}
 
 	if err == nil {
-		g.guard.wrote(len(value))
+		g.guard.recordWrite(len(value))
 	}
 	return resp, err
 }
@@ -232,9 +235,9 @@ func (g guarded) OptimisticDelete(ctx context.Context, key string, expectedRevis
 // classify returns the class of a write of size bytes.
 func (g guarded) classify(ctx context.Context, key string, size int, create bool) (writeClass, error) {
 	if create {
-		needed := slices.ContainsFunc(routinePrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-		isPrivileged := needed || !g.guard.ready.Load()
-		if size <= maxRoutineGrowth && isPrivileged {
+		hasRoutinePrefix := slices.ContainsFunc(routinePrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		isEssential := hasRoutinePrefix || !g.guard.bootstrapped.Load()
+		if size <= maxRoutineGrowth && isEssential {
 			return routine, nil
 		}
 		return creation, nil

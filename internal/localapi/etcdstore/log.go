@@ -24,17 +24,17 @@ type crash struct {
 
 func newCrash() *crash { return &crash{done: make(chan struct{})} }
 
-// OnWrite is called instead of exiting or panicking. It never returns, so neither the failed
-// goroutine nor any that waits for it continues, and no further write is acknowledged.
-func (d *crash) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
-	d.once.Do(func() {
-		d.err = errors.New(entry.Message)
+// OnWrite is called instead of exiting or panicking. It never returns. So the failed goroutine and all
+// goroutines that wait for it stay blocked, and no further write is acknowledged.
+func (c *crash) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
+	c.once.Do(func() {
+		c.err = errors.New(entry.Message)
 		for _, f := range fields {
 			if err, ok := f.Interface.(error); ok && f.Type == zapcore.ErrorType {
-				d.err = fmt.Errorf("%s: %w", entry.Message, err)
+				c.err = fmt.Errorf("%s: %w", entry.Message, err)
 			}
 		}
-		close(d.done)
+		close(c.done)
 	})
 	select {}
 }
@@ -45,9 +45,9 @@ func zapLogger(log *slog.Logger, crash *crash) *zap.Logger {
 	return zap.New(&zapCore{log.With("from", "etcd"), &crash.stopping}, zap.WithFatalHook(crash), zap.WithPanicHook(crash))
 }
 
-// beforeCommit is an error that etcd logs, and retries, while the database of a new store lags
-// behind its log.
-const beforeCommit = "failed to update storage version"
+// storageVersionMessage is an error that etcd logs while the database of a new store lags behind its log.
+// etcd retries, so the message is demoted to debug level.
+const storageVersionMessage = "failed to update storage version"
 
 // zapCore is a zapcore.Core that writes to a slog.Logger.
 type zapCore struct {
@@ -73,7 +73,7 @@ func (c *zapCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Chec
 
 func (c *zapCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	level := c.level(e.Level)
-	if e.Message == beforeCommit {
+	if e.Message == storageVersionMessage {
 		level = slog.LevelDebug
 	}
 	if !c.log.Enabled(context.TODO(), level) { //nolint:forbidigo // zap has no context to pass

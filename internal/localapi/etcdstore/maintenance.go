@@ -34,16 +34,16 @@ func (s *Store) maintain(ctx context.Context) {
 	client := s.Client()
 	tick := notify.NewTicker(maintenanceInterval)
 	defer tick.Stop()
-	wasShort := false
+	hadShortage := false
 	for {
 		shortage := s.Shortage()
 		switch {
-		case shortage != nil && !wasShort:
+		case shortage != nil && !hadShortage:
 			s.log.Warn("the store rejects new objects", "reason", shortage.Message)
-		case shortage == nil && wasShort:
+		case shortage == nil && hadShortage:
 			s.log.Info("the store accepts new objects again")
 		}
-		wasShort = shortage != nil
+		hadShortage = shortage != nil
 		// The three tasks are independent.
 		errHistory := s.dropOldHistory(ctx, client, time.Now())
 		errReclaim := s.reclaim(ctx, client)
@@ -55,7 +55,7 @@ func (s *Store) maintain(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		case <-s.guard.short:
+		case <-s.guard.maintenanceDue:
 			// One run covers all writes in the meantime.
 			if !sleep(ctx, time.Second) {
 				return
@@ -79,8 +79,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // reclaim compacts, defragments and clears the quota alarm, as far as needed.
 func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 	backend := s.server.Server.Backend()
-	full := s.guard.alarm.Load()
-	if full || s.compactionDue() {
+	hasAlarm := s.guard.alarm.Load()
+	if hasAlarm || s.compactionDue() {
 		began := time.Now()
 		if err := s.compact(ctx, client); err != nil {
 			return err
@@ -94,7 +94,7 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 
 	gain := backend.Size() - backend.SizeInUse()
 	isMostlyFree := gain > backend.Size()/2
-	isDue := full || isMostlyFree
+	isDue := hasAlarm || isMostlyFree
 	if isDue && gain > minDefragGain && s.hasSpaceForCopy() {
 		before := backend.Size()
 		if err := backend.Defrag(); err != nil {
@@ -104,7 +104,7 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 	}
 
 	s.preallocate()
-	if full && backend.Size() < etcdQuota(s.guard.maxSizeToCreate()) {
+	if hasAlarm && backend.Size() < etcdQuota(s.guard.maxSizeToCreate()) {
 		return s.clearAlarm(ctx, client)
 	}
 	return nil
@@ -115,8 +115,9 @@ func (s *Store) hasSpaceForCopy() bool {
 	return freeBytes(s.dir) > uint64(s.SizeInUse())+minFreeToGrow
 }
 
-// compactionDue reports whether dropping the history early may end a shortage, or must prevent
-// etcd's alarm. It makes watchers list again, so routine writes to a full store do not each cause it.
+// compactionDue reports whether dropping the history early may end a shortage, or must prevent etcd's
+// alarm. A compaction makes watchers list again, so it must not follow every routine write to a full
+// store.
 func (s *Store) compactionDue() bool {
 	size := s.SizeInUse()
 	if size <= s.guard.maxSizeToCreate() {
@@ -151,11 +152,11 @@ func (s *Store) refreshSizeInUse(ctx context.Context) error {
 // compact drops all history, of which five minutes are normally retained. Watchers that are
 // behind must list again.
 func (s *Store) compact(ctx context.Context, client *clientv3.Client) error {
-	now, err := client.Get(ctx, KeyPrefix, clientv3.WithCountOnly())
+	latest, err := client.Get(ctx, KeyPrefix, clientv3.WithCountOnly())
 	if err != nil {
 		return fmt.Errorf("read the store's revision: %w", err)
 	}
-	_, err = client.Compact(ctx, now.Header.Revision, clientv3.WithCompactPhysical())
+	_, err = client.Compact(ctx, latest.Header.Revision, clientv3.WithCompactPhysical())
 	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
 		return fmt.Errorf("compact the store: %w", err)
 	}

@@ -18,9 +18,9 @@ const (
 	minFreeToBoot = 16 << 20
 )
 
-// A reserve is a file that occupies disk space and contains no data. It shrinks just before a write
-// that the disk has no space for, because the process that filled the disk would take whatever is
-// released early. Its methods may be called concurrently.
+// A reserve is a file that occupies disk space and contains no data. It shrinks only just before a write
+// that the disk has no space for. If it shrank earlier, the process that filled the disk would take the
+// space. Its methods may be called concurrently.
 type reserve struct {
 	dir string
 	mu  sync.Mutex // serializes changes to the file
@@ -70,6 +70,6 @@ func (r *reserve) refill() error {
 	return nil
 }
 
-// ReleaseReserve frees enough of the space that the store in dir has reserved for a node to start
-// on a full disk. It does nothing if the disk has that much, or there is no store.
+// ReleaseReserve shrinks the reserve of the store in dir until the disk has enough free space for a node
+// to start. It does nothing if the disk has that much space, or if there is no store.
 func ReleaseReserve(dir string) { (&reserve{dir: dir}).release(minFreeToBoot, 0) }

@@ -17,6 +17,8 @@ const retentionPeriod = 5 * time.Minute
 // retention bounds the store's history. Upstream's compactor coordinates with other servers through a
 // key that it writes in every period, so it would never let an idle store rest.
 type retention struct {
+	// markedAt is when the revision was last noted. A period later, the store is compacted up to that
+	// revision.
 	markedAt  time.Time
 	marked    int64 // the revision at markedAt
 	compacted int64 // the revision of the last compaction
@@ -39,7 +41,9 @@ func (s *Store) dropOldHistory(ctx context.Context, client *clientv3.Client, now
 	}
 	r.marked = s.server.Server.KV().Rev()
 	if r.markedAt.IsZero() {
-		r.compacted = r.marked // the history of earlier processes is dropped with the writes of the start
+		// The first mark needs no compaction of its own. The start writes to the store, so the next mark
+		// is higher, and its compaction also drops the history of earlier processes.
+		r.compacted = r.marked
 	}
 	r.markedAt = now
 	return nil

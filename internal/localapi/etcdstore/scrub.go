@@ -17,13 +17,13 @@ import (
 )
 
 // etcd has no call that retires its log. It starts a new segment when a segment is full, and deletes the
-// segments that are older than both the last two and its last snapshot. So Scrub writes a filler: enough
-// to fill more than two segments, and to cause a snapshot after the first.
+// segments that are older than both the last two and its last snapshot. So Scrub writes filler values.
+// They fill more than two segments, and cause a snapshot after the first segment.
 const (
 	fillerKey     = "/holdfast.dev/filler"
 	fillerWrites  = 2*snapshotEntries + 24
 	fillerSize    = 5 * logSegment / 2 / fillerWrites
-	fillerWorkers = 16 // etcd syncs its log once for all that are waiting
+	fillerWorkers = 16 // etcd syncs its log once for all waiting writes
 )
 
 // purgeTimeout bounds the wait for etcd, which deletes old segments every 30 seconds.
@@ -36,8 +36,8 @@ func (s *Store) Scrub(ctx context.Context) error {
 	if shortage := s.Shortage(); shortage != nil {
 		return errors.New(shortage.Message)
 	}
-	log := os.DirFS(filepath.Join(s.dir, "member", "wal"))
-	segments, err := fs.Glob(log, "*.wal")
+	logDir := os.DirFS(filepath.Join(s.dir, "member", "wal"))
+	segments, err := fs.Glob(logDir, "*.wal")
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 		return fmt.Errorf("defragment the store: %w", err)
 	}
 	s.guard.requestMaintenance() // preallocates the new database
-	return waitForRemoval(ctx, log, segments)
+	return waitForRemoval(ctx, logDir, segments)
 }
 
 func waitForRemoval(ctx context.Context, dir fs.FS, files []string) error {

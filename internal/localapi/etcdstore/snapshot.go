@@ -55,12 +55,12 @@ func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer)
 
 // withStore runs etcd in a locked directory while use runs.
 func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Store) error) (err error) {
-	run, err := os.MkdirTemp("", "holdfast-")
+	runDir, err := os.MkdirTemp("", "holdfast-")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, filetree.Remove(run)) }()
-	store, err := startEtcd(ctx, Config{Dir: dir, RunDir: run, Log: log})
+	defer func() { err = errors.Join(err, filetree.Remove(runDir)) }()
+	store, err := startEtcd(ctx, Config{Dir: dir, RunDir: runDir, Log: log})
 	if err != nil {
 		return err
 	}
@@ -160,6 +160,7 @@ func raiseRevision(tx *bolt.Tx, now time.Time) error {
 	keys := tx.Bucket(schema.Key.Name())
 	last, _ := keys.Cursor().Last()
 	revision := int64(revisionsAhead)
+	// A key begins with its main revision; see revisionKey.
 	if len(last) >= 8 {
 		revision += int64(binary.BigEndian.Uint64(last))
 	}
