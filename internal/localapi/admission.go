@@ -55,21 +55,22 @@ type admissionPlugin struct {
 	trigger string
 }
 
-// admissionPlugins are upstream's default plugins and the optional DenyServiceExternalIPs, in its
-// order. Two are left out: TaintNodesByCondition, whose taint only the node lifecycle controller
-// would remove, and PodGroupProtection, whose resource is not served.
+// admissionPlugins returns upstream's default plugins and the optional DenyServiceExternalIPs, in
+// upstream's order. Two plugins are left out: TaintNodesByCondition, whose taint only the node lifecycle
+// controller would remove, and PodGroupProtection, whose resource is not served.
 func (s *Server) admissionPlugins(a *api) []admissionPlugin {
-	own := func(name string, create func() (admission.Interface, error)) admissionPlugin {
+	// custom describes a plugin that is created here instead of by upstream's Register function.
+	custom := func(name string, create func() (admission.Interface, error)) admissionPlugin {
 		return admissionPlugin{name: name, register: func(plugins *admission.Plugins) {
 			plugins.Register(name, func(io.Reader) (admission.Interface, error) { return create() })
 		}}
 	}
 	return []admissionPlugin{
-		own(lifecycle.PluginName, func() (admission.Interface, error) {
+		custom(lifecycle.PluginName, func() (admission.Interface, error) {
 			return lifecycle.NewLifecycle(sets.New(systemNamespaces...))
 		}),
 		{limitranger.PluginName, limitranger.Register, ""},
-		own(serviceaccount.PluginName, func() (admission.Interface, error) {
+		custom(serviceaccount.PluginName, func() (admission.Interface, error) {
 			return &mirrorPods{serviceaccount.NewServiceAccount(), NodeUser(s.cfg.NodeName)}, nil
 		}),
 		{podsecurity.PluginName, podsecurity.Register, ""},
@@ -88,7 +89,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
 		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
-		own("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
+		custom("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
@@ -104,6 +105,7 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 	}
 
 	chain := admission.NewPlugins()
+	// The plugins with a trigger are registered here. In the chain, a lazyPlugin takes the place of each.
 	deferred := admission.NewPlugins()
 	var order []string
 	for _, p := range s.admissionPlugins(a) {
@@ -116,10 +118,11 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 			continue
 		}
 		p.register(deferred)
-		lazy := &lazyPlugin{api: a, trigger: schema.ParseGroupResource(p.trigger), plugin: sync.OnceValues(func() (admission.Interface, error) {
+		create := sync.OnceValues(func() (admission.Interface, error) {
 			defer a.informers.Start(a.stop)
 			return initLazyPlugin(deferred, p.name, initializers, cfg, a)
-		})}
+		})
+		lazy := &lazyPlugin{api: a, trigger: schema.ParseGroupResource(p.trigger), plugin: create}
 		chain.Register(p.name, func(io.Reader) (admission.Interface, error) { return lazy, nil })
 	}
 

@@ -77,14 +77,15 @@ func (s *Server) newAggregator(
 		cfg.AggregatedDiscoveryGroupManager.SetGroupVersionPriority(metav1.GroupVersion{Group: service.Spec.Group, Version: service.Spec.Version},
 			int(service.Spec.GroupPriorityMinimum), versionPriority)
 	}
-	// Upstream could sync them continuously too, but would then undo a user's replacement.
+	// A deleted local APIService is created again. Upstream's registration could sync the local
+	// APIServices continuously, but it would then undo a user's replacement.
 	defaults := newRestorer(s.log, func(ctx context.Context) error { return ensureAPIServices(ctx, client, a.apiServices, local) })
 	if err := defaults.watch(apiServices.Informer(), names); err != nil {
 		return nil, err
 	}
 	crds := custom.Informers.Apiextensions().V1().CustomResourceDefinitions()
 	a.definitions = crds.Lister()
-	definitions := crdregistration.NewCRDRegistrationController(crds, registration)
+	crdRegistration := crdregistration.NewCRDRegistrationController(crds, registration)
 	trust := clusterauthenticationtrust.NewClusterAuthenticationTrustController(authenticationInfo(a), a.client)
 
 	// Upstream's server owns the goroutines of post-start hooks and stops them
@@ -93,22 +94,24 @@ func (s *Server) newAggregator(
 		go trust.Run(ctx, 1)
 		go defaults.run(ctx)
 		go forgetDeletedCRDs(ctx, crds, s.log)
-		go definitions.Run(1, ctx.Done())
+		go crdRegistration.Run(1, ctx.Done())
 		go func() {
 			// If it started earlier, the registration would delete the APIServices of custom resources.
-			definitions.WaitForInitialSync()
+			crdRegistration.WaitForInitialSync()
 			registration.Run(registrationWorkers, ctx.Done())
 		}()
-		// Unaggregated discovery is incomplete until these exist. The only error is
-		// that the server stops, and a hook's error would end the process.
+		// Wait for the local APIServices, without which unaggregated discovery is incomplete. The wait
+		// fails only if the server stops. That error is dropped, because a hook's error would end the
+		// process.
 		_ = wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(context.Context) (bool, error) {
 			if s.Shortage() != nil && apiServices.Informer().HasSynced() {
 				return true, nil // the store may reject the APIServices that a new release adds
 			}
-			return !slices.ContainsFunc(local, func(service *apiregistrationv1.APIService) bool {
+			isMissing := func(service *apiregistrationv1.APIService) bool {
 				_, err := a.apiServices.Get(service.Name)
 				return err != nil
-			}), nil
+			}
+			return !slices.ContainsFunc(local, isMissing), nil
 		})
 		return nil
 	})
@@ -136,6 +139,7 @@ func ensureAPIServices(
 func (s *Server) localAPIServices(builtin *genericapiserver.GenericAPIServer) []*apiregistrationv1.APIService {
 	services := []*apiregistrationv1.APIService{localAPIService("", "v1", builtinPriority)}
 	for _, path := range builtin.ListedPaths() {
+		// A group version has the path /apis/GROUP/VERSION.
 		if parts := strings.Split(path, "/"); len(parts) == 4 && parts[1] == "apis" {
 			services = append(services, localAPIService(parts[2], parts[3], builtinPriority))
 		}
@@ -164,7 +168,8 @@ func authenticationInfo(a *api) clusterauthenticationtrust.ClusterAuthentication
 	return clusterauthenticationtrust.ClusterAuthenticationInfo{
 		ClientCA:        a.secure.ClientCA,
 		RequestHeaderCA: a.secure.ClientCA,
-		// The CA signs the certificates of all clients, so the name is essential.
+		// The same CA signs the certificates of all clients. Without this restriction to one name, any
+		// client could set the identity headers.
 		RequestHeaderAllowedNames:        headerrequest.StaticStringSlice{frontProxyUser},
 		RequestHeaderUsernameHeaders:     headerrequest.StaticStringSlice{"X-Remote-User"},
 		RequestHeaderUIDHeaders:          headerrequest.StaticStringSlice{"X-Remote-Uid"},

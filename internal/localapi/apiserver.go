@@ -55,13 +55,15 @@ type api struct {
 	secure  *genericapiserver.SecureServingInfo
 	stop    <-chan struct{} // closed when the server stops
 
-	loopback  *rest.Config // in group system:masters
+	// loopback configures the server's own clients, which are in group system:masters.
+	loopback  *rest.Config
 	client    *kubernetes.Clientset
 	informers informers.SharedInformerFactory
 	mapper    meta.ResettableRESTMapper
 	storages  *storages
 
-	routes  []*restful.WebService // of the built-in kinds
+	// routes are the routes of the built-in kinds.
+	routes  []*restful.WebService
 	openAPI *openapidoc.Service
 
 	endpointSlices proxy.EndpointSliceGetter
@@ -145,6 +147,7 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 
+	// The aggregator is the front of the chain: the server that listens.
 	front, err := s.newAggregator(*cfg, a, builtin, custom.CustomResourceDefinitions)
 	if err != nil {
 		return fmt.Errorf("create the API aggregator: %w", err)
@@ -178,7 +181,7 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg.AuditPolicyRuleEvaluator = s.cfg.Security.AuditPolicy
 	cfg.ShutdownWatchTerminationGracePeriod = shutdownTimeout / 2
 	cfg.StorageObjectCountTracker = nil // feeds priority and fairness, which one node does not need
-	cfg.MergedResourceConfig = resources()
+	cfg.MergedResourceConfig = servedResources()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	cfg.LongRunningFunc = filters.BasicLongRunningRequestCheck(
 		sets.NewString("watch", "proxy"),
@@ -212,13 +215,13 @@ func (s *Server) loopbackConfig() *rest.Config {
 		TLSClientConfig:    rest.TLSClientConfig{CAData: s.pki.CertPEM()},
 		QPS:                -1, // no rate limit within one process
 		DisableCompression: true,
-		ContentConfig:      protobuf(),
+		ContentConfig:      protobufContentConfig(),
 		WarningHandler:     rest.NoWarnings{},
 	}
 }
 
-// protobuf prefers the encoding that is cheaper for both ends.
-func protobuf() rest.ContentConfig {
+// protobufContentConfig prefers protobuf to JSON, because it is cheaper for client and server.
+func protobufContentConfig() rest.ContentConfig {
 	return rest.ContentConfig{
 		ContentType:        runtime.ContentTypeProtobuf,
 		AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON,

@@ -27,11 +27,12 @@ func (s *Server) configureAuthentication(cfg *genericapiserver.Config, a *api) e
 		return err
 	}
 	cfg.Authentication.APIAudiences = s.tokens.audiences()
-	cfg.Authentication.Authenticator = authunion.New(s.components, group.NewAuthenticatedGroupAdder(authunion.New(
+	clients := authunion.New(
 		x509request.NewDynamic(a.secure.ClientCA.VerifyOptions, x509request.UserConversionFunc(s.certificateUser)),
 		bearertoken.New(tokens),
 		websocket.NewProtocolAuthenticator(tokens),
-	)))
+	)
+	cfg.Authentication.Authenticator = authunion.New(s.components, group.NewAuthenticatedGroupAdder(clients))
 	return nil
 }
 

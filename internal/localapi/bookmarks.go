@@ -17,11 +17,11 @@ import (
 // notifications, with the same timing.
 const (
 	bookmarkInterval = time.Minute
-	// lastBookmark is how long before its deadline a watch gets a bookmark.
-	lastBookmark = 2 * time.Second
-	// shortWatch is the longest watch that gets that last bookmark. A longer watch, such as an
-	// informer's, has had recent periodic bookmarks by then.
-	shortWatch = 3 * bookmarkInterval
+	// finalBookmarkLead is how long before its deadline a watch gets a final bookmark.
+	finalBookmarkLead = 2 * time.Second
+	// maxShortWatch is the longest watch that gets a final bookmark. A longer watch, such as an
+	// informer's, has had recent periodic bookmarks by its deadline.
+	maxShortWatch = 3 * bookmarkInterval
 )
 
 // setBookmarkInterval runs once per process, because the interval is a global of etcd.
@@ -33,12 +33,12 @@ func watchWithBookmarks(ctx context.Context, store storage.Interface, key string
 		return store.Watch(ctx, key, opts)
 	}
 	opts.ProgressNotify = true
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= shortWatch {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= maxShortWatch {
 		// etcd reports progress on request only to a whole stream, and only if all its watches are up
 		// to date. Distinct metadata gives this watch a stream of its own.
 		ctx = metadata.AppendToOutgoingContext(ctx, "watch", rand.Text())
 		left := time.Until(deadline)
-		timer := time.AfterFunc(max(left-lastBookmark, left/2), func() {
+		timer := time.AfterFunc(max(left-finalBookmarkLead, left/2), func() {
 			_ = store.RequestWatchProgress(ctx) // clients cannot rely on bookmarks
 		})
 		context.AfterFunc(ctx, func() { timer.Stop() })

@@ -27,8 +27,8 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
 )
 
-// bootstrapWorkers is the number of concurrent writes at startup. Each waits for the disk, and etcd
-// syncs its log once for all that are waiting.
+// bootstrapWorkers is the number of concurrent writes at startup. Each write waits for the disk, and etcd
+// syncs its log once for all waiting writes.
 const bootstrapWorkers = 16
 
 // kubeletRole grants what this kubelet needs beyond system:node: it watches claims, volumes and
@@ -47,8 +47,8 @@ var systemNamespaces = []string{
 	corev1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic, corev1.NamespaceNodeLease,
 }
 
-// absentComponents are upstream's default cluster roles for components that do not run here.
-var absentComponents = []string{
+// absentComponentRoles are upstream's default cluster roles for components that do not run here.
+var absentComponentRoles = []string{
 	"system:certificates.k8s.io:certificatesigningrequests:nodeclient",
 	"system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
 	"system:certificates.k8s.io:kube-apiserver-client-approver",
@@ -87,7 +87,7 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 		}
 	}
 
-	if err := server.AddPostStartHook(name, s.unlessStoreIsFull(hook)); err != nil {
+	if err := server.AddPostStartHook(name, s.optionalIfStoreIsFull(hook)); err != nil {
 		return err
 	}
 
@@ -119,9 +119,9 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	})
 }
 
-// unlessStoreIsFull makes a hook that writes optional while the store may reject writes: it then
+// optionalIfStoreIsFull wraps a hook that writes to the store. While the store may reject writes, the hook
 // runs in the background, and its failure does not end the process.
-func (s *Server) unlessStoreIsFull(hook genericapiserver.PostStartHookFunc) genericapiserver.PostStartHookFunc {
+func (s *Server) optionalIfStoreIsFull(hook genericapiserver.PostStartHookFunc) genericapiserver.PostStartHookFunc {
 	return func(ctx genericapiserver.PostStartHookContext) error {
 		if s.Shortage() == nil {
 			return hook(ctx)
@@ -199,19 +199,20 @@ func waitForRBAC(ctx context.Context, client kubernetes.Interface, f informers.S
 		storedRoles, rolesErr := client.RbacV1().ClusterRoles().List(ctx, metav1.ListOptions{})
 		storedBindings, bindingsErr := client.RbacV1().ClusterRoleBindings().List(ctx, metav1.ListOptions{})
 		areListed := rolesErr == nil && bindingsErr == nil
-		return areListed && cached(roles.GetStore(), storedRoles) && cached(bindings.GetStore(), storedBindings), nil
+		return areListed && allCached(roles.GetStore(), storedRoles) && allCached(bindings.GetStore(), storedBindings), nil
 	})
 }
 
-// cached reports whether store contains each object of list in the same version.
-func cached(store cache.Store, list runtime.Object) bool {
-	return meta.EachListItem(list, func(obj runtime.Object) error {
+// allCached reports whether store contains each object of list in the same version.
+func allCached(store cache.Store, list runtime.Object) bool {
+	err := meta.EachListItem(list, func(obj runtime.Object) error {
 		item, found, err := store.Get(obj)
 		if err != nil || !found || item.(metav1.Object).GetResourceVersion() != obj.(metav1.Object).GetResourceVersion() {
 			return errors.New("not cached")
 		}
 		return nil
-	}) == nil
+	})
+	return err == nil
 }
 
 func ensureNamespace(ctx context.Context, client kubernetes.Interface, name string) error {
@@ -234,7 +235,7 @@ func ignoreExists(what string, err error) error {
 
 func clusterRoles() []rbacv1.ClusterRole {
 	roles := slices.DeleteFunc(bootstrappolicy.ClusterRoles(), func(r rbacv1.ClusterRole) bool {
-		return slices.Contains(absentComponents, r.Name)
+		return slices.Contains(absentComponentRoles, r.Name)
 	})
 	read := []string{"get", "list", "watch"}
 	return append(roles, rbacv1.ClusterRole{
@@ -253,7 +254,7 @@ func clusterRoles() []rbacv1.ClusterRole {
 func clusterRoleBindings() []rbacv1.ClusterRoleBinding {
 	bindings := slices.DeleteFunc(bootstrappolicy.ClusterRoleBindings(), func(b rbacv1.ClusterRoleBinding) bool {
 		// Upstream's binding of system:node has no subjects.
-		return slices.Contains(absentComponents, b.RoleRef.Name) || b.RoleRef.Name == "system:node"
+		return slices.Contains(absentComponentRoles, b.RoleRef.Name) || b.RoleRef.Name == "system:node"
 	})
 	nodes := []rbacv1.Subject{{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: user.NodesGroup}}
 	for name, role := range map[string]string{"holdfast.dev:node": "system:node", kubeletRole: kubeletRole} {

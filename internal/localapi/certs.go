@@ -58,12 +58,12 @@ func (s *Server) prepareCertificates() error {
 	return nil
 }
 
-// useRenewed applies certificates that were renewed while the API runs. The kubelet's server needs
-// no signal: it fetches its certificate at each handshake.
-func (s *Server) useRenewed(names []string) error {
+// applyRenewedCertificates applies certificates that were renewed while the API runs. names are their base
+// names. The kubelet's server needs no signal: it fetches its certificate at each handshake.
+func (s *Server) applyRenewedCertificates(names []string) error {
 	s.serving.changed()
-	// A connection stays authenticated by the certificate of its handshake, and its requests are
-	// rejected once that expires.
+	// A connection stays authenticated by the certificate of its handshake, and its requests are rejected
+	// once that certificate expires. So the clients must connect again.
 	s.dialed.closeAll()
 	if s.cfg.AdminRenewed != nil && slices.Contains(names, adminFile) {
 		return s.cfg.AdminRenewed()
@@ -148,7 +148,7 @@ func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 				},
 			},
 		}),
-		ContentConfig: protobuf(),
+		ContentConfig: protobufContentConfig(),
 	}
 }
 

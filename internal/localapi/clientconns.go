@@ -20,9 +20,11 @@ type endpoints struct{ local, remote string }
 type clientConn struct {
 	net.Conn
 
-	owner    *clientConns
-	key      endpoints
-	accounts []string // the accounts that have used the connection; guarded by owner.mu
+	owner *clientConns
+	key   endpoints
+	// accounts are the accounts of "holdfast kubeconfig" that have used the connection. They are guarded
+	// by owner.mu.
+	accounts []string
 }
 
 func newClientConns() *clientConns { return &clientConns{open: map[endpoints]*clientConn{}} }
@@ -55,8 +57,8 @@ func (c *clientConns) carries(r *http.Request) bool {
 	return c.open[endpointsOf(r)] != nil
 }
 
-// setAccount records that an account uses the connection of a request.
-func (c *clientConns) setAccount(r *http.Request, account string) {
+// addAccount records that an account uses the connection of a request.
+func (c *clientConns) addAccount(r *http.Request, account string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	conn := c.open[endpointsOf(r)]
@@ -69,6 +71,7 @@ func (c *clientConns) closeAll() {
 	c.closeFunc(func(*clientConn) bool { return true })
 }
 
+// closeAccount closes the connections that an account has used.
 func (c *clientConns) closeAccount(account string) {
 	c.closeFunc(func(conn *clientConn) bool { return slices.Contains(conn.accounts, account) })
 }

@@ -20,7 +20,8 @@ import (
 // have in a cluster, by which admission policies, webhooks and audit rules recognize them.
 //
 // Their permissions do not come from RBAC: forty roles would slow every start, and isolate nothing
-// within one process. They come with the token, so a real service account of the same name has none.
+// within one process. The permissions come with the bearer token, SECRET:USERNAME, so a real service
+// account of the same name does not get them.
 type componentAuth struct {
 	secret string // never leaves the process
 }
@@ -41,7 +42,8 @@ func (c componentAuth) clientConfig(loopback *rest.Config, program, username str
 
 // AuthenticateRequest implements authenticator.Request.
 func (c componentAuth) AuthenticateRequest(r *http.Request) (*authenticator.Response, bool, error) {
-	secret, username, _ := strings.Cut(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "), ":")
+	token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+	secret, username, _ := strings.Cut(token, ":")
 	if subtle.ConstantTimeCompare([]byte(secret), []byte(c.secret)) != 1 {
 		return nil, false, nil
 	}

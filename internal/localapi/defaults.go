@@ -17,11 +17,13 @@ import (
 // with its own by a deletion and a creation.
 const restoreDelay = 5 * time.Second
 
-// A restorer recreates default objects after their deletion.
+// A restorer recreates default objects after their deletion. These are the objects that the server creates
+// at startup, such as the default roles and the local APIServices.
 type restorer struct {
 	// ensure creates the missing objects, and leaves a user's replacements unchanged.
-	ensure  func(ctx context.Context) error
-	log     *slog.Logger
+	ensure func(ctx context.Context) error
+	log    *slog.Logger
+	// missing is notified when a default object may be missing.
 	missing notify.Signal
 }
 

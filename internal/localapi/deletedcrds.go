@@ -16,8 +16,8 @@ import (
 	"k8s.io/component-base/metrics/legacyregistry"
 )
 
-// forgetDelay is how long after the deletion of a CustomResourceDefinition its metrics are removed.
-// Its last requests and watches have ended by then, and would otherwise add them again.
+// forgetDelay is how long after the deletion of a CustomResourceDefinition its metrics are removed. Its
+// last requests and watches have ended by then. Otherwise they would add the metrics again.
 const forgetDelay = time.Minute
 
 // forgetDeletedCRDs removes the metric series of deleted custom resources until ctx is done.

@@ -15,16 +15,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// heartbeatTimeout bounds the wait for a skipped heartbeat. A webhook that reads the Node while it
-// admits the heartbeat waits that long.
+// heartbeatTimeout bounds how long a request waits for the kubelet to send a heartbeat that it has
+// skipped; see [Heartbeats]. A webhook that reads the Node while it admits the heartbeat waits for the
+// whole timeout.
 const heartbeatTimeout = 3 * time.Second
 
-// Heartbeats are the readers of the two objects that the kubelet updates only to show that it is alive.
-// Each update syncs the store several times, and no component of this process depends on one, because
-// the API dies with the kubelet. So the kubelet skips them until another client reads or watches.
+// Heartbeats tracks the readers of the node's Lease and of the Node. A heartbeat is an update of these
+// objects that only shows that the kubelet is alive. Each heartbeat syncs the store several times. No
+// component of this process depends on heartbeats, because the API dies with the kubelet. So the kubelet
+// skips heartbeats until another client reads or watches the object.
 type Heartbeats struct {
-	Lease *notify.Readers // of the node's Lease
-	Node  *notify.Readers // of the Node, whose conditions have heartbeat times
+	// Lease tracks the readers of the node's Lease.
+	Lease *notify.Readers
+	// Node tracks the readers of the Node, whose conditions have heartbeat times.
+	Node *notify.Readers
 }
 
 // Heartbeats returns the readers of the kubelet's heartbeats.

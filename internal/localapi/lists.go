@@ -19,19 +19,21 @@ const (
 )
 
 // A listLimiter bounds the memory of lists without a limit, which are decoded in full before they are
-// sent. Upstream relies on its watch cache, whose objects all lists share, and on priority and fairness.
+// sent. It reads them in pages, and serves one large list at a time. Upstream instead relies on its watch
+// cache, whose objects all lists share, and on priority and fairness.
 type listLimiter struct {
 	kubernetes.Interface
 
-	large chan struct{} // contains a token while a large list is served
+	// largeListToken contains a token while a large list is served.
+	largeListToken chan struct{}
 }
 
 func newListLimiter(store kubernetes.Interface) listLimiter {
 	return listLimiter{store, make(chan struct{}, 1)}
 }
 
-// List returns at most a page. The storage sees from the count that more remain, and requests them
-// at the same revision.
+// List returns at most a page. Upstream's storage sees from the response's count that more objects remain,
+// and requests them at the same revision.
 func (l listLimiter) List(ctx context.Context, prefix string, opts kubernetes.ListOptions) (kubernetes.ListResponse, error) {
 	if opts.Limit > 0 {
 		return l.Interface.List(ctx, prefix, opts)
@@ -68,8 +70,8 @@ func isLargeList(first kubernetes.ListResponse) bool {
 // awaitTurn takes the token until ctx is done. After largeListTimeout it continues without the token.
 func (l listLimiter) awaitTurn(ctx context.Context) error {
 	select {
-	case l.large <- struct{}{}:
-		context.AfterFunc(ctx, func() { <-l.large })
+	case l.largeListToken <- struct{}{}:
+		context.AfterFunc(ctx, func() { <-l.largeListToken })
 	case <-time.After(largeListTimeout):
 	case <-ctx.Done():
 		return ctx.Err()

@@ -55,7 +55,7 @@ func testLargeLists(t *testing.T, s *Server) {
 	if err := lists.Wait(); err != nil {
 		t.Error(err)
 	}
-	testkit.Until(t, "the return of the token", func() bool { return len(s.api.Load().storages.lists.large) == 0 })
+	testkit.Until(t, "the return of the token", func() bool { return len(s.api.Load().storages.lists.largeListToken) == 0 })
 }
 
 func TestLargeListsTakeTurns(t *testing.T) {

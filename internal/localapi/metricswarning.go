@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 )
 
-// handlerChain is upstream's chain of filters, plus a warning for whoever installs metrics-server.
-// Admission would be too late for it: Helm reads the APIService, finds that it belongs to no
+// handlerChain is upstream's chain of filters, plus a warning for a client that installs metrics-server.
+// Admission would be too late for the warning: Helm reads the APIService, finds that it belongs to no
 // release, and stops without a write.
 func handlerChain(api http.Handler, cfg *genericapiserver.Config) http.Handler {
 	return genericapiserver.DefaultBuildHandlerChain(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -74,6 +74,7 @@ func (s *Server) installOpenAPI(a *api, builtin, front *genericapiserver.Generic
 	return err
 }
 
+// routesOf returns the routes of the servers, with each root path only once.
 func routesOf(servers ...*genericapiserver.GenericAPIServer) []*restful.WebService {
 	var routes []*restful.WebService
 	seen := map[string]bool{} // each server has /version

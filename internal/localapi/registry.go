@@ -83,9 +83,9 @@ import (
 const (
 	// eventTTL is the default of kube-apiserver's --event-ttl.
 	eventTTL = time.Hour
-	// repairInterval is how often the addresses and ports of Services are compared with the
-	// allocations. Each run writes to the store, and with a single API server only the run at
-	// startup, after a crash, finds anything.
+	// repairInterval is how often the addresses and ports of Services are compared with the allocations.
+	// Each run writes to the store. With a single API server, only the run at the start after a crash
+	// finds anything.
 	repairInterval = 12 * time.Hour
 	kubeletTimeout = 5 * time.Second
 )
@@ -99,9 +99,9 @@ type provider interface {
 	NewRESTStorage(serverstorage.APIResourceConfigSource, generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 }
 
-// resources returns the built-in resources that are served. An object that no component here acts
-// on gets a warning: see warnings.
-func resources() *serverstorage.ResourceConfig {
+// servedResources returns the built-in resources that are served. An object that no component here acts on
+// gets a warning: see [warnings].
+func servedResources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(
 		corev1.SchemeGroupVersion, authenticationv1.SchemeGroupVersion, authorizationv1.SchemeGroupVersion,
@@ -111,7 +111,8 @@ func resources() *serverstorage.ResourceConfig {
 		certificatesv1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
 		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion, admissionregistrationv1.SchemeGroupVersion,
 		resourcev1.SchemeGroupVersion, storagemigrationv1.SchemeGroupVersion,
-		// Only aggregated API servers apply these, and they are not ready until they have listed them.
+		// Only aggregated API servers act on flow control objects. Those servers are not ready until they
+		// have listed the objects.
 		flowcontrolv1.SchemeGroupVersion,
 	)
 	c.DisableResources(corev1.SchemeGroupVersion.WithResource("componentstatuses"))

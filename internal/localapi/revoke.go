@@ -24,7 +24,7 @@ func (s *Server) ReplaceAdmin() error {
 	}
 	s.log.Info("replaced the administrator's certificate and revoked the earlier ones")
 	s.accepted.closeAll()
-	return s.useRenewed([]string{adminFile})
+	return s.applyRenewedCertificates([]string{adminFile})
 }
 
 // RevokeStoredAdmin is ReplaceAdmin for the certificate directory of a server that does not run. The
@@ -38,8 +38,9 @@ func (s *Server) VerifyClient(cert *x509.Certificate) error { return s.certs.adm
 // that accept the administrator's certificate.
 func (s *Server) CloseOnRevocation(l net.Listener) net.Listener { return s.accepted.track(l) }
 
-// endRevokedSessions makes the deletion of an account, as by "holdfast kubeconfig --revoke", close the
-// connections of its watches and sessions.
+// endRevokedSessions makes the deletion of an account close the connections of its watches and sessions.
+// An account is a ServiceAccount that "holdfast kubeconfig" has created, and that its flag --revoke
+// deletes.
 func (s *Server) endRevokedSessions(cfg *genericapiserver.Config, a *api) error {
 	accounts := a.informers.Core().V1().ServiceAccounts()
 	_, err := accounts.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: func(obj any) {
@@ -77,8 +78,9 @@ func (s *Server) AdmitAccount(r *http.Request, user authenticationv1.UserInfo) b
 	if !isAccount || isImpersonated {
 		return true
 	}
-	// The check comes second, so that a deletion at this moment either fails it or finds the connection.
-	s.accepted.setAccount(r, account)
+	// The connection is recorded before the account is checked. So a concurrent deletion either fails the
+	// check or closes the connection.
+	s.accepted.addAccount(r, account)
 	_, err = s.accounts.Get(account)
 	return err == nil
 }

@@ -15,8 +15,8 @@ import (
 
 const (
 	secretsPrefix = etcdstore.KeyPrefix + "/secrets/"
-	// rewritePage is how many Secrets, of up to 1 MiB each, are read at a time.
-	rewritePage = 16
+	// rewritePageSize is how many Secrets, of up to 1 MiB each, are read at a time.
+	rewritePageSize = 16
 )
 
 // RewriteSecrets stores again each Secret that Config.SecretTransformer reports as stale. It
@@ -29,26 +29,29 @@ func (s *Server) RewriteSecrets(ctx context.Context) error {
 	}
 
 	client := a.storages.client
-	var first error
+	var firstErr error
 	from := secretsPrefix
 	for {
-		page, err := client.KV.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(secretsPrefix)), clientv3.WithLimit(rewritePage))
+		page, err := client.KV.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(secretsPrefix)), clientv3.WithLimit(rewritePageSize))
 		if err != nil {
-			return errors.Join(first, fmt.Errorf("list Secrets: %w", err))
+			return errors.Join(firstErr, fmt.Errorf("list Secrets: %w", err))
 		}
 		for _, kv := range page.Kvs {
-			if err := rewrite(ctx, client.Kubernetes, s.cfg.SecretTransformer, kv); err != nil && first == nil {
-				first = fmt.Errorf("rewrite Secret %s: %w", kv.Key[len(secretsPrefix):], err)
+			if err := rewriteIfStale(ctx, client.Kubernetes, s.cfg.SecretTransformer, kv); err != nil && firstErr == nil {
+				firstErr = fmt.Errorf("rewrite Secret %s: %w", kv.Key[len(secretsPrefix):], err)
 			}
+			// The next page begins at the smallest key after this key.
 			from = string(kv.Key) + "\x00"
 		}
 		if !page.More {
-			return first
+			return firstErr
 		}
 	}
 }
 
-func rewrite(ctx context.Context, store kubernetes.Interface, transformer value.Transformer, kv *mvccpb.KeyValue) error {
+// rewriteIfStale transforms and stores a value again if the transformer reports it as stale. It retries
+// after a concurrent change.
+func rewriteIfStale(ctx context.Context, store kubernetes.Interface, transformer value.Transformer, kv *mvccpb.KeyValue) error {
 	for kv != nil {
 		data, stale, err := transformer.TransformFromStorage(ctx, kv.Value, value.DefaultContext(kv.Key))
 		if err != nil || !stale {

@@ -94,9 +94,9 @@ type Config struct {
 // DefaultServiceCIDR is the default range of cluster IPs.
 const DefaultServiceCIDR = "10.96.0.0/16"
 
-// features are the gates to enable beyond upstream's defaults. Without them the registries silently
+// featureGates are the gates to enable beyond upstream's defaults. Without them the registries silently
 // drop fields that this node's kubelet implements.
-const features = "ContainerStopSignals=true"
+const featureGates = "ContainerStopSignals=true"
 
 const (
 	defaultListen = "127.0.0.1:6443"
@@ -144,7 +144,7 @@ func (c Config) secondaryRange() net.IPNet {
 
 // A Server is one embedded API.
 type Server struct {
-	// Set by ConnectKubelet; both may be nil.
+	// ConnectKubelet sets the first two fields, and ConnectNetwork the third. Each may be nil.
 	dialKubelet      utilnet.DialFunc
 	staticPods       claimprotection.StaticPods
 	enforcesPolicies func() bool
@@ -166,7 +166,7 @@ type Server struct {
 	dialed *clientConns
 	// accepted tracks the connections of all clients.
 	accepted *clientConns
-	// accounts lists those of "holdfast kubeconfig".
+	// accounts lists the ServiceAccounts that "holdfast kubeconfig" has created.
 	accounts corelisters.ServiceAccountNamespaceLister
 
 	tokens     tokens
@@ -183,7 +183,7 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
-	if err := utilfeature.DefaultMutableFeatureGate.Set(features); err != nil {
+	if err := utilfeature.DefaultMutableFeatureGate.Set(featureGates); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
 
@@ -262,7 +262,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	defer workers.Wait()
 	defer stopWorkers()
 	renewer := pki.NewRenewer(pki.RenewerConfig{
-		Authority: s.pki, Renewed: s.useRenewed, Interval: s.cfg.RenewalInterval, Log: s.log,
+		Authority: s.pki, Renewed: s.applyRenewedCertificates, Interval: s.cfg.RenewalInterval, Log: s.log,
 	})
 	workers.Go(func() {
 		if err := renewer.Run(workerCtx); err != nil {

@@ -57,7 +57,7 @@ func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	options.EnableWatchCache = false
 	options.StorageConfig.Transport.ServerList = []string{store.Endpoint()} // for health checks
 	options.StorageConfig.CompactionInterval = 0                            // the store compacts itself
-	// Two tickers for metrics that are not scraped here.
+	// These two settings turn off the polling for metrics that are not scraped here.
 	options.StorageConfig.CountMetricPollPeriod = 0
 	options.StorageConfig.DBMetricPollInterval = 0
 
@@ -177,8 +177,10 @@ func (s *storages) close() error {
 type resourceStorage struct {
 	storage.Interface
 
-	resource     schema.GroupResource
-	destroy      factory.DestroyFunc
+	resource schema.GroupResource
+	destroy  factory.DestroyFunc
+	// afterDestroy is like [context.AfterFunc]: it arranges to call a function once the storage is
+	// destroyed.
 	afterDestroy func(func()) (stop func() bool)
 }
 

@@ -26,7 +26,7 @@ import (
 
 const (
 	// defaultIssuer is the default issuer of service account tokens. It is always among their default
-	// audiences, so that they outlive a change of the issuer.
+	// audiences, so that tokens outlive a change of the issuer.
 	defaultIssuer = "https://kubernetes.default.svc.cluster.local"
 	// maxTokenLifetime is how far a pod's token may be extended, as upstream.
 	maxTokenLifetime = 365 * 24 * time.Hour
@@ -37,10 +37,11 @@ const (
 
 // tokens contains the issuers and keys with which service account tokens are signed and verified.
 type tokens struct {
+	// issuer and key are used for new tokens.
 	issuer string
 	key    crypto.Signer
 
-	// These include the previous issuers and keys.
+	// issuers and publicKeys verify tokens. They include the previous issuers and keys.
 	issuers    []string
 	publicKeys serviceaccount.PublicKeysGetter
 }

@@ -33,9 +33,13 @@ type usage struct {
 
 	mu       sync.Mutex                      // guards the fields below
 	prefixes map[schema.GroupResource]string // key prefixes of the storages created so far
-	used     map[schema.GroupResource]bool   // no entry: the store was not queried yet
-	writes   map[schema.GroupResource]uint64 // how many have ended since the server started
-	changed  chan struct{}
+	// used says whether a resource has had an object. A resource has no entry until the store is queried
+	// or an object is created.
+	used map[schema.GroupResource]bool
+	// writes counts the writes that have ended since the server started.
+	writes map[schema.GroupResource]uint64
+	// changed is closed and replaced when a resource comes into use.
+	changed chan struct{}
 }
 
 func newUsage(store clientv3.KV) *usage {
@@ -46,7 +50,8 @@ func newUsage(store clientv3.KV) *usage {
 	}
 }
 
-// track returns store for the storage of a resource whose keys are below prefix.
+// track wraps store, so that it reports the writes of a resource to u. The resource's keys are below
+// prefix.
 func (u *usage) track(store kubernetes.Interface, resource schema.GroupResource, prefix string) kubernetes.Interface {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -67,6 +72,7 @@ func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool,
 		prefix = path.Join(etcdstore.KeyPrefix, resource.Group, resource.Resource)
 	}
 
+	// A resource has at most one of the defaultKeys, so two keys are enough.
 	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(2), clientv3.WithSerializable())
 	if err != nil {
 		return false, fmt.Errorf("check the store for %s: %w", resource, err)

@@ -22,8 +22,10 @@ import (
 type warnings struct {
 	*admission.Handler
 
-	client           kubernetes.Interface
-	enforcesPolicies func() bool // nil if the node never does
+	client kubernetes.Interface
+	// enforcesPolicies reports whether the node enforces NetworkPolicies. It is nil if the node never
+	// does.
+	enforcesPolicies func() bool
 }
 
 // ConnectNetwork lets the server find out whether NetworkPolicies have an effect. Without it the

@@ -57,10 +57,14 @@ func parsePolicy(data []byte) (audit.PolicyRuleEvaluator, error) {
 
 // Config configures a Log. Only MaxAge may be zero.
 type Config struct {
-	Path       string // its directory is created if needed
-	MaxSize    int    // in MiB, at which the file is rotated
-	MaxBackups int    // number of rotated files that are retained
-	MaxAge     int    // in days, after which a rotated file is removed; 0 for no limit
+	// Path is the log file. Its directory is created if needed.
+	Path string
+	// MaxSize is the size in MiB at which the file is rotated.
+	MaxSize int
+	// MaxBackups is the number of rotated files that are retained.
+	MaxBackups int
+	// MaxAge is the number of days after which a rotated file is removed, or 0 for no limit.
+	MaxAge int
 	// Report receives the error when writes begin to fail, and nil when they succeed again.
 	// Calls do not overlap.
 	Report func(error)
@@ -101,7 +105,8 @@ func (b backend) Shutdown() {
 	_ = b.log.file.Close() // writes are not buffered, and have reported their errors
 }
 
-// Write appends one line. It returns no error, which upstream would log with every lost event.
+// Write appends one line. It never returns an error, because upstream would log the error for every lost
+// event.
 func (l *Log) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -24,14 +24,15 @@ type upstreamHandler interface {
 	GetCustomResourceListerCollectionDeleter(*apiextensionsv1.CustomResourceDefinition) (finalizer.ListerCollectionDeleter, error)
 }
 
-// A fullHandler is upstream's handler for one Definition, with its schemas.
+// A fullHandler is upstream's handler for one Definition, with its schemas. In contrast, the shared
+// handler serves the reads of all definitions, and has no schemas.
 type fullHandler struct {
 	upstreamHandler
 
 	crd    *apiextensionsv1.CustomResourceDefinition
 	codecs sync.Map // runtime.Codec by version
-	// destroy destroys the storages. That ends only watches, of which a full handler has none, so
-	// requests in flight complete.
+	// destroy destroys the storages. Requests in flight still complete: destroying a storage ends only its
+	// watches, and a full handler serves no watches.
 	destroy func()
 }
 
@@ -76,9 +77,9 @@ func (s *Server) newFullHandler(d *Definition) (*fullHandler, error) {
 		return nil
 	})
 	options.created = func(destroyStorage func()) { context.AfterFunc(alive, destroyStorage) }
-	// Discovery and establishing are the shared handler's work. The schemas of built-in types are
-	// not needed either, because a definition's document includes those that it refers to; but nil
-	// would make server-side apply ignore the schema.
+	// The nil arguments are for discovery and establishing, which are the shared handler's work. The map
+	// of built-in schemas is empty, because a definition's document includes the schemas that it refers
+	// to. A nil map would make server-side apply ignore the definition's schema.
 	h.upstreamHandler, err = apiextensions.NewCustomResourceDefinitionHandler(
 		nil, nil, fixedInformer{s.lister, crd}, s.notFound, options, generic.AdmissionControl, nil,
 		extra.ServiceResolver, extra.AuthResolverWrapper, extra.MasterCount, s.GenericAPIServer.Authorizer,
@@ -108,7 +109,8 @@ func (h *fullHandler) codec(version string) (runtime.Codec, error) {
 // A fixedInformer gives a full handler its one definition. It emits no events, because a changed
 // definition gets a new handler.
 type fixedInformer struct {
-	crdlisters.CustomResourceDefinitionLister // of the shared informer
+	// The embedded lister reads from the shared informer.
+	crdlisters.CustomResourceDefinitionLister
 
 	crd *apiextensionsv1.CustomResourceDefinition
 }

@@ -89,7 +89,7 @@ func (s *Server) definition(name string) *Definition {
 
 // extractSchemas moves the schemas of an object that enters the informer into its Definition.
 // Upstream's controllers write these objects back only through the status subresource, which ignores
-// the spec. It does not ignore metadata, so that is left complete.
+// the spec. The subresource does not ignore metadata, so the metadata is left complete.
 func (s *Server) extractSchemas(obj any) (any, error) {
 	crd, ok := obj.(*apiextensionsv1.CustomResourceDefinition)
 	if !ok {
@@ -105,7 +105,8 @@ func (s *Server) extractSchemas(obj any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if current != nil && current.uid == d.uid && current.Digest == d.Digest && equality.Semantic.DeepEqual(current.acceptedNames, d.acceptedNames) {
+	hasSameSpec := current != nil && current.uid == d.uid && current.Digest == d.Digest
+	if hasSameSpec && equality.Semantic.DeepEqual(current.acceptedNames, d.acceptedNames) {
 		d = current
 	}
 
@@ -138,7 +139,8 @@ func (s *Server) forget(obj any) {
 func (s *Server) routeWrites(shared http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := request.RequestInfoFrom(r.Context())
-		if !ok || !info.IsResourceRequest || info.APIGroup == apiextensionsv1.GroupName || isRead(info.Verb) {
+		isCustomResource := ok && info.IsResourceRequest && info.APIGroup != apiextensionsv1.GroupName
+		if !isCustomResource || isRead(info.Verb) {
 			shared.ServeHTTP(w, r)
 			return
 		}

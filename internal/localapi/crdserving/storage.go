@@ -19,9 +19,10 @@ type storageHook func(cfg *storagebackend.ConfigForResource, version string) err
 
 // hookedOptions calls a hook before each storage is created. Only then is the codec complete.
 type hookedOptions struct {
-	getter  generic.RESTOptionsGetter
-	hook    storageHook
-	created func(destroy func()) // may be nil
+	getter generic.RESTOptionsGetter
+	hook   storageHook
+	// created is called after each storage is created, with the function that destroys it. May be nil.
+	created func(destroy func())
 }
 
 func withStorageHook(getter generic.RESTOptionsGetter, hook storageHook) hookedOptions {
@@ -48,7 +49,8 @@ func (o hookedOptions) GetRESTOptions(resource schema.GroupResource, example run
 	return options, err
 }
 
-// borrowCodec is the storageHook of the shared handler.
+// borrowCodec is the storageHook of the shared handler, which serves reads and has no schemas. It makes
+// the storage use the codec of the definition's [fullHandler].
 func (s *Server) borrowCodec(cfg *storagebackend.ConfigForResource, version string) error {
 	name := cfg.GroupResource.String()
 	d := s.definition(name)

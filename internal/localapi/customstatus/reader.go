@@ -28,7 +28,8 @@ type Reader struct {
 	last map[schema.GroupResource]reading
 }
 
-// A reading is the result for one resource, as of a number of writes.
+// A reading is the cached result for one resource. It is valid while the resource's write count equals
+// writes.
 type reading struct {
 	writes    uint64
 	resources []Resource

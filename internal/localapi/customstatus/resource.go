@@ -32,7 +32,7 @@ type Resource struct {
 	Stalled, Unready bool
 	// Unknown means that its condition Ready is unknown, as while a controller reconciles it.
 	Unknown bool
-	// Cause and Since describe that condition.
+	// Cause and Since describe the condition that made the resource Stalled, Unready or Unknown.
 	Cause string
 	Since time.Time
 

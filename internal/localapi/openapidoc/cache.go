@@ -22,7 +22,7 @@ import (
 // maxSizeHint bounds what a damaged file can cause to be allocated in advance.
 const maxSizeHint = 8 << 20
 
-// An item is the result of a source in one format.
+// An item is one entry of the cache: the document or fragment that a [source] builds, in one format.
 type item struct {
 	id     string
 	format format
@@ -41,8 +41,10 @@ type cache struct {
 	// building serializes builds, which need much memory, and changes to dir.
 	building sync.Mutex
 
-	mu        sync.Mutex
-	unwritten map[string][]byte // by file name; guarded by mu
+	mu sync.Mutex
+	// unwritten contains, by file name, the compressed items that could not be written to dir. It is
+	// guarded by mu.
+	unwritten map[string][]byte
 }
 
 func newCache(dir string, diskFull func() bool, log *slog.Logger) *cache {

@@ -25,11 +25,12 @@ const (
 // A key locates a value in a document. Section is empty for the top level.
 type key struct{ Section, Name string }
 
-// An entry is one value of a document. A fragment is a list of entries, each as three
-// length-prefixed strings.
+// An entry is one value of a document. A fragment is the part of the document of version 2 that one
+// [source] contributes. It is stored as a list of entries, each as three length-prefixed strings: section,
+// name and data.
 type entry struct {
 	Key key
-	// Data is the value in JSON, or in protobuf a document that has only this value.
+	// Data is the value in JSON. In a protobuf fragment, it is a whole document that has only this value.
 	Data []byte
 }
 
@@ -48,7 +49,8 @@ func newFragment(document *spec.Swagger) ([]byte, error) {
 	if err := json.Unmarshal(data, &topLevel); err != nil {
 		return nil, err
 	}
-	delete(topLevel, sectionPaths) // null
+	// The header has no paths, but they are encoded as null.
+	delete(topLevel, sectionPaths)
 
 	entries, err := appendEntries(nil, "", topLevel)
 	if err == nil {
@@ -105,8 +107,8 @@ func decodeFragment(data []byte) ([]entry, error) {
 	return entries, nil
 }
 
-// fragmentToProtobuf converts a fragment entry by entry. The parser needs some thirty times the size
-// of its input.
+// fragmentToProtobuf converts a fragment from JSON to protobuf. It converts one entry at a time, because
+// the parser needs some thirty times the size of its input in memory.
 func fragmentToProtobuf(data []byte) ([]byte, error) {
 	entries, err := decodeFragment(data)
 	if err != nil {
@@ -159,7 +161,8 @@ type documentWriter interface {
 	finish() error
 }
 
-// protobufWriter relies on the rule that concatenated messages are decoded as their union.
+// protobufWriter writes the entries one after another, because concatenated protobuf messages are decoded
+// as their union.
 type protobufWriter struct{ w io.Writer }
 
 func (p protobufWriter) add(e entry) error {

@@ -74,7 +74,8 @@ type Service struct {
 
 // A source builds one document of version 3, or one fragment of version 2.
 type source struct {
-	id    string // changes whenever the result of build may
+	// id changes whenever the result of build may change.
+	id    string
 	build func() ([]byte, error)
 }
 

@@ -107,6 +107,7 @@ func (s *Service) writeV2(w io.Writer, sources []source, f format) error {
 	return document.finish()
 }
 
+// itemV2 returns the cache item of a fragment. The protobuf form is converted from the cached JSON form.
 func (s *Service) itemV2(src source, f format) item {
 	if f == formatJSON {
 		return item{src.id, f, src.build}

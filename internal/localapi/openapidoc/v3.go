@@ -76,6 +76,7 @@ func (s *Service) ServeV3(w http.ResponseWriter, r *http.Request) {
 
 func urlV3(name string, src source) string { return path.Join(prefixV3, name) + "?hash=" + src.id }
 
+// itemV3 returns the cache item of a document. The protobuf form is converted from the cached JSON form.
 func (s *Service) itemV3(src source, f format) item {
 	if f == formatJSON {
 		return item{src.id, f, src.build}

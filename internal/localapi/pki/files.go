@@ -43,7 +43,8 @@ func (a *Authority) load(name string) (*x509.Certificate, *ecdsa.PrivateKey, err
 	return cert, key, nil
 }
 
-// notMissing returns an error that does not match fs.ErrNotExist.
+// notMissing returns err in a form that does not match fs.ErrNotExist, so that a missing key is not taken
+// for a missing certificate.
 func notMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New(err.Error())

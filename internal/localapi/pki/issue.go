@@ -106,7 +106,8 @@ func (a *Authority) replaceLocked(leaf *Leaf, generation string) error {
 	return a.activateLocked(leaf, certPEM, keyPEM)
 }
 
-// create signs and stores a certificate with a new key. For generation, see revoke.go.
+// create signs and stores a certificate with a new key. generation changes with each revocation;
+// see generationSuffix.
 func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte, err error) {
 	key, err := newKey()
 	if err != nil {
@@ -221,8 +222,8 @@ func (a *Authority) Certificates() []Certificate {
 	defer a.mu.Unlock()
 	list := []Certificate{describe("ca", a.CertFile(), a.cert)}
 	for _, leaf := range a.leaves {
-		now := leaf.current.Load()
-		list = append(list, describe(leaf.request.File, now.pair.CertFile, now.cert))
+		current := leaf.current.Load()
+		list = append(list, describe(leaf.request.File, current.pair.CertFile, current.cert))
 	}
 	slices.SortFunc(list[1:], func(x, y Certificate) int { return cmp.Compare(x.Name, y.Name) })
 	return list
@@ -258,8 +259,11 @@ func (a *Authority) Problems() []error {
 
 	for _, leaf := range a.leaves {
 		current := leaf.current.Load()
-		// Half of the renewal period has passed.
-		if end := current.cert.NotAfter; end.Before(a.cert.NotAfter) && a.now().After(end.Add(-a.cfg.Lifetime/6)) {
+		end := current.cert.NotAfter
+		isRenewable := end.Before(a.cert.NotAfter)
+		// Renewal is due in the last third of the lifetime, and overdue after half of that period.
+		overdueAt := end.Add(-a.cfg.Lifetime / 6)
+		if isRenewable && a.now().After(overdueAt) {
 			errs = append(errs, fmt.Errorf("certificate %s expires on %s and was not renewed: see the log", current.pair.CertFile, end.Format(time.DateTime+" UTC")))
 		}
 	}

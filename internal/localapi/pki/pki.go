@@ -36,8 +36,8 @@ const DefaultLifetime = 365 * 24 * time.Hour
 var (
 	// Epoch is a date known to be in the past. A clock before it is wrong.
 	Epoch = time.Date(2026, time.October, 1, 0, 0, 0, 0, time.UTC)
-	// begin is the earliest time that a host's clock can show.
-	begin = time.Unix(0, 0).UTC()
+	// earliest is the earliest time that a host's clock can show.
+	earliest = time.Unix(0, 0).UTC()
 	// never is X.509's date for a certificate that does not expire (RFC 5280, 4.1.2.5).
 	never = time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)
 )
@@ -101,7 +101,7 @@ func Open(cfg Config) (*Authority, error) {
 	a.cert = cert
 	a.key = key
 	a.pem = encode("CERTIFICATE", cert.Raw)
-	hasLimitedValidity := cert.NotBefore.After(begin) || cert.NotAfter.Before(never)
+	hasLimitedValidity := cert.NotBefore.After(earliest) || cert.NotAfter.Before(never)
 	if generated(cert) && hasLimitedValidity {
 		if err := a.sign(key); err != nil {
 			return nil, err
@@ -124,7 +124,7 @@ func (a *Authority) sign(key *ecdsa.PrivateKey) error {
 	}
 
 	template := &x509.Certificate{
-		SerialNumber: serial, NotBefore: begin, NotAfter: never,
+		SerialNumber: serial, NotBefore: earliest, NotAfter: never,
 		Subject:               pkix.Name{CommonName: authorityName},
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		BasicConstraintsValid: true,

@@ -25,7 +25,9 @@ var ErrRevoked = errors.New("the certificate was revoked")
 // does not check the signature.
 func (l *Leaf) Verify(cert *x509.Certificate) error {
 	generation := l.current.Load().cert.Subject.SerialNumber
-	if generation != "" && cert.Subject.CommonName == l.request.User && cert.Subject.SerialNumber != generation {
+	wasRevoked := generation != ""
+	isSameUser := cert.Subject.CommonName == l.request.User
+	if wasRevoked && isSameUser && cert.Subject.SerialNumber != generation {
 		return ErrRevoked
 	}
 	return nil
