@@ -18,14 +18,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// An access is a command's access to a node: through its agent or, if it is stopped, under its lock.
+// An access is how a command reaches a node: through the agent of a running node, or directly, under the
+// lock of a stopped node.
 type access struct {
-	in      *instance.Instance
-	config  nodeconfig.Config
-	gate    *claimdata.Gate
+	in     *instance.Instance
+	config nodeconfig.Config
+	gate   *claimdata.Gate // the only way to the data of claims
+	// running indicates that another process, normally the agent, has the node's lock.
 	running bool
-	// yields indicates a scheduled backup, which waits for the commands that use claims.
-	yields bool
+	// yieldsToCommands indicates a scheduled backup, which waits for the commands that use claims.
+	yieldsToCommands bool
 }
 
 // withNode runs use with access to a node. A stopped node cannot start meanwhile.
@@ -62,7 +64,7 @@ func (a access) withClaims(ctx context.Context, progress claimdata.Progress, bac
 		if err := freeze.CheckNoPods(ctx, a.in); err != nil {
 			return err
 		}
-	case a.yields:
+	case a.yieldsToCommands:
 		agent := yieldingAgent{Agent: freeze.Client{Instance: a.in}, in: a.in, progress: progress}
 		// A volume cannot even be checked while an import is writing to it.
 		lock, err := agent.awaitCommands(ctx)
@@ -92,7 +94,8 @@ func (a access) withClaims(ctx context.Context, progress claimdata.Progress, bac
 func (a access) tempDir() string {
 	var disk unix.Statfs_t
 	err := unix.Statfs(a.in.Root, &disk)
-	isFull := err == nil && disk.Bfree*uint64(disk.Bsize) < 2*nodeReserve
+	freeBytes := disk.Bfree * uint64(disk.Bsize)
+	isFull := err == nil && freeBytes < 2*nodeReserve
 	if isFull && a.running {
 		return a.in.Run() // The run directory is in memory, so a node with a full disk can still be read.
 	}
@@ -100,8 +103,8 @@ func (a access) tempDir() string {
 }
 
 // withStoreCopy runs use with the path of a copy of the store, a temporary file in dir.
-func (a access) withStoreCopy(ctx context.Context, dir string, room reserve, use func(path string) error) (err error) {
-	store, err := newTempFile(dir, room)
+func (a access) withStoreCopy(ctx context.Context, dir string, reserved reserve, use func(path string) error) (err error) {
+	store, err := newTempFile(dir, reserved)
 	if err != nil {
 		return fmt.Errorf("copy the store: %w", err)
 	}
@@ -112,6 +115,7 @@ func (a access) withStoreCopy(ctx context.Context, dir string, room reserve, use
 	return use(store.Name())
 }
 
+// copyStore writes a snapshot of the store to w: from the files of a stopped node, or through the agent.
 func (a access) copyStore(ctx context.Context, w io.Writer) error {
 	if !a.running {
 		return etcdstore.SnapshotDir(ctx, a.in.Path("etcd"), slog.New(slog.DiscardHandler), w)

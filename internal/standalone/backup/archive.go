@@ -62,43 +62,52 @@ var (
 
 // An Index describes the content of a backup.
 type Index struct {
-	Version     int       `json:"version"`
-	Created     time.Time `json:"created"`
-	Holdfast    string    `json:"holdfast"` // the version that created it
-	StoreFormat int       `json:"storeFormat"`
-	Node        string    `json:"node"`
-	ID          string    `json:"id"`
-	RootDir     string    `json:"rootDir"`
-	ManifestDir string    `json:"manifestDir"`
-	Files       []Entry   `json:"files"` // in the archive's order
+	Version int       `json:"version"`
+	Created time.Time `json:"created"`
+	// Holdfast is the version of Holdfast that created the backup.
+	Holdfast    string  `json:"holdfast"`
+	StoreFormat int     `json:"storeFormat"`
+	Node        string  `json:"node"`
+	ID          string  `json:"id"`
+	RootDir     string  `json:"rootDir"`
+	ManifestDir string  `json:"manifestDir"`
+	Files       []Entry `json:"files"` // in the archive's order
 
 	// The fields below are absent from the backups of 0.1.0 and 0.2.0.
 
-	Sequence       int       `json:"sequence,omitempty"` // numbers a node's snapshots, whatever its clock says
-	StoreUID       types.UID `json:"storeUID,omitempty"` // this and the next two are from storefile.Contents
+	// Sequence numbers a node's snapshots, so that their order does not depend on its clock.
+	Sequence int `json:"sequence,omitempty"`
+	// StoreUID, Objects and EncryptionKeys describe the store; see [storefile.Contents].
+	StoreUID       types.UID `json:"storeUID,omitempty"`
 	Objects        int       `json:"objects,omitempty"`
 	EncryptionKeys []string  `json:"encryptionKeys,omitempty"`
-	Digest         string    `json:"digest,omitempty"` // equal for backups of the same objects and files
+	// Digest is the same for all backups of the same objects and files.
+	Digest string `json:"digest,omitempty"`
 
 	Volumes []*claimdata.Volume `json:"volumes,omitempty"` // in the archive's order
 
 	// The fields below are also absent from the backups of 0.3.0.
 
-	StoreRestored string `json:"storeRestored,omitempty"` // from storefile.Contents
+	// StoreRestored is the time of the store's last restore; see [storefile.Contents].
+	StoreRestored string `json:"storeRestored,omitempty"`
 
+	// Omitted names what the backup lacks, and why.
 	Omitted []claimdata.Omission `json:"omitted,omitempty"`
-	Mounts  []claimdata.Mount    `json:"mounts,omitempty"`
+	// Mounts are the node's records of the mounts that its volumes are on.
+	Mounts []claimdata.Mount `json:"mounts,omitempty"`
 	// Parts are set for a backup in a repository, whose archive has no volumes.
 	Parts []Part `json:"parts,omitempty"`
 }
 
 // A Part is the snapshot of a claim, a host directory or the images in a repository.
 type Part struct {
-	Name     string    `json:"name"` // this and the next two are as in catalog.Part
-	Identity string    `json:"identity,omitempty"`
-	Origin   string    `json:"origin,omitempty"`
-	Snapshot string    `json:"snapshot"`
-	Time     time.Time `json:"time"` // the instant of its data
+	// Name, Identity and Origin are as in [catalog.Part].
+	Name     string `json:"name"`
+	Identity string `json:"identity,omitempty"`
+	Origin   string `json:"origin,omitempty"`
+	Snapshot string `json:"snapshot"` // the ID of a restic snapshot
+	// Time is the instant at which the data was copied.
+	Time time.Time `json:"time"`
 	// IsCarriedOver indicates that the volume could not be read, so Snapshot is its last good snapshot.
 	IsCarriedOver bool              `json:"carriedOver,omitempty"`
 	Volume        *claimdata.Volume `json:"volume,omitempty"` // nil for the images

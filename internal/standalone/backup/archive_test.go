@@ -28,7 +28,7 @@ func writeBackup(t *testing.T) string {
 	s := &state{
 		index: Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"},
 		store: filepath.Join(dir, "store"),
-		sources: []source{
+		files: []stateFile{
 			{name: "manifests/a/web.yaml", path: filepath.Join(dir, "web")},
 			{name: "manifests/removed.yaml", path: filepath.Join(dir, "removed")},
 			{name: "manifests/empty.yaml", path: filepath.Join(dir, "empty")},

@@ -135,11 +135,13 @@ func errNotInBackup(index Index, claim string) error {
 	return fmt.Errorf("the backup lacks claim %s, and holds only the claims %s", claim, strings.Join(names, ", "))
 }
 
-// A filling gives claims new data, and leaves the node's store as it is.
+// A filling is one import or restore of some claims. It gives the claims new data, and does not replace
+// the node's store.
 type filling struct {
 	ClaimConfig
-	claims  []fillingClaim // in the order of the source
-	source  dataSource
+	claims []fillingClaim // in the order of the source
+	source dataSource
+	// backups are the paths of backup files, which are not replaced if they are inside a volume.
 	backups []string
 	// isRestore indicates that the source is a backup, which the next backup might replace.
 	isRestore bool
@@ -147,9 +149,12 @@ type filling struct {
 	unverified bool
 }
 
+// A fillingClaim is a claim that gets new data.
 type fillingClaim struct {
 	name string
-	spec *corev1.PersistentVolumeClaimSpec // nil if the claim must exist
+	// spec is used to create the claim if the node lacks it. If spec is nil, the claim must exist.
+	spec *corev1.PersistentVolumeClaimSpec
+	// need is what the new data occupies. It is zero for an import, whose size is unknown.
 	need claimdata.Usage
 }
 
@@ -202,7 +207,7 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 	}
 
 	announce(f.Progress, plan, false)
-	if plan.Early {
+	if plan.Early { // A volume is changed before the source has been read to its end.
 		if err := f.source.Verify(ctx, filledClaims(plan)); err != nil {
 			return err
 		}
@@ -255,6 +260,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 	return plan, unbound, err
 }
 
+// bind gives each of the claims a volume, and first creates the claims that the node lacks.
 func bind(ctx context.Context, a access, session *claimdata.Session, claims []fillingClaim) error {
 	config, err := a.in.AdminConfig()
 	if err != nil {

@@ -41,7 +41,8 @@ type CreateConfig struct {
 	File   string
 	Output io.Writer
 
-	Volumes bool // include the data of claims
+	// Volumes includes the data of the claims that Claims selects.
+	Volumes bool
 	Claims  Selection
 	// Images are the node's images that may be in no registry. The backup names them as omitted.
 	Images   []string
@@ -51,7 +52,8 @@ type CreateConfig struct {
 // Created is the result of Create.
 type Created struct {
 	Placement
-	KeyFile string // needed to restore it; "" if it is not encrypted
+	// KeyFile is needed to restore the backup. It is "" if the backup is not encrypted.
+	KeyFile string
 	Omitted []claimdata.Omission
 }
 
@@ -78,13 +80,13 @@ func Create(ctx context.Context, c CreateConfig) (Created, error) {
 				return err
 			}
 		}
-		b.room = reserveFor(b.dir, a.in.Root, a.gate)
+		b.reserved = reserveFor(b.dir, a.in.Root, a.gate)
 		if !c.Volumes {
-			b.room.node = 0 // The state of a node whose disk is full can still be saved.
+			b.reserved.node = 0 // The state of a node whose disk is full can still be saved.
 		}
 
 		c.Progress.Step("copying the store")
-		err := a.withStoreCopy(ctx, b.dir, b.room, func(store string) error { return b.run(ctx, store) })
+		err := a.withStoreCopy(ctx, b.dir, b.reserved, func(store string) error { return b.run(ctx, store) })
 		done = b.done
 		if err != nil {
 			return err
@@ -100,12 +102,13 @@ type creation struct {
 	CreateConfig
 	access
 
-	dir    string // for temporary files
-	room   reserve
-	done   Created
-	copied []types.UID // the claims whose data is in the backup
+	dir      string // for temporary files
+	reserved reserve
+	done     Created
+	copied   []types.UID // the claims whose data is in the backup
 }
 
+// run writes the backup. store is the path of a copy of the store.
 func (b *creation) run(ctx context.Context, store string) (err error) {
 	encryption, err := keyring.ReadSettings(b.in.Path("state"))
 	if err != nil {
@@ -120,7 +123,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	output := b.Output
 	backups := streamFiles(b.Output)
 	if b.File != "" {
-		file, err = newTempFile(b.dir, b.room)
+		file, err = newTempFile(b.dir, b.reserved)
 		if err != nil {
 			return fmt.Errorf("write %s: %w", b.File, err)
 		}
@@ -140,9 +143,9 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	}
 
 	var unreadable []string
-	err = s.withContent(b.dir, b.room, func(content io.Reader) error {
+	err = s.withContent(b.dir, b.reserved, func(content io.Reader) error {
 		if !b.Volumes {
-			return b.writeState(output, s, content)
+			return b.writeWithoutVolumes(output, s, content)
 		}
 		if b.File != "" {
 			backups = backupsBeside(b.File) // withContent has added a temporary file.
@@ -173,8 +176,8 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	return err
 }
 
-// writeState writes a backup without volumes.
-func (b *creation) writeState(output io.Writer, s *state, content io.Reader) error {
+// writeWithoutVolumes writes a backup that has only the state, and names all volumes as omitted.
+func (b *creation) writeWithoutVolumes(output io.Writer, s *state, content io.Reader) error {
 	volumes := omitVolumes(s.objects, "--volumes includes it")
 	s.index.Omitted = slices.Concat(s.index.Omitted, volumes, b.gate.Unbound(s.objects))
 	s.omitHostPaths()
@@ -191,6 +194,7 @@ func omitVolumes(objects claimdata.Objects, reason string) []claimdata.Omission 
 	return append(omitted, others...)
 }
 
+// write runs archive with a writer that leads to output, and that encrypts if the node does.
 func (b *creation) write(output io.Writer, archive func(io.Writer) error) error {
 	name := b.File
 	if name == "" {
@@ -233,15 +237,16 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *st
 			}
 			continue
 		}
-		inside, err := session.Survey(ctx, v)
+		omittedInside, err := session.Survey(ctx, v)
 		if err != nil {
-			omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: !errors.Is(err, claimdata.ErrNoData)}
+			isMissing := !errors.Is(err, claimdata.ErrNoData)
+			omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: isMissing}
 			s.index.Omitted = append(s.index.Omitted, omission)
 			continue
 		}
 		s.index.Volumes = append(s.index.Volumes, v)
 		b.copied = append(b.copied, v.ClaimUID)
-		s.index.Omitted = append(s.index.Omitted, inside...)
+		s.index.Omitted = append(s.index.Omitted, omittedInside...)
 	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, b.gate.Unbound(s.objects))
 	s.omitHostPaths()

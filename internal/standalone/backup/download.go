@@ -65,7 +65,8 @@ func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, pro
 // Selected returns the node and the time of a backup that WithRepository has selected.
 func (s Source) Selected() (node string, at time.Time) { return s.remote.run.Node, s.remote.run.Time }
 
-// withState runs use with the archive of a run's state, a temporary file in dir.
+// withState downloads the archive of a run's state into a temporary file in dir, and runs use with that
+// file. A run is one scheduled backup; see [catalog.Run].
 func withState(ctx context.Context, client *restic.Client, run catalog.Run, dir string, use func(Source) error) (err error) {
 	file, err := newTempFile(dir, reserve{})
 	if err != nil {
@@ -164,7 +165,7 @@ func (w progressWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// An imageStream is a stream of one file.
+// An imageStream presents the image of a raw device as a [claimdata.Stream] with a single file.
 type imageStream struct {
 	io.Reader
 	header *tar.Header // nil once Next has returned it
@@ -232,6 +233,7 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 	return nil
 }
 
+// restoreHostPath fills one host directory. It returns an error if the directory has files.
 func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume) error {
 	target := claimdata.Target{Volume: v, Need: needOf(v)}
 	plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Preserve, IgnoreOwnPods: true})

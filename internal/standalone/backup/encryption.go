@@ -32,19 +32,20 @@ func (r *restoration) adoptKey() error {
 	if !exists(staged) {
 		return nil
 	}
-	carried, err := keyring.Load(staged)
+	backupKeys, err := keyring.Load(staged)
 	if err != nil {
 		return err
 	}
-	r.backup.key = carried.Active()
+	r.backup.key = backupKeys.Active()
 
-	present, err := keyring.Load(r.KeyFile)
+	hostKeys, err := keyring.Load(r.KeyFile)
 	if err != nil {
 		r.KeyFile = r.in.Path(instance.KeyFile)
 		return nil //nolint:nilerr // this host has no usable key file, and the commit sets a damaged one aside
 	}
-	merged := present.Merge(carried)
-	if len(merged.IDs()) == len(present.IDs()) {
+	merged := hostKeys.Merge(backupKeys)
+	hostHasAllKeys := len(merged.IDs()) == len(hostKeys.IDs())
+	if hostHasAllKeys {
 		return os.Remove(staged)
 	}
 	r.KeyFile = r.in.Path(instance.KeyFile)
@@ -62,8 +63,8 @@ func (r *restoration) stageKey() error {
 		return nil
 	}
 
-	own := r.in.Path(instance.KeyFile)
-	if r.done.IsCopy && settings.KeyFile != own {
+	ownKeyFile := r.in.Path(instance.KeyFile)
+	if r.done.IsCopy && settings.KeyFile != ownKeyFile {
 		keys, err := os.ReadFile(settings.KeyFile)
 		if err != nil {
 			return fmt.Errorf("copy the key file: %w", err)
@@ -71,7 +72,7 @@ func (r *restoration) stageKey() error {
 		if err := os.WriteFile(r.stage.Path(instance.KeyFile), keys, 0o600); err != nil {
 			return err
 		}
-		settings.KeyFile = own
+		settings.KeyFile = ownKeyFile
 	}
 	r.KeyFile = settings.KeyFile
 	return keyring.WriteSettings(r.stage.Path("state"), settings)

@@ -69,7 +69,8 @@ func List(ctx context.Context, source Source, dir string, visit func(File) error
 func ExtractFile(ctx context.Context, source Source, name string, w io.Writer) error {
 	// The content of a hard link comes earlier, under the file's first name. Following the link therefore
 	// needs a second reading, which only a file permits.
-	return extractFile(ctx, source, name, w, source.File != "")
+	followLink := source.File != ""
+	return extractFile(ctx, source, name, w, followLink)
 }
 
 func extractFile(ctx context.Context, source Source, name string, w io.Writer, followLink bool) error {

@@ -23,8 +23,9 @@ import (
 // checkPercent is the share of the repository's data that each check reads.
 const checkPercent = 5
 
-// maintain does what is due after a run: weekly the check, and daily the retention. Nothing is removed
-// from a repository whose check has failed.
+// maintain does the tasks that are due after a run. The check verifies the repository, once a week. The
+// retention removes expired snapshots, once a day. Nothing is removed from a repository whose check has
+// failed.
 func (u *upload) maintain(ctx context.Context) {
 	status := &u.done.Status
 	hasFailed := status.Check.Failure != offsite.Failure{}
@@ -42,7 +43,7 @@ func (u *upload) maintain(ctx context.Context) {
 	isRetentionDue := isCheckDue || u.hasDrafts || !u.Scheduled || status.Retention.IsDue(offsite.Day, u.started)
 	isIntact := status.Check.Failure == offsite.Failure{}
 	if isRetentionDue && isIntact && !u.mayBeFallback(ctx) {
-		retain := func(ctx context.Context) error { return u.retain(ctx, isCheckDue) }
+		retain := func(ctx context.Context) error { return u.applyRetention(ctx, isCheckDue) }
 		u.attempt(ctx, &status.Retention, retain, "if the storage permits no deletion, set backups.appendOnly to true")
 	}
 }
@@ -105,18 +106,20 @@ func (u *upload) check(ctx context.Context) (err error) {
 	if len(runs) == 0 {
 		return errors.New("the repository does not list the backup that was just stored")
 	}
-	for _, p := range runs[0].Parts {
+	latest := runs[0]
+	for _, p := range latest.Parts {
 		if !u.catalog.Has(p.Snapshot) {
 			return fmt.Errorf("the repository lacks the snapshot %s of %s", p.Snapshot, p.Name)
 		}
 	}
-	return withState(ctx, u.restic, runs[0], u.tmpDir, func(source Source) error {
-		return restoreOnTrial(ctx, source, filepath.Join(u.tmpDir, "backup-check"))
+	return withState(ctx, u.restic, latest, u.tmpDir, func(source Source) error {
+		return rehearseRestore(ctx, source, filepath.Join(u.tmpDir, "backup-check"))
 	})
 }
 
-// restoreOnTrial unpacks a state into dir, builds its store, and removes dir.
-func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) {
+// rehearseRestore proves that a state can be restored. It unpacks the state into dir, builds its store
+// there, and removes dir.
+func rehearseRestore(ctx context.Context, source Source, dir string) (err error) {
 	if err := filetree.Remove(dir); err != nil { // A run that was killed may have left the directory.
 		return err
 	}
@@ -144,12 +147,14 @@ func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) 
 	return etcdstore.Restore(ctx, filepath.Join(dir, "etcd"), store, time.Now(), slog.New(slog.DiscardHandler))
 }
 
-// retain removes the node's expired snapshots and its drafts and, if prune is set, their data.
-func (u *upload) retain(ctx context.Context, prune bool) (err error) {
+// applyRetention removes the node's expired snapshots and its drafts (see [claimdata.Draft]). If prune is
+// set, it also frees the data that only those snapshots needed.
+func (u *upload) applyRetention(ctx context.Context, prune bool) (err error) {
 	var policy restic.Policy
 	policy.Last, policy.Hourly, policy.Daily, policy.Weekly, policy.Monthly = u.config.Backups.Retention.Counts()
 	// The states of an earlier store are left alone, because the present store may be its empty successor.
-	states, err := u.restic.Expired(ctx, policy, "paths", catalog.StateTags(u.in.ID, string(u.state.index.StoreUID)))
+	stateTags := catalog.StateTags(u.in.ID, string(u.state.index.StoreUID))
+	states, err := u.restic.Expired(ctx, policy, "paths", stateTags)
 	if err != nil {
 		return err
 	}

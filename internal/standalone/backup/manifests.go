@@ -22,7 +22,7 @@ func (r *restoration) stageManifests() error {
 		return err
 	}
 	present := r.in.ManifestDir()
-	if leadsElsewhere(present) { // Such a directory is not the node's to replace.
+	if isExternalDir(present) { // The node does not own such a directory, and must not replace it.
 		r.done.Start.RestoredManifests = r.in.Path(instance.RestoredManifests)
 		return os.Rename(staged, r.stage.Path(instance.RestoredManifests))
 	}
@@ -41,7 +41,7 @@ func (r *restoration) stageManifests() error {
 		if !isGit && !isLink {
 			return nil
 		}
-		if isGit || r.staysValid(path) {
+		if isGit || r.linkSurvivesRestore(path) {
 			if err := r.stage.leaveInPlace(name); err != nil {
 				return err
 			}
@@ -53,8 +53,8 @@ func (r *restoration) stageManifests() error {
 	})
 }
 
-// leadsElsewhere reports whether a directory is a mount point, or a link to a directory with files.
-func leadsElsewhere(dir string) bool {
+// isExternalDir reports whether a directory is a mount point, or a link to a directory with files.
+func isExternalDir(dir string) bool {
 	info, err := os.Lstat(dir)
 	if err != nil {
 		return false
@@ -67,9 +67,9 @@ func leadsElsewhere(dir string) bool {
 	return mounted
 }
 
-// staysValid reports whether a link in the manifest directory still leads to something once the
+// linkSurvivesRestore reports whether a link in the manifest directory still leads to something once the
 // directory is replaced. Otherwise the backup's copy of its target is the better choice.
-func (r *restoration) staysValid(link string) bool {
+func (r *restoration) linkSurvivesRestore(link string) bool {
 	target, err := filepath.EvalSymlinks(link)
 	if err != nil {
 		// The target may be on a disk that is not mounted, so the link is retained unless the backup has

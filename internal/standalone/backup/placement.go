@@ -28,9 +28,11 @@ type Placement struct {
 	Why string
 }
 
-// A successor is a new backup, with what its node knew when it was written.
+// A successor is a new backup that may replace an earlier backup file. It also has the facts about the
+// node that decide whether the earlier file is still needed.
 type successor struct {
 	Index
+	// withVolumes indicates that the data of claims was requested, and claims says of which.
 	withVolumes bool
 	claims      Selection
 	objects     claimdata.Objects
@@ -90,8 +92,8 @@ func compare(former Index, next successor) (_ verdict, why string) {
 // compareClaim returns the verdict for one volume of the former backup. otherStore indicates that the two
 // backups are of different stores.
 func compareClaim(former Index, next successor, old *claimdata.Volume, otherStore bool) verdict {
-	if now := next.volume(old.Claim); now != nil {
-		if !hasSameData(old, now) || hasNewMount(former, next.Index, old.Claim) {
+	if current := next.volume(old.Claim); current != nil {
+		if !hasSameData(old, current) || hasNewMount(former, next.Index, old.Claim) {
 			return renameFormer
 		}
 		return replace
@@ -105,7 +107,7 @@ func compareClaim(former Index, next successor, old *claimdata.Volume, otherStor
 	if next.objects.Claim(old.Claim) == nil {
 		// A claim that is absent from a restored store was not deleted: it may just be newer than that store.
 		wasRestored := former.StoreRestored != next.StoreRestored
-		if wasRestored || !next.wasGivenUp(old) {
+		if wasRestored || !next.isSafeToDrop(old) {
 			return renameFormer
 		}
 		return replace
@@ -125,28 +127,29 @@ func compareClaim(former Index, next successor, old *claimdata.Volume, otherStor
 	return renameFormer
 }
 
-// wasGivenUp reports whether the deletion of a claim shows that the operator no longer wants its data.
-// Deleting the claim is also the remedy for a lost or damaged volume, before its restore.
-func (s successor) wasGivenUp(old *claimdata.Volume) bool {
+// isSafeToDrop reports whether the earlier backup of a deleted claim may be replaced. The deletion alone
+// does not show that the data is unwanted, because it is also the first step in restoring a lost or
+// damaged volume. So the volume must have been empty, or its data must still be intact on this host.
+func (s successor) isSafeToDrop(old *claimdata.Volume) bool {
 	wasEmpty := old.Kind == claimdata.Directory && old.Bytes == 0
 	return wasEmpty || s.hasIntactCopy(old)
 }
 
-// hasSameData reports whether a volume continues an earlier volume of its claim. It does not if the claim
-// or its directory was created again, or if all of its data is gone. A volume on another disk is assumed
-// not to.
-func hasSameData(old, now *claimdata.Volume) bool {
-	if uid := claimUID(old); uid != "" && uid != claimUID(now) {
+// hasSameData reports whether the current volume of a claim continues the old volume. That is false if the
+// claim or its directory was created again, or if all of its data is gone. It is also assumed to be false
+// for a volume that is now on another disk.
+func hasSameData(old, current *claimdata.Volume) bool {
+	if uid := claimUID(old); uid != "" && uid != claimUID(current) {
 		return false
 	}
 	// 0.3.0 recorded no mounts, so its backup cannot show that a disk has gone missing since.
 	if old.Kind == claimdata.Path && old.ClaimUID == "" {
 		return false
 	}
-	wasEmptied := old.Bytes > 0 && now.Bytes == 0
-	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != now.Filesystem
+	wasEmptied := old.Bytes > 0 && current.Bytes == 0
+	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != current.Filesystem
 	// An application fills a new directory at once, so its size does not show that the old directory is lost.
-	hasNewDirectory := !old.Created.Equal(now.Created)
+	hasNewDirectory := !old.Created.Equal(current.Created)
 	return !wasEmptied && !hasLeftItsDisk && !hasNewDirectory
 }
 
@@ -158,6 +161,8 @@ func hasNewMount(former, next Index, claim string) bool {
 	})
 }
 
+// claimUID returns the UID of the claim of a volume. If the index lacks that UID, it uses the UID in the
+// record of the volume.
 func claimUID(v *claimdata.Volume) types.UID {
 	if v.ClaimUID == "" && v.Record != nil {
 		return v.Record.ClaimUID
@@ -169,34 +174,34 @@ func claimUID(v *claimdata.Volume) types.UID {
 // file at path is the better backup. keyFile decrypts the existing file.
 func place(temp *tempFile, path string, next successor, keyFile string) (Placement, error) {
 	p := Placement{File: path}
-	v := replace
-	created := time.Time{}
+	decision := replace
+	var formerCreated time.Time
 	former, err := ReadIndex(Source{File: path, KeyFile: keyFile})
 	isAbsent := errors.Is(err, fs.ErrNotExist) && !exists(path)
 	switch {
 	case err == nil:
-		v, p.Why = compare(former, next)
-		created = former.Created
+		decision, p.Why = compare(former, next)
+		formerCreated = former.Created
 	case isAbsent, errors.Is(err, ErrDamaged):
-	// There is no backup to lose.
+		// There is no backup to lose.
 	default:
 		// The file may be a valid backup, such as one that is encrypted with another key.
-		v = renameFormer
+		decision = renameFormer
 		p.Why = fmt.Sprintf("it cannot be read: %v", err)
 		if info, err := os.Stat(path); err == nil {
-			created = info.ModTime()
+			formerCreated = info.ModTime()
 		}
 	}
 
 	if err := temp.Sync(); err != nil {
 		return Placement{}, fmt.Errorf("write %s: %w", path, err)
 	}
-	switch v {
+	switch decision {
 	case writeBeside:
 		p.File = datedName(path, next.Created)
 		p.Former = path
 	case renameFormer:
-		p.Former = datedName(path, created)
+		p.Former = datedName(path, formerCreated)
 		if err := os.Rename(path, p.Former); err != nil {
 			return Placement{}, err
 		}

@@ -65,13 +65,16 @@ type reader struct {
 	// verified indicates that verifyAhead has checked all checksums.
 	verified bool
 
-	opened *os.File // nil unless the reader has opened it
-	// again is the whole backup, if it can be read a second time.
-	again    *io.SectionReader
-	stream   io.ReadCloser // decompresses the backup
+	// ownedFile is the file that the reader has opened and must close. It is nil for a stream.
+	ownedFile *os.File
+	// secondReading reads the whole backup from its start. It is nil if the backup can be read only once.
+	secondReading *io.SectionReader
+	// stream yields the decompressed backup. archive reads it through consumed, which counts the bytes.
+	stream   io.ReadCloser
 	consumed *countingReader
 	archive  *tar.Reader
-	unread   *tar.Header // the result of the next call of next, if set
+	// pushedBack, if set, is a header that was read too early. The next call of next returns it.
+	pushedBack *tar.Header
 }
 
 // open opens the backup and reads its index. The caller closes the reader.
@@ -86,16 +89,17 @@ func (s Source) open() (*reader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("open the backup: %w", err)
 		}
-		r.opened = file
+		r.ownedFile = file
 		input = file
 	}
 
-	r.again = restOf(input)
+	r.secondReading = secondReader(input)
 	if err := r.begin(input); err != nil {
 		r.close()
 		return nil, err
 	}
 	if s.remote != nil {
+		// The index of a backup in a repository lists the volumes of claims among its parts.
 		for _, p := range r.Parts {
 			if p.Volume != nil && !p.isHostPath() {
 				r.Volumes = append(r.Volumes, p.Volume)
@@ -105,8 +109,8 @@ func (s Source) open() (*reader, error) {
 	return r, nil
 }
 
-// restOf returns a second reader of what input has left, or nil if input is no regular file.
-func restOf(input io.Reader) *io.SectionReader {
+// secondReader returns a second reader of what input has left, or nil if input is no regular file.
+func secondReader(input io.Reader) *io.SectionReader {
 	file, ok := input.(*os.File)
 	if !ok {
 		return nil
@@ -145,12 +149,12 @@ func (r *reader) begin(input io.Reader) error {
 // verifyAhead checks all of the backup's checksums, and sets the exact usage of its volumes, if the
 // backup can be read twice. The reader stays where it is.
 func (r *reader) verifyAhead(ctx context.Context, progress claimdata.Progress) error {
-	if r.again == nil {
+	if r.secondReading == nil {
 		return nil
 	}
 	ahead := &reader{name: r.name, keyFile: r.keyFile}
 	defer ahead.close()
-	if err := ahead.begin(r.again); err != nil {
+	if err := ahead.begin(r.secondReading); err != nil {
 		return err
 	}
 	if err := ahead.verify(ctx, progress); err != nil {
@@ -201,6 +205,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 // zstdMagic starts a zstd stream.
 const zstdMagic = "\x28\xb5\x2f\xfd"
 
+// decompress detects whether file is a plain tar archive, zstd or gzip, and returns the tar archive.
 func decompress(file io.Reader) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(file, streamBuffer)
 
@@ -221,8 +226,8 @@ func decompress(file io.Reader) (io.ReadCloser, error) {
 
 // next returns the next entry of the archive.
 func (r *reader) next() (*tar.Header, error) {
-	if h := r.unread; h != nil {
-		r.unread = nil
+	if h := r.pushedBack; h != nil {
+		r.pushedBack = nil
 		return h, nil
 	}
 	return r.archive.Next()
@@ -232,8 +237,8 @@ func (r *reader) close() {
 	if r.stream != nil {
 		r.stream.Close()
 	}
-	if r.opened != nil {
-		r.opened.Close()
+	if r.ownedFile != nil {
+		r.ownedFile.Close()
 	}
 }
 
@@ -263,6 +268,7 @@ func (r *reader) readIndex() error {
 		if v == nil {
 			continue
 		}
+		// Every volume but a raw device needs the attributes of its top directory.
 		lacksTop := v.Top == nil && v.Kind != claimdata.Block
 		if v.Claim != p.Name || lacksTop {
 			return fmt.Errorf("%w: its index has an incomplete description of %s", ErrDamaged, p.Name)

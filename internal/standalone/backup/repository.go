@@ -138,6 +138,8 @@ func (u *upload) openRepository(ctx context.Context) (err error) {
 	return rememberRepository(u.in, address)
 }
 
+// createRepository creates the repository. On the node's own disk, it does so only if an operator has
+// started the run.
 func (u *upload) createRepository(ctx context.Context) error {
 	if dir := u.config.Backups.Dir(); dir != "" {
 		parent := filepath.Dir(dir)

@@ -25,9 +25,11 @@ import (
 // RestoreConfig says which backup to restore, and where.
 type RestoreConfig struct {
 	Source
-	RootDir     string // default: /var/lib/holdfast
-	NewIdentity bool   // choose a new ID and subnet instead of the backup's
-	Conflict    claimdata.Conflict
+	RootDir string // default: /var/lib/holdfast
+	// NewIdentity chooses a new ID and subnet instead of the backup's.
+	NewIdentity bool
+	// Conflict says what happens to a claim that already has data on this host.
+	Conflict claimdata.Conflict
 	// Exclude names the claims whose data is not restored, as NAMESPACE/NAME.
 	Exclude []string
 	// DryRun makes all checks, and changes nothing. The node may be running.
@@ -44,8 +46,9 @@ type Restored struct {
 	// IsCopy indicates that the node is confined to its root directory, because its original may run
 	// on this host.
 	IsCopy bool
-	Aside  string // where the replaced files were moved; "" if there were none
-	Start  Start
+	// Aside is the directory into which the replaced files were moved, or "" if there were none.
+	Aside string
+	Start Start
 
 	// Retained are the claims that retain the data that they have on this host.
 	Retained []string
@@ -96,7 +99,7 @@ func (r RestoreConfig) dryRun(ctx context.Context) (Restored, error) {
 	if err != nil {
 		return Restored{}, fmt.Errorf("root directory: %w", err)
 	}
-	stage, err := newTrialStage(root)
+	stage, err := newDryRunStage(root)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -113,11 +116,15 @@ func (r RestoreConfig) dryRun(ctx context.Context) (Restored, error) {
 // A restoration is one call of Restore, up to the replacement of the node's state.
 type restoration struct {
 	RestoreConfig
-	stage   *Stage
-	running bool // only in a dry run
+	// stage is the directory in which the restored state is assembled.
+	stage *Stage
+	// running indicates that the node is running, which only a dry run permits.
+	running bool
 
 	backup *reader
-	in     *instance.Instance // its ID is empty if the first start will choose one
+	// in is the restored node. Its ID is empty if the first start will choose an ID.
+	in *instance.Instance
+	// config has the settings of the restored node.
 	config nodeconfig.Config
 	done   Restored
 }
@@ -165,6 +172,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	source := r.data(r.backup, r.Progress)
 	defer source.Close()
 
+	// An early plan changes a volume before the source has been read to its end.
 	if r.DryRun || plan.Early {
 		if err := source.Verify(ctx, filledClaims(plan)); err != nil {
 			return err
@@ -230,7 +238,7 @@ func (r *restoration) stageFiles() (err error) {
 		}
 	}
 	for _, file := range instance.PreservedByRestore() {
-		if err := r.stage.retain(file); err != nil {
+		if err := r.stage.copyPresent(file); err != nil {
 			return err
 		}
 	}
@@ -355,18 +363,18 @@ func lockRoot(root string) (abs string, release func() error, err error) {
 	return abs, release, nil
 }
 
-// chooseIdentity decides the node's identity, and removes the backup's identity from the stage if it is
-// not used. An existing identity wins, because the bridge and the containers of the existing node are
-// named after it.
+// chooseIdentity returns the ID of the restored node, or "" if its first start will choose an ID. It
+// removes the backup's identity from the stage if that is not used. An existing identity wins, because the
+// bridge and the containers of the existing node are named after it.
 func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
-	saved, err := instance.Open(stage.Path())
+	inBackup, err := instance.Open(stage.Path())
 	if err != nil {
 		return "", err
 	}
-	here, err := instance.Open(stage.root)
+	existing, err := instance.Open(stage.root)
 	switch {
 	case err == nil:
-		return here.ID, os.Remove(stage.Path(backupInstance))
+		return existing.ID, os.Remove(stage.Path(backupInstance))
 	case !errors.Is(err, instance.ErrNone):
 		return "", err
 	case newIdentity:
@@ -378,9 +386,9 @@ func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
 		return "", err
 	}
 	for _, other := range others {
-		if other.ID == saved.ID {
+		if other.ID == inBackup.ID {
 			return "", fmt.Errorf("%w: the one in %s (uninstall that, or restore with --new-identity)", ErrIdentityInUse, other.Root)
 		}
 	}
-	return saved.ID, nil
+	return inBackup.ID, nil
 }

@@ -12,8 +12,8 @@ import (
 var errMustVerify = errors.New("a volume would be changed before the end of the backup is read, because it is a raw device or there is no room for all claims at once: " +
 	"save the backup to a file, which is verified first")
 
-// needOf returns what the data of a backup's volume occupies. It is never zero, because its top
-// directory counts.
+// needOf returns what the data of a backup's volume occupies. The result is never zero, because the top
+// directory of the volume counts as a file.
 func needOf(v *claimdata.Volume) claimdata.Usage {
 	if v.Usage != (claimdata.Usage{}) {
 		return v.Usage
@@ -40,7 +40,8 @@ func planVolumes(ctx context.Context, session *claimdata.Session, backup *reader
 	return plan, err
 }
 
-// announce prints what the operator must know before a plan is applied or, for a dry run, all of it.
+// announce prints the notes of a plan, which the operator must see before the plan is applied. For a dry
+// run, it also prints what would happen to each claim.
 func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
 	actions := map[claimdata.Action]string{
 		claimdata.Fill:    "it would get the data of the backup",
@@ -68,7 +69,8 @@ type dataSource interface {
 	Close()
 }
 
-// data returns the volumes of a backup, which r has opened.
+// data returns the source of the data of the volumes: the repository, or the rest of the archive that r
+// reads.
 func (s Source) data(r *reader, progress claimdata.Progress) dataSource {
 	if s.remote != nil {
 		noteOlderParts(r.Index, progress)

@@ -83,6 +83,7 @@ func (r *restoration) stageSettings() error {
 	return err
 }
 
+// retainSettings stages the node's current settings in place of the settings of the backup.
 func (r *restoration) retainSettings(staged *instance.Instance, current nodeconfig.Config) error {
 	r.config = current
 	r.done.Start.ManifestDir = current.ManifestDir
@@ -90,7 +91,7 @@ func (r *restoration) retainSettings(staged *instance.Instance, current nodeconf
 		return err
 	}
 	// The flags may name the configuration file of an earlier restore.
-	return r.stage.retain(restoredConfig)
+	return r.stage.copyPresent(restoredConfig)
 }
 
 // adoptSettings adapts the settings of the backup to the root directory into which they are restored.
@@ -104,7 +105,7 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 
 	switch {
 	case r.done.IsCopy:
-		cfg = separate(cfg, r.in)
+		cfg = isolateCopy(cfg, r.in)
 	case len(r.backup.Volumes) > 0: // Without volumes in the backup, the data stays where it was.
 		rebasePools(cfg, cfg.RootDir, root)
 	}
@@ -145,7 +146,7 @@ func withCredentialsOf(given, restored nodeconfig.Backups) nodeconfig.Backups {
 
 // hasOriginal reports whether the restored node is a copy of a node that may run on this host.
 func hasOriginal(index Index, id, root string) (bool, error) {
-	if id == "" {
+	if id == "" { // The operator has requested a new identity.
 		return true, nil
 	}
 	others, err := instance.DefaultRegistry.Others(root)
@@ -157,9 +158,9 @@ func hasOriginal(index Index, id, root string) (bool, error) {
 	return false, err
 }
 
-// separate removes from the settings of a copy all that it would share with its original, or write
-// outside its own root directory.
-func separate(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
+// isolateCopy returns the settings for a copy of a node. The copy must share nothing with its original,
+// such as a port, and must write nothing outside its own root directory.
+func isolateCopy(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
 	cfg.APIPort = new(0)
 	cfg.KubeletPort = new(0)
 	cfg.PodCIDR = ""

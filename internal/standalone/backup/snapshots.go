@@ -26,11 +26,15 @@ const (
 
 // A Snapshot is a backup that a node wrote by itself.
 type Snapshot struct {
-	Index // zero if it cannot be read
-	Path  string
-	Size  int64      // bytes
-	Key   keyring.ID // that it is encrypted with; "" if it is not, or cannot be read
-	Err   error      // the reason why it cannot be restored
+	// Index is zero if the snapshot cannot be read.
+	Index
+	Path string
+	Size int64 // bytes
+	// Key is the key that encrypts the snapshot. It is "" if the snapshot is not encrypted, or cannot be
+	// read.
+	Key keyring.ID
+	// Err is the reason why the snapshot cannot be restored, or nil.
+	Err error
 }
 
 // SnapshotDir returns the directory of the node's snapshots, as of its last start.
@@ -153,8 +157,8 @@ func expired(sorted []Snapshot, id string, retain int) []Snapshot {
 	return out
 }
 
-// supersedes reports whether s can take the place of an older snapshot. It cannot if it is damaged, if the
-// store was replaced by an empty store in between, or if the store has lost more than half of its objects.
+// supersedes reports whether s can take the place of an older snapshot. For that, s must be intact, be of
+// the same store, and have at least half as many objects as the older snapshot.
 func (s Snapshot) supersedes(older Snapshot) bool {
 	isSameStore := s.ID == older.ID && s.StoreUID == older.StoreUID
 	hasMostObjects := 2*s.Objects >= older.Objects

@@ -47,13 +47,17 @@ type Snapshotter struct {
 	dir string
 
 	store struct {
-		sync.Mutex      // held while the store is copied
-		closed     bool // Run has returned, so the store may be gone
+		// The mutex is locked while the store is copied.
+		sync.Mutex
+		// closed indicates that Run has returned, so the store may be gone.
+		closed bool
 	}
 
-	mu      sync.Mutex // guards the fields below
-	overdue time.Time  // the start of the first attempt that has not succeeded; zero if there is none
-	err     error      // of the last attempt
+	mu sync.Mutex // guards the fields below
+	// pendingSince is the start of the first attempt since the last success, or zero if there is none.
+	pendingSince time.Time
+	// err is the result of the last attempt.
+	err error
 }
 
 // NewSnapshotter returns a Snapshotter. Call Run to start it.
@@ -98,8 +102,8 @@ func (s *Snapshotter) copyStore(w io.Writer) error {
 // attempt runs sync, records its result, and returns the delay before the next attempt.
 func (s *Snapshotter) attempt() time.Duration {
 	s.mu.Lock()
-	if s.overdue.IsZero() {
-		s.overdue = time.Now()
+	if s.pendingSince.IsZero() {
+		s.pendingSince = time.Now()
 	}
 	s.mu.Unlock()
 
@@ -114,7 +118,7 @@ func (s *Snapshotter) attempt() time.Duration {
 	if err != nil {
 		return min(s.cfg.Settings.Period(), retryInterval)
 	}
-	s.overdue = time.Time{}
+	s.pendingSince = time.Time{}
 	return delay
 }
 
@@ -180,8 +184,8 @@ func (s *Snapshotter) write(sequence int, lastDigest string) (err error) {
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	room := reserveFor(s.dir, in.Root, gate)
-	file, err := newTempFile(s.dir, room)
+	reserved := reserveFor(s.dir, in.Root, gate)
+	file, err := newTempFile(s.dir, reserved)
 	if err != nil {
 		return err
 	}
@@ -190,14 +194,15 @@ func (s *Snapshotter) write(sequence int, lastDigest string) (err error) {
 	state.index.Sequence = sequence
 	state.index.Omitted = append(state.index.Omitted, omitVolumes(state.objects, "snapshots hold no volumes")...)
 	state.omitHostPaths()
-	err = state.withContent(s.dir, room, func(content io.Reader) error {
+	err = state.withContent(s.dir, reserved, func(content io.Reader) error {
 		return seal(in, file.writer(), func(w io.Writer) error { return writeArchive(w, state.index, content) })
 	})
 	if err != nil {
 		return fmt.Errorf("write a snapshot: %w", err)
 	}
 
-	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
+	name := snapshotPrefix + in.ID + "-" + state.index.Created.Format(TimeLayout) + snapshotSuffix
+	path := filepath.Join(s.dir, name)
 	if err := file.commit(path); err != nil {
 		return err
 	}
@@ -227,7 +232,7 @@ func (s *Snapshotter) Problems() []health.Problem {
 		Code:     health.SnapshotOverdue,
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
-		Since:    s.overdue,
+		Since:    s.pendingSince,
 		Hint:     "check that " + s.dir + " is mounted, writable and has free space, or set snapshots.dir to another directory",
 	}
 	switch {
@@ -236,7 +241,7 @@ func (s *Snapshotter) Problems() []health.Problem {
 		problem.Hint = `check the kernel log for disk errors; the earlier snapshots are retained, and "holdfast snapshots" lists them`
 	case s.err != nil:
 		problem.Message = "a snapshot is overdue: " + strings.ReplaceAll(s.err.Error(), "\n", "; ")
-	case !s.overdue.IsZero() && time.Since(s.overdue) > hangTimeout:
+	case !s.pendingSince.IsZero() && time.Since(s.pendingSince) > hangTimeout:
 		problem.Message = "a snapshot is overdue: " + s.dir + " does not respond"
 	default:
 		return nil

@@ -41,12 +41,13 @@ type state struct {
 
 	store       string // the path of a copy of the store
 	storeDigest string
-	sources     []source // the other files
+	files       []stateFile // all files besides the store
 }
 
-// A source is a file of the node that belongs to its state. It may change at any time.
-type source struct {
-	name string // in the backup
+// A stateFile is a file of the node that belongs to its state. It may change at any time.
+type stateFile struct {
+	// name is the file's name in the backup, and path is its location on the host.
+	name string
 	path string
 }
 
@@ -107,7 +108,7 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 	if _, err := os.Stat(manifests); errors.Is(err, fs.ErrNotExist) && manifests != in.ManifestDir() {
 		s.omit(manifests, "the manifest directory does not exist")
 	}
-	s.sources = append(s.sources, source{name: backupInstance, path: in.Path(backupInstance)})
+	s.files = append(s.files, stateFile{name: backupInstance, path: in.Path(backupInstance)})
 	return s, nil
 }
 
@@ -172,7 +173,7 @@ func (s *state) addDir(dir, name string, options stateOptions) error {
 			if err != nil {
 				return err
 			}
-			s.sources = append(s.sources, source{name: filepath.ToSlash(filepath.Join(name, below)), path: path})
+			s.files = append(s.files, stateFile{name: filepath.ToSlash(filepath.Join(name, below)), path: path})
 		}
 		return nil
 	})
@@ -182,11 +183,11 @@ func (s *state) addDir(dir, name string, options stateOptions) error {
 	return nil
 }
 
-// copyFiles writes the content of the sources to w, one after the other, and returns their entries.
+// copyFiles writes the content of s.files to w, one after the other, and returns their entries.
 // It leaves out the files that were removed since they were listed.
 func (s *state) copyFiles(w io.Writer) ([]Entry, error) {
 	var entries []Entry
-	for _, file := range s.sources {
+	for _, file := range s.files {
 		e, err := copyFile(w, file)
 		if errors.Is(err, fs.ErrNotExist) && file.name != backupInstance {
 			continue
@@ -199,7 +200,7 @@ func (s *state) copyFiles(w io.Writer) ([]Entry, error) {
 	return entries, nil
 }
 
-func copyFile(w io.Writer, file source) (Entry, error) {
+func copyFile(w io.Writer, file stateFile) (Entry, error) {
 	f, err := os.Open(file.path)
 	if err != nil {
 		return Entry{}, err
@@ -230,8 +231,8 @@ func (s *state) digest(entries []Entry) string {
 // withContent completes the index, and runs use with a reader of the content of all its files. The
 // checksums come first in a backup, and the node may change a file at any time, so the content is
 // first copied to a temporary file in dir.
-func (s *state) withContent(dir string, room reserve, use func(content io.Reader) error) (err error) {
-	storeEntry, err := copyFile(io.Discard, source{name: backupStore, path: s.store})
+func (s *state) withContent(dir string, reserved reserve, use func(content io.Reader) error) (err error) {
+	storeEntry, err := copyFile(io.Discard, stateFile{name: backupStore, path: s.store})
 	if err != nil {
 		return fmt.Errorf("read the copy of the store: %w", err)
 	}
@@ -241,7 +242,7 @@ func (s *state) withContent(dir string, room reserve, use func(content io.Reader
 	}
 	defer store.Close()
 
-	spool, err := newTempFile(dir, room)
+	spool, err := newTempFile(dir, reserved)
 	if err != nil {
 		return err
 	}

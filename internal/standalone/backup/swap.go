@@ -20,16 +20,19 @@ const planVersion = 1
 // A plan is the content of .restore/plan.json. Writing the plan commits the restore, which the next
 // process completes if necessary. A stage without a plan is garbage.
 type plan struct {
-	Version int      `json:"version"`
-	Paths   []string `json:"paths"` // relative to the root directory; replaced in this order
-	Aside   string   `json:"aside"` // relative to the root directory; receives the replaced files
-	// Retain lists what is moved back from Aside, relative to the root directory.
+	Version int `json:"version"`
+	// Paths are replaced in this order. They are relative to the root directory, as are the paths below.
+	Paths []string `json:"paths"`
+	// Aside is the directory that receives the replaced files.
+	Aside string `json:"aside"`
+	// Retain lists what is moved back from Aside.
 	Retain []string `json:"retain,omitempty"`
 }
 
 // A Stage is the directory in which a restore assembles its files.
 type Stage struct {
-	root string // the node's
+	// root is the node's root directory, and dir is the directory of the stage.
+	root string
 	dir  string
 	// retained are the paths inside the replaced directories that Commit leaves in place.
 	retained []string
@@ -51,8 +54,8 @@ func stageOf(root string) *Stage {
 	return &Stage{root: root, dir: filepath.Join(root, instance.RestoreStage)}
 }
 
-// newTrialStage returns a stage for root in the directory of temporary files. It is never committed.
-func newTrialStage(root string) (*Stage, error) {
+// newDryRunStage returns a stage for root in the directory of temporary files. It is never committed.
+func newDryRunStage(root string) (*Stage, error) {
 	dir, err := os.MkdirTemp("", "holdfast-restore-")
 	if err != nil {
 		return nil, fmt.Errorf("create the staging directory: %w", err)
@@ -69,8 +72,9 @@ func (s *Stage) Path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir, "new"}, elem...)...)
 }
 
-// retain copies a file of the root directory into the stage, if it exists.
-func (s *Stage) retain(path string) error {
+// copyPresent copies a file of the root directory, if it exists, into the stage. The file then survives the
+// restore.
+func (s *Stage) copyPresent(path string) error {
 	data, err := os.ReadFile(filepath.Join(s.root, path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -127,7 +131,9 @@ func Finish(root string) error {
 	}
 
 	for _, path := range p.Paths {
-		if err := swap(s.Path(path), filepath.Join(root, path), filepath.Join(root, p.Aside, path)); err != nil {
+		target := filepath.Join(root, path)
+		aside := filepath.Join(root, p.Aside, path)
+		if err := swap(s.Path(path), target, aside); err != nil {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
@@ -147,7 +153,7 @@ func Finish(root string) error {
 	return s.Discard()
 }
 
-// moveBack moves aside, if it still exists, to path.
+// moveBack moves the file at aside, if it still exists, back to path.
 func moveBack(aside, path string) error {
 	if !exists(aside) {
 		return nil
@@ -158,7 +164,7 @@ func moveBack(aside, path string) error {
 	return os.Rename(aside, path)
 }
 
-// swap moves target to aside and staged to target. It can be repeated after a crash.
+// swap renames target to aside, and then staged to target. It can be repeated after a crash.
 func swap(staged, target, aside string) error {
 	_, err := os.Lstat(staged)
 	if errors.Is(err, fs.ErrNotExist) {

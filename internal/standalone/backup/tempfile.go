@@ -31,26 +31,28 @@ const (
 // a tempFile in the same directory removes it.
 type tempFile struct {
 	*os.File
-	room      reserve
+	reserved  reserve
 	committed bool
 }
 
 // A reserve is the bytes that a backup leaves free on a filesystem.
 type reserve struct {
-	node  uint64 // for the node's store
-	trash uint64 // so that the node does not erase deleted volumes
+	// node is left free for the node's store.
+	node uint64
+	// trash is the free space below which the node would erase the deleted volumes in its trash.
+	trash uint64
 }
 
 // reserveFor returns the reserve for a file in dir, of the node in root.
 func reserveFor(dir, root string, gate *claimdata.Gate) reserve {
-	room := reserve{trash: gate.TrashReserve(dir)}
+	reserved := reserve{trash: gate.TrashReserve(dir)}
 	if isSameFilesystem(dir, root) {
-		room.node = nodeReserve
+		reserved.node = nodeReserve
 	}
-	return room
+	return reserved
 }
 
-func newTempFile(dir string, room reserve) (*tempFile, error) {
+func newTempFile(dir string, reserved reserve) (*tempFile, error) {
 	removeAbandoned(dir)
 	f, err := os.CreateTemp(dir, tempPrefix+"*")
 	if err != nil {
@@ -59,7 +61,7 @@ func newTempFile(dir string, room reserve) (*tempFile, error) {
 	// The lock is shared, because the readers of a database lock the file too. Some network filesystems have
 	// no locks. removeAbandoned cannot lock the file there either, and so leaves it alone.
 	_ = unix.Flock(int(f.Fd()), unix.LOCK_SH)
-	return &tempFile{File: f, room: room}, nil
+	return &tempFile{File: f, reserved: reserved}, nil
 }
 
 // removeAbandoned removes the temporary files in dir that no process uses, as far as it can.
@@ -87,7 +89,7 @@ func removeAbandoned(dir string) {
 }
 
 // writer returns the writer that honours the reserve.
-func (t *tempFile) writer() io.Writer { return reserveWriter{t.File, t.room} }
+func (t *tempFile) writer() io.Writer { return reserveWriter{file: t.File, reserved: t.reserved} }
 
 // commit durably gives the file its final name.
 func (t *tempFile) commit(path string) error {
@@ -111,12 +113,12 @@ func (t *tempFile) remove() error {
 // A reserveWriter fails rather than use the reserved space. It does not embed the file, whose ReadFrom
 // would bypass Write.
 type reserveWriter struct {
-	file *os.File
-	room reserve
+	file     *os.File
+	reserved reserve
 }
 
 func (w reserveWriter) Write(p []byte) (int, error) {
-	if w.room == (reserve{}) {
+	if w.reserved == (reserve{}) {
 		return w.file.Write(p)
 	}
 	var disk unix.Statfs_t
@@ -127,12 +129,12 @@ func (w reserveWriter) Write(p []byte) (int, error) {
 
 	free := disk.Bfree * uint64(disk.Bsize)
 	dir := filepath.Dir(w.file.Name())
-	if w.room.node > 0 && free < w.room.node+uint64(len(p)) {
-		return 0, fmt.Errorf("%s: %w (the last %s are left to the node)", dir, unix.ENOSPC, units.Size(w.room.node))
+	if w.reserved.node > 0 && free < w.reserved.node+uint64(len(p)) {
+		return 0, fmt.Errorf("%s: %w (the last %s are left to the node)", dir, unix.ENOSPC, units.Size(w.reserved.node))
 	}
-	if w.room.trash > 0 && free < w.room.trash+uint64(len(p)) {
+	if w.reserved.trash > 0 && free < w.reserved.trash+uint64(len(p)) {
 		return 0, fmt.Errorf(`%s: %w (with less than %s free, the node would erase the deleted volumes that "holdfast disks" lists as trash: use another disk, or undelete or wipe them)`,
-			dir, unix.ENOSPC, units.Size(w.room.trash))
+			dir, unix.ENOSPC, units.Size(w.reserved.trash))
 	}
 	return w.file.Write(p)
 }

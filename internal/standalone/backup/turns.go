@@ -51,13 +51,16 @@ func awaitLock(ctx context.Context, in *instance.Instance, name string, how int,
 	}
 }
 
-// A yieldingAgent freezes pods only while no command uses claims.
+// A yieldingAgent is how a scheduled backup reaches the agent. It freezes pods only while no command of
+// the operator uses claims.
 type yieldingAgent struct {
 	claimdata.Agent
 	in       *instance.Instance
 	progress claimdata.Progress
 }
 
+// awaitCommands waits until no command uses claims. New commands then wait until the returned lock is
+// closed.
 func (a yieldingAgent) awaitCommands(ctx context.Context) (filelock.Lock, error) {
 	return awaitLock(ctx, a.in, claimsLock, unix.LOCK_EX, func() { a.progress.Step("waiting for another backup, export, import or restore") })
 }

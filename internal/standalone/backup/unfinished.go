@@ -51,6 +51,7 @@ func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source
 	return err
 }
 
+// markFinished removes the record of an unfinished restore of the node, if there is such a record.
 func markFinished(root string) error {
 	err := os.Remove(filepath.Join(root, instance.UnfinishedRestore))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -83,6 +84,7 @@ func markClaimsFinished(root string, plan *claimdata.Plan) error {
 	return editUnfinishedClaims(root, nil, filledClaims(plan))
 }
 
+// filledClaims returns the claims that a plan gives new data, whether or not they have data now.
 func filledClaims(plan *claimdata.Plan) []string {
 	return slices.Concat(plan.Claims(claimdata.Fill), plan.Claims(claimdata.Replace))
 }

@@ -63,7 +63,7 @@ func Upload(ctx context.Context, cfg UploadConfig) (done Uploaded, err error) {
 	u := &upload{UploadConfig: cfg, started: time.Now()}
 	err = withNode(in, func(a access) error {
 		u.access = a
-		u.yields = true
+		u.yieldsToCommands = true
 		return u.run(ctx)
 	})
 	return u.done, err
@@ -76,14 +76,19 @@ type upload struct {
 
 	started time.Time
 	restic  *restic.Client
-	catalog *catalog.Catalog // as of the start of the run, until the maintenance reads it again
+	// catalog is the content of the repository as of the start of the run, until maintain reads it again.
+	catalog *catalog.Catalog
 	// workDir contains the files that outlast the run, and tmpDir the run's temporary files.
 	workDir string
 	tmpDir  string
 
-	state     *state
-	parts     []offsite.Part
-	indexes   map[string]Index // of earlier runs, by snapshot
+	state *state
+	// parts has the result for each claim, host directory and so on, for the status.
+	parts []offsite.Part
+	// indexes caches the indexes of earlier runs, by the ID of the run's snapshot.
+	indexes map[string]Index
+	// hasDrafts indicates that the run has stored a draft (see [claimdata.Draft]), which the retention
+	// removes.
 	hasDrafts bool
 	done      Uploaded
 }
@@ -101,7 +106,7 @@ func (u *upload) run(ctx context.Context) error {
 		status.Since = u.started
 	}
 
-	if err := u.store(ctx); err != nil {
+	if err := u.storeAll(ctx); err != nil {
 		if ctx.Err() == nil {
 			status.Failure = FailureOf(err, u.in)
 			u.saveStatus()
@@ -129,8 +134,8 @@ func (u *upload) saveStatus() {
 	}
 }
 
-// store stores the claims, and last the state that names their snapshots.
-func (u *upload) store(ctx context.Context) error {
+// storeAll stores the volumes and the images, and last the state that names their snapshots.
+func (u *upload) storeAll(ctx context.Context) error {
 	if exists(u.in.Path(instance.UnfinishedRestore)) {
 		return errors.New("a restore of the node is unfinished, so its data may be a mixture: repeat the restore")
 	}
@@ -146,21 +151,21 @@ func (u *upload) store(ctx context.Context) error {
 	}
 
 	u.Progress.Step("copying the store")
-	room := reserve{trash: u.gate.TrashReserve(u.tmpDir)}
-	return u.withStoreCopy(ctx, u.tmpDir, room, func(store string) (err error) {
+	reserved := reserve{trash: u.gate.TrashReserve(u.tmpDir)}
+	return u.withStoreCopy(ctx, u.tmpDir, reserved, func(store string) (err error) {
 		u.state, err = readState(u.in, u.gate, store, stateOptions{})
 		if err != nil {
 			return err
 		}
 		u.addKey()
-		return u.state.withContent(u.tmpDir, room, func(content io.Reader) error {
+		return u.state.withContent(u.tmpDir, reserved, func(content io.Reader) error {
 			if err := u.storeVolumes(ctx); err != nil {
 				return err
 			}
 			if err := u.storeImages(ctx); err != nil {
 				return err
 			}
-			return u.storeState(ctx, content, room)
+			return u.storeState(ctx, content, reserved)
 		})
 	})
 }
@@ -178,7 +183,7 @@ func (u *upload) prepare() (err error) {
 		LowPriority:   u.Scheduled,
 	}
 
-	isDiskFull := u.tmpDir != u.in.Root
+	isDiskFull := u.tmpDir != u.in.Root // tempDir avoids the root directory only if its disk is full.
 	if !isDiskFull {
 		if err := os.MkdirAll(u.workDir, 0o700); err != nil {
 			return err
@@ -206,14 +211,14 @@ func (u *upload) addKey() {
 		u.parts = append(u.parts, offsite.Part{Name: name, Failure: FailureOf(err, u.in)})
 		return
 	}
-	u.state.sources = append(u.state.sources, source{name: instance.KeyFile, path: settings.KeyFile})
+	u.state.files = append(u.state.files, stateFile{name: instance.KeyFile, path: settings.KeyFile})
 }
 
 // storeState completes the run. Its archive is neither compressed nor encrypted, so that restic can
 // deduplicate it.
-func (u *upload) storeState(ctx context.Context, content io.Reader, room reserve) (err error) {
+func (u *upload) storeState(ctx context.Context, content io.Reader, reserved reserve) (err error) {
 	u.Progress.Step("uploading the node's state")
-	file, err := newTempFile(u.tmpDir, room)
+	file, err := newTempFile(u.tmpDir, reserved)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ func (u *upload) storeImages(ctx context.Context) error {
 		return nil
 	}
 	var failure offsite.Failure
+	// While a restored archive of images waits to be loaded, the runtime does not have all images yet.
 	canList := u.running && !exists(u.in.Path(instance.RestoredImages))
 	if canList {
 		err := u.storePresentImages(ctx)
@@ -48,6 +49,8 @@ func (u *upload) storeImages(ctx context.Context) error {
 	return nil
 }
 
+// storePresentImages adds the runtime's pinned images to the run. It reuses an earlier snapshot of the
+// same images, unless the last check of the repository has failed.
 func (u *upload) storePresentImages(ctx context.Context) (err error) {
 	cfg := nodeconfig.RuntimeHost(u.in, slog.New(slog.DiscardHandler), nil)
 	cfg.RuntimeDir, err = runtimehost.FindRuntimeDir()
@@ -91,6 +94,8 @@ func (u *upload) storePresentImages(ctx context.Context) (err error) {
 	return nil
 }
 
+// uploadImages saves the named images to a temporary archive, and stores that archive. size is their total
+// size in bytes.
 func (u *upload) uploadImages(ctx context.Context, host *runtimehost.Host, names []string, size int64) (snapshot string, err error) {
 	spare, err := u.gate.SpareSpace(u.workDir)
 	if err != nil {

@@ -35,7 +35,7 @@ func (u *upload) storeVolumes(ctx context.Context) error {
 			mode, err := u.survey(ctx, session, v)
 			switch {
 			case err != nil:
-				if err := u.fail(ctx, err, v); err != nil {
+				if err := u.recordFailure(ctx, err, v); err != nil {
 					return err
 				}
 			case mode == wellknown.BackupLive:
@@ -59,14 +59,16 @@ func (u *upload) storeVolumes(ctx context.Context) error {
 	})
 
 	for _, o := range others {
-		u.skip(o)
+		u.recordSkipped(o)
 	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, u.gate.Unbound(s.objects))
 	s.omitHostPaths()
 	return err
 }
 
-// survey checks a volume, and returns the value of its annotation.
+// survey checks a volume, and returns its mode of backup: wellknown.BackupExclude for no backup,
+// wellknown.BackupLive for a backup without a freeze, or "" for a backup of one instant. The annotation of
+// a claim sets its mode. A host directory is always live.
 func (u *upload) survey(ctx context.Context, session *claimdata.Session, v *claimdata.Volume) (mode string, _ error) {
 	index := &u.state.index
 	mode = wellknown.BackupLive
@@ -85,14 +87,14 @@ func (u *upload) survey(ctx context.Context, session *claimdata.Session, v *clai
 		return "", errors.New("its restore is unfinished: repeat the restore")
 	}
 
-	inside, err := session.Survey(ctx, v)
+	omittedInside, err := session.Survey(ctx, v)
 	if errors.Is(err, claimdata.ErrNoData) && v.ClaimUID != "" {
 		omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error()}
 		index.Omitted = append(index.Omitted, omission)
-		u.skip(omission)
+		u.recordSkipped(omission)
 		return wellknown.BackupExclude, nil
 	}
-	index.Omitted = append(index.Omitted, inside...)
+	index.Omitted = append(index.Omitted, omittedInside...)
 	return mode, err
 }
 
@@ -117,6 +119,7 @@ func groupByPod(volumes []*claimdata.Volume, claimsOfPods [][]string) (groups []
 	return groups
 }
 
+// storeGroup stores the volumes of a group as of one instant, for which their pods are frozen.
 func (u *upload) storeGroup(ctx context.Context, session *claimdata.Session, group []*claimdata.Volume) error {
 	cfg := claimdata.StoreConfig{Repository: volumeRepository{u}, WorkDir: u.workDir}
 	stored, err := session.Store(ctx, group, cfg)
@@ -128,7 +131,7 @@ func (u *upload) storeGroup(ctx context.Context, session *claimdata.Session, gro
 		stored, err = session.Store(ctx, group, cfg)
 	}
 	if err != nil {
-		return u.fail(ctx, err, group...)
+		return u.recordFailure(ctx, err, group...)
 	}
 	for i, v := range group {
 		u.addVolume(v, stored[i])
@@ -136,6 +139,7 @@ func (u *upload) storeGroup(ctx context.Context, session *claimdata.Session, gro
 	return nil
 }
 
+// storeLive stores a volume while its pods keep running, so its files may be of different instants.
 func (u *upload) storeLive(ctx context.Context, session *claimdata.Session, v *claimdata.Volume) error {
 	_, last, _ := u.catalog.LastWith(u.in.ID, v.Claim, string(v.ClaimUID))
 	stored, err := session.StoreLive(ctx, v, last.Snapshot, volumeRepository{u})
@@ -146,7 +150,7 @@ func (u *upload) storeLive(ctx context.Context, session *claimdata.Session, v *c
 		u.discard(ctx, stored.Snapshot)
 	}
 	if err != nil {
-		return u.fail(ctx, err, v)
+		return u.recordFailure(ctx, err, v)
 	}
 	u.addVolume(v, stored)
 	return nil
@@ -171,16 +175,17 @@ func originOf(v *claimdata.Volume, index Index) string {
 	return fmt.Sprintf("%.4x", digest.Sum(nil))
 }
 
-// skip records a claim whose kind of volume no backup can store, so that the node's status reports it.
-func (u *upload) skip(o claimdata.Omission) {
+// recordSkipped records a claim whose kind of volume no backup can store, so that the node's status
+// reports it.
+func (u *upload) recordSkipped(o claimdata.Omission) {
 	if claim := u.state.objects.Claim(o.Claim); claim != nil {
 		u.parts = append(u.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
 	}
 }
 
-// fail records that volumes could not be stored, and gives the run their last good snapshots instead.
-// It returns an error if the run cannot go on.
-func (u *upload) fail(ctx context.Context, cause error, volumes ...*claimdata.Volume) error {
+// recordFailure records that volumes could not be stored, and gives the run their last good snapshots
+// instead. It returns an error if the run cannot go on.
+func (u *upload) recordFailure(ctx context.Context, cause error, volumes ...*claimdata.Volume) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -65,11 +65,14 @@ func (r *reader) entriesOf(v *claimdata.Volume) claimdata.Stream {
 	return &volumeStream{Reader: damageReader{r.archive}, backup: r, prefix: volumeDir(v.Claim) + "/"}
 }
 
+// A volumeStream is the entries of one volume in a backup's archive. It ends at the first entry whose name
+// lacks prefix.
 type volumeStream struct {
 	io.Reader
 	backup *reader
 	prefix string
-	begun  bool
+	// begun indicates that Next has returned an entry.
+	begun bool
 }
 
 func (s *volumeStream) Next() (*tar.Header, error) {
@@ -78,7 +81,7 @@ func (s *volumeStream) Next() (*tar.Header, error) {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if err != nil || !strings.HasPrefix(h.Name, s.prefix) {
-		s.backup.unread = h
+		s.backup.pushedBack = h
 		if !s.begun {
 			return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, s.prefix)
 		}
@@ -114,8 +117,9 @@ func (r *reader) skipVolume(ctx context.Context, v *claimdata.Volume, progress c
 	return usage, nil
 }
 
-// An exportStream is a tar stream that must have its end marker. A tar.Reader also accepts one that
-// stops after any entry, as when the command that writes it fails.
+// An exportStream is the tar archive that an import reads. The archive must have its end marker. A plain
+// tar.Reader would also accept an archive that stops after any entry, as when the command that writes it
+// fails.
 type exportStream struct {
 	*tar.Reader
 	input *eofReader
@@ -123,7 +127,7 @@ type exportStream struct {
 
 func newExportStream(r io.Reader) exportStream {
 	input := &eofReader{r: bufio.NewReaderSize(r, streamBuffer)}
-	return exportStream{tar.NewReader(input), input}
+	return exportStream{Reader: tar.NewReader(input), input: input}
 }
 
 // Volume implements [claimdata.Source].

@@ -24,7 +24,8 @@ import (
 const (
 	StatePath  = "/holdfast/state.tar"
 	ImagesPath = "/holdfast/images.tar"
-	// DraftDir precedes the path of a draft in its list of paths.
+	// DraftDir precedes the path of a draft in its list of paths. A draft is a snapshot of a volume that
+	// is in use. It is no backup, and only saves the real snapshot from reading the same files again.
 	DraftDir = "/holdfast/drafts"
 )
 
@@ -74,7 +75,8 @@ func StateTags(node, store string) []string {
 
 // A Part is the snapshot of a claim, a host directory or the images that belongs to a run.
 type Part struct {
-	Snapshot string // its ID, or the beginning of it
+	// Snapshot is the ID of the snapshot, or a prefix of that ID.
+	Snapshot string
 	Name     string // NAMESPACE/NAME, an absolute path, or ImagesName
 	// Identity is the UID of a claim, or a digest of the images.
 	Identity string
@@ -93,11 +95,12 @@ func short(id string) string { return id[:min(len(id), shortID)] }
 
 // A Run is a complete scheduled backup.
 type Run struct {
-	restic.Snapshot // of its state
-	Node            string
-	Store           string // the UID of the node's store, which is new after "restore --empty"
-	Number          int
-	Parts           []Part
+	// Snapshot is the snapshot of the node's state, with which the run ends.
+	restic.Snapshot
+	Node   string // the node's ID
+	Store  string // the UID of the node's store, which is new after "restore --empty"
+	Number int
+	Parts  []Part
 }
 
 // AllTags returns the tags of the run's state.
@@ -124,6 +127,7 @@ func (r Run) Part(name string) (Part, bool) {
 	return r.Parts[i], true
 }
 
+// parseRun is the inverse of [Run.AllTags].
 func parseRun(s restic.Snapshot) Run {
 	r := Run{Snapshot: s}
 	for _, tag := range s.Tags {
@@ -148,8 +152,8 @@ func parseRun(s restic.Snapshot) Run {
 
 // A Catalog is the content of a repository.
 type Catalog struct {
-	runs      []Run // the highest number first
-	snapshots map[string]restic.Snapshot
+	runs      []Run                      // the highest number first
+	snapshots map[string]restic.Snapshot // by short ID
 }
 
 // New returns the catalog of the snapshots that have Tag.

@@ -25,9 +25,13 @@ type Query struct {
 // Choose returns the run to restore, and the newer runs that it has passed over because some of their
 // snapshots no longer exist.
 //
-// It never guesses between lineages, because the newer lineage may well be the empty one. These have
-// different lineages: the nodes that share a repository, a node and its blank replacement, a store and the
-// empty store that followed it, and two claims that had the same name.
+// A lineage is a series of runs that back up the same data. Choose never guesses between lineages, because
+// the newer lineage may well be empty. Each of these pairs has two lineages:
+//
+//   - two nodes that share a repository;
+//   - a node and its blank replacement;
+//   - a store and the empty store that followed it;
+//   - two claims that had the same name.
 func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	candidates, err := c.matching(q)
 	if err != nil {
@@ -101,6 +105,8 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 	return matching, nil
 }
 
+// newestOfEachLineage returns the first run of each lineage among runs, which are sorted newest first. If
+// the query names claims, only the identities of those claims define a lineage.
 func (q Query) newestOfEachLineage(runs []Run) (heads []Run) {
 	seen := sets.New[string]()
 	for _, r := range runs {
@@ -120,6 +126,7 @@ func (q Query) newestOfEachLineage(runs []Run) (heads []Run) {
 	return heads
 }
 
+// isComplete reports whether the repository still has each snapshot of the run that the query needs.
 func (c *Catalog) isComplete(r Run, q Query) bool {
 	for _, p := range r.Parts {
 		isNeeded := !slices.Contains(q.Except, p.Name)

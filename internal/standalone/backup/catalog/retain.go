@@ -10,11 +10,11 @@ import (
 // policy would remove of the node's states and, separately, of each claim. These snapshots are retained in
 // spite of that policy:
 //
-//   - the newest runs, as many as last, whatever their times;
+//   - the newest runs, as many as keepLast, whatever their times;
 //   - the parts of each run that is retained, so that the node can be restored as of that run;
 //   - the last backup of a volume before its data may have been replaced or lost; see [Catalog.Superseded];
 //   - one run for each part that is retained, because only a run has the description that a restore needs.
-func (c *Catalog) Removable(node string, expired []string, last int) []string {
+func (c *Catalog) Removable(node string, expired []string, keepLast int) []string {
 	remove := sets.New[string]()
 	for _, id := range expired {
 		remove.Insert(short(id))
@@ -24,7 +24,7 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 	runs := c.Runs(node)
 	described := sets.New[string]() // the parts that a retained run describes
 	for i, r := range runs {
-		if i < last {
+		if i < keepLast {
 			remove.Delete(short(r.ID))
 		}
 		if remove.Has(short(r.ID)) {
@@ -82,7 +82,8 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 	return append(states, parts...)
 }
 
-// maxSuperseded bounds what is retained of a volume that is replaced or emptied as a matter of routine.
+// maxSuperseded is the most runs that [Catalog.Superseded] returns. It bounds the backups that are
+// retained of a volume that is routinely replaced or emptied.
 const maxSuperseded = 3
 
 // Superseded returns the earlier runs after which the data of a part may have been replaced or lost, the
@@ -95,8 +96,8 @@ func (c *Catalog) Superseded(run Run, part Part) (runs []Run) {
 		if !isEarlierBackup || !c.Has(p.Snapshot) {
 			continue
 		}
-		isDiscontinued := p.Origin != later.Origin || c.IsEmpty(later.Snapshot)
-		if isDiscontinued && !c.IsEmpty(p.Snapshot) {
+		wasReplacedOrEmptied := p.Origin != later.Origin || c.IsEmpty(later.Snapshot)
+		if wasReplacedOrEmptied && !c.IsEmpty(p.Snapshot) {
 			runs = append(runs, r)
 		}
 		later = p

@@ -25,7 +25,7 @@ const reportInterval = 2 * time.Second
 
 var errAgentExited = errors.New("the agent has exited: run the command again once the node is ready")
 
-// A Client is the command's side. It implements [claimdata.Agent].
+// A Client is the command's side of the protocol. It implements [claimdata.Agent].
 type Client struct{ Instance *instance.Instance }
 
 // Freeze denies the pods of the running node access to claims while use runs, and passes use the names of
@@ -45,6 +45,8 @@ func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	// The agent's second response either confirms that the freeze has lasted, or reports why it has ended
+	// early.
 	ended := make(chan error, 1)
 	go func() {
 		_, err := s.receive()
@@ -63,7 +65,8 @@ func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(
 	stopReports()
 	reporter.Wait()
 
-	_ = s.conn.CloseWrite() // receive reports a broken connection
+	// Closing the sending side ends the request. If that fails, receive reports the broken connection.
+	_ = s.conn.CloseWrite()
 	if err := <-ended; err != nil {
 		return err
 	}
@@ -105,6 +108,7 @@ type session struct {
 	pods      []Pod
 }
 
+// open sends a request to the agent, and waits until the agent grants it.
 func open(ctx context.Context, in *instance.Instance, r request) (*session, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket(in))
 	if err != nil {
@@ -118,7 +122,7 @@ func open(ctx context.Context, in *instance.Instance, r request) (*session, erro
 	if err = json.NewEncoder(conn).Encode(r); err == nil {
 		s.pods, err = s.receive()
 	}
-	if !stop() {
+	if !stop() { // ctx is done, and the connection is being closed.
 		return nil, context.Cause(ctx)
 	}
 	if err != nil {
@@ -130,6 +134,7 @@ func open(ctx context.Context, in *instance.Instance, r request) (*session, erro
 
 func (s *session) close() { _ = s.conn.Close() } // nothing is buffered
 
+// receive reads the agent's next response, and returns the frozen pods that the response names.
 func (s *session) receive() ([]Pod, error) {
 	var r response
 	err := s.responses.Decode(&r)

@@ -77,7 +77,7 @@ type ServerConfig struct {
 	Log     *slog.Logger
 }
 
-// A Server is the agent's side. Its methods are safe for concurrent use.
+// A Server is the agent's side of the protocol. Its methods are safe for concurrent use.
 type Server struct {
 	cfg ServerConfig
 
@@ -140,7 +140,8 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// quietAttempts covers the start of the container runtime, which knows the cgroup driver.
+// quietAttempts is the number of attempts that may fail before Run logs a warning. They outlast the start
+// of the container runtime, without which the cgroup driver is unknown.
 const quietAttempts = 10
 
 func (s *Server) listenAndServe(ctx context.Context) error {
@@ -154,7 +155,8 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 	}
 	closeListener := func() { _ = listener.Close() } // nothing is buffered
 	defer closeListener()
-	defer context.AfterFunc(ctx, closeListener)()
+	stop := context.AfterFunc(ctx, closeListener)
+	defer stop()
 	if err := os.Chmod(path, 0o600); err != nil {
 		return err
 	}
@@ -188,8 +190,9 @@ func (s *Server) serve(ctx context.Context, conn *net.UnixConn) {
 
 // A command is the other end of a connection.
 type command struct {
-	conn     net.Conn
-	progress notify.Signal // notified for each report
+	conn net.Conn
+	// progress is notified whenever the command reports progress.
+	progress notify.Signal
 	closed   chan struct{} // closed by watch when the command has ended its request
 }
 
@@ -269,7 +272,7 @@ func (s *Server) protect(ctx context.Context, c *command, r freezer.Request) err
 	err := s.cfg.Freezer.WithLock(ctx, r, func(ctx context.Context, frozen []*v1.Pod) {
 		var granted response
 		for _, pod := range frozen {
-			granted.Pods = append(granted.Pods, Pod{pod.Name, pod.UID})
+			granted.Pods = append(granted.Pods, Pod{Name: pod.Name, UID: pod.UID})
 		}
 		if len(frozen) > 0 {
 			endTracking := s.trackFreeze(r.Claim, granted.Pods)
@@ -278,6 +281,7 @@ func (s *Server) protect(ctx context.Context, c *command, r freezer.Request) err
 			errStall = c.waitWhileBusy(ctx)
 			return
 		}
+		// No pod is frozen, so the command may take as long as it needs.
 		c.send(granted)
 		c.wait(ctx)
 		if r.Exclusive {
@@ -296,7 +300,7 @@ func (s *Server) refresh(ctx context.Context) {
 
 // removeAfterwards removes a scratch directory once its command has ended.
 func removeAfterwards(ctx context.Context, c *command, dir string) error {
-	c.send(response{})
+	c.send(response{}) // This grants the request.
 	c.wait(ctx)
 	if ctx.Err() != nil {
 		return ctx.Err()

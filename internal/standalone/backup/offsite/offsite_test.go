@@ -53,8 +53,8 @@ func TestNextRun(t *testing.T) {
 
 func TestProblems(t *testing.T) {
 	failure := Failure{Message: "cause"}
-	idle := attempts{since: ago(Week), started: ago(time.Hour), ended: ago(time.Hour)}
-	running := attempts{since: ago(Week), started: ago(5 * time.Hour)}
+	idle := attempts{agentStart: ago(Week), started: ago(time.Hour), ended: ago(time.Hour)}
+	running := attempts{agentStart: ago(Week), started: ago(5 * time.Hour)}
 	checked := Task{Attempted: ago(Day)}
 	lacksClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Failure: failure}}}
 	skipsClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Skipped: "it is on NFS"}}}
@@ -66,8 +66,8 @@ func TestProblems(t *testing.T) {
 		want   string
 	}{
 		{"healthy", Status{Succeeded: ago(time.Hour), Check: checked}, idle, nil, ""},
-		{"just configured", Status{}, attempts{since: now}, nil, ""},
-		{"just switched on", Status{Succeeded: ago(Week), Check: checked}, attempts{since: ago(time.Minute)}, nil, ""},
+		{"just configured", Status{}, attempts{agentStart: now}, nil, ""},
+		{"just switched on", Status{Succeeded: ago(Week), Check: checked}, attempts{agentStart: ago(time.Minute)}, nil, ""},
 		{"one failure", Status{Succeeded: ago(time.Hour), Check: checked, Failure: failure}, idle, nil, "BackupFailed warning"},
 		{"two runs are missing", Status{Succeeded: ago(3 * time.Hour), Check: checked, Failure: failure}, idle, nil, "BackupOverdue error"},
 		{"it has never worked", Status{Since: ago(Day), Failure: failure}, idle, nil, "BackupOverdue error"},

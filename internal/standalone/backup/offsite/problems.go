@@ -25,6 +25,8 @@ func (s *Scheduler) Problems(claims []*v1.PersistentVolumeClaim) []health.Proble
 	return problems(s.cfg.Schedule, status, last, claims, time.Now())
 }
 
+// problems derives the problems from the recorded status, and from last, which is what the agent itself
+// knows.
 func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1.PersistentVolumeClaim, now time.Time) []health.Problem {
 	host := health.Object{Kind: "Host"}
 	all := runProblems(schedule, status, last, now)
@@ -39,7 +41,7 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 			Field:    p.Name,
 			Hint:     p.Failure.Hint,
 		}
-		if p.UID != "" {
+		if p.UID != "" { // The part is a claim.
 			i := slices.IndexFunc(claims, func(c *v1.PersistentVolumeClaim) bool { return string(c.UID) == p.UID })
 			if i < 0 || !needsBackup(claims[i]) {
 				continue
@@ -68,8 +70,10 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 		})
 	}
 
-	unchecked := status.Succeeded.Sub(cmp.Or(status.Check.Attempted, status.Since))
-	if unchecked > 2*Week && !last.ended.IsZero() {
+	lastCheck := cmp.Or(status.Check.Attempted, status.Since)
+	uncheckedFor := status.Succeeded.Sub(lastCheck)
+	hasRunEnded := !last.ended.IsZero()
+	if uncheckedFor > 2*Week && hasRunEnded {
 		all = append(all, health.Problem{
 			Code:     health.BackupCheckFailed,
 			Severity: health.Warning,
@@ -97,13 +101,14 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 	isRunning := !last.started.IsZero() && last.ended.IsZero()
 	reference := status.Succeeded
 	if reference.IsZero() {
-		reference = cmp.Or(status.Since, last.since)
+		reference = cmp.Or(status.Since, last.agentStart)
 	}
 
-	deadline := schedule.Next(schedule.Next(reference.Local()))
+	firstDue := schedule.Next(reference.Local())
+	deadline := schedule.Next(firstDue)
 	isOverdue := now.After(deadline)
 	if !hasFailed {
-		hasHadTime := now.Sub(last.since) > catchUpTime
+		hasHadTime := now.Sub(last.agentStart) > catchUpTime
 		isOverdue = hasHadTime && now.After(deadline.Add(catchUpTime))
 	}
 
@@ -137,6 +142,7 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 	return []health.Problem{p}
 }
 
+// lastGood describes the last successful backup, for a message.
 func lastGood(at time.Time) string {
 	if at.IsZero() {
 		return "there is no good one yet"
@@ -168,7 +174,7 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 	}
 	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
 	for _, p := range status.Parts {
-		if strings.HasPrefix(p.Name, "/") {
+		if strings.HasPrefix(p.Name, "/") { // The part is a host directory.
 			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: wellknown.BackupLive, Last: p.Time})
 		}
 	}

@@ -41,7 +41,8 @@ type SchedulerConfig struct {
 	Log        *slog.Logger
 }
 
-// A Scheduler starts the runs. Its methods are safe for concurrent use.
+// A Scheduler starts the runs. A run is one scheduled backup, in a process of its own. The methods of a
+// Scheduler are safe for concurrent use.
 type Scheduler struct {
 	cfg SchedulerConfig
 
@@ -51,17 +52,22 @@ type Scheduler struct {
 
 // attempts is what the agent knows of its runs, even if they could not record their status.
 type attempts struct {
-	since     time.Time // the start of the agent
-	started   time.Time // of the last run
-	ended     time.Time // zero while it runs
-	succeeded time.Time // the start of the last run that exited with 0
-	failures  int       // since then
-	err       string    // of the last run that has ended
+	// agentStart is when this agent started.
+	agentStart time.Time
+	// started and ended are the times of the last run. ended is zero while that run is in progress.
+	started time.Time
+	ended   time.Time
+	// succeeded is the start of the last run that exited with 0.
+	succeeded time.Time
+	// failures counts the runs that have failed since then.
+	failures int
+	// err is the message of the last run that has failed.
+	err string
 }
 
 // NewScheduler returns a Scheduler. Call Run to start it.
 func NewScheduler(cfg SchedulerConfig) *Scheduler {
-	return &Scheduler{cfg: cfg, last: attempts{since: time.Now()}}
+	return &Scheduler{cfg: cfg, last: attempts{agentStart: time.Now()}}
 }
 
 // Run starts each run when it is due, until ctx is done. A run that was missed is due at once.
@@ -72,7 +78,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	defer runtime.UnlockOSThread()
 
 	first := s.cfg.Schedule.Next(time.Now())
-	delay := min(s.cfg.Schedule.Next(first).Sub(first), clockInterval)
+	period := s.cfg.Schedule.Next(first).Sub(first)
+	delay := min(period, clockInterval)
 	for retry.Sleep(ctx, delay) {
 		status, last := s.state()
 		due := nextRun(s.cfg.Schedule, status, last, time.Now())
@@ -113,11 +120,11 @@ func nextRun(schedule cron.Schedule, status Status, last attempts, now time.Time
 		if last.ended.After(now) {
 			return now // the clock was set back
 		}
-		again := last.ended.Add(retry.Backoff(last.failures, firstBackoff, maxBackoff))
-		if regular := schedule.Next(last.ended); regular.Before(again) {
+		retryAt := last.ended.Add(retry.Backoff(last.failures, firstBackoff, maxBackoff))
+		if regular := schedule.Next(last.ended); regular.Before(retryAt) {
 			return regular
 		}
-		return again
+		return retryAt
 	}
 	if status.Succeeded.IsZero() || status.Succeeded.After(now) {
 		return now
@@ -139,6 +146,7 @@ func (s *Scheduler) attempt(ctx context.Context) {
 	s.last.ended = time.Now().Round(0)
 	switch {
 	case ctx.Err() != nil:
+		// The agent is stopping, and has interrupted the run.
 	case err == nil:
 		s.cfg.Log.Info("the scheduled backup has finished", "duration", s.last.ended.Sub(started).Round(time.Millisecond))
 		s.last.succeeded = started

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Status is what the runs to one repository have achieved. It is disposable: without it, the next run
-// is due at once.
+// Status is what the runs, or scheduled backups, to one repository have achieved. It is disposable:
+// without it, the next run is due at once.
 type Status struct {
 	Repository string `json:"repository"`
 	// Since is the start of the first run. Succeeded is the start of the last run that stored the node's
@@ -42,7 +42,8 @@ type Failure struct {
 // A Part is a claim, a host directory, the images or the key file, as of the last run that succeeded.
 type Part struct {
 	Name string `json:"name"`
-	UID  string `json:"uid,omitempty"` // of a claim
+	// UID is set only for a claim.
+	UID string `json:"uid,omitempty"`
 	// Time is the instant of its last good backup, or zero.
 	Time    time.Time `json:"time,omitzero"`
 	Failure Failure   `json:"failure,omitzero"`
@@ -50,11 +51,12 @@ type Part struct {
 	Skipped string `json:"skipped,omitempty"`
 }
 
-// A Task is work that only some runs do.
+// A Task is the status of work that only some runs do: the check of the repository, or the retention.
 type Task struct {
 	Attempted time.Time `json:"attempted,omitzero"`
 	Succeeded time.Time `json:"succeeded,omitzero"`
-	Failure   Failure   `json:"failure,omitzero"` // of the last attempt
+	// Failure is the error of the last attempt, if that attempt has failed.
+	Failure Failure `json:"failure,omitzero"`
 }
 
 // The periods of the tasks. A failed check is repeated daily.

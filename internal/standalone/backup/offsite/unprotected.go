@@ -58,7 +58,7 @@ func nameOf(claim *v1.PersistentVolumeClaim) string { return claim.Namespace + "
 // day and have not been copied for a week. copies is called only if there is a claim of that age.
 func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetrics, copies func() Copies, now time.Time) []health.Problem {
 	const emptyDirectory = 4096 // bytes
-	old := slices.DeleteFunc(slices.Clone(claims), func(claim *v1.PersistentVolumeClaim) bool {
+	candidates := slices.DeleteFunc(slices.Clone(claims), func(claim *v1.PersistentVolumeClaim) bool {
 		isEmpty := slices.ContainsFunc(usage, func(m v1alpha1.VolumeMetrics) bool {
 			isOfClaim := m.Namespace == claim.Namespace && m.Name == claim.Name
 			return isOfClaim && m.UsedBytes != nil && *m.UsedBytes <= emptyDirectory
@@ -66,13 +66,13 @@ func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetr
 		isNew := now.Sub(claim.CreationTimestamp.Time) < Day
 		return !needsBackup(claim) || isEmpty || isNew
 	})
-	if len(old) == 0 {
+	if len(candidates) == 0 {
 		return nil
 	}
 
 	copied := copies()
 	var names []string
-	for _, claim := range old {
+	for _, claim := range candidates {
 		if now.Sub(copied[claim.UID]).Abs() > Week {
 			names = append(names, nameOf(claim))
 		}

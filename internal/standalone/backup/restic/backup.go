@@ -13,13 +13,13 @@ import (
 type Backup struct {
 	// Path is the absolute path that the data has in the snapshot.
 	Path string
-	// Mount is a directory, as a mount that is attached nowhere. If it is nil, the data is File, from
-	// its present offset.
+	// Mount is the directory to store, as a detached mount: a file descriptor of a mount that is attached
+	// nowhere. If Mount is nil, the data is the content of File, from its present offset.
 	Mount *os.File
 	File  *os.File
-	// DraftDir, if set, precedes Path in the snapshot's list of paths, but not in its tree. Such a draft is
-	// never the latest snapshot of Path, but it can be the parent of a later snapshot. It is stored even if
-	// some files are unreadable.
+	// DraftDir, if set, makes the snapshot a draft, which only serves as the parent of a later snapshot.
+	// DraftDir precedes Path in the snapshot's list of paths, but not in its tree, so a draft is never the
+	// latest snapshot of Path. A draft is stored even if some files are unreadable.
 	DraftDir string
 
 	Host string
@@ -47,7 +47,8 @@ type Stored struct {
 func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	var stored Stored
 	counter := progressCounter{report: b.Progress}
-	call := call{args: b.args(), stdin: b.File, strict: b.DraftDir == ""}
+	isDraft := b.DraftDir != ""
+	call := call{args: b.args(), stdin: b.File, strict: !isDraft}
 	call.stdout = &lineWriter{handle: func(line []byte) {
 		var event struct {
 			Stored
@@ -56,7 +57,7 @@ func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 		if json.Unmarshal(line, &event) != nil {
 			return
 		}
-		counter.reach(event.Done)
+		counter.setTotal(event.Done)
 		if event.Snapshot != "" {
 			stored = event.Stored
 		}
@@ -66,7 +67,7 @@ func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	}
 
 	err := c.run(ctx, call)
-	if b.DraftDir != "" && errors.Is(err, ErrFile) {
+	if isDraft && errors.Is(err, ErrFile) {
 		err = nil
 	}
 	if err == nil && stored.Snapshot == "" {
@@ -91,18 +92,18 @@ func (b Backup) args() []string {
 		args = append(args, "--ignore-inode")
 	}
 	for _, omitted := range b.Omit {
-		args = append(args, "--exclude", literal(path.Join(b.DraftDir+b.Path, omitted)))
+		args = append(args, "--exclude", escapePattern(path.Join(b.DraftDir+b.Path, omitted)))
 	}
 	if b.OmitName != "" {
-		args = append(args, "--exclude", literal(b.OmitName))
+		args = append(args, "--exclude", escapePattern(b.OmitName))
 	}
 	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
 	// paths.
 	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
 }
 
-// literal returns the pattern that matches only text.
-func literal(text string) string {
+// escapePattern returns the pattern that matches only text.
+func escapePattern(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(text)
 }
 
@@ -112,7 +113,7 @@ type progressCounter struct {
 	done   int64
 }
 
-func (p *progressCounter) reach(total int64) {
+func (p *progressCounter) setTotal(total int64) {
 	if p.report != nil && total > p.done {
 		p.report(total - p.done)
 		p.done = total

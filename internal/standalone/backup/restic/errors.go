@@ -23,8 +23,9 @@ var (
 
 // An Error is a failure of restic.
 type Error struct {
-	Cause   error  // nil if it is none of the known causes
-	Message string // restic's own, in one line and without credentials
+	Cause error // nil if it is none of the known causes
+	// Message is restic's own message, in one line and without credentials.
+	Message string
 }
 
 func (e *Error) Error() string {
@@ -62,14 +63,19 @@ func causeOf(message string) error {
 
 // messages collects what restic writes to standard error, and ends a call that cannot succeed.
 type messages struct {
+	// maxRetries and strict are as in [call].
 	maxRetries int
 	strict     bool
-	secrets    []string
-	abort      func()
+	// secrets are the credentials to redact.
+	secrets []string
+	// abort kills restic.
+	abort func()
 
+	// retries counts the requests that restic has repeated.
 	retries int
-	recent  []string
-	fatal   *Error // why the call was aborted
+	// recent has the last messages, at most maxRecent.
+	recent []string
+	fatal  *Error // why the call was aborted
 	// unremoved is the message about a snapshot that the storage has not deleted. restic exits with 0 in that
 	// case.
 	unremoved string
@@ -80,6 +86,7 @@ const (
 	maxMessageLength = 600
 )
 
+// add handles one line of standard error, which is JSON or plain text.
 func (m *messages) add(line []byte) {
 	var event struct {
 		Type    string `json:"message_type"`
@@ -108,14 +115,14 @@ func (m *messages) add(line []byte) {
 		_, reason, _ = strings.Cut(reason, ": ")
 		cause := causeOf(reason)
 		if errors.Is(cause, ErrFull) || m.retries == m.maxRetries {
-			m.end(&Error{Cause: cause, Message: reason})
+			m.abortWith(&Error{Cause: cause, Message: reason})
 		}
 	case strings.HasPrefix(text, "unable to remove snapshot"):
 		m.unremoved = strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")
 	case m.strict && event.Type == "error" && strings.Contains(text, "no space left"):
-		m.end(&Error{Cause: ErrFull, Message: text})
+		m.abortWith(&Error{Cause: ErrFull, Message: text})
 	case m.strict && event.Type == "error":
-		m.end(&Error{Cause: ErrFile, Message: text})
+		m.abortWith(&Error{Cause: ErrFile, Message: text})
 	}
 }
 
@@ -124,7 +131,7 @@ func isStackFrame(line []byte) bool { return stackFrame.Match(line) }
 
 var stackFrame = regexp.MustCompile(`^(\t.*\.(go|s):\d+|(github\.com|golang\.org)/\S+|(main|runtime)\.\S+)$`)
 
-func (m *messages) end(cause *Error) {
+func (m *messages) abortWith(cause *Error) {
 	m.abort()
 	m.fatal = cause
 }
@@ -143,6 +150,7 @@ func (m *messages) clean(text string) string {
 	return text
 }
 
+// failure returns the error of a restic that was aborted, or has exited with a failure.
 func (m *messages) failure(exit *exec.ExitError) *Error {
 	if m.fatal != nil {
 		return m.fatal

@@ -51,23 +51,27 @@ func (c *Client) setHostname() error {
 	return nil
 }
 
+// A lock is one lock of a repository. Its exported fields are the output of "restic cat lock".
 type lock struct {
 	Time      time.Time `json:"time"`
 	Hostname  string    `json:"hostname"`
 	Exclusive bool      `json:"exclusive"`
 	PID       int       `json:"pid"`
 
-	owner     owner
-	firstSeen time.Time // by this node's clock
+	owner owner
+	// firstSeen is when this node first saw the lock, by its own clock.
+	firstSeen time.Time
 }
 
 // An owner is what is known of the process that has created a lock.
 type owner int
 
 const (
-	ownerMayRun owner = iota // it runs, or is on another host
+	// ownerMayRun means that the process runs, or is on another host.
+	ownerMayRun owner = iota
 	ownerExited
-	ownerReplaced // it has exited and another process has its ID, as after a reboot
+	// ownerReplaced means that the process has exited and another process has its ID, as after a reboot.
+	ownerReplaced
 )
 
 func (c *Client) ownerOf(l lock) owner {

@@ -69,7 +69,7 @@ func (c *Client) Restore(ctx context.Context, snapshot, path, dir string, progre
 			Done int64 `json:"bytes_restored"`
 		}
 		if json.Unmarshal(line, &event) == nil {
-			counter.reach(event.Done)
+			counter.setTotal(event.Done)
 		}
 	}
 	args := []string{"restore", "--no-lock", "--json", "--sparse", "--target", dir, snapshot + ":" + path}

@@ -57,10 +57,11 @@ type Config struct {
 
 // A Client runs restic.
 type Client struct {
-	cfg      Config
-	env      []string
-	secrets  []string
-	hostname string // that restic sees; "" for the host's
+	cfg     Config
+	env     []string
+	secrets []string // the credentials in env
+	// hostname is the host name that restic sees, or "" for the real name; see lockHostname.
+	hostname string
 }
 
 // New checks and reads the files of cfg.
@@ -124,7 +125,8 @@ type call struct {
 	stdout io.Writer
 	// view, if set, is the filesystem that restic sees.
 	view *view
-	// maxRetries ends the call once restic has repeated that many requests. With 0, it goes on for 15 minutes.
+	// maxRetries ends the call once restic has repeated that many requests. With 0, restic retries for 15
+	// minutes.
 	maxRetries int
 	// strict kills restic at the first file that it cannot store, before it saves a snapshot.
 	strict bool
@@ -140,7 +142,8 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 		flags = append(flags, "--limit-upload", strconv.FormatInt(kibibytes, 10))
 	}
 
-	cmd := exec.CommandContext(ctx, c.cfg.Binary, slices.Concat(args[:1], flags, args[1:])...)
+	withFlags := slices.Concat(args[:1], flags, args[1:]) // The flags follow the name of the subcommand.
+	cmd := exec.CommandContext(ctx, c.cfg.Binary, withFlags...)
 	// restic stores times as text, which drops the seconds from the offsets of some time zones.
 	cmd.Env = append(slices.Clone(c.env), "TZ=UTC", "RESTIC_PROGRESS_FPS=2")
 	if c.cfg.TempDir != "" {
@@ -237,7 +240,7 @@ func lowerPriority() {
 		// With the lowest priority, or in the idle class of I/O, a busy host would starve the backup.
 		niceness   = 10
 		ioPriority = 2<<13 | 7 // best effort, lowest level
-		ofThread   = 1
+		ofThread   = 1         // IOPRIO_WHO_PROCESS
 	)
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceness)
 	_, _, _ = unix.Syscall(unix.SYS_IOPRIO_SET, ofThread, 0, ioPriority)

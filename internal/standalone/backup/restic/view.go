@@ -14,9 +14,12 @@ import (
 // A view shows restic the host's files, and one more mount at a path that the host does not have. restic
 // records the path at which it finds files, which must not depend on where they are stored.
 type view struct {
-	mount *os.File // attached nowhere
-	at    string   // absolute
-	cwd   string   // at, or one of its ancestors
+	// mount is the additional mount, which is attached nowhere yet.
+	mount *os.File
+	// at is the absolute path at which restic sees the mount.
+	at string
+	// cwd is restic's working directory. It is the path at, or an ancestor of that path.
+	cwd string
 }
 
 // enter builds the view in a mount namespace of the calling thread, and makes it the root directory of cmd.
@@ -76,6 +79,8 @@ func (v *view) mirror(dir, root string) error {
 	return nil
 }
 
+// mirrorEntry makes the entry from appear at the path to: a symlink as a copy, and anything else as a bind
+// mount.
 func mirrorEntry(from, to string, kind fs.FileMode) (err error) {
 	switch kind {
 	case fs.ModeSymlink:

@@ -15,9 +15,9 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// EditVolumes passes each PersistentVolume of the database at path to edit, which reports whether it
-// has changed it. A changed object retains its resource version, so no client may have seen the
-// database.
+// EditVolumes passes each PersistentVolume of the database at path to edit, which reports whether it has
+// changed the object. A changed object retains its resource version, so the caller must ensure that no
+// client has read from this database yet.
 func EditVolumes(path string, edit func(*corev1.PersistentVolume) (changed bool)) error {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: lockTimeout})
 	if err != nil {

@@ -21,7 +21,7 @@ func writableHostPaths(value []byte) (paths []string) {
 	}
 	spec := podSpecOf(object)
 	for _, v := range spec.Volumes {
-		if v.HostPath != nil && holdsData(v.HostPath) && isWritten(spec, v.Name) {
+		if v.HostPath != nil && isPersistent(v.HostPath) && isMountedWritable(spec, v.Name) {
 			paths = append(paths, path.Clean(v.HostPath.Path))
 		}
 	}
@@ -45,8 +45,8 @@ func podSpecOf(object runtime.Object) corev1.PodSpec {
 	}
 }
 
-// holdsData reports whether a volume is a file or a directory that survives a reboot.
-func holdsData(source *corev1.HostPathVolumeSource) bool {
+// isPersistent reports whether a volume is a file or a directory that survives a reboot.
+func isPersistent(source *corev1.HostPathVolumeSource) bool {
 	special := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev, corev1.HostPathBlockDev}
 	if slices.Contains(special, ptr.Deref(source.Type, corev1.HostPathUnset)) {
 		return false
@@ -59,7 +59,7 @@ func holdsData(source *corev1.HostPathVolumeSource) bool {
 	return true
 }
 
-func isWritten(spec corev1.PodSpec, volume string) bool {
+func isMountedWritable(spec corev1.PodSpec, volume string) bool {
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for _, mount := range c.VolumeMounts {
 			if mount.Name == volume && !mount.ReadOnly {

@@ -79,6 +79,7 @@ func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue)
 		return errors.New("the database has no bucket of keys")
 	}
 	seen := map[string]bool{}
+	// The bucket is ordered by revision. Reading it backwards finds each key's latest revision first.
 	cursor := bucket.Cursor()
 	for revision, value := cursor.Last(); revision != nil; revision, value = cursor.Prev() {
 		kv := new(mvccpb.KeyValue)
@@ -130,8 +131,8 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	content := kv.Value
 	switch resource {
 	case "events", "leases", "masterleases", "csistoragecapacities", "resourceslices":
-		return nil
-	case "minions":
+		return nil // These objects change on an idle node too, so the digest omits them.
+	case "minions": // Kubernetes stores Nodes under this name.
 		content, err = nodeSettings(kv.Value)
 	case "pods", "deployments", "statefulsets", "daemonsets", "cronjobs":
 		s.HostPaths = append(s.HostPaths, writableHostPaths(kv.Value)...)
