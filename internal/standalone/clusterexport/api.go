@@ -97,8 +97,10 @@ func (c *Client) storedResources(apiServices []*object) (map[schema.GroupResourc
 			return nil, fmt.Errorf("discover the API's resources: %w", err)
 		}
 		for _, r := range list.APIResources {
-			stored := slices.Contains(r.Verbs, "list") && slices.Contains(r.Verbs, "create") && !strings.Contains(r.Name, "/")
-			if stored && !aggregated(gv) && !isRuntimeState(gv.WithKind(r.Kind).GroupKind().String()) {
+			isSubresource := strings.Contains(r.Name, "/")
+			isStored := slices.Contains(r.Verbs, "list") && slices.Contains(r.Verbs, "create") && !isSubresource
+			kind := gv.WithKind(r.Kind).GroupKind().String()
+			if isStored && !aggregated(gv) && !isRuntimeState(kind) {
 				resources[gv.WithResource(r.Name).GroupResource()] = gv.Version
 			}
 		}
@@ -106,7 +108,8 @@ func (c *Client) storedResources(apiServices []*object) (map[schema.GroupResourc
 	return resources, nil
 }
 
-// servedStorageVersion returns "" if the definition's objects cannot be read in their storage version.
+// servedStorageVersion returns the version in which the objects of a CustomResourceDefinition are stored.
+// It returns "" if the API does not serve that version.
 func servedStorageVersion(crd *object) (name string) {
 	established := slices.ContainsFunc(items(crd, "status", "conditions"), func(c map[string]any) bool {
 		return c["type"] == "Established" && c["status"] == "True"

@@ -17,8 +17,10 @@ import (
 
 // An entry is an object that is exported.
 type entry struct {
+	// original is the object on the node, and exported is its rewritten copy.
 	original, exported *object
-	stage              stage
+	// stage selects the file that the object is written to.
+	stage stage
 }
 
 // convert rewrites e.exported, which starts as a copy of the original.
@@ -49,7 +51,7 @@ func (p *planner) convertKind(original, obj *object) error {
 	case kindNamespace:
 		delete(obj.Object, "spec")
 	case kindClusterRole:
-		if has(obj, "aggregationRule") {
+		if has(obj, "aggregationRule") { // A controller fills in the rules of an aggregated role.
 			delete(obj.Object, "rules")
 		}
 	case kindSecret:
@@ -78,13 +80,13 @@ func cleanMetadata(obj *object) {
 	delete(obj.Object, "metadata")
 	obj.SetName(name)
 	obj.SetNamespace(namespace)
-	obj.SetLabels(declared(labels))
-	obj.SetAnnotations(declared(annotations))
+	obj.SetLabels(withoutManagedKeys(labels))
+	obj.SetAnnotations(withoutManagedKeys(annotations))
 }
 
-// declared removes the labels or annotations that Kubernetes and Holdfast maintain. It returns nil if
-// none is left.
-func declared(entries map[string]string) map[string]string {
+// withoutManagedKeys removes the labels or annotations that Kubernetes and Holdfast maintain. It returns
+// nil if none is left.
+func withoutManagedKeys(entries map[string]string) map[string]string {
 	maps.DeleteFunc(entries, func(key, _ string) bool {
 		switch key {
 		case localpv.AnnIdentity, localpv.AnnSkipIdentityCheck: // Holdfast's kubelet checks the disk in a cluster too

@@ -25,8 +25,10 @@ type File struct {
 
 	stage   stage
 	objects []*object
-	owned   []ownership // those that can be restored once this file is applied
-	awaited []*object   // the claims that must be bound before this file is applied
+	// owned are the owner references that can be restored once this file is applied.
+	owned []ownership
+	// awaited are the claims that must be bound before this file is applied.
+	awaited []*object
 }
 
 // An ownership is the references of an object to its exported owners.
@@ -36,7 +38,8 @@ type ownership struct {
 	owners    []*object // one for each of refs
 }
 
-// arrange returns the files that have objects, in order.
+// arrange sorts the entries into one file for each [stage], and returns the files that have objects, in
+// order.
 func arrange(entries []entry) []*File {
 	files := map[stage]*File{}
 	byUID := map[types.UID]entry{}
@@ -92,6 +95,8 @@ func (f *File) marshal() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
+// scriptHeader begins apply.sh. Its three arguments are the text by which the mounts of the node's pods
+// are recognized, the message if there are such mounts, and the UID of the node's namespace kube-system.
 const scriptHeader = `#!/bin/sh
 # Applies the files in this directory, in order, to kubectl's current cluster.
 # After a failure, fix the cause and run it again.
@@ -113,7 +118,8 @@ cluster=$(uid namespace/kube-system) || fail "kubectl cannot reach the cluster: 
 func (p *Plan) script() []byte {
 	var out bytes.Buffer
 	stillRuns := `the pods of the node that was exported still use their volumes: run "holdfast down` + p.rootDirFlag + `" first`
-	fmt.Fprintf(&out, scriptHeader, shellword.Quote(" "+fstabField(p.podsDir)+"/"), shellword.Quote(stillRuns), shellword.Quote(string(p.sourceUID)))
+	podMounts := " " + fstabField(p.podsDir) + "/"
+	fmt.Fprintf(&out, scriptHeader, shellword.Quote(podMounts), shellword.Quote(stillRuns), shellword.Quote(string(p.sourceUID)))
 	if p.pinned {
 		label := corev1.LabelHostname + "=" + p.NodeName
 		fmt.Fprintf(&out, "node=$(kubectl get nodes --output name --selector %s)\n[ -n \"$node\" ] || fail %s\n", shellword.Quote(label),
@@ -126,6 +132,7 @@ func (p *Plan) script() []byte {
 	return out.Bytes()
 }
 
+// writeCommands writes the lines of apply.sh that apply the file.
 func (f *File) writeCommands(w io.Writer) {
 	for _, claim := range f.awaited {
 		fmt.Fprintln(w, "kubectl wait '--for=jsonpath={.status.phase}=Bound' --timeout=2m", kubectlArgs(claim))

@@ -17,8 +17,8 @@ const helmSecretType = "helm.sh/release.v1"
 // convertRelease makes Helm upgrade a release with client-side apply.
 //
 // In the cluster, the fields of the release's objects belong to the field manager of apply.sh, so
-// server-side apply would report a conflict for each one that an upgrade changes. Applying the files
-// as Helm is no way out: an upgrade would then remove every field that is not in the chart, such as
+// server-side apply would report a conflict for each field that an upgrade changes. apply.sh cannot use
+// Helm's field manager instead: an upgrade would then remove every field that is not in the chart, such as
 // a claim's volumeName or a key that an application has added to its Secret.
 func (p *planner) convertRelease(secret *object) error {
 	labels := secret.GetLabels()

@@ -117,9 +117,9 @@ func compareObjects(a, b *object) int {
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(idOf(a), idOf(b)))
 }
 
-// rank puts a ServiceAccount before its token Secret, which would otherwise be deleted, and a volume
-// before its claim. A LimitRange follows the pods, which may be older than it, and precedes the
-// controllers, whose pods need its defaults.
+// rank returns the position of a kind within a file. A ServiceAccount precedes its token Secret, which
+// would otherwise be deleted. A volume precedes its claim. A LimitRange follows the pods, which may be
+// older than the LimitRange. It precedes the controllers, whose pods need its defaults.
 func rank(obj *object) int {
 	first := []string{kindNamespace, kindServiceAccount, kindClusterRole, kindRole, kindVolume, kindPod, kindLimitRange}
 	if i := slices.Index(first, kindOf(obj)); i >= 0 {

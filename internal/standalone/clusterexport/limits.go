@@ -5,9 +5,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// splitClaimLimits returns the entries by which an object is applied. That is e itself, except for
-// a LimitRange that limits claims, which is applied twice: without those limits before the
-// workloads, whose pods need its defaults, and as a whole at the very end.
+// splitClaimLimits returns the entries by which an object is applied. That is e itself, except for a
+// LimitRange that limits claims. Such a LimitRange is applied twice. Before the workloads, whose pods need
+// its defaults, it is applied without the limits of claims. At the very end it is applied as a whole.
 //
 // A claim may be older than the LimitRange and violate it. The API server then rejects every update
 // of that claim, including its binding and the restoration of its owners.

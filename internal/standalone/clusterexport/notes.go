@@ -72,12 +72,14 @@ func (p *planner) noteObject(obj *object) {
 func (p *planner) noteNode() {
 	for _, problem := range p.source.Problems {
 		subject := strings.TrimSpace(problem.Object.String() + " " + problem.File)
-		p.noteText(topicProblem, strings.TrimPrefix(fmt.Sprintf("%s: %s: %s", subject, problem.Code, problem.Message), ": "))
+		text := fmt.Sprintf("%s: %s: %s", subject, problem.Code, problem.Message)
+		p.noteText(topicProblem, strings.TrimPrefix(text, ": ")) // The subject may be empty.
 	}
 	if node := p.find(kindNode, "", p.source.Config.NodeName); node != nil {
 		labels := node.GetLabels()
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
-			if !strings.HasPrefix(strings.TrimPrefix(key, "beta."), "kubernetes.io/") {
+			isStandardLabel := strings.HasPrefix(strings.TrimPrefix(key, "beta."), "kubernetes.io/")
+			if !isStandardLabel {
 				p.noteText(topicNodeLabel, key+"="+labels[key])
 			}
 		}

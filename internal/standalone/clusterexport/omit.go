@@ -12,7 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// omits reports whether an object is left out of the export, and why, if the user has to know.
+// omits reports whether an object is left out of the export. It also returns the topic of the note that
+// explains the omission, or the zero topic if the user need not know.
 func (p *planner) omits(obj *object) (bool, topic) {
 	kind := kindOf(obj)
 	switch {
@@ -53,9 +54,11 @@ func (p *planner) isBuiltIn(obj *object) bool {
 	switch kindOf(obj) {
 	case kindNode:
 		return true
-	case kindNamespace: // the API sets one label
+	case kindNamespace: // The API server itself gives every namespace one label.
 		return isSystemNamespace(name) && len(obj.GetLabels()) <= 1 && len(obj.GetAnnotations()) == 0
-	case kindServiceAccount: // in a new namespace, a pod would be rejected until the cluster has created it
+	case kindServiceAccount:
+		// The default account of any other namespace is exported. Otherwise a pod there would be rejected
+		// until the cluster has created that account.
 		customized := len(obj.GetLabels())+len(obj.GetAnnotations()) > 0 || has(obj, "imagePullSecrets") || has(obj, "automountServiceAccountToken")
 		return name == "default" && isSystemNamespace(namespace) && !customized
 	case kindConfigMap:
@@ -83,7 +86,8 @@ func isSystemNamespace(name string) bool {
 	return slices.Contains([]string{metav1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic, corev1.NamespaceNodeLease}, name)
 }
 
-// isDefaultRBAC checks the name as well as the label, which a user's copy of a default role has too.
+// isDefaultRBAC reports whether a role or a binding is one that Kubernetes or Holdfast creates. It checks
+// the name as well as the label, because a user's copy of a default role has that label too.
 func isDefaultRBAC(obj *object) bool {
 	switch name := obj.GetName(); name {
 	case "holdfast.dev:kubelet", "holdfast.dev:node", "system:aggregated-metrics-reader":
@@ -140,7 +144,8 @@ func isMirror(obj *object) bool {
 	return kindOf(obj) == kindPod && obj.GetAnnotations()[staticpod.MirrorAnnotation] != ""
 }
 
-// hasEnded reports whether a pod would never run again on the node. An evicted static pod would.
+// hasEnded reports whether a pod would never run again on the node. That is false for an evicted static
+// pod, which the kubelet starts again.
 func hasEnded(pod *object) bool {
 	phase := corev1.PodPhase(field(pod, "status", "phase"))
 	isTerminal := phase == corev1.PodSucceeded || phase == corev1.PodFailed

@@ -65,8 +65,12 @@ type Plan struct {
 	Images []string `json:"images"`
 	Notes  []*Note  `json:"notes"`
 
-	pinned      bool      // an object can be used only on NodeName
-	sourceUID   types.UID // of the namespace kube-system, which identifies an API
+	// pinned indicates that some object can be used only on the node NodeName.
+	pinned bool
+	// sourceUID is the UID of the node's namespace kube-system. apply.sh uses it to recognize the node's
+	// own API.
+	sourceUID types.UID
+	// podsDir and rootDirFlag are as in [Source].
 	podsDir     string
 	rootDirFlag string
 }
@@ -76,7 +80,7 @@ type planner struct {
 	Plan
 	source      Source
 	byUID       map[types.UID]*object // the source's objects
-	byID        map[string]*object
+	byID        map[string]*object    // the same objects, by idOf
 	customKinds sets.Set[string]
 	usesDemo    bool // a pod runs the bundled demo image
 }

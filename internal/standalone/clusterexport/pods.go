@@ -31,11 +31,12 @@ func (p *planner) convertPod(original *object, pod *corev1.Pod) {
 	}
 
 	// The pod gets the name that it has in its manifest, so that applying the manifest starts no second copy.
-	name := strings.TrimSuffix(pod.Name, staticpod.Name("", p.source.Config.NodeName))
+	nodeSuffix := staticpod.Name("", p.source.Config.NodeName)
+	name := strings.TrimSuffix(pod.Name, nodeSuffix)
 	if p.find(kindPod, pod.Namespace, name) == nil {
 		pod.Name = name
 	}
-	if spec.ServiceAccountName == "" { // it had no token
+	if spec.ServiceAccountName == "" { // The static pod had no token.
 		spec.AutomountServiceAccountToken = new(false)
 	}
 	p.pin(spec)
@@ -45,6 +46,8 @@ func (p *planner) convertPod(original *object, pod *corev1.Pod) {
 	}
 }
 
+// removeTokenVolume removes the volume with the service account's token, which admission has added, and
+// its mounts.
 func removeTokenVolume(spec *corev1.PodSpec) {
 	i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool {
 		return v.Projected != nil && strings.HasPrefix(v.Name, "kube-api-access-")
@@ -99,6 +102,7 @@ func (p *planner) convertPodSpec(original *object, spec *corev1.PodSpec) {
 	}
 }
 
+// pin gives a pod a nodeSelector for this host, unless the pod already selects a host by name.
 func (p *planner) pin(spec *corev1.PodSpec) {
 	if spec.NodeSelector == nil {
 		spec.NodeSelector = map[string]string{}
@@ -147,16 +151,16 @@ func (p *planner) renameInTerm(term corev1.NodeSelectorTerm) {
 // is set twice. The API accepts that, except from server-side apply.
 func hasDuplicateKeys(spec *corev1.PodSpec) bool {
 	for _, c := range containers(spec) {
-		if repeats(c.Env, func(e corev1.EnvVar) any { return e.Name }) ||
-			repeats(c.Ports, func(p corev1.ContainerPort) any { return [2]any{p.ContainerPort, p.Protocol} }) {
+		if hasDuplicate(c.Env, func(e corev1.EnvVar) any { return e.Name }) ||
+			hasDuplicate(c.Ports, func(p corev1.ContainerPort) any { return [2]any{p.ContainerPort, p.Protocol} }) {
 			return true
 		}
 	}
-	return repeats(spec.ImagePullSecrets, func(s corev1.LocalObjectReference) any { return s.Name }) ||
-		repeats(spec.HostAliases, func(a corev1.HostAlias) any { return a.IP })
+	return hasDuplicate(spec.ImagePullSecrets, func(s corev1.LocalObjectReference) any { return s.Name }) ||
+		hasDuplicate(spec.HostAliases, func(a corev1.HostAlias) any { return a.IP })
 }
 
-func repeats[T any](list []T, key func(T) any) bool {
+func hasDuplicate[T any](list []T, key func(T) any) bool {
 	keys := sets.New[any]()
 	for _, item := range list {
 		keys.Insert(key(item))

@@ -26,9 +26,10 @@ func (p *planner) claimOf(pv *object) *object {
 	return p.byUID[types.UID(field(pv, "spec", "claimRef", "uid"))]
 }
 
+// omitsVolume is [planner.omits] for a PersistentVolume.
 func (p *planner) omitsVolume(pv *object) (bool, topic) {
 	claim := p.claimOf(pv)
-	used := field(pv, "spec", "claimRef", "uid") != ""
+	wasBound := field(pv, "spec", "claimRef", "uid") != ""
 	retained := field(pv, "spec", "persistentVolumeReclaimPolicy") == string(corev1.PersistentVolumeReclaimRetain)
 	isDisk := strings.HasPrefix(pv.GetAnnotations()[localpv.AnnProvisionedBy], wellknown.DiskProvisionerPrefix)
 	switch {
@@ -36,7 +37,7 @@ func (p *planner) omitsVolume(pv *object) (bool, topic) {
 		return true, topicStaleVolume
 	case claim != nil:
 		return p.isGenerated(claim) && !retained, topic{} // An ephemeral volume is omitted along with its claim.
-	case used:
+	case wasBound:
 		return !retained, topic{} // The claim is gone, so the volume is being erased unless it is retained.
 	case isDisk && !has(pv, "spec", "claimRef"):
 		return true, topicFreeDisk
@@ -104,7 +105,7 @@ func (p *planner) convertClaim(original *object, claim *corev1.PersistentVolumeC
 	if pv := p.find(kindVolume, "", claim.Spec.VolumeName); pv == nil || !p.exports(pv) {
 		p.note(topicLostClaim, original, "")
 	}
-	if claim.Spec.StorageClassName == nil { // it would get the cluster's default class
+	if claim.Spec.StorageClassName == nil { // Without a class name, the claim would get the cluster's default class.
 		claim.Spec.StorageClassName = new("")
 	}
 }

@@ -17,8 +17,8 @@ import (
 // rotationTimeout bounds the wait for a node to apply a new key.
 const rotationTimeout = 10 * time.Minute
 
-// WaitForKey waits until the node's live copies of its Secrets use only key. The error wraps
-// control.ErrNotRunning if the node is stopped before that.
+// WaitForKey waits until the store and the saved manifests (see [LiveCopies]) are encrypted only with key.
+// The error wraps control.ErrNotRunning if the node is stopped before that.
 func WaitForKey(ctx context.Context, in *instance.Instance, key keyring.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, rotationTimeout)
 	defer cancel()

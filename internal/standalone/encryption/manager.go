@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// checkInterval is how often the key file is read. A watch would miss a medium that is mounted.
+	// checkInterval is how often the key file is read. A watch of the file would not notice when the disk
+	// that contains it is mounted.
 	checkInterval = 3 * time.Second
 	// maxBackoff bounds the wait after a failed rewrite.
 	maxBackoff = 5 * time.Minute
@@ -54,14 +55,24 @@ type Manager struct {
 	transformer transformer
 
 	// The fields below belong to New, and then to Run.
-	stored    keyring.Settings // as in the state directory
-	dirty     bool             // the transformer's settings are not stored yet
-	synced    []keyring.ID     // the keys at the last attempt to rewrite
-	failures  int              // of consecutive attempts
-	retryAt   time.Time
-	keyErr    error
-	syncErr   error
-	plaintext []string // copies that the Manager does not rewrite
+
+	// stored is the settings that the state directory has. The desired settings are those of the
+	// transformer.
+	stored keyring.Settings
+	// mustStore indicates that the transformer's settings are not stored yet.
+	mustStore bool
+	// attemptedKeys are the keys that the key file had at the last call of sync.
+	attemptedKeys []keyring.ID
+	// failures counts the calls of sync that have failed in a row, and retryAt is when the next call is
+	// due.
+	failures int
+	retryAt  time.Time
+	// keyErr and syncErr are the last errors of loadKeys and of sync.
+	keyErr  error
+	syncErr error
+	// plaintextPaths are the unencrypted copies of Secrets that the Manager does not rewrite, such as
+	// snapshots.
+	plaintextPaths []string
 }
 
 // DefaultKeyFile returns the path of a node's key file unless another file is configured.
@@ -76,7 +87,7 @@ func New(cfg Config) (*Manager, error) {
 	if errors.Is(err, keyring.ErrNewer) {
 		return nil, err
 	}
-	if err != nil { // only an encrypted node has the file
+	if err != nil { // Only an encrypted node has the file of settings, so the node is taken to be encrypted.
 		cfg.Log.Warn("cannot read the encryption settings; replacing them", "err", err)
 		stored = keyring.Settings{KeyFile: DefaultKeyFile(cfg.Instance)}
 	}
@@ -85,7 +96,12 @@ func New(cfg Config) (*Manager, error) {
 		return nil, nil
 	}
 	isDamaged := err != nil
-	m := &Manager{cfg: cfg, stored: stored, dirty: isDamaged || settings != stored, transformer: transformer{settings: settings}}
+	m := &Manager{
+		cfg:         cfg,
+		transformer: transformer{settings: settings},
+		stored:      stored,
+		mustStore:   isDamaged || settings != stored,
+	}
 	m.loadKeys()
 	m.report()
 	return m, nil
@@ -124,7 +140,7 @@ func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
 	if keys == nil {
 		return false
 	}
-	haveKeysChanged := !slices.Equal(keys.IDs(), m.synced)
+	haveKeysChanged := !slices.Equal(keys.IDs(), m.attemptedKeys)
 	isRetryDue := m.syncErr != nil && !time.Now().Before(m.retryAt)
 	if !haveKeysChanged && !isRetryDue {
 		return false
@@ -134,7 +150,7 @@ func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
 	if ctx.Err() != nil {
 		return false
 	}
-	m.synced = keys.IDs()
+	m.attemptedKeys = keys.IDs()
 	m.syncErr = err
 	if err == nil {
 		m.failures = 0
@@ -167,18 +183,20 @@ func (m *Manager) loadKeys() *keyring.Keyring {
 	}
 	m.keyErr = err
 	if keys != nil {
-		m.transformer.keys.Store(keys.Merge(m.transformer.keys.Load()))
+		previous := m.transformer.keys.Load()
+		m.transformer.keys.Store(keys.Merge(previous))
 	}
 	return keys
 }
 
+// storeSettings writes the settings to the state directory if they are not stored yet.
 func (m *Manager) storeSettings() error {
 	settings := m.transformer.settings
-	if !m.dirty {
+	if !m.mustStore {
 		return nil
 	}
-	// A key file is created only when encryption is turned on. On an encrypted node, a missing file is a
-	// medium that is not mounted, and a new key would hide that.
+	// A key file is created only when encryption is turned on. On an encrypted node, a missing file means
+	// that its disk is not mounted, and a new key would hide that.
 	if m.stored.KeyFile == "" {
 		if err := keyring.Create(settings.KeyFile); err != nil {
 			return fmt.Errorf("create the key file %s: %w", settings.KeyFile, err)
@@ -189,7 +207,7 @@ func (m *Manager) storeSettings() error {
 		return err
 	}
 	m.stored = settings
-	m.dirty = false
+	m.mustStore = false
 	return nil
 }
 
@@ -265,14 +283,14 @@ func rewriteStateFile(path string, keys *keyring.Keyring, encrypt bool) error {
 // operator should delete.
 func (m *Manager) findPlaintext() error {
 	copies, err := otherCopies(m.cfg.Instance)
-	m.plaintext = nil
+	m.plaintextPaths = nil
 	for _, c := range copies {
 		if !c.Plaintext {
 			continue
 		}
 		m.cfg.Log.Info("a copy of Secrets is not encrypted", "path", c.Path)
 		if c.Kind != Manifest {
-			m.plaintext = append(m.plaintext, c.Path)
+			m.plaintextPaths = append(m.plaintextPaths, c.Path)
 		}
 	}
 	return err
@@ -311,11 +329,11 @@ func (m *Manager) report() {
 		})
 	}
 
-	m.plaintext = slices.DeleteFunc(m.plaintext, func(path string) bool {
+	m.plaintextPaths = slices.DeleteFunc(m.plaintextPaths, func(path string) bool {
 		_, err := os.Lstat(path)
 		return errors.Is(err, fs.ErrNotExist)
 	})
-	for _, path := range m.plaintext {
+	for _, path := range m.plaintextPaths {
 		problems = append(problems, health.Problem{
 			Code:     health.PlaintextSecrets,
 			Severity: health.Warning,

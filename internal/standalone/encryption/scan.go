@@ -18,7 +18,8 @@ const plainSecret = "k8s\x00\n\x0c\n\x02v1\x12\x06Secret"
 
 const (
 	scanChunk = 256 << 10
-	// scanOverlap is the length of the longest marker.
+	// scanOverlap is the length of the longest text that scan searches for. Chunks overlap by that much,
+	// so that a text is also found where it spans two chunks.
 	scanOverlap = len(keyring.Prefix) + keyring.IDLength + len(":")
 )
 
@@ -89,10 +90,12 @@ func scanStream(r io.Reader) (c Content, err error) {
 		if err != nil {
 			return c, err
 		}
+		// The end of this chunk becomes the overlap before the next chunk.
 		copy(buf, buf[scanChunk:])
 	}
 }
 
+// scan adds what data reveals to c: any plaintext Secret, and the ID of each key that encrypts a value.
 func (c *Content) scan(data []byte) {
 	c.Plaintext = c.Plaintext || bytes.Contains(data, []byte(plainSecret))
 	for {

@@ -29,7 +29,8 @@ func (t *transformer) TransformFromStorage(_ context.Context, data []byte, _ val
 		return nil, false, err
 	}
 	out, err = keys.Open(data)
-	return out, !t.settings.Encrypts() || id != keys.Active(), err
+	stale = !t.settings.Encrypts() || id != keys.Active()
+	return out, stale, err
 }
 
 // TransformToStorage implements value.Transformer. It never falls back to plaintext.
