@@ -68,7 +68,8 @@ var layout = []entry{
 	{"state/exported.json", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// The imported images are not in the backup, so the archives must be imported again.
 	{"state/images.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},
-	// The backup may be of a start whose settings were on trial. Their predecessors are not this node's.
+	// The backup may be from a start with new settings that had not proved themselves yet. This file then has
+	// the settings before those, which the restored node must not fall back to.
 	{"state/last-good.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},
 
 	// These entries are the operator's data. Package claimdata backs up and restores a volume claim by claim.

@@ -27,14 +27,15 @@ func (in *Instance) Lock() (release func() error, err error) {
 		if err := in.CheckLocal(); err != nil {
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.holder(), in.Root)
+		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.lockOwner(), in.Root)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the instance: %w", err)
 	}
 
 	if namespace := pidNamespace(); namespace != 0 {
-		// Without a label this process counts as local, as the process of an earlier release does.
+		// The label names the PID namespace of this process, for CheckLocal. If it cannot be set, this process
+		// counts as local, as the process of an earlier release does.
 		_ = lock.Label(namespace)
 	}
 	if err := writePID(f); err != nil {
@@ -54,7 +55,7 @@ func writePID(f *os.File) error {
 // Running reports whether a process holds the instance's lock, and its PID.
 func (in *Instance) Running() (pid string, running bool) {
 	if filelock.IsLocked(in.Path("up.lock")) {
-		return in.holder(), true
+		return in.lockOwner(), true
 	}
 	return "", false
 }
@@ -63,10 +64,10 @@ func (in *Instance) Running() (pid string, running bool) {
 // instance's lock, as when two containers mount one volume. The PID that Running returns then names an
 // unrelated process.
 func (in *Instance) CheckLocal() error {
-	holder := filelock.LabelOf(in.Path("up.lock"))
-	own := pidNamespace()
-	isUnknown := holder == 0 || own == 0
-	if isUnknown || holder == own {
+	ownerNamespace := filelock.LabelOf(in.Path("up.lock"))
+	localNamespace := pidNamespace()
+	isUnknown := ownerNamespace == 0 || localNamespace == 0
+	if isUnknown || ownerNamespace == localNamespace {
 		return nil
 	}
 	return fmt.Errorf(`the node in %s is %w in another container, or outside this one: run commands there, as with "docker exec"; a second node needs a volume of its own`, in.Root, ErrRunning)
@@ -94,7 +95,8 @@ func errNeedsRoot(root string) error {
 	return fmt.Errorf("the node in %s belongs to root: use sudo (%w)", root, fs.ErrPermission)
 }
 
-func (in *Instance) holder() string {
+// lockOwner returns the PID that the lock file names, or "unknown".
+func (in *Instance) lockOwner() string {
 	data, err := os.ReadFile(in.Path("up.lock"))
 	if err != nil || len(data) == 0 {
 		return "unknown"

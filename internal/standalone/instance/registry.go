@@ -33,7 +33,8 @@ func (r Registry) Lock() (unlock func() error, err error) {
 		// The removal of the last instance removes the directory, possibly while this process waited for it.
 		locked, errLocked := dir.Stat()
 		current, errCurrent := os.Stat(string(r))
-		if errLocked == nil && errCurrent == nil && os.SameFile(locked, current) {
+		isStillInPlace := errLocked == nil && errCurrent == nil && os.SameFile(locked, current)
+		if isStillInPlace {
 			return dir.Close, nil
 		}
 		if err := dir.Close(); err != nil {

@@ -24,8 +24,10 @@ const startTimeout = 5 * time.Minute
 // Without the record, the new settings are merely tried again. Failures to write it are therefore
 // ignored.
 type attempt struct {
-	Digest string `json:"digest"` // of the settings
-	Error  string `json:"error"`
+	// Digest identifies the settings of the start.
+	Digest string `json:"digest"`
+	// Error says why the start has failed.
+	Error string `json:"error"`
 }
 
 func attemptFile(in *instance.Instance) string { return in.Run("attempt.json") }

@@ -27,14 +27,15 @@ const (
 // It runs at most one check at a time, in a goroutine that outlives the call if a file hangs.
 type Checker struct {
 	cfg nodeconfig.Config
-	// unloaded is the error of the files that are read only at a start, and that the current start could not
-	// read.
-	unloaded error
+	// startupPullErr is the error of the files for image pulls that are read only at a start, if the
+	// current start could not read them.
+	startupPullErr error
 
 	// The fields below belong to the check in progress.
-	flags       *upflags.Flags
-	flagsErr    error
-	flagsEdited time.Time // the modification time of environmentFile that they reflect
+	flags    *upflags.Flags
+	flagsErr error
+	// flagsEdited is the modification time that environmentFile had when flags and flagsErr were set.
+	flagsEdited time.Time
 
 	mu       sync.Mutex    // guards the fields below
 	checking chan struct{} // closed when the check in progress ends; nil if there is none
@@ -43,7 +44,7 @@ type Checker struct {
 
 // NewChecker returns a Checker for a node that is starting with cfg.
 func NewChecker(cfg nodeconfig.Config) *Checker {
-	c := &Checker{cfg: cfg, unloaded: cfg.CheckStartupPullFiles(), flagsEdited: modificationTime(environmentFile)}
+	c := &Checker{cfg: cfg, startupPullErr: cfg.CheckStartupPullFiles(), flagsEdited: modificationTime(environmentFile)}
 	c.flags, c.flagsErr = upflags.Parse(cfg.Invocation, cfg.RootDir)
 	return c
 }
@@ -102,13 +103,13 @@ func (c *Checker) nextSettings(ctx context.Context) (nodeconfig.Config, error) {
 		return nodeconfig.Config{}, c.flagsErr
 	}
 	if len(c.flags.Given()) == 0 {
-		return c.cfg.Complete() // no file or flag can change the settings, but they may name files
+		return c.cfg.Complete() // No flag or configuration file can change the settings, but the files that they name can change.
 	}
 	return c.flags.Resolve(unit, io.Discard)
 }
 
-// reloadFlags reads the unit's flags if they have been edited. Only systemctl knows the result, and an
-// idle node must not run it every minute.
+// reloadFlags reads the unit's flags, but only if environmentFile has been edited. Reading them runs
+// systemctl, which an idle node must not do every minute.
 func (c *Checker) reloadFlags(ctx context.Context) {
 	edited := modificationTime(environmentFile)
 	if edited.Equal(c.flagsEdited) {
@@ -160,7 +161,8 @@ func fallbackProblem(f *nodeconfig.Fallback) health.Problem {
 	}
 }
 
-// pullProblems returns a warning if a file that cfg names for pulls is invalid, or was at the start.
+// pullProblems returns a warning if a file that cfg names for image pulls is invalid now, or was invalid
+// when the node started.
 func (c *Checker) pullProblems(cfg nodeconfig.Config) []health.Problem {
 	p := health.Problem{Code: health.PullFileInvalid, Severity: health.Warning, Field: "images"}
 	err := cfg.CheckPullFiles()
@@ -168,8 +170,8 @@ func (c *Checker) pullProblems(cfg nodeconfig.Config) []health.Problem {
 	case err != nil:
 		p.Message = "pulls may fail: " + oneLine(err)
 		p.Hint = "restore or correct the file; images that are present still start"
-	case c.unloaded != nil:
-		p.Message = "pulls may fail, because the node has started without a file: " + oneLine(c.unloaded)
+	case c.startupPullErr != nil:
+		p.Message = "pulls may fail, because the node has started without a file: " + oneLine(c.startupPullErr)
 		p.Hint = `run "holdfast restart" to read it`
 	default:
 		return nil

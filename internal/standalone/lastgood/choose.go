@@ -40,19 +40,19 @@ type Start struct {
 // good settings. It returns an error if the present settings are invalid and the node has no last good
 // settings.
 func (s Start) Choose() (nodeconfig.Config, error) {
-	present, invalid := s.resolve()
+	present, errInvalid := s.resolve()
 	in := s.findInstance()
 	if in == nil {
-		return present, invalid
+		return present, errInvalid
 	}
 	good, err := load(in)
 	if err != nil || good.RootDir == "" {
-		return present, invalid
+		return present, errInvalid
 	}
 	good = good.MovedTo(in)
 
-	f := facts{invalid: invalid, pinned: s.Flags.Rollback, attempt: readAttempt(in)}
-	if invalid == nil {
+	f := facts{errInvalid: errInvalid, pinned: s.Flags.Rollback, attempt: readAttempt(in)}
+	if errInvalid == nil {
 		changes, err := nodeconfig.Differences(good, present)
 		if err != nil {
 			return present, err
@@ -62,7 +62,7 @@ func (s Start) Choose() (nodeconfig.Config, error) {
 	}
 
 	_, running := in.Running()
-	if running && invalid == nil {
+	if running && errInvalid == nil {
 		return present, nil // This start waits for the running agent, or fails because of it.
 	}
 
@@ -79,15 +79,19 @@ func (s Start) Choose() (nodeconfig.Config, error) {
 	EndAttempt(in)
 	good.Invocation.Unit = s.Unit
 	flags := s.presentFlags(in)
-	return good.AsFallback(nodeconfig.Fallback{Cause: cause, File: flags.ConfigFile()}, flags.NamedAddresses())
+	fallback := nodeconfig.Fallback{Cause: cause, File: flags.ConfigFile()}
+	return good.AsFallback(fallback, flags.NamedAddresses())
 }
 
 // facts are what decides between the present and the last good settings.
 type facts struct {
-	invalid error  // of the present settings
-	changed bool   // the present settings differ from the last good settings
-	digest  string // identifies the present settings
-	pinned  bool   // an upgrade was undone, and the settings have not been edited since
+	// errInvalid says why the present settings are invalid. It is nil if they are valid.
+	errInvalid error
+	changed    bool   // the present settings differ from the last good settings
+	digest     string // identifies the present settings
+	pinned     bool   // an upgrade was undone, and the settings have not been edited since
+	// attempt is the record of an earlier start with new settings that never reached a ready node, or
+	// zero.
 	attempt attempt
 }
 
@@ -96,8 +100,8 @@ var errPinned = errors.New("the settings were changed for an upgrade that has be
 // fallbackCause returns why the last good settings must be used, or nil.
 func (f facts) fallbackCause() error {
 	switch {
-	case f.invalid != nil:
-		return f.invalid
+	case f.errInvalid != nil:
+		return f.errInvalid
 	case !f.changed:
 		return nil
 	case f.pinned:
@@ -141,6 +145,7 @@ func (s Start) presentFlags(in *instance.Instance) *upflags.Flags {
 // findInstance returns the existing node that the start is meant for, or nil.
 func (s Start) findInstance() *instance.Instance {
 	root := s.Flags.Root()
+	// The flags after an invalid flag are not parsed, and --root-dir may be among them.
 	rootMayFollowError := s.FlagError != nil && !s.Flags.RootDirGiven
 	if root == "" || rootMayFollowError {
 		return s.lastStartedInstance()
@@ -163,7 +168,7 @@ func (s Start) lastStartedInstance() *instance.Instance {
 	var newest time.Time
 	for _, in := range candidates {
 		saved := nodeconfig.SavedAt(in)
-		if saved.After(newest) && s.hasStarted(in) {
+		if saved.After(newest) && s.matchesLastStart(in) {
 			found = in
 			newest = saved
 		}
@@ -171,8 +176,8 @@ func (s Start) lastStartedInstance() *instance.Instance {
 	return found
 }
 
-// hasStarted reports whether the last start of a node had the unit or the configuration file of s.
-func (s Start) hasStarted(in *instance.Instance) bool {
+// matchesLastStart reports whether the last start of a node had the unit or the configuration file of s.
+func (s Start) matchesLastStart(in *instance.Instance) bool {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return false

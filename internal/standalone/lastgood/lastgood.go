@@ -28,7 +28,8 @@ func load(in *instance.Instance) (nodeconfig.Config, error) {
 }
 
 // Retain stores the settings of the last start as the last good settings, if different settings are about
-// to replace them. It does nothing if the last start was itself on trial.
+// to replace them. It does nothing if last good settings are stored already, because the last start then
+// never reached a ready node.
 func Retain(in *instance.Instance, last, next nodeconfig.Config) error {
 	if _, err := os.Stat(in.LastGoodSettings()); err == nil {
 		return nil

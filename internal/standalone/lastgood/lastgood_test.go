@@ -26,7 +26,7 @@ func TestFallbackCause(t *testing.T) {
 		want  string // empty for the present settings
 	}{
 		"unchanged":                       {facts{digest: "a"}, ""},
-		"invalid":                         {facts{invalid: errors.New("typo")}, "typo"},
+		"invalid":                         {facts{errInvalid: errors.New("typo")}, "typo"},
 		"new settings get an attempt":     {facts{changed: true, digest: "a"}, ""},
 		"new settings have failed":        {facts{changed: true, digest: "a", attempt: failed}, "port in use"},
 		"other settings have failed":      {facts{changed: true, digest: "b", attempt: failed}, ""},

@@ -31,8 +31,8 @@ const (
 
 // agentPID returns the process that holds the instance's lock, or 0.
 func agentPID(in *instance.Instance) int {
-	holder, _ := in.Running()
-	pid, _ := strconv.Atoi(holder) // 0 on error
+	lockOwner, _ := in.Running()
+	pid, _ := strconv.Atoi(lockOwner) // 0 on error
 	return pid
 }
 
@@ -54,14 +54,14 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 	}
 
 	lastResponse := time.Now()
-	for reported := false; ; reported = true {
-		holder, running := in.Running()
+	for reported := false; ; reported = true { // The wait is reported only in the first round.
+		lockOwner, running := in.Running()
 		if !running {
 			return nil, nil
 		}
 
 		// The signal is checked before the query. Once the signal is delivered, the report shows it instead.
-		signaled := terminationPending(holder)
+		signaled := terminationPending(lockOwner)
 		report, err := queryAgent(ctx, in)
 		if err != nil {
 			if err := in.CheckLocal(); err != nil {
@@ -74,11 +74,11 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 		case err == nil:
 			lastResponse = time.Now()
 		case time.Since(lastResponse) > unresponsiveTimeout:
-			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, holder, in.Root, in.RootDirFlag(), err)
+			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, lockOwner, in.Root, in.RootDirFlag(), err)
 		}
 
 		if !reported {
-			fmt.Fprintf(s.Out, "waiting for process %s, which is starting or stopping the node\n", holder)
+			fmt.Fprintf(s.Out, "waiting for process %s, which is starting or stopping the node\n", lockOwner)
 		}
 		if !retry.Sleep(ctx, agentPollInterval) {
 			return nil, ctx.Err()
@@ -94,6 +94,8 @@ func isStopping(r *control.Report) bool {
 
 // terminationPending reports whether a process has yet to receive a signal that ends an agent.
 func terminationPending(pid string) bool {
+	// In the masks of /proc/PID/status, signal N is bit N-1. ShdPnd has the signals that are pending for the
+	// whole process.
 	const fatal = 1<<(unix.SIGINT-1) | 1<<(unix.SIGKILL-1) | 1<<(unix.SIGTERM-1)
 	status, _ := os.ReadFile("/proc/" + pid + "/status") // empty if the process has exited
 	for line := range strings.Lines(string(status)) {
@@ -105,8 +107,8 @@ func terminationPending(pid string) bool {
 	return false
 }
 
-// confirmRunning completes "up --detach" for a node that already runs. It succeeds once that node
-// is ready, as scripts expect, and warns if it has other settings.
+// confirmRunning completes "up --detach" for a node that already runs. It succeeds once that node is
+// ready, as scripts expect. It warns if the node runs with other settings than cfg.
 func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r *control.Report) error {
 	fmt.Fprintf(s.Out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
 	pid := r.PID

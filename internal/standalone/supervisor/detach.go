@@ -22,8 +22,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
-// startInBackground starts a stopped node: through its unit if that has the same flags, and
-// otherwise as a process of its own. cfg must be complete.
+// startInBackground starts a stopped node. If the command has no flags of its own, it uses the init
+// process of the node's container (see [Init]), or the node's unit if the unit has the node's flags.
+// Otherwise it starts a detached process. cfg must be complete.
 func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config, f *upflags.Flags) error {
 	if err := checkUnitStopped(ctx, cfg.RootDir); err != nil {
 		return err
@@ -121,20 +122,21 @@ func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflag
 // LogPath is the log of a node that runs in the background.
 func LogPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
 
-// follow copies the child's output until the node is ready or the child exits.
+// follow copies the file output, to which the child process pid writes, until the node is ready or the
+// child exits.
 func (s Supervisor) follow(ctx context.Context, root, output string, pid int, ended <-chan error) error {
-	shown, err := os.Open(output)
+	progress, err := os.Open(output)
 	if err != nil {
 		return err
 	}
-	defer shown.Close()
+	defer progress.Close()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
 		case err := <-ended:
-			_, errCopy := io.Copy(s.Out, shown)
+			_, errCopy := io.Copy(s.Out, progress)
 			return errors.Join(startupError(root, pid, err), errCopy)
 		case <-ctx.Done():
 			return ctx.Err()
@@ -142,7 +144,7 @@ func (s Supervisor) follow(ctx context.Context, root, output string, pid int, en
 
 		// Readiness is checked before the copy, so that the copy includes every step up to it.
 		ready, failure := checkReady(ctx, root, pid)
-		if _, err := io.Copy(s.Out, shown); err != nil {
+		if _, err := io.Copy(s.Out, progress); err != nil {
 			return err
 		}
 		if ready || failure != nil {

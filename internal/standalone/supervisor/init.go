@@ -45,26 +45,27 @@ func NotifyInit() {
 	}
 }
 
-// An Init is the main process of a container, or the command for which its entry script waits.
-// It repeats its own command line in a child, and does for it what a host's init system would:
-// it reaps orphans, restarts the agent, and stops the pods at the end.
-// The agent cannot reap, because it would take the exit status of the commands that it runs.
+// An Init is the init process of a container that runs Holdfast: either the container's main process, or
+// the command for which its entry script waits. It runs its own command line again in a child process. It
+// then does what a host's init system would: it reaps orphans, restarts the agent, and stops the pods at
+// the end. The agent cannot reap orphans itself, because it would also collect the exit status of the
+// commands that it runs.
 type Init struct {
 	// Root is the node's root directory, or the one in which a command creates it.
 	Root string
 	// Err receives the messages of the init process.
 	Err io.Writer
 
-	signals  chan os.Signal
-	children chan os.Signal
+	signals    chan os.Signal
+	childExits chan os.Signal
 }
 
 // begin prepares the container, and starts to receive signals.
 func (i *Init) begin() {
 	i.signals = make(chan os.Signal, 8) // for a burst of different signals
-	i.children = make(chan os.Signal, 1)
+	i.childExits = make(chan os.Signal, 1)
 	signal.Notify(i.signals, unix.SIGTERM, unix.SIGINT, unix.SIGHUP, signalReady, signalStart)
-	signal.Notify(i.children, unix.SIGCHLD)
+	signal.Notify(i.childExits, unix.SIGCHLD)
 
 	// Without privileges these steps fail, and the child's preflight checks name the remedy.
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
@@ -105,7 +106,7 @@ func spawn(args []string, attr *syscall.SysProcAttr) (pid int, err error) {
 
 // reap collects all children that have ended, and returns their exit codes by PID.
 func reap() map[int]int {
-	const killed = 128 // plus the signal, as in a shell
+	const killed = 128 // As in a shell, the code of a killed process is this number plus the signal.
 	codes := map[int]int{}
 	for {
 		var status unix.WaitStatus
@@ -126,7 +127,8 @@ func reap() map[int]int {
 func (i *Init) RunCommand() (code int, err error) {
 	i.begin()
 	_, errTerminal := unix.IoctlGetInt(0, unix.TIOCGPGRP)
-	child, err := spawn(os.Args[1:], &syscall.SysProcAttr{Foreground: errTerminal == nil})
+	hasTerminal := errTerminal == nil
+	child, err := spawn(os.Args[1:], &syscall.SysProcAttr{Foreground: hasTerminal})
 	if err != nil {
 		return 0, err
 	}
@@ -134,7 +136,7 @@ func (i *Init) RunCommand() (code int, err error) {
 		select {
 		case s := <-i.signals:
 			_ = unix.Kill(child, s.(unix.Signal)) // it may have just ended
-		case <-i.children:
+		case <-i.childExits:
 			if code, ended := reap()[child]; ended {
 				return code, nil
 			}
@@ -154,15 +156,15 @@ func (i *Init) RunNode() (code int, err error) {
 	_ = writeInitRecord(i.Root) // Without privileges this fails, and the child's preflight checks name the remedy.
 
 	var state initState
-	agent := 0
+	agentProcess := 0 // the PID, or 0 while no agent runs
 	var started time.Time
-	due := time.After(0)
+	nextStart := time.After(0) // nil while no start is scheduled
 	for {
 		select {
-		case <-due:
-			due = nil
+		case <-nextStart:
+			nextStart = nil
 			started = time.Now()
-			agent, err = spawn(os.Args[1:], &syscall.SysProcAttr{})
+			agentProcess, err = spawn(os.Args[1:], &syscall.SysProcAttr{})
 			if err != nil {
 				return 0, fmt.Errorf("start the agent: %w", err)
 			}
@@ -170,25 +172,25 @@ func (i *Init) RunNode() (code int, err error) {
 		case s := <-i.signals:
 			switch {
 			case s == unix.SIGTERM || s == unix.SIGINT:
-				return i.stopNode(agent)
+				return i.stopNode(agentProcess)
 			case s == signalReady:
 				state.wasReady = true
-			case s == signalStart && agent == 0:
-				due = time.After(0)
+			case s == signalStart && agentProcess == 0:
+				nextStart = time.After(0)
 			}
 
-		case <-i.children:
-			code, ended := reap()[agent]
+		case <-i.childExits:
+			code, ended := reap()[agentProcess]
 			if !ended {
 				continue
 			}
-			end := i.describeEnd(agent, code, time.Since(started))
-			agent = 0
+			end := i.describeEnd(agentProcess, code, time.Since(started))
+			agentProcess = 0
 			if code == exitKilled {
 				fmt.Fprintln(i.Err, describeKill(container.ReadLimits().Memory))
 			}
 
-			action, delay := state.after(end)
+			action, delay := state.decide(end)
 			switch action {
 			case giveUp:
 				_, err := i.stopNode(0)
@@ -196,7 +198,7 @@ func (i *Init) RunNode() (code int, err error) {
 			case awaitStart:
 				fmt.Fprintln(i.Err, `The node is down. The container goes on running, and "holdfast up --detach" starts the node again.`)
 			case startAgain:
-				due = time.After(delay)
+				nextStart = time.After(delay)
 			}
 		}
 	}
@@ -215,10 +217,12 @@ func describeKill(memoryLimit int64) string {
 
 // An agentEnd describes how an agent has ended.
 type agentEnd struct {
-	code     int
-	uptime   time.Duration
-	wentDown bool // by "holdfast down"
-	hasNode  bool // the root directory has a node, which may have last good settings
+	code   int
+	uptime time.Duration
+	// wentDown indicates that "holdfast down" has stopped the agent.
+	wentDown bool
+	// hasNode indicates that the root directory has a node, which may have last good settings.
+	hasNode bool
 }
 
 func (i *Init) describeEnd(pid, code int, uptime time.Duration) agentEnd {
@@ -232,19 +236,22 @@ func (i *Init) describeEnd(pid, code int, uptime time.Duration) agentEnd {
 type initAction int
 
 const (
-	startAgain initAction = iota
-	awaitStart
-	giveUp
+	startAgain initAction = iota // Start another agent.
+	awaitStart                   // Start no agent until signalStart arrives.
+	giveUp                       // End the container.
 )
 
 // initState is what the init process remembers of its agents.
 type initState struct {
+	// wasReady indicates that an agent has been ready in this container, so pods may be running.
 	wasReady bool
-	failures int // in a row
+	// failures counts the agents that have failed in a row.
+	failures int
 }
 
-// after decides what follows the end of an agent. Once pods may run, the container never ends by itself.
-func (s *initState) after(end agentEnd) (initAction, time.Duration) {
+// decide returns what follows the end of an agent, and the delay before a new start. Once pods may run,
+// the container never ends by itself.
+func (s *initState) decide(end agentEnd) (initAction, time.Duration) {
 	if end.code == 0 || end.uptime > stableUptime {
 		s.failures = 0
 	}
@@ -262,34 +269,34 @@ func (s *initState) after(end agentEnd) (initAction, time.Duration) {
 	return startAgain, retry.Backoff(s.failures, minStartBackoff, maxStartBackoff)
 }
 
-// stopNode stops the pods gracefully, and then the agent. agent is the agent's PID, or 0 if none is
-// running. A second signal ends the wait.
-func (i *Init) stopNode(agent int) (code int, err error) {
-	down := 0
+// stopNode stops the pods gracefully, and then the agent. agentProcess is the agent's PID, or 0 if no
+// agent is running. A second signal ends the wait.
+func (i *Init) stopNode(agentProcess int) (code int, err error) {
+	downProcess := 0 // the PID of "holdfast down", or 0 if that is not running
 	if i.mayHavePods() {
-		down, err = spawn([]string{"down", "--root-dir", i.Root}, &syscall.SysProcAttr{})
+		downProcess, err = spawn([]string{"down", "--root-dir", i.Root}, &syscall.SysProcAttr{})
 		if err != nil {
 			return 0, fmt.Errorf("stop the pods: %w", err)
 		}
 	}
 
-	for down != 0 || agent != 0 {
-		if down == 0 {
+	for downProcess != 0 || agentProcess != 0 {
+		if downProcess == 0 {
 			// No "holdfast down" is running. The agent had not yet opened the node, or is about to exit.
-			_ = unix.Kill(agent, unix.SIGTERM)
+			_ = unix.Kill(agentProcess, unix.SIGTERM)
 		}
 		select {
 		case s := <-i.signals:
 			if s == unix.SIGTERM || s == unix.SIGINT {
 				return 0, errors.New("interrupted again; the pods that still run are killed")
 			}
-		case <-i.children:
+		case <-i.childExits:
 			codes := reap()
-			if _, ended := codes[agent]; ended {
-				agent = 0
+			if _, ended := codes[agentProcess]; ended {
+				agentProcess = 0
 			}
-			if downCode, ended := codes[down]; ended {
-				down = 0
+			if downCode, ended := codes[downProcess]; ended {
+				downProcess = 0
 				code = downCode
 			}
 		}

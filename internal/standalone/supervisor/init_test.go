@@ -23,7 +23,7 @@ func TestAfterAgentEnds(t *testing.T) {
 		"a restart":                        {initState{wasReady: true}, agentEnd{}, startAgain, 0},
 		"the operator takes the node down": {initState{wasReady: true}, agentEnd{wentDown: true}, awaitStart, 0},
 	} {
-		if action, delay := test.state.after(test.end); action != test.action || delay != test.delay {
+		if action, delay := test.state.decide(test.end); action != test.action || delay != test.delay {
 			t.Errorf("%s: got action %d after %v, want %d after %v", name, action, delay, test.action, test.delay)
 		}
 	}

@@ -27,25 +27,25 @@ func writeInitRecord(root string) error {
 	return os.WriteFile(initRecord, fmt.Appendf(nil, "%d\n%s", os.Getpid(), instance.RealPath(root)), 0o644)
 }
 
-// initOf returns the init process that starts the agents of a node, or 0. An agent that was started by
-// hand, with flags of its own, has none.
+// initOf returns the PID of the init process (see [Init]) that starts the agents of a node, or 0 if there
+// is none. It also returns 0 if the running agent was started by hand, with flags of its own.
 func initOf(in *instance.Instance) int {
 	record, _ := os.ReadFile(initRecord) // empty outside a container
-	number, root, _ := strings.Cut(string(record), "\n")
-	pid, err := strconv.Atoi(number)
+	pidText, root, _ := strings.Cut(string(record), "\n")
+	pid, err := strconv.Atoi(pidText)
 	if err != nil || root != instance.RealPath(in.Root) {
 		return 0
 	}
 
 	// The record outlives its process where /run is shared with a host.
 	self, _ := os.Executable()
-	program, _ := os.Readlink("/proc/" + number + "/exe")
+	program, _ := os.Readlink("/proc/" + pidText + "/exe")
 	if strings.TrimSuffix(program, " (deleted)") != self {
 		return 0
 	}
 
 	agent := agentPID(in)
-	wasStartedByHand := agent != 0 && !slices.Contains(environOf(agent), initVariable+"="+number)
+	wasStartedByHand := agent != 0 && !slices.Contains(environOf(agent), initVariable+"="+pidText)
 	if wasStartedByHand {
 		return 0
 	}
@@ -95,8 +95,8 @@ func (s Supervisor) startInContainer(ctx context.Context, in *instance.Instance,
 		return fmt.Errorf("signal process %d: %w", initPID, err)
 	}
 
-	started := map[int]bool{}
-	lastSeen := time.Now()
+	started := map[int]bool{} // the PIDs of the new agents
+	lastSeen := time.Now()    // the last time at which there was an agent
 	for retry.Sleep(ctx, agentPollInterval) {
 		if pid := agentPID(in); pid != 0 {
 			started[pid] = true

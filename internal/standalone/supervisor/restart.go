@@ -40,7 +40,7 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 		if err := s.checkUnitRestart(ctx, in, unit); err != nil {
 			return fmt.Errorf("%s was not restarted: %w", unit, err)
 		}
-		if err := s.stopAgentBeside(ctx, in, unit); err != nil {
+		if err := s.stopManualAgent(ctx, in, unit); err != nil {
 			return err
 		}
 		fmt.Fprintf(s.Out, "restarting %s; pods keep running\n", unit)
@@ -156,8 +156,8 @@ func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit
 		return err
 	}
 
-	started := map[int]bool{}
-	lastSeen := time.Now()
+	started := map[int]bool{} // the PIDs of the new agents
+	lastSeen := time.Now()    // the last time at which there was an agent
 	for retry.Sleep(ctx, agentPollInterval) {
 		pid, _ := unit.MainPID(ctx)
 		if pid != 0 {

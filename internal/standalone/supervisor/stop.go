@@ -52,7 +52,7 @@ func StopAndDisable(ctx context.Context, in *instance.Instance, step func(string
 // there is none, does the work itself. It waits for a process that holds the instance's lock
 // without listening.
 func stopNode(ctx context.Context, in *instance.Instance, step func(string)) error {
-	for reported := false; ; reported = true {
+	for reported := false; ; reported = true { // The wait is reported only in the first round.
 		err := control.NewClient(in.ControlSocket()).Down(ctx, step)
 		if errors.Is(err, control.ErrStopping) {
 			if err := AwaitExit(ctx, in, step); err != nil {
@@ -117,11 +117,11 @@ func (s Supervisor) stopAgent(ctx context.Context, in *instance.Instance, pid in
 	return fmt.Errorf("process %d still holds the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
 }
 
-// stopAgentBeside stops an agent that was started by hand, and that prevents the unit from starting.
-func (s Supervisor) stopAgentBeside(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
+// stopManualAgent stops an agent that was started by hand, and that prevents the unit from starting.
+func (s Supervisor) stopManualAgent(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
 	pid := agentPID(in)
-	main, _ := unit.MainPID(ctx)
-	if pid == 0 || pid == main {
+	unitPID, _ := unit.MainPID(ctx)
+	if pid == 0 || pid == unitPID {
 		return nil
 	}
 

@@ -12,8 +12,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
-// unitOf returns the systemd service that runs the instance, tries to, or ran it last and has not
-// been given another node since. It returns "" if there is none.
+// unitOf returns the systemd service of the instance, or "" if there is none. That is the service that
+// runs the instance, or is trying to start it. It may also be the service that ran the instance last,
+// unless that service has been given another node since.
 func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 	if unit := systemdunit.Of(ctx, agentPID(in)); unit != "" {
 		return unit
@@ -29,9 +30,9 @@ func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 		return ""
 	}
 
-	main, ok := unit.MainPID(ctx)
+	unitPID, ok := unit.MainPID(ctx)
 	others, _ := instance.DefaultRegistry.Others(in.Root)
-	runsOther := main != 0 && slices.ContainsFunc(others, func(other *instance.Instance) bool { return agentPID(other) == main })
+	runsOther := unitPID != 0 && slices.ContainsFunc(others, func(other *instance.Instance) bool { return agentPID(other) == unitPID })
 	if !ok || runsOther || startsOtherNode(ctx, unit, in) {
 		return ""
 	}

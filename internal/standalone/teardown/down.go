@@ -24,9 +24,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// StopRuntime stops the pods of a private containerd by calling stop, and then containerd and the
-// Service network. If containerd has exited or does not respond, it is started first, so that pods
-// get their grace period.
+// StopRuntime stops the pods of the node's own containerd by calling stop. It then stops containerd and
+// the Service network. If containerd has exited or does not respond, it is started first, so that pods get
+// their grace period. step receives the messages of progress.
 func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, step func(string), stop func(context.Context) error) error {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
@@ -47,16 +47,16 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	}
 	var errPods error
 	if hasProcesses {
-		started := false
+		containerdRuns := false
 		if errFind != nil {
 			errPods = errFind
 		} else {
-			started, errPods = host.StopPods(ctx, stop)
+			containerdRuns, errPods = host.StopPods(ctx, stop)
 		}
 		if ctx.Err() != nil {
 			return errors.Join(ctx.Err(), errPods)
 		}
-		if !started {
+		if !containerdRuns {
 			step(fmt.Sprintf("cannot start containerd; signalling the containers directly: %v", errPods))
 			errPods = host.Terminate(ctx, runtimehost.DefaultGrace)
 		}

@@ -75,8 +75,8 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (r
 			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 		}
 	}
-	more, err := leftovers(in.Root)
-	return append(retained, more...), notes, err
+	remaining, err := removeEmptyDirs(in.Root)
+	return append(retained, remaining...), notes, err
 }
 
 // removeTrees removes the directories with the node's state, and the earlier versions of that state that
@@ -117,8 +117,9 @@ func removeSlices(ctx context.Context, in *instance.Instance, last nodeconfig.Co
 	return cgroups.RemoveAll(ctx)
 }
 
-// leftovers removes empty directories from root and returns the remaining entries.
-func leftovers(root string) ([]string, error) {
+// removeEmptyDirs removes the empty directories in root, and root itself if it is then empty. It returns
+// the paths of the remaining entries.
+func removeEmptyDirs(root string) ([]string, error) {
 	entries, err := os.ReadDir(root)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
-// EnvironmentFile holds the unit's flags, in the variable argsVariable.
+// EnvironmentFile contains the unit's flags, in the variable argsVariable.
 const (
 	EnvironmentFile = "/etc/default/holdfast"
 	argsVariable    = "HOLDFAST_ARGS"
@@ -25,8 +25,9 @@ const unsafeInArgs = " \t\r\n\"'\\$`"
 // An Environment is the content of EnvironmentFile.
 type Environment string
 
-// PrepareFlags returns EnvironmentFile with the given flags added, and the settings that result. It fails if
-// the node could not start with those, or could not read the files of its repository. It writes nothing.
+// PrepareFlags returns the content of EnvironmentFile with the given flags added, and the settings that
+// result. It fails if the node could not start with those settings, or could not read the files that they
+// name for its manifest repository. It writes nothing.
 func PrepareFlags(given *upflags.Flags) (Environment, nodeconfig.Config, error) {
 	if err := given.MakePathsAbsolute(); err != nil {
 		return "", nodeconfig.Config{}, err
@@ -123,5 +124,5 @@ func withoutFlag(args []string, name string) []string {
 	return others
 }
 
-// write replaces EnvironmentFile. Only root may read it, because a URL may hold credentials.
+// write replaces EnvironmentFile. Only root may read it, because a URL may contain credentials.
 func (e Environment) write() error { return putFile(EnvironmentFile, []byte(e), 0o600) }

@@ -29,12 +29,16 @@ const (
 // TryCommand is the hidden command that calls Try.
 const TryCommand = "try-upgrade"
 
-// awaitSeconds outlasts the unit's start timeout, after which the guard undoes an upgrade.
+// awaitSeconds is how long Install waits for the outcome of an upgrade. It outlasts the unit's start
+// timeout, after which the guard undoes the upgrade.
 const awaitSeconds = "720"
 
 // self is this binary, even if its file has been replaced.
 const self = "/proc/self/exe"
 
+// guardScript is the guard: the script that retains the installed programs, and puts them back if an upgrade
+// fails.
+//
 //go:embed holdfast-guard
 var guardScript []byte
 
@@ -46,8 +50,8 @@ type InstallOptions struct {
 	Environment Environment
 }
 
-// Install installs this binary, which must carry its runtime, with the unit. An upgrade that fails its check
-// changes nothing.
+// Install installs this binary and the unit. The binary must carry its runtime: containerd and the other
+// bundled programs (see package payload). An upgrade that fails its check changes nothing.
 func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions, out io.Writer) error {
 	carried, err := payload.Open(self)
 	if errors.Is(err, payload.ErrNone) {
@@ -77,8 +81,10 @@ func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions,
 
 	fmt.Fprintln(out, "Starting the node")
 	errStart := unit.EnableAndRestart(ctx)
-	if DefaultState.read("root") != "" { // This is an upgrade. The guard retries the start, and decides its outcome.
-		errStart = guard(ctx, "await", awaitSeconds)
+	isUpgrade := DefaultState.read("root") != "" // The guard has retained the programs of a node.
+	if isUpgrade {
+		// The start may be retried, and the guard decides its outcome.
+		errStart = runGuard(ctx, "await", awaitSeconds)
 	}
 	if errStart != nil {
 		return fmt.Errorf(`%w (see "holdfast status"; without systemd, run "holdfast up --detach")`, errStart)
@@ -110,7 +116,7 @@ func installFiles(ctx context.Context, carried payload.Payload, unit systemdunit
 		if err := putFile(installedGuard, guardScript, 0o755); err != nil {
 			return err
 		}
-		return guard(ctx, "retain")
+		return runGuard(ctx, "retain")
 	})
 	if err != nil {
 		return fmt.Errorf("nothing was replaced or stopped: %w", err)
@@ -134,7 +140,8 @@ func tryWithRuntime(ctx context.Context, dir string) error {
 	return run(cmd, "Error: ")
 }
 
-func guard(ctx context.Context, args ...string) error {
+// runGuard runs the installed guard with args.
+func runGuard(ctx context.Context, args ...string) error {
 	return run(exec.CommandContext(ctx, installedGuard, args...), "holdfast-guard: ")
 }
 

@@ -30,13 +30,13 @@ func (s State) read(name string) string {
 	return strings.TrimSpace(string(data))
 }
 
-// isOf reports whether the programs were retained for the instance.
-func (s State) isOf(in *instance.Instance) bool { return s.read("root") == in.Root }
+// belongsTo reports whether the programs were retained for the instance.
+func (s State) belongsTo(in *instance.Instance) bool { return s.read("root") == in.Root }
 
 // Problems returns an error if the last upgrade of the instance was undone.
 func (s State) Problems(in *instance.Instance) []health.Problem {
 	cause := s.read("failed")
-	if cause == "" || !s.isOf(in) {
+	if cause == "" || !s.belongsTo(in) {
 		return nil
 	}
 	return []health.Problem{{
@@ -50,7 +50,7 @@ func (s State) Problems(in *instance.Instance) []health.Problem {
 
 // Remove removes the programs and settings that were retained for the instance.
 func (s State) Remove(in *instance.Instance) error {
-	if !s.isOf(in) {
+	if !s.belongsTo(in) {
 		return nil
 	}
 	if err := filetree.Remove(string(s)); err != nil {

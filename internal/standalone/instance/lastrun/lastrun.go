@@ -20,7 +20,8 @@ type End string
 
 // The ends.
 const (
-	Unrecorded End = ""       // it still runs, or was killed, crashed or lost power
+	// Unrecorded means that the agent still runs, or was killed, has crashed or has lost power.
+	Unrecorded End = ""
 	Down       End = "down"   // "holdfast down"
 	Signal     End = "signal" // SIGTERM or SIGINT
 	Failed     End = "error"
@@ -31,14 +32,16 @@ const maxError = 2048
 
 // A Record describes the last agent of a node.
 type Record struct {
-	PID    int       `json:"pid"`
-	BootID string    `json:"bootID"`
-	Time   time.Time `json:"time"` // of the end, or else of the start
-	End    End       `json:"end,omitempty"`
-	Error  string    `json:"error,omitempty"`
+	PID    int    `json:"pid"`
+	BootID string `json:"bootID"`
+	// Time is when the agent ended or, if no end was recorded, when it started.
+	Time  time.Time `json:"time"`
+	End   End       `json:"end,omitempty"`
+	Error string    `json:"error,omitempty"`
 
-	Crash    string `json:"-"` // the first line of a Go crash report
-	Rebooted bool   `json:"-"` // the host has restarted since
+	Crash string `json:"-"` // the first line of a Go crash report
+	// Rebooted indicates that the host has restarted since the record was written.
+	Rebooted bool `json:"-"`
 }
 
 // EndedWithHost reports whether the host has restarted without the agent having stopped or crashed.
