@@ -69,7 +69,7 @@ func Scan(r io.ReaderAt, size int64) (Content, error) {
 	}
 	s := &scanner{r: r, size: size}
 	s.ext()
-	s.table()
+	s.fixedSignatures()
 	s.swap()
 	s.raid()
 	s.zfs()
@@ -111,7 +111,8 @@ func (s *scanner) has(offset int64, magic string) bool {
 	return string(s.at(offset, len(magic))) == magic
 }
 
-func (s *scanner) found(name string) {
+// add records that a signature was detected.
+func (s *scanner) add(name string) {
 	if !slices.Contains(s.names, name) {
 		s.names = append(s.names, name)
 	}
@@ -123,20 +124,21 @@ func (s *scanner) zero(offset int64) bool {
 	return len(bytes.TrimLeft(data, "\x00")) == 0
 }
 
-// table checks the signatures that have fixed offsets.
-func (s *scanner) table() {
+// fixedSignatures checks the signatures that have fixed offsets. It must run directly after ext.
+func (s *scanner) fixedSignatures() {
 	const superStart, superEnd = 1024, 2048
-	ext := len(s.names) > 0
+	isExt := len(s.names) > 0
 	for _, sig := range signatures {
 		for _, offset := range sig.offsets {
-			if ext && offset >= superStart && offset < superEnd {
+			inExtSuperblock := isExt && offset >= superStart && offset < superEnd
+			if inExtSuperblock {
 				continue // the ext superblock has counters here, which can match by chance
 			}
 			if offset < 0 {
 				offset += s.size
 			}
 			if s.has(offset, sig.magic) {
-				s.found(sig.name)
+				s.add(sig.name)
 			}
 		}
 	}
@@ -150,7 +152,7 @@ func (s *scanner) ext() {
 	}
 	super := s.at(start, 1024)
 	if super == nil {
-		s.found("ext2")
+		s.add("ext2")
 		return
 	}
 
@@ -166,13 +168,13 @@ func (s *scanner) ext() {
 	)
 	switch {
 	case incompat&journalDev != 0:
-		s.found("jbd")
+		s.add("jbd")
 	case incompat&^uint32(ext3Incompat) != 0 || readOnly&^uint32(ext3ReadOnly) != 0:
-		s.found("ext4")
+		s.add("ext4")
 	case compat&hasJournal != 0:
-		s.found("ext3")
+		s.add("ext3")
 	default:
-		s.found("ext2")
+		s.add("ext2")
 	}
 }
 
@@ -182,9 +184,9 @@ func (s *scanner) swap() {
 		tail := string(s.at(page-10, 10))
 		switch {
 		case tail == "SWAPSPACE2" || tail == "SWAP-SPACE":
-			s.found("swap")
+			s.add("swap")
 		case tail == "LINHIB0001" || strings.HasPrefix(tail, "S1SUSPEND") || strings.HasPrefix(tail, "S2SUSPEND") || strings.HasPrefix(tail, "ULSUSPEND"):
-			s.found("swsuspend")
+			s.add("swsuspend")
 		}
 	}
 }
@@ -196,15 +198,16 @@ func (s *scanner) raid() {
 		md      = "\xfc\x4e\x2b\xa9"
 		mdOther = "\xa9\x2b\x4e\xfc" // version 0.9 written with the other byte order
 	)
+	// These are the offsets of the md superblock in metadata versions 0.9 and 1.0.
 	v09 := s.size&^(64<<10-1) - 64<<10
 	v10 := ((s.size/sector - 16) &^ 7) * sector
 	if s.has(v09, md) || s.has(v09, mdOther) || s.has(v10, md) {
-		s.found("linux_raid_member")
+		s.add("linux_raid_member")
 	}
 	drbd := s.size&^4095 - 4096
 	for _, magic := range []string{"\x83\x74\x02\x67", "\x83\x74\x02\x6b", "\x83\x74\x02\x6c", "\x83\x74\x02\x6d"} {
 		if s.has(drbd+60, magic) {
-			s.found("drbd")
+			s.add("drbd")
 		}
 	}
 }
@@ -217,7 +220,7 @@ func (s *scanner) zfs() {
 		blocks := s.at(start+label/2, label/2)
 		for ; len(blocks) >= 1024; blocks = blocks[1024:] {
 			if magic := blocks[:8]; string(magic) == "\x0c\xb1\xba\x00\x00\x00\x00\x00" || string(magic) == "\x00\x00\x00\x00\x00\xba\xb1\x0c" {
-				s.found("zfs_member")
+				s.add("zfs_member")
 			}
 		}
 	}
@@ -237,16 +240,16 @@ func (s *scanner) bootSector() {
 	case slices.Contains(s.names, "ntfs") || slices.Contains(s.names, "exfat") || slices.Contains(s.names, "BitLocker"):
 		// The sector belongs to the format that was already detected.
 	case fat(82, "FAT32   ", "MSWIN") || fat(54, "FAT12   ", "FAT16   ", "FAT     ", "MSDOS", "MSWIN"):
-		s.found("vfat")
-	case partitions(first[446:510]):
-		s.found("dos")
+		s.add("vfat")
+	case isPartitionTable(first[446:510]):
+		s.add("dos")
 	case len(s.names) == 0: // otherwise it is the boot loader of the detected filesystem
-		s.found("boot sector")
+		s.add("boot sector")
 	}
 }
 
-// partitions reports whether the four entries form a valid, non-empty MBR partition table.
-func partitions(table []byte) bool {
+// isPartitionTable reports whether the four entries form a valid, non-empty MBR partition table.
+func isPartitionTable(table []byte) bool {
 	used := false
 	for ; len(table) > 0; table = table[16:] {
 		if table[0]&0x7f != 0 { // only the boot flag may be set
@@ -260,8 +263,9 @@ func partitions(table []byte) bool {
 // unfinished reports whether a filesystem is marked as still being created.
 func (s *scanner) unfinished() bool {
 	const inProgress = 126 // offset in the XFS superblock
+	// mkfs.btrfs writes this temporary magic string until it has finished.
 	if s.has(btrfsOffset, "!BHRfS_M") {
-		s.found("btrfs")
+		s.add("btrfs")
 		return true
 	}
 	return s.has(0, "XFSB") && string(s.at(inProgress, 1)) == "\x01"

@@ -19,7 +19,8 @@ var ErrNoDevice = errors.New("not a block device")
 // A Device is a block device that is open for reading. The kernel does not reuse its number while
 // it is open.
 type Device struct {
-	Path     string // links resolved; may refer to another device after this one is removed
+	// Path has its links resolved. It may refer to another device after this device is removed.
+	Path     string
 	Number   uint64 // encoded as in stat(2)
 	Size     int64  // bytes
 	ReadOnly bool   // the kernel rejects writes
@@ -195,12 +196,17 @@ func (d *Device) Wipe() (err error) {
 // An Identity identifies a device across restarts of the process, and across reboots if the device
 // has a serial number.
 type Identity struct {
-	Size     int64  `json:"size"`               // bytes
-	Boot     string `json:"boot"`               // the kernel's boot ID
-	Number   uint64 `json:"number"`             // encoded as in stat(2); valid within Boot
-	Sequence string `json:"sequence,omitempty"` // unique per attachment of a medium within Boot
-	Serial   string `json:"serial,omitempty"`   // of the whole disk
-	Start    string `json:"start,omitempty"`    // of a partition, in sectors
+	Size int64 `json:"size"` // bytes
+	// Boot is the kernel's boot ID. Number and Sequence are valid only within that boot.
+	Boot string `json:"boot"`
+	// Number is the device number, encoded as in stat(2).
+	Number uint64 `json:"number"`
+	// Sequence is the kernel's diskseq, which is unique to one attachment of a medium.
+	Sequence string `json:"sequence,omitempty"`
+	// Serial is the WWID or the serial number of the whole disk.
+	Serial string `json:"serial,omitempty"`
+	// Start is the first sector of a partition. It is empty for a whole disk.
+	Start string `json:"start,omitempty"`
 }
 
 // Identity returns the identity of the device.

@@ -18,7 +18,7 @@ type LoopOptions struct {
 	// DirectIO avoids caching every page twice. The kernel ignores it where it cannot comply.
 	DirectIO bool
 	// NoDiscard requests a device that punches no holes into the file when it is trimmed. It has no
-	// effect where devices cannot be added. Call [RemoveIdleLoops] after using the device.
+	// effect where loop devices cannot be created. Call [RemoveIdleLoops] after using the device.
 	NoDiscard bool
 }
 
@@ -29,9 +29,9 @@ type Loop struct {
 	Reused bool
 }
 
-// OpenLoop returns the loop device of a regular file, and attaches one if there is none. A file
-// must never have two: their page caches would corrupt a filesystem in it. Callers serialize calls
-// for one file.
+// OpenLoop returns the loop device of a regular file, and attaches a device if there is none. A file
+// must never have two loop devices: their page caches would corrupt a filesystem in the file. Callers
+// serialize calls for one file.
 func OpenLoop(path string, options LoopOptions) (Loop, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -136,7 +136,8 @@ func attachLoop(file *os.File, options LoopOptions) (*os.File, error) {
 	return configureLoop(number, config)
 }
 
-// configureLoop opens a loop device and gives it a file. The error matches EBUSY if it has one.
+// configureLoop opens a loop device and attaches a file to it. The error matches EBUSY if the device
+// has a file already.
 func configureLoop(number int, config *unix.LoopConfig) (*os.File, error) {
 	dev, err := os.OpenFile(fmt.Sprint("/dev/loop", number), os.O_RDWR, 0)
 	if errors.Is(err, unix.ENXIO) {

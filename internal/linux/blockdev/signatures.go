@@ -1,5 +1,6 @@
 package blockdev
 
+// btrfsOffset is the position of the magic string in the first btrfs superblock.
 const btrfsOffset = 0x10040
 
 // A signature is a magic string at fixed offsets. A negative offset is relative to the end of the

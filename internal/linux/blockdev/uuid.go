@@ -37,7 +37,8 @@ func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) 
 		table := int64(le.Uint64(header[72:]))
 		entries := int64(le.Uint32(header[80:]))
 		entrySize := int64(le.Uint32(header[84:]))
-		guid := s.at(table*sector+int64(partition-1)*entrySize+16, 16)
+		entryOffset := table*sector + int64(partition-1)*entrySize
+		guid := s.at(entryOffset+16, 16) // The partition's own GUID follows the GUID of its type.
 		if guid == nil || int64(partition) > entries {
 			return "", s.err
 		}
@@ -47,6 +48,7 @@ func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) 
 		return FormatUUID(guid), nil
 	}
 
+	// Without a GPT, the PARTUUID consists of the MBR's disk signature and the partition's number.
 	if mbr := s.at(0, 512); mbr != nil && string(mbr[510:]) == "\x55\xaa" && le.Uint32(mbr[440:]) != 0 {
 		return fmt.Sprintf("%08x-%02x", le.Uint32(mbr[440:]), partition), nil
 	}

@@ -13,7 +13,8 @@ type Container struct {
 	PID string
 	// Pod is the UID of its pod, or "" if it is in none.
 	Pod string
-	// Point is where it has the directory mounted, or a part or a parent of it.
+	// Point is the mount point in the container. It shows the directory, a part of the directory, or
+	// a parent.
 	Point string
 
 	cgroups string // the content of /proc/PID/cgroup
@@ -29,8 +30,8 @@ func (c Container) InCgroup(name string) bool {
 // found by their mounts, whichever claim, node or engine they belong to. except lists paths
 // relative to path: a container whose mounts are all within those paths is not returned.
 //
-// A mount of a parent directory counts only in a pod, because sandboxed programs have many. A mount of
-// the host's whole root directory does not count, nor do the mounts that come with it.
+// A mount of a parent directory counts only in a pod, because other sandboxed programs have many such
+// mounts. A mount of the host's whole root directory does not count, nor do the mounts that come with it.
 //
 // It has no timeout, because it reads the mounts of every container, which is slow on a busy host. It
 // touches no other volume.
@@ -66,6 +67,8 @@ func (r region) contains(path string) bool {
 	return contains(r.path, path)
 }
 
+// findWriters checks one process of each mount namespace for a writable mount of dir. own is the mount
+// table of this process.
 func findWriters(dir region, own *mountTable) (found []Container) {
 	ownRoot, err := os.Stat("/")
 	if err != nil {
@@ -106,18 +109,20 @@ func writableMount(dir region, container, own *mountTable, countParents bool) *m
 		if !isPart && !isParent {
 			continue
 		}
-		volume := volumeOf(m, own)
+		volume := requestedMount(m, own)
 		isRootFilesystem := volume.parent == nil
-		if !isRootFilesystem && !volume.readOnly && !showsSameDirectory(volume, own.byPoint["/"]) {
+		isHostRoot := showsSameDirectory(volume, own.byPoint["/"])
+		if !isRootFilesystem && !isHostRoot && !volume.readOnly {
 			return m
 		}
 	}
 	return nil
 }
 
-// volumeOf returns the mount that a container was given on purpose, and that brought m with it. A
-// recursive bind mount brings copies of the mounts below its source, and leaves them writable.
-func volumeOf(m *mount, own *mountTable) *mount {
+// requestedMount returns the mount that a container was given on purpose: either m, or the recursive bind
+// mount that brought m with it. A recursive bind mount brings copies of the mounts below its source,
+// and leaves those copies writable.
+func requestedMount(m *mount, own *mountTable) *mount {
 	const deepestNesting = 64 // a table that changed while it was read can have a cycle
 	for range deepestNesting {
 		if m.parent == nil || !own.hasMountAt(m.superblock, m.location()) {
@@ -128,6 +133,7 @@ func volumeOf(m *mount, own *mountTable) *mount {
 	return m
 }
 
+// hasMountAt reports whether the filesystem with that superblock is mounted on the directory covered.
 func (t *mountTable) hasMountAt(superblock uint64, covered location) bool {
 	for _, m := range t.bySuperblock[superblock] {
 		if m.location() == covered {

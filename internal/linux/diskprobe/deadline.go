@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// calls tracks operations that have timed out and are still blocked.
-type calls struct {
+// A callTracker has the timeout for [withTimeout], and tracks the calls that have exceeded it and are
+// still blocked.
+type callTracker struct {
 	timeout time.Duration
-	overdue sync.Map // key to struct{}
+	overdue sync.Map // the set of their keys
 }
 
 // withTimeout returns the result of work, or ErrTimeout if work times out or an earlier call with
 // the same key is still blocked. A successful result that arrives too late is passed to discard, if
 // that is not nil.
-func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (T, error), discard func(T)) (T, error) {
+func withTimeout[T any](ctx context.Context, c *callTracker, key string, work func() (T, error), discard func(T)) (T, error) {
 	var none T
 	if err := ctx.Err(); err != nil {
 		return none, err

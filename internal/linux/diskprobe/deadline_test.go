@@ -11,7 +11,7 @@ import (
 
 func TestDeadVolumesCostOneDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &calls{timeout: 5 * time.Second}
+		c := &callTracker{timeout: 5 * time.Second}
 		answer := make(chan struct{})
 		var started, discarded atomic.Int32
 		scan := func(want error) {

@@ -97,7 +97,7 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 
 // describeDevice returns the fields of an identity that do not depend on the device's content.
 func (v *view) describeDevice(number uint64) Identity {
-	known := blockdev.Identify(number)
+	fromSysfs := blockdev.Identify(number)
 	disk := blockdev.Whole(number)
 	name := deviceName(disk)
 	id := Identity{
@@ -105,13 +105,13 @@ func (v *view) describeDevice(number uint64) Identity {
 		Boot:     v.boot,
 		Device:   number,
 		Sequence: sequence(disk),
-		Start:    known.Start,
+		Start:    fromSysfs.Start,
 		Volatile: strings.HasPrefix(name, "zram") || strings.HasPrefix(name, "ram"),
 	}
 	switch {
-	case known.Serial != "":
-		id.Serial = known.Serial
-		id.SharedSerial = v.serials()[known.Serial] > 1
+	case fromSysfs.Serial != "":
+		id.Serial = fromSysfs.Serial
+		id.SharedSerial = v.serials()[fromSysfs.Serial] > 1
 	case strings.HasPrefix(name, "loop"):
 		id.Serial = loopSerial(disk)
 	default:
@@ -153,8 +153,11 @@ func partitionUUID(disk, partition uint64) (string, error) {
 func loopSerial(number uint64) string {
 	status := loopStatus(number)
 	var stat unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, attribute(number, "loop/backing_file"), 0, unix.STATX_INO|unix.STATX_BTIME, &stat)
-	if err != nil || status == nil || stat.Ino != status.Inode || stat.Mask&unix.STATX_BTIME == 0 {
+	path := attribute(number, "loop/backing_file")
+	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_INO|unix.STATX_BTIME, &stat)
+	isBackingFile := err == nil && status != nil && stat.Ino == status.Inode
+	hasBirthTime := stat.Mask&unix.STATX_BTIME != 0
+	if !isBackingFile || !hasBirthTime {
 		return ""
 	}
 	return fmt.Sprintf("loop-%d-%d.%09d+%d", stat.Ino, stat.Btime.Sec, stat.Btime.Nsec, status.Offset)
@@ -181,7 +184,7 @@ func loopStatus(number uint64) *unix.LoopInfo64 {
 // the backing device's number. The upstream kubelet pins a pod's raw block volume this way.
 func loopsByDevice() map[uint64]string {
 	loops := map[uint64]string{}
-	for _, number := range numbers("/sys/block/loop*") {
+	for _, number := range deviceNumbers("/sys/block/loop*") {
 		if status := loopStatus(number); status != nil && status.Rdevice != 0 {
 			loops[status.Rdevice] = deviceName(number)
 		}
@@ -192,8 +195,9 @@ func loopsByDevice() map[uint64]string {
 // countSerials returns how many disks report each serial number.
 func countSerials() map[string]int {
 	counts := map[string]int{}
-	for _, number := range numbers("/sys/block/*") {
-		if attribute(number, "hidden") != "1" { // one path of a multipath NVMe namespace
+	for _, number := range deviceNumbers("/sys/block/*") {
+		// A hidden device is one path of a multipath NVMe namespace, and not another disk.
+		if attribute(number, "hidden") != "1" {
 			counts[blockdev.Identify(number).Serial]++
 		}
 	}
@@ -205,7 +209,8 @@ func countSerials() map[string]int {
 func openNumber(number uint64) *os.File {
 	path := "/dev/" + deviceName(number)
 	var stat unix.Stat_t
-	if unix.Stat(path, &stat) != nil || stat.Mode&unix.S_IFMT != unix.S_IFBLK || stat.Rdev != number {
+	isBlockDevice := unix.Stat(path, &stat) == nil && stat.Mode&unix.S_IFMT == unix.S_IFBLK
+	if !isBlockDevice || stat.Rdev != number {
 		return nil
 	}
 	file, _ := os.OpenFile(path, readFlags, 0)
@@ -230,11 +235,12 @@ func deviceSize(number uint64) int64 {
 
 // partitions returns the numbers of a disk's partitions.
 func partitions(disk uint64) []uint64 {
-	return numbers(filepath.Join(sysfs(disk), strings.ReplaceAll(deviceName(disk), "/", "!")+"*"))
+	sysfsName := strings.ReplaceAll(deviceName(disk), "/", "!")
+	return deviceNumbers(filepath.Join(sysfs(disk), sysfsName+"*"))
 }
 
-// numbers returns the numbers of the devices whose sysfs directories match a pattern.
-func numbers(pattern string) []uint64 {
+// deviceNumbers returns the numbers of the devices whose sysfs directories match a pattern.
+func deviceNumbers(pattern string) []uint64 {
 	dirs, _ := filepath.Glob(pattern) // the patterns are well-formed
 	var found []uint64
 	for _, dir := range dirs {
@@ -245,6 +251,7 @@ func numbers(pattern string) []uint64 {
 	return found
 }
 
+// attribute returns the content of a file in a device's sysfs directory, or "" if it cannot be read.
 func attribute(number uint64, name string) string {
 	return readLine(filepath.Join(sysfs(number), name))
 }

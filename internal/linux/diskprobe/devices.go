@@ -26,7 +26,7 @@ func Devices() ([]Device, error) {
 		return nil, err
 	}
 	var devices []Device
-	for _, number := range numbers("/sys/class/block/*") {
+	for _, number := range deviceNumbers("/sys/class/block/*") {
 		whole := blockdev.Whole(number)
 		size := deviceSize(number)
 		if size == 0 || attribute(whole, "hidden") == "1" {

@@ -47,7 +47,8 @@ func (inv *Inventory) DirectoryUser(ctx context.Context, path, pv string) (strin
 				return "it is mounted on " + mounts[i].point, nil
 			}
 		}
-		if found := containerHazards(&mount{superblock: dir.Identity.Superblock, root: root}, nil); len(found) > 0 {
+		asMount := &mount{superblock: dir.Identity.Superblock, root: root}
+		if found := containerHazards(asMount, nil); len(found) > 0 {
 			return found[0].Detail, nil
 		}
 		return "", nil

@@ -44,7 +44,7 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 		return nil, err
 	}
 
-	devices := slices.DeleteFunc(numbers("/sys/class/block/*"), func(number uint64) bool { return deviceSize(number) == 0 })
+	devices := slices.DeleteFunc(deviceNumbers("/sys/class/block/*"), func(number uint64) bool { return deviceSize(number) == 0 })
 	disks := make([]Disk, len(devices))
 	staggered(len(devices), func(i int) {
 		number := devices[i]

@@ -56,6 +56,8 @@ func openDirectory(parent *os.File, name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), filepath.Join(parent.Name(), name)), nil
 }
 
+// mountAt returns the mount whose top is dir, a directory in parent. The error matches ErrNotMountPoint
+// if both directories are on the same mount.
 func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 	outer, err := mounttree.MountID(parent)
 	if err != nil {
@@ -66,7 +68,7 @@ func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 		return nil, err
 	}
 	if id != outer {
-		table, err := v.current.get() // dir is open, so its mount ID cannot be reused
+		table, err := v.liveMounts.get() // dir is open, so its mount ID cannot be reused
 		if err != nil {
 			return nil, err
 		}
@@ -98,7 +100,8 @@ func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Ident
 	id.Volatile = id.Volatile || m.fsType == "tmpfs"
 	id.FilesystemUUID = mountedUUID(dir, m.fsType)
 	switch m.fsType {
-	case "ext2", "ext3", "ext4", "btrfs", "tmpfs", "zfs": // others derive it from the device number
+	case "ext2", "ext3", "ext4", "btrfs", "tmpfs", "zfs":
+		// Other local filesystems derive their ID from the device number, which can change.
 		if stat.Fsid != (unix.Fsid{}) {
 			id.FSID = fmt.Sprintf("%08x%08x", uint32(stat.Fsid.Val[0]), uint32(stat.Fsid.Val[1]))
 		}
@@ -114,7 +117,7 @@ func escape(field string) string { return strings.Clone((&url.URL{Path: field}).
 
 // mountedUUID returns the UUID of a mounted filesystem, or "" if it reports none.
 func mountedUUID(dir *os.File, fsType string) string {
-	var request, offset uintptr
+	var request, offset uintptr // The UUID is at offset in the result of the ioctl.
 	switch fsType {
 	case "xfs":
 		request = 0x80705864 // XFS_IOC_FSGEOMETRY_V1

@@ -100,6 +100,7 @@ func (v *view) hazards(h *handle) (hazards, error) {
 	return found, nil
 }
 
+// mountHazards returns the hazards of the volume mounted as m that the other mounts in tables cause.
 func mountHazards(m *mount, tables []*mountTable) hazards {
 	var found hazards
 	for _, child := range m.children {
@@ -126,6 +127,8 @@ func mountHazards(m *mount, tables []*mountTable) hazards {
 	return found
 }
 
+// deviceHazards returns the hazards of a block device. A use of one of its partitions counts too, and
+// so does a use of the whole disk if the device is a partition.
 func (v *view) deviceHazards(number uint64) hazards {
 	found := v.systemHazard(number)
 	swaps, _ := os.ReadFile("/proc/swaps") // absent on a kernel without swap support
@@ -148,7 +151,7 @@ func (v *view) deviceHazards(number uint64) hazards {
 				}
 			}
 		}
-		for _, holder := range numbers(sysfs(device) + "/holders/*") {
+		for _, holder := range deviceNumbers(sysfs(device) + "/holders/*") {
 			found.addf(InUse, "%s is part of %s", name, deviceName(holder))
 		}
 		if loop, ok := v.loops()[device]; ok {
@@ -169,6 +172,7 @@ func (v *view) deviceHazards(number uint64) hazards {
 	return found
 }
 
+// systemHazard returns a SystemDisk hazard for each disk that a device shares with the operating system.
 func (v *view) systemHazard(number uint64) hazards {
 	var found hazards
 	for _, disk := range disksUnder(number) {
@@ -183,7 +187,8 @@ func (v *view) systemHazard(number uint64) hazards {
 func (v *view) systemDisks() map[uint64]string {
 	disks := map[uint64]string{}
 	for _, table := range v.tables() {
-		for _, m := range slices.Backward(table.systemMounts()) { // so that "/" wins
+		// "/" is visited last, so that it is the mount point reported for its disk.
+		for _, m := range slices.Backward(table.systemMounts()) {
 			for _, disk := range disksUnder(m.device()) {
 				disks[disk] = m.point
 			}
@@ -200,7 +205,7 @@ func disksUnder(number uint64) []uint64 {
 	}
 	whole := blockdev.Whole(number)
 	var disks []uint64
-	for _, member := range numbers(sysfs(whole) + "/slaves/*") {
+	for _, member := range deviceNumbers(sysfs(whole) + "/slaves/*") {
 		disks = append(disks, disksUnder(member)...)
 	}
 	if len(disks) == 0 {

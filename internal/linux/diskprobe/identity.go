@@ -23,7 +23,7 @@ type Identity struct {
 	// Device of a Filesystem is its backing device.
 	Boot       string `json:"boot,omitempty"`
 	Device     uint64 `json:"device,omitempty"`
-	Disk       uint64 `json:"disk,omitempty"`       // that Device is a partition of
+	Disk       uint64 `json:"disk,omitempty"`       // the whole disk, if Device is a partition
 	Sequence   string `json:"sequence,omitempty"`   // unique to one attachment of the disk
 	Superblock uint64 `json:"superblock,omitempty"` // the filesystem's number in the mount table
 
@@ -32,11 +32,11 @@ type Identity struct {
 	Serial string `json:"serial,omitempty"`
 	// SharedSerial indicates that another disk of the host reports the same Serial.
 	SharedSerial  bool   `json:"sharedSerial,omitempty"`
-	Start         string `json:"start,omitempty"` // of a partition, in sectors
+	Start         string `json:"start,omitempty"` // the first sector of a partition
 	PartitionUUID string `json:"partitionUUID,omitempty"`
 
-	// FilesystemUUID is, for Block, the UUID of the filesystem that the tenant created on the
-	// device.
+	// FilesystemUUID is, for Block, the UUID of the filesystem on the device. The tenant, which is the
+	// application that uses the volume, has created that filesystem.
 	FilesystemUUID string `json:"filesystemUUID,omitempty"`
 	FSType         string `json:"fsType,omitempty"`
 	FSID           string `json:"fsID,omitempty"` // from statfs(2), or a network filesystem's source
@@ -77,7 +77,7 @@ func (id Identity) compareDevice(now Identity) Match {
 	case id.Start != now.Start || conflict(id.PartitionUUID, now.PartitionUUID):
 		return Different
 	case conflict(id.Serial, now.Serial) && sameUUID:
-		return Unknown // migrated, or a backup
+		return Unknown // The data was copied to another disk, which may be a replacement or a backup.
 	case conflict(id.Serial, now.Serial):
 		return Different
 	case agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence):
@@ -98,7 +98,7 @@ func (id Identity) compareMount(now Identity) Match {
 		return Different
 	case agree(id.FilesystemUUID, now.FilesystemUUID) || agree(id.FSID, now.FSID):
 		if conflict(id.Serial, now.Serial) && id.FSType != "btrfs" { // btrfs reports an arbitrary one of its devices
-			return Unknown // migrated, or a backup
+			return Unknown // The data was copied to another disk, which may be a replacement or a backup.
 		}
 		return Same
 	case id.FSType != now.FSType:

@@ -84,14 +84,17 @@ type Config struct {
 
 // An Inventory inspects the volumes of this host.
 type Inventory struct {
-	podsDir         string
-	media           *mediaCache
-	calls, rechecks calls
-	scans           sync.Map // directory to the []*stampedEntry of its last scan
-	mounts          mountCache
-	// last is the view of the latest Scan or Inspect. Probe shares it, so that a
+	podsDir string
+	media   *mediaCache
+	// calls limits the operations that can block on a volume. stampChecks limits the comparison of
+	// stamps at the start of a scan, and has a shorter timeout.
+	calls, stampChecks callTracker
+	// scans maps a directory to the []*stampedEntry of its last scan.
+	scans  sync.Map
+	mounts mountCache
+	// lastView is the view of the latest Scan or Inspect. Probe shares it, so that a
 	// thousand new volumes do not read the same tables a thousand times.
-	last atomic.Pointer[view]
+	lastView atomic.Pointer[view]
 }
 
 // New returns an Inventory with the zero Config.
@@ -99,7 +102,7 @@ func New() *Inventory { return NewWithConfig(Config{}) }
 
 // NewWithConfig returns an Inventory that waits five seconds for a volume to respond.
 func NewWithConfig(cfg Config) *Inventory {
-	inv := &Inventory{podsDir: cfg.PodsDir, calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
+	inv := &Inventory{podsDir: cfg.PodsDir, calls: callTracker{timeout: 5 * time.Second}, stampChecks: callTracker{timeout: time.Second}}
 	if cfg.HealthInterval > 0 {
 		inv.media = &mediaCache{maxAge: cfg.HealthInterval, results: map[mediaKey]mediaResult{}}
 	}
@@ -107,9 +110,10 @@ func NewWithConfig(cfg Config) *Inventory {
 	return inv
 }
 
+// refresh creates a view, and makes it the one that later calls share.
 func (inv *Inventory) refresh() *view {
 	v := inv.newView()
-	inv.last.Store(v)
+	inv.lastView.Store(v)
 	return v
 }
 
@@ -136,7 +140,7 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 		i := changed[n]
 		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
 	})
-	// If this call times out, the next scan finds the change.
+	// If this call times out, the entries have no Activity, and the next scan detects any change.
 	activities, _ := withTimeout(ctx, &inv.calls, "usage", func() ([]Activity, error) {
 		activities := make([]Activity, len(scan))
 		for i, e := range scan {
@@ -166,7 +170,7 @@ func (inv *Inventory) Inspect(ctx context.Context, path string) Entry {
 
 func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampedEntry {
 	e := &stampedEntry{Entry: Entry{Name: filepath.Base(path), Path: path}}
-	h, err := withTimeout(ctx, &inv.calls, v.key(path), func() (*handle, error) {
+	h, err := withTimeout(ctx, &inv.calls, v.timeoutKey(path), func() (*handle, error) {
 		if !utf8.ValidString(path) {
 			return nil, fmt.Errorf("%w: rename it", ErrBadName)
 		}
@@ -198,23 +202,28 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 
 // A view is an approximate snapshot of the kernel's tables. Each table is read lazily.
 type view struct {
-	boot       string
-	current    *mountCache
+	boot string // the kernel's boot ID
+	// liveMounts has the present mount table, which may be newer than the result of mounts.
+	liveMounts *mountCache
 	media      *mediaCache
+
+	// Each of these functions reads a table on its first call, and then returns the same result.
 	pods       func() (podVolumes, error)
 	mounts     func() (*mountTable, error)
-	hostMounts func() *mountTable // nil unless they are visible and in another namespace
-	serials    func() map[string]int
-	loops      func() map[uint64]string
-	system     func() map[uint64]string
-	backing    sync.Map // device number to func() (Identity, error); see backingDevice
+	hostMounts func() *mountTable       // see [hostMounts]
+	serials    func() map[string]int    // see [countSerials]
+	loops      func() map[uint64]string // see [loopsByDevice]
+	system     func() map[uint64]string // see [view.systemDisks]
+
+	// backing maps a device number to a func() (Identity, error); see [view.backingDevice].
+	backing sync.Map
 }
 
 func (inv *Inventory) newView() *view {
 	v := &view{
 		boot:       readLine("/proc/sys/kernel/random/boot_id"),
 		mounts:     sync.OnceValues(inv.mounts.get),
-		current:    &inv.mounts,
+		liveMounts: &inv.mounts,
 		media:      inv.media,
 		hostMounts: sync.OnceValue(hostMounts),
 		serials:    sync.OnceValue(countSerials),
@@ -225,9 +234,9 @@ func (inv *Inventory) newView() *view {
 	return v
 }
 
-// key identifies what a call for path would block on, so that a healthy filesystem is not affected
-// by a hung one that was previously mounted there.
-func (v *view) key(path string) string {
+// timeoutKey returns the key of path for [withTimeout]. It includes the ID of the mount at path, so that
+// a healthy filesystem is not affected by a hung filesystem that was previously mounted there.
+func (v *view) timeoutKey(path string) string {
 	if table, err := v.mounts(); err == nil && table.byPoint[path] != nil {
 		return fmt.Sprint(path, "\x00", table.byPoint[path].id)
 	}

@@ -140,7 +140,7 @@ func TestRescanSeesEveryChange(t *testing.T) {
 		func() { disktest.Unmount(t, path) },
 		func() { disktest.Bind(t, home+"/a", path) },
 		func() { disktest.Unmount(t, path); disktest.Bind(t, home+"/b", path) },
-		func() { must(t, os.Rename(home+"/b", home+"/c")); inv.mounts.read = time.Time{} },
+		func() { must(t, os.Rename(home+"/b", home+"/c")); inv.mounts.readAt = time.Time{} },
 		d.Break,
 	} {
 		change()

@@ -59,8 +59,7 @@ func mediaState(number uint64) string {
 }
 
 // canSpinDown reports whether reading a device may prevent its motor from stopping. A loop device
-// is read
-// through the page cache of its backing file.
+// is read through the page cache of its backing file.
 func canSpinDown(number uint64) bool {
 	disk := blockdev.Whole(number)
 	return attribute(disk, "queue/rotational") == "1" && !strings.HasPrefix(deviceName(disk), "loop")
@@ -69,7 +68,9 @@ func canSpinDown(number uint64) bool {
 // A mediaCache stores the results of reading devices for as long as their [mediaState] is
 // unchanged, so that idle disks remain idle. A nil cache stores nothing.
 type mediaCache struct {
-	maxAge time.Duration // for devices that cannot spin down
+	// maxAge is the time after which a device is read again although it is unchanged. It does not
+	// apply to a device that can spin down.
+	maxAge time.Duration
 
 	mu      sync.Mutex // guards results
 	results map[mediaKey]mediaResult
@@ -77,13 +78,13 @@ type mediaCache struct {
 
 type mediaKey struct {
 	device uint64
-	what   string
+	what   string // the name of the result, such as "size"
 }
 
 type mediaResult struct {
-	state string
-	read  time.Time
-	value any
+	state  string // the device's mediaState before the read
+	readAt time.Time
+	value  any
 }
 
 // readCached returns the cached result of read, or calls it. Errors are not cached.
@@ -98,7 +99,7 @@ func readCached[T any](c *mediaCache, device uint64, what string, read func() (T
 	last, ok := c.results[key]
 	c.mu.Unlock()
 	isUnchanged := ok && state != "" && last.state == state
-	if isUnchanged && (time.Since(last.read) < c.maxAge || canSpinDown(device)) {
+	if isUnchanged && (time.Since(last.readAt) < c.maxAge || canSpinDown(device)) {
 		return last.value.(T), nil
 	}
 

@@ -17,11 +17,13 @@ import (
 // A mount is one line of a mountinfo file; see proc_pid_mountinfo(5).
 type mount struct {
 	id, parentID uint64
-	superblock   uint64
-	root, point  string
-	fsType       string
-	source       string
-	readOnly     bool
+	// superblock is the device number that identifies the filesystem. All its mounts share it.
+	superblock uint64
+	// root is the directory of the filesystem that is mounted, and point is where it is mounted.
+	root, point string
+	fsType      string
+	source      string
+	readOnly    bool
 
 	parent   *mount // nil at the top of what is visible
 	children []*mount
@@ -38,15 +40,15 @@ type mountTable struct {
 // A mountCache has this process's mount table, and reads it again when the kernel says
 // that it has changed. The zero value is ready; its descriptor is closed by the garbage collector.
 type mountCache struct {
-	mu    sync.Mutex // guards the fields below
-	file  *os.File
-	table *mountTable
-	read  time.Time
+	mu     sync.Mutex // guards the fields below
+	file   *os.File
+	table  *mountTable
+	readAt time.Time
 }
 
-// tableLife bounds how long a renamed directory goes unnoticed: it changes the table's
-// text, and the kernel does not say so.
-const tableLife = time.Second
+// maxTableAge bounds how long a renamed directory goes unnoticed. A rename changes the table's
+// text, but the kernel sends no notification for it.
+const maxTableAge = time.Second
 
 func (c *mountCache) get() (*mountTable, error) {
 	const path = "/proc/self/mountinfo"
@@ -61,11 +63,13 @@ func (c *mountCache) get() (*mountTable, error) {
 	}
 
 	changes, err := unix.Poll([]unix.PollFd{{Fd: int32(c.file.Fd()), Events: unix.POLLPRI}}, 0)
-	if err == nil && changes == 0 && c.table != nil && time.Since(c.read) < tableLife {
+	isUnchanged := err == nil && changes == 0
+	isRecent := c.table != nil && time.Since(c.readAt) < maxTableAge
+	if isUnchanged && isRecent {
 		return c.table, nil
 	}
 	c.table = nil
-	c.read = time.Now()
+	c.readAt = time.Now()
 	c.table, err = readMounts(path)
 	return c.table, err
 }
@@ -166,7 +170,8 @@ func (m *mount) device() uint64 {
 	if unix.Major(m.superblock) != 0 {
 		return m.superblock
 	}
-	var stat unix.Stat_t // btrfs makes up a number of its own
+	// The superblock of btrfs has a number that belongs to no device, so the mount's source is used.
+	var stat unix.Stat_t
 	if strings.HasPrefix(m.source, "/dev/") && unix.Stat(m.source, &stat) == nil && stat.Mode&unix.S_IFMT == unix.S_IFBLK {
 		return stat.Rdev
 	}
@@ -183,6 +188,7 @@ type location struct {
 // the same location.
 func (m *mount) location() location {
 	const deepestStack = 64 // a table that changed while it was read can have a cycle
+	// If several mounts are stacked on one mount point, the lowest mount covers the directory.
 	for i := 0; i < deepestStack && m.parent != nil && m.parent.point == m.point; i++ {
 		m = m.parent
 	}
@@ -198,8 +204,8 @@ func (m *mount) forPod() bool {
 		func(part string) bool { return strings.Contains(m.point, part) })
 }
 
-// systemMounts returns the mounts that the operating system lives on. In a container
-// /etc/hosts is the one trace of them: it comes from the kubelet's directory.
+// systemMounts returns the mounts that the operating system lives on. In a container, only
+// /etc/hosts shows the host's system disk, because that file is mounted from the kubelet's directory.
 func (t *mountTable) systemMounts() []*mount {
 	var mounts []*mount
 	for _, point := range []string{"/", "/boot", "/boot/efi", "/usr", "/var", "/etc/hosts"} {

@@ -38,7 +38,8 @@ func (e Entry) Overlaps(other Entry) bool {
 // secondPathOf reports whether two devices lead to the same sectors of one disk. Equal serial
 // numbers mean one disk unless the WWIDs differ, as they do for the namespaces of an NVMe drive.
 func (e Entry) secondPathOf(other Entry) bool {
-	if e.Kind == Filesystem && other.Kind == Filesystem && !agree(e.Identity.FilesystemUUID, other.Identity.FilesystemUUID) {
+	bothFilesystems := e.Kind == Filesystem && other.Kind == Filesystem
+	if bothFilesystems && !agree(e.Identity.FilesystemUUID, other.Identity.FilesystemUUID) {
 		return false // two filesystems cannot occupy the same sectors
 	}
 	a := e.Hardware
@@ -80,7 +81,7 @@ func describeHardware(number uint64) Hardware {
 }
 
 func lowerDevices(disk uint64) []uint64 {
-	members := numbers(sysfs(disk) + "/slaves/*")
+	members := deviceNumbers(sysfs(disk) + "/slaves/*")
 	if status := loopStatus(disk); status != nil && status.Rdevice != 0 {
 		members = append(members, status.Rdevice)
 	}
@@ -95,7 +96,7 @@ func lowerDevices(disk uint64) []uint64 {
 
 // Attached reports whether the host has a disk with the serial number or WWID in id.
 func (inv *Inventory) Attached(id Identity) bool {
-	return id.Serial != "" && inv.last.Load().serials()[id.Serial] > 0
+	return id.Serial != "" && inv.lastView.Load().serials()[id.Serial] > 0
 }
 
 // Locate returns the storage that path leads to, for use with [Entry.Overlaps] only. Unlike
@@ -104,7 +105,7 @@ func (inv *Inventory) Attached(id Identity) bool {
 //
 // If onHost is set and the host's mount namespace is visible, path is resolved there.
 func (inv *Inventory) Locate(ctx context.Context, path string, onHost bool) Entry {
-	v := inv.last.Load()
+	v := inv.lastView.Load()
 	e, err := withTimeout(ctx, &inv.calls, "locate "+path, func() (Entry, error) {
 		return v.locate(filepath.Clean(path), onHost && v.hostMounts() != nil)
 	}, nil)
@@ -141,7 +142,7 @@ func (v *view) locate(path string, onHost bool) (Entry, error) {
 		}, nil
 	}
 
-	table, err := v.current.get()
+	table, err := v.liveMounts.get()
 	if err != nil {
 		return Entry{}, err
 	}

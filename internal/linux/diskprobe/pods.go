@@ -20,7 +20,7 @@ const localPlugin = "kubernetes.io~local-volume"
 //	<pod UID>/volumes/<plugin>/<PV>        the mount point of a filesystem volume
 //	<pod UID>/volumeDevices/<plugin>/<PV>  a link to the device of a raw block volume
 type podVolumes struct {
-	visible  bool
+	visible  bool              // whether the pods directory could be read
 	byDevice map[uint64]string // device number to pod UID
 	byPV     map[string]string // name of a local PV to pod UID
 }
@@ -32,13 +32,15 @@ func (inv *Inventory) CheckPodsDir() error {
 	return err
 }
 
+// listPods lists the kubelet's pods directory. The error matches fs.ErrNotExist if dir is missing, or is
+// evidently not the directory that the kubelet uses.
 func (v *view) listPods(dir string) ([]os.DirEntry, error) {
 	pods, err := os.ReadDir(dir)
 	if err != nil || len(pods) > 0 {
 		return pods, err
 	}
 	// If the provisioner runs in a pod, the real directory contains at least that pod. An empty bind
-	// mount was therefore created for the hostPath volume.
+	// mount is therefore a directory that was only created for the provisioner's hostPath volume.
 	if table, err := v.mounts(); err == nil && table.byPoint[dir] != nil && table.byPoint[dir].root != "/" {
 		return nil, fmt.Errorf("%s is an empty bind mount, so the kubelet's directory is elsewhere: %w", dir, fs.ErrNotExist)
 	}
@@ -51,7 +53,7 @@ func (v *view) readPodVolumes(dir string) (podVolumes, error) {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return podVolumes{}, nil
 	}
-	found := podVolumes{true, map[uint64]string{}, map[string]string{}}
+	found := podVolumes{visible: true, byDevice: map[uint64]string{}, byPV: map[string]string{}}
 	errs := []error{err}
 	list := func(elem ...string) []os.DirEntry {
 		entries, err := os.ReadDir(filepath.Join(dir, filepath.Join(elem...)))

@@ -43,8 +43,8 @@ func (inv *Inventory) Probe(ctx context.Context, e Entry) (Findings, error) {
 	if e.Err != nil {
 		return Findings{}, e.Err
 	}
-	v := inv.last.Load()
-	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) { return v.probe(ctx, e, inv.newView) }, nil)
+	v := inv.lastView.Load()
+	findings, err := withTimeout(ctx, &inv.calls, v.timeoutKey(e.Path), func() (Findings, error) { return v.probe(ctx, e, inv.newView) }, nil)
 	if err != nil {
 		return Findings{}, fmt.Errorf("probe %q: %w", e.Path, err)
 	}
@@ -58,14 +58,14 @@ func (inv *Inventory) Invalidate(e Entry) { inv.media.forget(e.Identity.Device) 
 // Recheck returns the content of an entry, without hazards. Unlike Probe it does not open a device
 // exclusively, so it is safe on a volume that a pod may be about to use.
 func (inv *Inventory) Recheck(ctx context.Context, e Entry) (Findings, error) {
-	v := inv.last.Load()
-	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) {
+	v := inv.lastView.Load()
+	findings, err := withTimeout(ctx, &inv.calls, v.timeoutKey(e.Path), func() (Findings, error) {
 		h, err := v.open(e.Path)
 		if err != nil {
 			return Findings{}, err
 		}
 		defer h.file.Close()
-		if err := expect(e.Identity, h.id); err != nil {
+		if err := checkSame(e.Identity, h.id); err != nil {
 			return Findings{}, err
 		}
 		return v.cachedContent(h)
@@ -89,7 +89,7 @@ func (v *view) probe(ctx context.Context, e Entry, newView func() *view) (Findin
 		return Findings{}, err
 	}
 	defer h.file.Close()
-	if err := expect(e.Identity, h.id); err != nil {
+	if err := checkSame(e.Identity, h.id); err != nil {
 		return Findings{}, err
 	}
 
@@ -101,7 +101,8 @@ func (v *view) probe(ctx context.Context, e Entry, newView func() *view) (Findin
 		return Findings{}, err
 	}
 	if !found.has(InUse) {
-		switch volume, err := h.claim(ctx, unix.O_RDONLY, 20*time.Millisecond); {
+		// An exclusive open reveals the users that the kernel's tables do not list.
+		switch volume, err := h.openExclusive(ctx, unix.O_RDONLY, 20*time.Millisecond); {
 		case errors.Is(err, errBusy):
 			found.addf(InUse, "%v", err)
 		case err != nil:
@@ -137,7 +138,8 @@ func content(file *os.File, id Identity) (Findings, error) {
 		}
 	}
 	if len(names) > 0 {
-		return Findings{Content: "files", Digest: "files", Root: root}, nil // file names are tenant data too
+		// The findings name no file, because file names are the tenant's data too.
+		return Findings{Content: "files", Digest: "files", Root: root}, nil
 	}
 	return Findings{Empty: true, Content: "nothing", Digest: emptyDigest, Root: root}, nil
 }
@@ -179,7 +181,7 @@ type deviceEnds struct {
 
 func readEnds(device io.ReaderAt, size int64) (deviceEnds, error) {
 	edge := min(blockdev.Edge, size)
-	e := deviceEnds{device, make([]byte, edge), make([]byte, edge), size - edge}
+	e := deviceEnds{device: device, head: make([]byte, edge), tail: make([]byte, edge), tailStart: size - edge}
 	if _, err := device.ReadAt(e.head, 0); err != nil {
 		return e, err
 	}

@@ -13,18 +13,28 @@ import (
 // on stamps.
 type stamp struct {
 	mount, device, inode uint64
-	born                 unix.StatxTimestamp // the three fields above can all be reused
-	changed              unix.StatxTimestamp
-	fsid                 unix.Fsid
-	blocks               uint64
-	flags                uint64
+	// born is needed because the kernel reuses mount IDs, device numbers and inode numbers.
+	born    unix.StatxTimestamp
+	changed unix.StatxTimestamp
+	fsid    unix.Fsid
+	blocks  uint64
+	flags   uint64
 }
 
 func newStamp(stat *unix.Statx_t, fs *unix.Statfs_t) stamp {
 	if stat.Mask&stampMask != stampMask {
 		return stamp{}
 	}
-	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, stat.Ctime, fs.Fsid, fs.Blocks, uint64(fs.Flags)}
+	return stamp{
+		mount:   stat.Mnt_id,
+		device:  unix.Mkdev(stat.Dev_major, stat.Dev_minor),
+		inode:   stat.Ino,
+		born:    stat.Btime,
+		changed: stat.Ctime,
+		fsid:    fs.Fsid,
+		blocks:  fs.Blocks,
+		flags:   uint64(fs.Flags),
+	}
 }
 
 const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME | unix.STATX_CTIME
@@ -60,10 +70,10 @@ type stampedEntry struct {
 func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[string]*stampedEntry {
 	value, _ := inv.scans.Load(dir)
 	last, _ := value.([]*stampedEntry)
-	same, _ := withTimeout(ctx, &inv.rechecks, dir, func() (map[string]*stampedEntry, error) {
+	same, _ := withTimeout(ctx, &inv.stampChecks, dir, func() (map[string]*stampedEntry, error) {
 		same := make(map[string]*stampedEntry, len(last))
 		for _, e := range last {
-			if v.confirms(e) {
+			if v.isUnchanged(e) {
 				same[e.Name] = e
 			}
 		}
@@ -72,13 +82,16 @@ func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[st
 	return same
 }
 
-func (v *view) confirms(e *stampedEntry) bool {
+// isUnchanged reports whether an entry of an earlier scan still describes its mount point. It is false
+// for an entry without a stamp, such as a block device.
+func (v *view) isUnchanged(e *stampedEntry) bool {
 	if e.stamp == (stamp{}) || stampAt(e.Path) != e.stamp {
 		return false
 	}
 	id := &e.Identity
 	device, err := v.backingDevice(id.Device)
-	if err != nil || device.Sequence != id.Sequence || device.Serial != id.Serial || device.SharedSerial != id.SharedSerial {
+	sameSerial := device.Serial == id.Serial && device.SharedSerial == id.SharedSerial
+	if err != nil || device.Sequence != id.Sequence || !sameSerial {
 		return false
 	}
 	if id.Root == "/" {

@@ -25,7 +25,7 @@ func (inv *Inventory) Usage(ctx context.Context, e Entry, pv string) (Usage, err
 // ScannedUsage is like Usage, but shares its tables with the latest Scan or Inspect. It is cheap
 // enough to call for every volume, and may be as old as that scan.
 func (inv *Inventory) ScannedUsage(ctx context.Context, e Entry, pv string) (Usage, error) {
-	return inv.usage(ctx, inv.last.Load(), e, pv)
+	return inv.usage(ctx, inv.lastView.Load(), e, pv)
 }
 
 func (inv *Inventory) usage(ctx context.Context, v *view, e Entry, pv string) (Usage, error) {
@@ -54,8 +54,8 @@ func (inv *Inventory) usage(ctx context.Context, v *view, e Entry, pv string) (U
 // between two scans if a device or the root directory of a mount point was modified, or if the
 // volume has gained or lost a user.
 type Activity struct {
-	media   string
-	changed int64 // ctime of the root directory, in nanoseconds
+	media   string // the mediaState of a block device
+	changed int64  // ctime of the root directory, in nanoseconds
 	users   int
 }
 

@@ -33,9 +33,9 @@ type Volume struct {
 // process has locked it. The caller must Release the volume.
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
-	volume, err := withTimeout(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
+	volume, err := withTimeout(ctx, &inv.calls, inv.lastView.Load().timeoutKey(path), func() (*Volume, error) {
 		v := inv.newView()
-		v.media = nil
+		v.media = nil // A write must not rely on cached reads of the device.
 		return v.acquire(ctx, path, want, allow)
 	}, (*Volume).Release)
 	if err != nil {
@@ -51,13 +51,13 @@ func (v *view) acquire(ctx context.Context, path string, want Identity, allow []
 		return nil, err
 	}
 	defer h.file.Close()
-	if err := expect(want, h.id); err != nil {
+	if err := checkSame(want, h.id); err != nil {
 		return nil, err
 	}
 	if err := v.checkUnused(h, allow); err != nil {
 		return nil, err
 	}
-	volume, err := h.claim(ctx, unix.O_RDWR, time.Second)
+	volume, err := h.openExclusive(ctx, unix.O_RDWR, time.Second)
 	if errors.Is(err, errBusy) {
 		return nil, fmt.Errorf("%w: %w", ErrUnsafe, err)
 	}
@@ -81,7 +81,8 @@ func (v *view) checkUnused(h *handle, allow []HazardKind) error {
 	return Findings{Hazards: found}.Check(allow)
 }
 
-func expect(want, got Identity) error {
+// checkSame returns an error that matches ErrReplaced unless got is provably the same volume as want.
+func checkSame(want, got Identity) error {
 	switch want.Compare(got) {
 	case Same:
 		return nil
@@ -92,9 +93,9 @@ func expect(want, got Identity) error {
 	}
 }
 
-// claim opens the volume exclusively, or returns errBusy after timeout. It retries, because some
+// openExclusive opens and locks the volume, or returns errBusy after timeout. It retries, because some
 // users are transient: a probe, a killed command, a child process between fork and exec.
-func (h *handle) claim(ctx context.Context, access int, timeout time.Duration) (*Volume, error) {
+func (h *handle) openExclusive(ctx context.Context, access int, timeout time.Duration) (*Volume, error) {
 	for wait := time.Millisecond; ; wait *= 2 {
 		volume := &Volume{Identity: h.id, mount: h.mount}
 		err := volume.lockAndOpen(h.file, access)
