@@ -155,7 +155,7 @@ func (r *restorer) setOwner() error {
 func (r *restorer) setXattrs() error {
 	for _, name := range slices.Sorted(maps.Keys(r.xattrs)) {
 		if name == accessACL || name == defaultACL {
-			continue
+			continue // setModeAndACLs sets these.
 		}
 		if err := r.setXattr(kindXattr, name, []byte(r.xattrs[name])); err != nil {
 			return err
@@ -202,7 +202,7 @@ func (r *restorer) setModeAndACLs() error {
 	mode := uint32(r.header.Mode & 0o7777)
 	isDir := r.header.Typeflag == tar.TypeDir
 	if r.lost[kindOwner] != nil && !isDir {
-		// The program would run as the user who extracted it.
+		// The owner could not be set, so with these bits the file would run as the user who extracted it.
 		mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 
@@ -235,7 +235,7 @@ func (r *restorer) setModeAndACLs() error {
 }
 
 // acl returns an ACL of the header. It prefers the extended attribute, which has IDs, to the record
-// in text form. An invalid ACL is present, but empty.
+// in text form. An invalid ACL is recorded as a loss, and returned as present but empty.
 func (r *restorer) acl(xattr, record string) (acl posixACL, present bool) {
 	var unknown []string
 	var err error

@@ -22,12 +22,13 @@ var ErrOverBudget = errors.New("the changed files exceed the free space")
 
 // CaptureConfig says what a capture starts from, and where it puts files.
 type CaptureConfig struct {
-	// Scanned is a recent inventory of the tree, and Earlier describes its last copy.
+	// Scanned is a recent inventory of the tree.
 	Scanned *Inventory
+	// Earlier describes the last copy of the tree that the archiver, such as restic, has stored.
 	Earlier Ledger
-	// Dir is an empty directory for the content of the changed files, of which Budget bytes may be
-	// copied. Reflinks do not count.
-	Dir    string
+	// Dir is an empty directory in which the content of the changed files is set aside.
+	Dir string
+	// Budget is the number of bytes that may be copied into Dir. Reflinks do not count.
 	Budget int64
 	// Progress is called for each file, and for each chunk that is copied.
 	Progress func()
@@ -82,6 +83,7 @@ func currentRecord(e *entry, scanned *record) (*record, error) {
 	if scanned.device == e.inode().device {
 		return scanned, nil
 	}
+	// The same file has another device number if the capture reads a snapshot of the scanned tree.
 	inSnapshot := *scanned
 	inSnapshot.device = e.inode().device
 	return &inSnapshot, nil
@@ -91,6 +93,7 @@ func (c *Capture) asidePath(r *record) string {
 	return filepath.Join(c.cfg.Dir, fmt.Sprintf("%d-%d", r.device, r.number))
 }
 
+// setAside stores the content of a file in cfg.Dir, as a reflink if possible and otherwise as a copy.
 func (c *Capture) setAside(ctx context.Context, e *entry, r *record) (err error) {
 	from, err := e.openContent()
 	if err != nil {
@@ -145,10 +148,12 @@ func (c *Capture) copyExtent(ctx context.Context, to, from *os.File, data extent
 	return nil
 }
 
-// BuildOutline creates the captured tree in the empty directory dir, which must be on the filesystem of
-// the files that were set aside. A file whose content the earlier copy has is only a hole of the right
-// size. So the outline is valid only for an archiver that starts from that copy. BuildOutline returns
-// the ledger of the copy that the archiver will make.
+// BuildOutline creates an outline of the captured tree in the empty directory dir, which must be on the
+// filesystem of [CaptureConfig.Dir]. An outline has every file with its metadata, but only the changed
+// files have their content. Each unchanged file is only a hole of the right size. So the outline is
+// valid only for an archiver that takes the unchanged files from the earlier copy.
+//
+// BuildOutline returns the ledger of the copy that the archiver will make.
 func (c *Capture) BuildOutline(ctx context.Context, dir string) (Ledger, error) {
 	b, err := newBuilder(dir)
 	if err != nil {
@@ -203,7 +208,8 @@ func (c *Capture) addToOutline(b *builder, r *record, names []*record, ledger Le
 		return err
 	}
 
-	// If the filesystem had rounded the time, the archiver would store the hole, or skip the new content.
+	// The archiver must read exactly the files that were set aside, and it decides by their time. If the
+	// filesystem had rounded the time, the archiver would store a hole, or skip new content.
 	created, err := newEntry(node{b.innermost().File, path.Base(r.path)}, r.path)
 	if err != nil {
 		return err
@@ -215,7 +221,7 @@ func (c *Capture) addToOutline(b *builder, r *record, names []*record, ledger Le
 		if isSkipped == isAside {
 			return fmt.Errorf("the filesystem of %s cannot store its modification time exactly", c.cfg.Dir)
 		}
-		ledger[key] = ledgerEntry{}
+		ledger[key] = ledgerEntry{} // The next capture does not trust the content of a zero entry.
 		if name.settled && modified == name.modified {
 			ledger[key] = name.ledgerEntry()
 		}
@@ -223,13 +229,13 @@ func (c *Capture) addToOutline(b *builder, r *record, names []*record, ledger Le
 	return nil
 }
 
-// distinctTime returns the modification time with which the archiver reads a changed file. That is
-// the file's own time, unless the file has changed without getting a new time: then it is one tick
-// later.
+// distinctTime returns a modification time that makes the archiver read a changed file. That is usually
+// the file's own time. If the earlier copy has the file with the same size and time, the archiver would
+// skip it, so the time is advanced until it differs.
 func (c *Capture) distinctTime(names []*record) time.Time {
 	tick := time.Nanosecond
 	if names[0].changed.Nsec == 0 {
-		tick = time.Second
+		tick = time.Second // The filesystem seems to store whole seconds.
 	}
 	for modified := names[0].modified.time(); ; modified = modified.Add(tick) {
 		isKnown := false

@@ -121,8 +121,10 @@ func writeContent(ctx context.Context, f *os.File, h *tar.Header, content io.Rea
 // builder sets the attributes of each when it leaves it: until then new entries would change the
 // directory's time and inherit its ACL.
 type builder struct {
-	root  *os.Root
-	top   *os.File
+	// root and top are both the top directory of the tree.
+	root *os.Root
+	top  *os.File
+	// open is the stack of open directories. It starts with top.
 	open  []openDir
 	names accounts
 	// lost counts the attributes that could not be set. If it is nil, each of them is an error.
@@ -218,7 +220,9 @@ func (b *builder) add(h *tar.Header, fill func(*os.File) error) error {
 func (b *builder) addDir(name string, h *tar.Header) error {
 	dir, err := b.enter(name)
 	if blocked, ok := errors.AsType[*notDirError](err); ok && blocked.path == name {
-		if err := filetree.Remove(node{b.innermost().File, path.Base(name)}.procPath()); err != nil {
+		// An earlier entry of this name is not a directory. The later entry replaces it.
+		earlier := node{b.innermost().File, path.Base(name)}
+		if err := filetree.Remove(earlier.procPath()); err != nil {
 			return err
 		}
 		dir, err = b.enter(name)
@@ -243,8 +247,8 @@ func (b *builder) addHardLink(n node, name, linkname string) error {
 	return n.replace(func() error { return b.root.Link(target, name) })
 }
 
-// replace calls create, and again after removing whatever has the name already. It never writes
-// into an existing file, which may be a link to another file.
+// replace calls create. If the name exists already, replace removes it and calls create again. It never
+// writes into an existing file, which may be a link to another file.
 func (n node) replace(create func() error) error {
 	if err := create(); !errors.Is(err, unix.EEXIST) {
 		return err
@@ -339,7 +343,8 @@ func openChild(parent *openDir, name string) (openDir, error) {
 		return dir, nil
 	}
 
-	// bsdtar lists the subdirectories of a directory first, and their content later.
+	// The builder returns to a directory that it has completed. That happens because bsdtar lists the
+	// subdirectories of a directory first, and their content later.
 	dir.header, err = suspendAttributes(dir.File)
 	if err != nil {
 		dir.Close()
@@ -370,7 +375,7 @@ func suspendAttributes(dir *os.File) (*tar.Header, error) {
 
 func (b *builder) innermost() *openDir { return &b.open[len(b.open)-1] }
 
-// leave completes the innermost open directory.
+// leave sets the attributes of the innermost open directory, and removes it from the stack.
 func (b *builder) leave() error {
 	dir := *b.innermost()
 	b.open = b.open[:len(b.open)-1]
@@ -386,6 +391,7 @@ func (b *builder) leave() error {
 	return nil
 }
 
+// finish leaves all open directories, which sets their attributes.
 func (b *builder) finish() error {
 	for len(b.open) > 0 {
 		if err := b.leave(); err != nil {

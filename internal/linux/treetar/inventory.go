@@ -34,10 +34,10 @@ func (i instant) time() time.Time { return time.Unix(i.Sec, int64(i.Nsec)) }
 
 // A stamp is the metadata that changes whenever the content or an attribute of a file does.
 type stamp struct {
-	number   uint64 // of its inode
+	number   uint64 // the inode number
 	size     int64
-	modified instant
-	changed  instant
+	modified instant // mtime
+	changed  instant // ctime
 }
 
 func (e *entry) stamp() stamp {
@@ -55,7 +55,7 @@ func (s stamp) isSettled(now time.Time) bool {
 	if s.changed.Nsec == 0 {
 		tick = coarseTick
 	}
-	// A repository stores times as text, and alters those whose year has more than four digits.
+	// A restic repository stores times as text, and alters those whose year has more than four digits.
 	year := s.modified.time().UTC().Year()
 	isStorable := year >= 0 && year <= 9999
 	return isStorable && now.Sub(s.changed.time()).Abs() > tick
@@ -66,15 +66,15 @@ type record struct {
 	path string
 	stamp
 	device    uint64
-	allocated int64 // bytes
-	link      string
-	xattrs    map[string]string
+	allocated int64             // bytes
+	link      string            // the target of a symbolic link
+	xattrs    map[string]string // as PAX records
 	uid, gid  uint32
 	major     uint32
 	minor     uint32
 	mode      uint16
 	typeflag  byte
-	hasLinks  bool
+	hasLinks  bool // whether the file has several hard links
 	// settled indicates that the file cannot change after the scan and retain its stamp.
 	settled bool
 }
@@ -148,8 +148,10 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		}
 		now := time.Now()
 		isDuringScan := r.changed.time().After(started) && r.changed.time().Before(now)
-		r.settled = isReliable && !isDuringScan && r.isSettled(started) && r.isSettled(now)
-		if r.settled && r.hasContent() && now.Sub(r.changed.time()) < longestWrite {
+		isSettledThroughout := !isDuringScan && r.isSettled(started) && r.isSettled(now)
+		r.settled = isReliable && isSettledThroughout
+		mayBeInWrite := r.hasContent() && now.Sub(r.changed.time()) < longestWrite
+		if r.settled && mayBeInWrite {
 			r.settled = e.awaitWrite() == nil
 		}
 		inventory.records = append(inventory.records, r)

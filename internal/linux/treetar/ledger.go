@@ -6,9 +6,12 @@ import (
 	"time"
 )
 
-// A Ledger describes the files of an earlier copy of a tree, for an archiver that takes a file's
-// content from that copy whenever its path, size and modification time are unchanged. It says for which
-// of those files that content is correct. A Ledger can be encoded with encoding/gob.
+// A Ledger describes the files of an earlier copy of a tree, which an archiver such as restic has made.
+// The archiver takes a file's content from that copy whenever the path, size and modification time are
+// unchanged. A file can change and retain all three, so the ledger also has its inode number and ctime.
+// They show whether the content in the copy is still correct.
+//
+// A Ledger can be encoded with encoding/gob.
 type Ledger map[ledgerKey]ledgerEntry
 
 // A ledgerKey is a hash of what the archiver compares.
@@ -17,12 +20,13 @@ type ledgerKey [16]byte
 // A ledgerEntry completes the stamp that a file had when its content was copied. It is zero if the file
 // may have changed since without getting another stamp.
 type ledgerEntry struct {
-	Number  uint64
-	Changed instant
+	Number  uint64  // the inode number
+	Changed instant // ctime
 }
 
 func keyOf(path string, size int64, modified instant) ledgerKey {
-	// An archiver lists its files as JSON, which replaces each byte that is not valid UTF-8.
+	// An archiver lists its files as JSON, which replaces each byte that is not valid UTF-8. The conversion
+	// to runes does the same, so that both forms of a path have one key.
 	data := []byte(string([]rune(path)))
 	data = binary.BigEndian.AppendUint64(data, uint64(size))
 	data = binary.BigEndian.AppendUint64(data, uint64(modified.Sec))
@@ -49,9 +53,10 @@ func (l Ledger) resembles(r *record) bool {
 
 // A Difference sums up the files whose content an earlier copy lacks.
 type Difference struct {
-	// All counts all of them.
+	// All counts all such files.
 	All Usage
-	// Settled counts those that are not being written, so that a copy of the tree in use would have them.
+	// Settled counts the files that are not being written; see [Scan]. A copy that is made while the
+	// tree is in use would have their correct content.
 	Settled Usage
 	// Disguised counts the settled files that the archiver would mistake for unchanged.
 	Disguised Usage

@@ -12,7 +12,7 @@ const blockSize = 4096
 // A Usage estimates what a copy of a tree occupies.
 type Usage struct {
 	Space int64 `json:"space,omitempty"` // bytes, in whole blocks
-	Files int64 `json:"files,omitempty"` // of all types
+	Files int64 `json:"files,omitempty"` // including directories and special files
 }
 
 // Add counts a file with that many bytes of content. A directory counts as one block.
@@ -46,6 +46,7 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 		var bytes int64
 		if e.kind() == unix.S_IFREG {
 			allocated := min(e.stat.Size, e.stat.Blocks*512)
+			// Each hard link counts for its share, so that the file counts once in total.
 			bytes = int64(allocated / uint64(max(e.stat.Nlink, 1)))
 		}
 		isDir := e.kind() == unix.S_IFDIR

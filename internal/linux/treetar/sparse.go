@@ -95,6 +95,7 @@ func (w *Writer) writeSparse(ctx context.Context, h *tar.Header, f *os.File, ext
 	return err
 }
 
+// padding returns the zeros that extend size bytes to a multiple of tarBlock.
 func padding(size int64) []byte { return make([]byte, -size&(tarBlock-1)) }
 
 // sparseHeader encodes the header of a sparse file that takes stored bytes in the stream.
@@ -114,6 +115,7 @@ func sparseHeader(h *tar.Header, stored int64) ([]byte, error) {
 	if err := tar.NewWriter(&encoded).WriteHeader(&outer); err != nil {
 		return nil, err
 	}
+	// The stand-in prefix is now overwritten in place.
 	// The records follow the first block, each as "LENGTH KEY=VALUE\n", and have no checksum.
 	rest := encoded.Bytes()[tarBlock:]
 	for range records {

@@ -21,8 +21,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
-// The content of a directory is replaced from a stage inside it, because the directory may be a
-// mount point, a subvolume or the top of a quota. The names in the stage record the progress:
+// The content of a directory is replaced from a stage: a subdirectory in which the new content is
+// prepared. The directory itself cannot be swapped, because it may be a mount point, a subvolume or
+// the top of a quota. The names in the stage record the progress:
 //
 //	new             the new content is being written; the old is untouched
 //	new, old        the old content is being moved to old
@@ -35,7 +36,7 @@ const (
 	newDir      = stageDir + "/new"
 	oldDir      = stageDir + "/old"
 	incomingDir = stageDir + "/incoming"
-	// foreignFile has the Foreign paths of the tree, as JSON.
+	// foreignFile has the foreign paths of the tree, as JSON; see [Tree.Foreign].
 	foreignFile = stageDir + "/foreign.json"
 	// foreignLimit bounds that file, which a pod could have written.
 	foreignLimit = 1 << 20
@@ -57,7 +58,7 @@ func IsEmpty(tree Tree) (bool, error) {
 	if exists(root, oldDir) {
 		return false, nil
 	}
-	return mover{root, tree.Foreign}.isEmpty(".", ".")
+	return mover{root, tree.Foreign}.isEmpty(".")
 }
 
 // A Stage contains the new content of a tree. The caller must call either Commit or Discard.
@@ -100,6 +101,7 @@ func NewStage(tree Tree) (*Stage, error) {
 	return s, nil
 }
 
+// acquire locks the stage directory. The error is ErrBusy if another process has locked it.
 func (s *Stage) acquire() error {
 	dir, err := s.root.OpenFile(stageDir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -126,7 +128,7 @@ func (s *Stage) Collides(foreign string) (bool, error) {
 	case !info.IsDir():
 		return true, nil
 	}
-	names, err := mover{root: s.root}.someNames(path.Join(newDir, foreign), foreign)
+	names, err := mover{root: s.root}.movableNames(path.Join(newDir, foreign), foreign)
 	return len(names) > 0, err
 }
 
@@ -160,12 +162,12 @@ func (s *Stage) remove(name string) error {
 	})
 }
 
-// A Rescue is given the directory with the replaced content, and may move it elsewhere. What it
-// leaves is deleted.
+// A Rescue is called with the directory that has the replaced content, and may move that directory
+// elsewhere. Whatever remains in the stage afterwards is deleted.
 type Rescue func(old string) error
 
-// SetAside is a Rescue's last resort: it moves the directory old to a new name at the top of its tree,
-// which it returns.
+// SetAside is a Rescue's last resort: it moves the directory old out of the stage, to a new name at the
+// top of the same tree. It returns the new path.
 func SetAside(old string) (string, error) {
 	top := strings.TrimSuffix(old, "/"+oldDir)
 	aside := filepath.Join(top, fmt.Sprintf(".holdfast-replaced-%d", time.Now().UnixNano()))
@@ -220,6 +222,8 @@ func (s *Stage) complete(rescue Rescue) error {
 		}
 	}
 
+	// top is the directory whose attributes the tree must get. If incoming is gone, an earlier attempt
+	// has already moved the new content into place.
 	top := "."
 	if exists(s.root, incomingDir) {
 		top = incomingDir
@@ -240,7 +244,8 @@ func (s *Stage) complete(rescue Rescue) error {
 	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
 		return err
 	}
-	// The rest of the new content is removed first, so that HasLegacyStage is never true meanwhile.
+	// incoming is removed first. If foreignFile were removed before it, HasLegacyStage could be true
+	// after a crash.
 	if err := s.remove(incomingDir); err != nil {
 		return err
 	}
@@ -273,8 +278,8 @@ func StagedSpace(ctx context.Context, dir string) (int64, error) {
 	return survey.Space, err
 }
 
-// HasLegacyStage reports whether dir has a replacement that 0.3.0 committed and did not complete.
-// That release let pods start on such a tree, so its files may be much newer than the stage.
+// HasLegacyStage reports whether dir has a replacement that Holdfast 0.3.0 committed and did not
+// complete. That release let pods start on such a tree, so its files may be much newer than the stage.
 func HasLegacyStage(dir string) bool {
 	_, errOld := os.Lstat(filepath.Join(dir, oldDir))
 	_, errRecord := os.Lstat(filepath.Join(dir, foreignFile))
@@ -330,23 +335,28 @@ type mover struct {
 	foreign []string
 }
 
-// waysAt returns the names of the directories in the tree's directory dir that lead to a foreign path.
-func (m mover) waysAt(dir string) (names []string) {
+// foreignAncestorsIn returns the names of the subdirectories of dir that lead to a foreign path. dir
+// is relative to the top of the tree.
+func (m mover) foreignAncestorsIn(dir string) (names []string) {
 	for _, foreign := range m.foreign {
-		for way := path.Dir(foreign); way != "." && way != "/"; way = path.Dir(way) {
-			if path.Dir(way) == dir && !slices.Contains(m.foreign, way) && !slices.Contains(names, path.Base(way)) {
-				names = append(names, path.Base(way))
+		for ancestor := path.Dir(foreign); ancestor != "." && ancestor != "/"; ancestor = path.Dir(ancestor) {
+			if path.Dir(ancestor) != dir || slices.Contains(m.foreign, ancestor) {
+				continue
+			}
+			if name := path.Base(ancestor); !slices.Contains(names, name) {
+				names = append(names, name)
 			}
 		}
 	}
 	return names
 }
 
-// moveAll durably moves the content of one directory to another. Both stand for the directory dir of
-// the tree.
+// moveAll durably moves the content of one directory to another. dir is the path that this content has
+// when it is in place in the tree, and is what the foreign paths are compared with. For example, from
+// may be "a/b" in the stage's directory incoming, and then both to and dir are "a/b".
 func (m mover) moveAll(from, to, dir string) error {
 	for {
-		names, err := m.someNames(from, dir)
+		names, err := m.movableNames(from, dir)
 		if err != nil {
 			return err
 		}
@@ -364,17 +374,17 @@ func (m mover) moveAll(from, to, dir string) error {
 		}
 	}
 
-	for _, name := range m.waysAt(dir) {
-		if err := m.moveWay(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
+	for _, name := range m.foreignAncestorsIn(dir) {
+		if err := m.moveAncestor(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
 			return err
 		}
 	}
 	return inDir(m.root, to, (*os.File).Sync)
 }
 
-// moveWay is moveAll for a directory that leads to a foreign path, and that may be missing on
+// moveAncestor is moveAll for a directory that leads to a foreign path, and that may be missing on
 // either side.
-func (m mover) moveWay(from, to, dir string) error {
+func (m mover) moveAncestor(from, to, dir string) error {
 	if !m.isDir(from) {
 		return nil
 	}
@@ -396,32 +406,33 @@ func (m mover) isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// isEmpty reports whether at, which stands for the directory dir of the tree, contains no data.
-func (m mover) isEmpty(at, dir string) (bool, error) {
-	names, err := m.someNames(at, dir)
+// isEmpty reports whether a directory of the tree contains no data.
+func (m mover) isEmpty(dir string) (bool, error) {
+	names, err := m.movableNames(dir, dir)
 	if err != nil || len(names) > 0 {
 		return false, err
 	}
-	for _, name := range m.waysAt(dir) {
-		if !m.isDir(path.Join(at, name)) {
+	for _, name := range m.foreignAncestorsIn(dir) {
+		child := path.Join(dir, name)
+		if !m.isDir(child) {
 			continue
 		}
-		if empty, err := m.isEmpty(path.Join(at, name), path.Join(dir, name)); err != nil || !empty {
+		if empty, err := m.isEmpty(child); err != nil || !empty {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// someNames returns some of the names that can be moved out of at, which stands for the directory dir
-// of the tree. It returns none only if there are none.
-func (m mover) someNames(at, dir string) (names []string, _ error) {
-	ways := m.waysAt(dir)
+// movableNames returns a batch of the names that can be moved out of the directory at. dir is the path
+// of that content in the tree, as for moveAll. The result is empty only if no such name is left.
+func (m mover) movableNames(at, dir string) (names []string, _ error) {
+	ancestors := m.foreignAncestorsIn(dir)
 	stays := func(name string) bool {
 		switch {
 		case slices.Contains(m.foreign, path.Join(dir, name)):
 			return true
-		case slices.Contains(ways, name):
+		case slices.Contains(ancestors, name):
 			return m.isDir(path.Join(at, name))
 		case at != ".":
 			return false
@@ -449,7 +460,7 @@ func (m mover) isEmptyLostAndFound(name string) bool {
 	if name != lostAndFound || !m.isDir(name) {
 		return false
 	}
-	names, err := m.someNames(name, name)
+	names, err := m.movableNames(name, name)
 	return err == nil && len(names) == 0
 }
 

@@ -16,7 +16,7 @@ type Attributes struct {
 	GID      int               `json:"gid"`
 	Mode     int64             `json:"mode"`
 	Modified time.Time         `json:"modified"`
-	Records  map[string][]byte `json:"records,omitempty"` // PAX records, which hold extended attributes
+	Records  map[string][]byte `json:"records,omitempty"` // PAX records, which contain extended attributes
 }
 
 // ReadAttributes returns the attributes of a directory.
@@ -37,8 +37,8 @@ func ReadAttributes(dir string) (Attributes, error) {
 	return a, nil
 }
 
-// Fill is Extract for another program, which fill runs to create the content of dir. dir then gets the
-// attributes top.
+// Fill is like [Extract], but the function fill creates the content of dir, for example by running
+// another program. Fill then gives dir the attributes top, and makes the content durable.
 func Fill(dir string, top Attributes, fill func() error) (warnings []string, err error) {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -96,8 +96,9 @@ type walker struct {
 	// being deleted would look complete.
 	inUse bool
 
-	mount   uint64 // of the top
-	foreign []string
+	// walk sets these fields from the tree.
+	topMountID uint64
+	foreign    []string
 }
 
 func (w walker) walk(ctx context.Context, tree Tree) error {
@@ -110,7 +111,7 @@ func (w walker) walk(ctx context.Context, tree Tree) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", tree.Dir, err)
 	}
-	w.mount = e.stat.Mnt_id
+	w.topMountID = e.stat.Mnt_id
 	w.foreign = tree.Foreign
 	return w.walkEntry(ctx, e)
 }
@@ -124,7 +125,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	}
 
 	isDir := e.kind() == unix.S_IFDIR
-	isMount := e.stat.Mnt_id != w.mount
+	isMount := e.stat.Mnt_id != w.topMountID
 	if isMount && w.visitMount != nil {
 		w.visitMount(e.path)
 	}
@@ -224,7 +225,7 @@ type hardLinks map[inode]*firstName
 
 type firstName struct {
 	path   string
-	unseen uint32
+	unseen uint32 // the number of names that the walk has not reached yet
 }
 
 // header is like entry.header, but describes every name of a file after the first as a hard link.
