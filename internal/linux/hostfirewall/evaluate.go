@@ -2,13 +2,14 @@ package hostfirewall
 
 import "slices"
 
-// An outcome is the set of things that may happen to a packet. A packet that has none is dropped.
+// An outcome is the set of things that may happen to a packet. The empty set means that the packet is
+// certainly dropped.
 type outcome uint8
 
 const (
 	accepted  outcome = 1 << iota
-	returned          // to the calling chain
-	continued         // with the next rule
+	returned          // The packet returns to the calling chain.
+	continued         // The packet continues with the next rule.
 )
 
 // An evaluation follows one packet through a table. Where it cannot tell whether a rule matches,
@@ -22,14 +23,18 @@ type evaluation struct {
 // drops reports whether a base chain certainly drops the packet.
 func (t *table) drops(c Chain, p packet) bool {
 	o := evaluation{t, p, map[string]outcome{}}.chain(c.Name)
-	return o&accepted == 0 && (o&returned == 0 || c.dropsByDefault)
+	mayBeAccepted := o&accepted != 0
+	mayReachPolicy := o&returned != 0
+	return !mayBeAccepted && (!mayReachPolicy || c.dropsByDefault)
 }
 
+// chain returns what the rules of a chain may do with the packet.
 func (e evaluation) chain(name string) (o outcome) {
 	if o, ok := e.visited[name]; ok {
 		return o
 	}
-	e.visited[name] = accepted // the kernel rejects cycles
+	// This provisional result ends the recursion in a cycle of chains, although the kernel rejects cycles.
+	e.visited[name] = accepted
 	defer func() { e.visited[name] = o }()
 	for _, rule := range e.chains[name] {
 		result := e.rule(rule)
@@ -44,13 +49,17 @@ func (e evaluation) chain(name string) (o outcome) {
 // inertStatements neither end a rule nor decide on a packet.
 var inertStatements = []string{"counter", "log", "mangle", "notrack", "set", "flow", "ct helper", "ct timeout", "ct expectation"}
 
+// rule returns what one rule may do with the packet. A rule that names the bridge and certainly drops
+// the packet does so on purpose. Its outcome is accepted, so that Check does not report it.
 func (e evaluation) rule(statements []object) (o outcome) {
 	dropping := len(statements) > 0 && isDrop(statements[len(statements)-1])
 	deliberate := false
 	for _, s := range statements {
 		if m, ok := s["match"]; ok {
-			// Block lists are not worth loading: they do not list pods.
-			if right := text(m, "right"); dropping && len(right) > 0 && right[0] == '@' {
+			// A named set in a rule that drops is a block list. It is not worth loading: it does not list pods.
+			right := text(m, "right")
+			isNamedSet := len(right) > 0 && right[0] == '@'
+			if dropping && isNamedSet {
 				return continued
 			}
 			switch e.match(m) {
@@ -66,7 +75,8 @@ func (e evaluation) rule(statements []object) (o outcome) {
 		if vmap, ok := s["vmap"]; ok {
 			return o | e.verdictMap(vmap)
 		}
-		if isDrop(s) && deliberate && o == 0 {
+		certainlyMatches := o == 0
+		if isDrop(s) && deliberate && certainlyMatches {
 			return accepted
 		}
 		if result, ok := e.verdict(s); ok {
@@ -89,7 +99,8 @@ func isDrop(statement any) bool {
 	return drop || reject
 }
 
-// verdict returns false for a statement that is not a verdict.
+// verdict returns the outcome of a verdict statement, such as accept or jump. It returns false for any
+// other statement.
 func (e evaluation) verdict(statement any) (outcome, bool) {
 	if isDrop(statement) {
 		return 0, true
@@ -113,6 +124,8 @@ func (e evaluation) verdict(statement any) (outcome, bool) {
 	return 0, false
 }
 
+// verdictMap returns the outcome of a vmap statement, which selects a verdict by a property of the
+// packet. A map that cannot be read counts as accepting.
 func (e evaluation) verdictMap(vmap any) (o outcome) {
 	key, _ := field(vmap, "key")
 	data, _ := field(vmap, "data")

@@ -11,8 +11,8 @@ import (
 
 const (
 	// Zone is the firewalld zone that a bridge joins. It accepts everything, like the zone that
-	// Docker creates. Creating one takes a reload, which discards the administrator's runtime
-	// rules, and leaves a file behind.
+	// Docker creates. Holdfast creates no zone of its own: that would take a reload, which discards
+	// the administrator's runtime rules, and would leave a file behind.
 	Zone = "trusted"
 
 	// firewalldTable contains the rules of firewalld's nftables backend. Its iptables backend shares
@@ -63,7 +63,7 @@ func CanJoinZone(ctx context.Context, bridge string) (can bool) {
 type zoneCall func(method string) error
 
 // withZone calls use with the bridge's current zone, if firewalld has rules in this network
-// namespace. Other hosts need no system bus.
+// namespace. Otherwise it does nothing, so a host without firewalld needs no system bus.
 func withZone(ctx context.Context, bridge string, use func(zone string, call zoneCall) error) error {
 	if !slices.ContainsFunc(filterChains(), Chain.IsFirewalld) {
 		return nil

@@ -5,18 +5,20 @@ import "net/netip"
 // A packet has the properties that rules commonly match. An address or port with the zero value
 // stands for any.
 type packet struct {
-	bridge              string
+	bridge              string // the name of the pods' bridge
 	in, out             string // interfaces; empty for the host itself
 	network             string // ip or ip6
 	protocol            string // tcp or udp
 	source, destination netip.Addr
-	port                int // of the destination
-	established, dnat   bool
+	port                int // the destination port
+	// established is set for a reply, and dnat for a connection whose destination was rewritten.
+	established, dnat bool
 }
 
 // A flow is a kind of traffic that pods need, as one hook sees it.
 type flow struct {
-	hook, traffic string
+	hook    string // input, forward or output
+	traffic string // the description for the user
 	packet
 }
 
@@ -71,8 +73,8 @@ func (n Network) flows() []flow {
 	return flows
 }
 
-// rule returns a rule that accepts the flow for every instance. It does not open pods to other
-// hosts that have a route to them.
+// rule returns an nftables rule that accepts the flow on the bridge of every Holdfast node on this
+// host. The rule does not open pods to other hosts that have a route to them.
 func (f flow) rule() string {
 	switch {
 	case f.in == f.bridge:

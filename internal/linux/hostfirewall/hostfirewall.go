@@ -73,6 +73,8 @@ func filterChains() []Chain {
 	return chains
 }
 
+// isDormant reports whether a table is disabled by its dormant flag. all is the list of tables, which
+// has the flags.
 func isDormant(table *nftables.Table, all []*nftables.Table) bool {
 	// The library leaves the flags in network byte order.
 	dormant := binary.NativeEndian.Uint32(binary.BigEndian.AppendUint32(nil, unix.NFT_TABLE_F_DORMANT))
@@ -81,8 +83,11 @@ func isDormant(table *nftables.Table, all []*nftables.Table) bool {
 	})
 }
 
+// isIPTables reports whether the chain is a built-in chain of the nf_tables backend of iptables.
 func (c Chain) isIPTables() bool {
-	return c.Family != "inet" && c.Name == strings.ToUpper(c.hook) && slices.Contains([]string{"filter", "mangle", "raw", "security"}, c.Table)
+	hasBuiltinName := c.Name == strings.ToUpper(c.hook)
+	inBuiltinTable := slices.Contains([]string{"filter", "mangle", "raw", "security"}, c.Table)
+	return c.Family != "inet" && hasBuiltinName && inBuiltinTable
 }
 
 // A Network describes the pod network whose traffic Check evaluates.
@@ -102,7 +107,7 @@ type Block struct {
 	Chain Chain
 	// Traffic describes what is dropped.
 	Traffic []string
-	// Rules accept it, in the syntax of the chain's command.
+	// Rules are the rules that would accept the traffic, in the syntax of nft or of iptables.
 	Rules []string
 }
 
@@ -152,7 +157,8 @@ func Check(ctx context.Context, network Network) ([]Block, error) {
 	return blocks, errors.Join(errs...)
 }
 
-// loadTable omits the elements of named sets until a rule needs them: block lists are huge.
+// loadTable reads a table with the nft command. It omits the elements of named sets until a rule needs
+// them, because block lists are huge.
 func loadTable(ctx context.Context, family, name string) (*table, error) {
 	listing, err := iptables.NFT(ctx, "--json", "--terse", "list", "table", family, name)
 	if err != nil {
@@ -164,6 +170,8 @@ func loadTable(ctx context.Context, family, name string) (*table, error) {
 	})
 }
 
+// block returns the flows that chain c drops, with the rules that would accept them. The result has no
+// Traffic if c drops none.
 func (t *table) block(c Chain, flows []flow) Block {
 	b := Block{Chain: c}
 	for _, f := range flows {

@@ -45,7 +45,7 @@ func (e evaluation) match(m any) truth {
 	}
 
 	if op == "!=" {
-		return yes - found
+		return yes - found // This swaps yes and no, and leaves maybe unchanged.
 	}
 	return found
 }
@@ -61,7 +61,8 @@ func (e evaluation) namesBridge(m any) bool {
 	return namesInput || namesOutput
 }
 
-// exclusiveHeaders are headers of which a packet has only its own network and transport protocol.
+// exclusiveHeaders are the headers of network and transport protocols. A packet has only two of them:
+// those of its own protocols.
 var exclusiveHeaders = []string{"ip", "ip6", "tcp", "udp", "udplite", "sctp", "dccp", "icmp", "icmpv6", "igmp", "esp", "ah", "gre"}
 
 // hasHeader is false if an expression reads a header that the packet lacks.
@@ -86,7 +87,9 @@ func (p packet) equals(expression, element any) truth {
 		return no
 	}
 
-	switch key := text(expression, "meta", "key") + text(expression, "payload", "field") + text(expression, "ct", "key"); key {
+	// An expression has only one of these forms, so the other two strings are empty.
+	key := text(expression, "meta", "key") + text(expression, "payload", "field") + text(expression, "ct", "key")
+	switch key {
 	case "iif", "iifname":
 		return matchInterface(p.in, element)
 	case "oif", "oifname":
@@ -122,7 +125,8 @@ func (p packet) equalsAll(expressions, elements []any) truth {
 	return all
 }
 
-// names returns the symbolic constants that a key has for the packet.
+// names returns the symbolic constants that match the packet for a key, such as "tcp" for "l4proto".
+// known is false if the packet does not determine them.
 func (p packet) names(key string) (names []string, known bool) {
 	switch key {
 	case "l4proto", "protocol", "nexthdr": // "meta protocol" is the network protocol

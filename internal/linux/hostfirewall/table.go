@@ -11,6 +11,7 @@ type object = map[string]any
 
 // A table contains the rules of an nftables table.
 type table struct {
+	// chains has the rules of each chain by its name. A rule is a list of statements.
 	chains map[string][][]object
 	// listSet returns the listing of a named "set" or "map". sets caches the elements.
 	listSet func(kind, name string) string

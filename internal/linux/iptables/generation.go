@@ -18,6 +18,7 @@ type Generation struct {
 	nftables uint32
 	// legacy has the size in bytes of the legacy backend's tables, which have no
 	// counter. It misses a change that leaves the size unchanged, but never a flush.
+	// The first index selects IPv4 or IPv6, and the second the filter or the nat table.
 	legacy [2][2]uint32
 }
 

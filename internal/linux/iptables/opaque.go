@@ -14,8 +14,8 @@ import (
 
 // The nf_tables backend shares its tables with every user of nftables. After one rule that iptables
 // cannot express, it refuses to list the table and that rule's chain, and to delete rules from that
-// chain. It still lists the other chains one by one, and inserts rules anywhere. This file fills
-// the gaps through netlink.
+// chain. It still lists the other chains one by one, and inserts rules anywhere. A chain with such a
+// rule is called opaque. This file lists opaque chains, and deletes jumps from them, through netlink.
 
 // IsIncompatible reports whether an error of iptables is due to a rule that it cannot express.
 func IsIncompatible(err error) bool {
@@ -100,7 +100,8 @@ func (f Family) DeleteJumps(table, chain, target string) error {
 		if !slices.Equal(r.args, []string{"-j", target}) {
 			continue
 		}
-		request := f.request(unix.NFT_MSG_DELRULE, unix.NLM_F_ACK, append(inChain(table, chain), nl.NewRtAttr(unix.NFTA_RULE_HANDLE, r.handle)))
+		selector := append(inChain(table, chain), nl.NewRtAttr(unix.NFTA_RULE_HANDLE, r.handle))
+		request := f.request(unix.NFT_MSG_DELRULE, unix.NLM_F_ACK, selector)
 		if err := commit(request); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("delete the jump from %s to %s: %w", chain, target, err)
 		}
@@ -126,6 +127,7 @@ func (f Family) nativeRules(table, chain string) ([]nativeRule, error) {
 		for _, element := range expressions {
 			switch e := parseAttributes(element.Value); e.text(unix.NFTA_EXPR_NAME) {
 			case "counter":
+				// A counter is neither a condition nor a jump.
 			case "immediate":
 				verdict := e.nested(unix.NFTA_EXPR_DATA).nested(unix.NFTA_IMMEDIATE_DATA).nested(unix.NFTA_DATA_VERDICT)
 				if target := verdict.text(unix.NFTA_VERDICT_CHAIN); target != "" {
@@ -140,6 +142,7 @@ func (f Family) nativeRules(table, chain string) ([]nativeRule, error) {
 	return rules, nil
 }
 
+// inChain returns the netlink attributes that select the rules of one chain.
 func inChain(table, chain string) []*nl.RtAttr {
 	return []*nl.RtAttr{nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(table)), nl.NewRtAttr(unix.NFTA_RULE_CHAIN, nl.ZeroTerminated(chain))}
 }

@@ -31,13 +31,16 @@ const (
 // A Watcher has subscriptions in the network namespace in which it was opened.
 type Watcher struct {
 	sockets []*os.File
+	// poll is set if the firewall can change without a notification. last is then the result of the
+	// previous poll.
 	poll    bool
 	last    iptables.Generation
 	changed notify.Signal
 }
 
-// Open subscribes to changes, to those of IPv6 only on request. The caller must have used iptables
-// already, which shows the host's backend, and must call Run.
+// Open subscribes to changes. Those of IPv6 addresses and routing are included only if ipv6 is set. The
+// caller must have run iptables already, because Open detects the legacy backend by the tables that
+// are in use. The caller must also call Run.
 func Open(ipv6 bool) (*Watcher, error) {
 	groups := []int{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF}
 	if ipv6 {
@@ -93,6 +96,7 @@ func (w *Watcher) Run(ctx context.Context) {
 	wg.Wait()
 }
 
+// listen signals once for each burst of notifications on a socket, until the socket is closed.
 func (w *Watcher) listen(ctx context.Context, socket *os.File) {
 	raw, err := socket.SyscallConn()
 	if err != nil {

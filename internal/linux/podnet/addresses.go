@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HostAddresses returns the host's sorted addresses of one family, and those of them by
-// which other hosts reach it. The latter are the addresses of the interfaces with a
-// default route or, without one, of the interfaces that are up and not a bridge.
+// HostAddresses returns the host's addresses of one family, sorted. external are the addresses by
+// which other hosts reach this host: those of the interfaces with a default route. If there is no
+// default route, they are those of the interfaces that are up and not a bridge.
 func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	family := netlink.FAMILY_V4
 	if ipv6 {
@@ -72,7 +72,7 @@ func uplinks(family int) ([]int, error) {
 	}
 	var indexes []int
 	for _, r := range routes {
-		if p, ok := prefix(r.Dst); !ok || p.Bits() == 0 {
+		if p, ok := toPrefix(r.Dst); !ok || p.Bits() == 0 {
 			indexes = append(indexes, nextHops(r)...)
 		}
 	}

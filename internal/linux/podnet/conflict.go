@@ -44,8 +44,9 @@ func (h HostPorts) Check(ctx context.Context, ports []*runtimeapi.PortMapping) (
 // concurrently, the second gets the error.
 func (h HostPorts) Confirm(ctx context.Context, sandbox string, ports []*runtimeapi.PortMapping) error {
 	return h.eachFamily(ctx, ports, func(_ iptables.Family, mapped []mapping, requested []hostPort) error {
-		owned := slices.IndexFunc(mapped, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
-		return h.conflicts(mapped[:max(owned, 0)], requested)
+		// Only the mappings that take precedence over the sandbox's own count as conflicts.
+		ownIndex := slices.IndexFunc(mapped, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
+		return h.conflicts(mapped[:max(ownIndex, 0)], requested)
 	})
 }
 

@@ -76,7 +76,8 @@ func (n Net) forwardRules(subnet netip.Prefix) []string {
 	return append(rules, "-o "+n.Bridge+" -j DROP")
 }
 
-// restrictInput protects the bridge's address, which Linux answers for on every interface.
+// restrictInput returns the INPUT rules that apply n.Access to the bridge's address. The FORWARD rules
+// do not cover that address, and Linux accepts packets for it on every interface.
 func (n Net) restrictInput(subnet netip.Prefix) []string {
 	if !n.Access.Restricted {
 		return nil
@@ -154,8 +155,8 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 }
 
 // removeFirewall removes n's chains of one family and reports whether another instance's remain.
-// The last instance also removes the host port chains, unless they predate the first.
-func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (others bool, err error) {
+// The last instance also removes the host port chains, unless they existed before the first instance.
+func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (otherInstances bool, err error) {
 	family := iptables.FamilyOf(subnet.Addr())
 	tables, err := listTables(ctx, family)
 	if err != nil {
@@ -166,14 +167,16 @@ func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (others bo
 			continue
 		}
 		// Two racing agents may each have added a jump.
-		jumps := strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(tables[c.table]))
+		deleteJumps := strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(tables[c.table]))
 		if slices.Contains(tables[c.table].Opaque, c.parent) {
 			if err := family.DeleteJumps(c.table, c.parent, c.name); err != nil {
 				return false, err
 			}
-			jumps = ""
+			deleteJumps = ""
 		}
-		if err := family.Restore(ctx, fmt.Sprintf("*%s\n:%s - [0:0]\n%s-X %[2]s\nCOMMIT\n", c.table, c.name, jumps)); err != nil {
+		// The transaction empties the chain, deletes the jumps to it, and deletes the chain.
+		input := fmt.Sprintf("*%s\n:%s - [0:0]\n%s-X %[2]s\nCOMMIT\n", c.table, c.name, deleteJumps)
+		if err := family.Restore(ctx, input); err != nil {
 			return false, err
 		}
 	}

@@ -30,18 +30,18 @@ func (n Net) ensureForwarding() (changed bool, err error) {
 	return true, os.WriteFile(forwardingFile, []byte("1"), 0o644)
 }
 
-// restoreForwarding disables forwarding if Holdfast enabled it. If something else may need it, it
-// returns a note instead.
+// restoreForwarding disables forwarding if Holdfast enabled it. If other software may need forwarding,
+// it is left enabled, and note says so.
 func (n Net) restoreForwarding(ctx context.Context) (note string, err error) {
-	owned, err := n.marked(forwardingWasOff)
+	wasOff, err := n.marked(forwardingWasOff)
 	if err != nil {
 		return "", err
 	}
-	if !owned {
+	if !wasOff {
 		return "", n.removeSharedDir()
 	}
 
-	user, err := n.otherUser(ctx)
+	user, err := n.otherForwardingUser(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -69,9 +69,9 @@ func (n Net) removeSharedDir() error {
 	return os.Remove(dir)
 }
 
-// otherUser names something else that may need forwarding, or returns "". Docker, hypervisors and a
-// cluster's network plugin enable it only at startup, and would be cut off.
-func (n Net) otherUser(ctx context.Context) (string, error) {
+// otherForwardingUser names something else that may need forwarding, or returns "". Docker, hypervisors
+// and a cluster's network plugin enable it only at startup, and would be cut off.
+func (n Net) otherForwardingUser(ctx context.Context) (string, error) {
 	links, err := interfaces()
 	if err != nil {
 		return "", err

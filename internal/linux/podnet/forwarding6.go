@@ -40,8 +40,8 @@ func writeIPv6Conf(link, name, value string) error {
 }
 
 // ensureIPv6Forwarding enables forwarding. That alone would make the kernel ignore router
-// advertisements and remove the host's default route, so the interfaces that accept them are set to
-// continue. The marker lists those interfaces.
+// advertisements and remove the host's default route. So the interfaces that accept advertisements are
+// first set to accept them always. The marker file lists those interfaces, for restoreIPv6Forwarding.
 func (n Net) ensureIPv6Forwarding() (changed bool, err error) {
 	if value, err := readIPv6Conf("all", "forwarding"); err != nil || value != "0" {
 		return false, err
@@ -84,7 +84,7 @@ func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error)
 		return "", err
 	}
 
-	user, err := n.otherUser(ctx)
+	user, err := n.otherForwardingUser(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -21,7 +21,8 @@ const (
 	masqueradeChain = "CNI-HOSTPORT-MASQ"
 )
 
-// Marker files in SharedDir.
+// These are the names of the marker files in SharedDir. Each records a state of the host before the
+// first instance changed it, so that the last instance can restore that state.
 const (
 	forwardingWasOff     = "ip-forward-was-off"
 	ipv6ForwardingWasOff = "ipv6-forwarding-was-off"
@@ -29,6 +30,7 @@ const (
 	hostPortsWerePresent = "hostport-chains-were-there"
 )
 
+// marker returns the path of a marker file.
 func (n Net) marker(name string) string {
 	dir := n.SharedDir
 	if dir == "" {
@@ -87,11 +89,11 @@ func (n Net) recordHostPortChains(family iptables.Family, nat iptables.Table) er
 // mapping.
 func (n Net) removeHostPortChains(ctx context.Context, family iptables.Family) error {
 	absent, present := hostPortMarkers(family)
-	owned, err := n.marked(absent)
+	wereAbsent, err := n.marked(absent)
 	if err != nil {
 		return err
 	}
-	if owned {
+	if wereAbsent {
 		nat, err := family.List(ctx, "nat")
 		if err != nil {
 			return err
@@ -117,7 +119,8 @@ func removals(nat iptables.Table) [][]string {
 		if rule.Chain == dnatChain {
 			return nil
 		}
-		if !slices.Contains(hostPortChains, rule.Chain) && slices.Contains(hostPortChains, rule.Value("-j")) {
+		isJumpFromOutside := !slices.Contains(hostPortChains, rule.Chain) && slices.Contains(hostPortChains, rule.Value("-j"))
+		if isJumpFromOutside {
 			if slices.Contains(nat.Opaque, rule.Chain) {
 				return nil
 			}

@@ -95,8 +95,8 @@ func mappings(nat iptables.Table) []mapping {
 // rules.
 func (n Net) network() string { return "holdfast-" + n.ID }
 
-// removeMappings removes the host ports of n's pods, except those of retained. The plugin removes
-// those of a stopped pod, but not of a killed one.
+// removeMappings removes the host ports of n's pods, except those of the retained sandboxes. The portmap
+// plugin removes the ports of a pod that is stopped, but not of a pod that is killed.
 func (n Net) removeMappings(ctx context.Context, family iptables.Family, nat iptables.Table, retained []Sandbox) error {
 	var chains []string
 	for _, j := range jumps(nat) {

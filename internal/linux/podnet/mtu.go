@@ -18,8 +18,8 @@ const (
 	minMTU = 1280
 )
 
-// UplinkMTU returns the MTU in bytes for pods if a default route in any table has a smaller one
-// than Ethernet, as VPNs and some cloud networks do. Otherwise it returns 0.
+// UplinkMTU returns the MTU for pods in bytes, or 0 if DefaultMTU fits. Pods need a smaller MTU if a
+// default route in any routing table has one, as with VPNs and some cloud networks.
 func (n Net) UplinkMTU() (int, error) {
 	smallest := DefaultMTU
 	for _, subnet := range n.Subnets() {
@@ -28,8 +28,8 @@ func (n Net) UplinkMTU() (int, error) {
 			return 0, err
 		}
 		for _, r := range routes {
-			if p, ok := prefix(r.Dst); ok && p.Bits() >= minRouteBits {
-				continue
+			if p, ok := toPrefix(r.Dst); ok && p.Bits() >= minRouteBits {
+				continue // This is not a default route.
 			}
 			for _, index := range nextHops(r) {
 				if link, err := netlink.LinkByIndex(index); err == nil { // it may have been removed
@@ -55,9 +55,11 @@ func (n Net) HasMTU(mtu int) (bool, error) {
 		return false, fmt.Errorf("bridge %s: %w", n.Bridge, err)
 	}
 	links, err := interfaces()
-	return !slices.ContainsFunc(links, func(l netlink.Link) bool {
-		return l.Type() == "veth" && l.Attrs().MasterIndex == bridge.Attrs().Index && l.Attrs().MTU != cmp.Or(mtu, DefaultMTU)
-	}), err
+	differs := func(l netlink.Link) bool {
+		isPod := l.Type() == "veth" && l.Attrs().MasterIndex == bridge.Attrs().Index
+		return isPod && l.Attrs().MTU != cmp.Or(mtu, DefaultMTU)
+	}
+	return !slices.ContainsFunc(links, differs), err
 }
 
 // RepairPod sets the MTU of the pod whose network namespace is mounted at path, and attaches the
@@ -103,7 +105,8 @@ func (n Net) RepairPod(path string, mtu int) error {
 		}
 	}
 
-	// The host's end comes last, since HasMTU reads it. The bridge follows its ports.
+	// The host's end of the veth pair is set last, since HasMTU reads that end. The kernel adjusts the
+	// MTU of the bridge to those of its ports.
 	mtu = cmp.Or(mtu, DefaultMTU)
 	if err := pod.LinkSetMTU(inner, mtu); err != nil {
 		return err

@@ -26,7 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// A Net is the pod network of one instance.
+// A Net is the pod network of one instance. An instance is one of the Holdfast nodes on a host.
 type Net struct {
 	// ID identifies the instance in chain names: 1 to 12 letters, digits and dashes.
 	ID string
@@ -91,27 +91,27 @@ func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	if err := n.validate(); err != nil {
 		return false, fmt.Errorf("pod network: %w", err)
 	}
-	bridge, err := n.ensureBridge()
+	bridgeChanged, err := n.ensureBridge()
 	if err != nil {
 		return false, fmt.Errorf("bridge %s: %w", n.Bridge, err)
 	}
 
-	forwarding, err := n.ensureForwarding()
+	forwardingChanged, err := n.ensureForwarding()
 	if err != nil {
-		return bridge, fmt.Errorf("enable IP forwarding: %w", err)
+		return bridgeChanged, fmt.Errorf("enable IP forwarding: %w", err)
 	}
-	changed = bridge || forwarding
+	changed = bridgeChanged || forwardingChanged
 	if n.SubnetIPv6.IsValid() {
-		forwarding, err := n.ensureIPv6Forwarding()
-		changed = changed || forwarding
+		ipv6Changed, err := n.ensureIPv6Forwarding()
+		changed = changed || ipv6Changed
 		if err != nil {
 			return changed, fmt.Errorf("enable IPv6 forwarding: %w", err)
 		}
 	}
 
 	for _, subnet := range n.Subnets() {
-		firewall, err := n.ensureFirewall(ctx, subnet)
-		changed = changed || firewall
+		firewallChanged, err := n.ensureFirewall(ctx, subnet)
+		changed = changed || firewallChanged
 		if err != nil {
 			return changed, fmt.Errorf("firewall: %w", err)
 		}
@@ -143,12 +143,12 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 		}
 	}
 
-	others, err := n.removeFirewall(ctx, n.Subnet)
+	otherInstances, err := n.removeFirewall(ctx, n.Subnet)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("remove firewall chains: %w", err))
 		return notes, errors.Join(errs...)
 	}
-	if others {
+	if otherInstances {
 		return append(notes, "IP forwarding stays on: another Holdfast instance uses it"), errors.Join(errs...)
 	}
 
@@ -168,8 +168,8 @@ func (n Net) RemoveIPv6(ctx context.Context) (note string, err error) {
 	if !HasIPv6() {
 		return "", nil // the host has been booted without IPv6
 	}
-	others, err := n.removeFirewall(ctx, n.SubnetIPv6)
-	if err == nil && !others {
+	otherInstances, err := n.removeFirewall(ctx, n.SubnetIPv6)
+	if err == nil && !otherInstances {
 		note, err = n.restoreIPv6Forwarding(ctx)
 	}
 	if err != nil {
@@ -254,8 +254,8 @@ func (n Net) ensureAddresses(link netlink.Link) (changed bool, err error) {
 			continue
 		}
 		changed = true
-		earlier, _ := prefix(a.IPNet)
-		// The address is removed last, because only it shows which rule is left.
+		earlier, _ := toPrefix(a.IPNet)
+		// The address is removed last. After a failure, the next attempt needs it to find the routing rule.
 		if err := removeRule(earlier); err != nil {
 			return true, fmt.Errorf("remove the routing rule for %s: %w", earlier, err)
 		}

@@ -19,9 +19,9 @@ type Sandbox struct {
 }
 
 // AuditHostPorts compares the rules of the portmap plugin with the sandboxes. It removes the
-// mappings of unknown ones, which a firewall restores from a saved ruleset, and returns the IDs of
-// those whose mappings are incomplete. list is called after the rules are read, so that a starting
-// sandbox is known.
+// mappings of unknown sandboxes, which appear when a firewall restores a saved ruleset. It returns the
+// IDs of the sandboxes whose mappings are incomplete. list is called after the rules are read, so that
+// a sandbox that is just starting does not count as unknown.
 func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error)) (incomplete []string, err error) {
 	for _, subnet := range n.Subnets() {
 		family := iptables.FamilyOf(subnet.Addr())
@@ -37,14 +37,14 @@ func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error))
 			return nil, err
 		}
 		all := mappings(nat)
-		shared := hasHostPortChains(nat)
+		hasSharedChains := hasHostPortChains(nat)
 		for _, s := range sandboxes {
 			if !slices.ContainsFunc(s.Addresses, subnet.Contains) || slices.Contains(incomplete, s.ID) {
 				continue
 			}
 			isMissing := func(p hostPort) bool {
 				isMapped := slices.ContainsFunc(all, func(m mapping) bool { return m.sandbox == s.ID && m.hostPort == p })
-				return !shared || !isMapped
+				return !hasSharedChains || !isMapped
 			}
 			if slices.ContainsFunc(hostPorts(family, s.Ports), isMissing) {
 				incomplete = append(incomplete, s.ID)
@@ -56,6 +56,7 @@ func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error))
 
 // hasHostPortChains reports whether the rules that all mappings depend on are in place.
 func hasHostPortChains(nat iptables.Table) bool {
+	// Each pair is a chain and a target that one of its rules must have.
 	for _, link := range [][2]string{
 		{"PREROUTING", dnatChain}, {"OUTPUT", dnatChain}, {"POSTROUTING", masqueradeChain}, {masqueradeChain, "MASQUERADE"}, {markChain, "MARK"},
 	} {

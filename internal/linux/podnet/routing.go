@@ -31,7 +31,8 @@ func ensureRoute(bridge netlink.Link, subnet netip.Prefix) (changed bool, err er
 // ensureRouting makes packets for a subnet go to the bridge. A VPN that routes everything by a
 // policy rule, as a Tailscale exit node does, would otherwise take the replies to pods.
 func ensureRouting(bridge netlink.Link, subnet netip.Prefix) (changed bool, err error) {
-	routes, err := netlink.RouteGet(gateway(subnet).Next().AsSlice())
+	firstPod := gateway(subnet).Next()
+	routes, err := netlink.RouteGet(firstPod.AsSlice())
 	if err == nil && len(routes) > 0 && routes[0].LinkIndex == bridge.Attrs().Index {
 		return false, nil
 	}
@@ -57,7 +58,8 @@ func ensureRouting(bridge netlink.Link, subnet netip.Prefix) (changed bool, err 
 // mainRulePriority is that of the kernel's own rule for the main table.
 const mainRulePriority = 32766
 
-// subnetRule has no priority, so the kernel puts it before all rules but the first.
+// subnetRule returns the policy rule that routes a subnet by the main table. The rule has no priority,
+// so the kernel puts it before all rules but the first.
 func subnetRule(subnet netip.Prefix) *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Family = addressFamily(subnet.Addr())
@@ -67,7 +69,7 @@ func subnetRule(subnet netip.Prefix) *netlink.Rule {
 }
 
 func isSubnetRule(rule netlink.Rule, subnet netip.Prefix) bool {
-	destination, _ := prefix(rule.Dst)
+	destination, _ := toPrefix(rule.Dst)
 	return destination == subnet && rule.Table == unix.RT_TABLE_MAIN
 }
 
@@ -88,16 +90,16 @@ func (n Net) Conflicts() ([]string, error) {
 	}
 	var conflicts []string
 	for _, subnet := range n.Subnets() {
-		if u, ok := overlapping(subnet, within(used, subnet)); ok {
+		if u, ok := overlapping(subnet, noWiderThan(used, subnet)); ok {
 			conflicts = append(conflicts, fmt.Sprintf("the pod subnet %s overlaps %s of %s", subnet, u.Prefix, u.By))
 		}
 	}
 	return conflicts, nil
 }
 
-// within returns the networks that are no wider than subnet. The route to the bridge takes
-// precedence over wider ones.
-func within(used []Used, subnet netip.Prefix) []Used {
+// noWiderThan returns the networks that are no wider than subnet. A wider network is no conflict,
+// because the route to the bridge takes precedence over it.
+func noWiderThan(used []Used, subnet netip.Prefix) []Used {
 	return slices.DeleteFunc(slices.Clone(used), func(u Used) bool { return u.Prefix.Bits() < subnet.Bits() })
 }
 

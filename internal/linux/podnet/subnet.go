@@ -90,11 +90,16 @@ func SupportsIPv6(ctx context.Context) error {
 
 // A Choice contains the inputs for choosing an instance's subnet at startup.
 type Choice struct {
-	Configured netip.Prefix // by the user; the zero value means any
-	Current    netip.Prefix // from the previous run; the zero value means none
-	Running    bool         // whether pods may still have addresses in Current
-	Routes     []Used       // the host's, without the instance's own
-	Claims     []Used       // of other instances, which may be down
+	// Configured is the subnet that the user has set. The zero value allows any subnet.
+	Configured netip.Prefix
+	// Current is the subnet of the previous run, or the zero value if there was none.
+	Current netip.Prefix
+	// Running indicates that pods may still have addresses in Current.
+	Running bool
+	// Routes are the networks that the host uses, without the instance's own.
+	Routes []Used
+	// Claims are the subnets of other instances, which may be down.
+	Claims []Used
 }
 
 // Choose returns the subnet to use. If a conflicting route has appeared and no pod runs, an
@@ -115,9 +120,9 @@ func (c Choice) Choose() (netip.Prefix, error) {
 		return FreeSubnet(used)
 	}
 
-	u, ok := overlapping(c.Current, within(c.Routes, c.Current))
+	u, conflicts := overlapping(c.Current, noWiderThan(c.Routes, c.Current))
 	switch {
-	case !ok || c.Running:
+	case !conflicts || c.Running:
 		return c.Current, nil
 	case c.Configured.IsValid():
 		return netip.Prefix{}, fmt.Errorf("%s overlaps %s of %s: choose another", c.Configured, u.Prefix, u.By)
@@ -140,8 +145,9 @@ func candidates() iter.Seq[netip.Prefix] {
 	}
 }
 
-// minRouteBits separates networks from default routes. No private network is wider, while VPNs
-// override a default route with two /1 routes, or more of them around the private ranges.
+// minRouteBits separates networks from default routes. No private network is wider than /8. A wider
+// route counts as a default route: VPNs override the default route with two /1 routes, or with
+// several wide routes that leave out the private ranges.
 const minRouteBits = 8
 
 // UsedSubnets returns the networks in which the host has an address or to which any routing
@@ -167,7 +173,7 @@ func UsedSubnets(except string) ([]Used, error) {
 
 	var used []Used
 	add := func(n *net.IPNet, link int) {
-		p, ok := prefix(n)
+		p, ok := toPrefix(n)
 		isExcepted := except != "" && names[link] == except
 		if !ok || p.Bits() < minRouteBits || isExcepted {
 			return
@@ -191,7 +197,7 @@ func UsedSubnets(except string) ([]Used, error) {
 	return used, nil
 }
 
-func prefix(n *net.IPNet) (netip.Prefix, bool) {
+func toPrefix(n *net.IPNet) (netip.Prefix, bool) {
 	if n == nil {
 		return netip.Prefix{}, false
 	}
