@@ -33,8 +33,8 @@ func (t *Tree) Throttling(group string) (periods, throttled Value) {
 // cgroup's processes.
 //
 // Only the io controller of cgroup v2 can tell whose pages the kernel writes back. Without that
-// controller the result is the sum of the processes' own counters, which falls when a process exits
-// whose parent is outside the cgroup.
+// controller the result is the sum of the processes' own counters. That sum falls when a process
+// exits, unless its parent is in the cgroup too.
 func (t *Tree) DiskIO(group string, pids []int) (read, written Value) {
 	s := t.scratch.Get().(*scratch)
 	defer t.scratch.Put(s)
@@ -72,9 +72,9 @@ func (t *Tree) processIO(s *scratch, pids []int) (read, written Value) {
 	return read, written
 }
 
-// isDisk reports whether a block device stores data itself. The kernel counts I/O again on each
-// device that it passes through, such as those of LVM, dm-crypt and loop, and zram is memory. The
-// result is cached, because a device number is reused only for a device of the same kind.
+// isDisk reports whether a block device stores data itself. LVM, dm-crypt and loop devices do not:
+// they pass I/O on, and the kernel counts it again on the device below. Nor does zram, which is memory.
+// The result is cached, because a device number is reused only for a device of the same kind.
 func (t *Tree) isDisk(major, minor uint32) bool {
 	number := unix.Mkdev(major, minor)
 	if cached, ok := t.disks.Load(number); ok {

@@ -131,6 +131,7 @@ func (t *Tree) Read(group string, r *Reading) error { return t.read(group, r, tr
 // ReadUsage is Read without pressure, swap and tasks.
 func (t *Tree) ReadUsage(group string, r *Reading) error { return t.read(group, r, false) }
 
+// read implements Read and ReadUsage. all adds pressure, swap and tasks.
 func (t *Tree) read(group string, r *Reading, all bool) error {
 	s := t.scratch.Get().(*scratch)
 	defer t.scratch.Put(s)
@@ -140,7 +141,8 @@ func (t *Tree) read(group string, r *Reading, all bool) error {
 	} else {
 		t.readV1(s, group, r, all)
 	}
-	if !r.CPU.Known && !r.Memory.Known && !r.WorkingSet.Known && !r.Tasks.Known {
+	exists := r.CPU.Known || r.Memory.Known || r.WorkingSet.Known || r.Tasks.Known
+	if !exists {
 		return fmt.Errorf("read cgroup %s: %w", group, fs.ErrNotExist)
 	}
 	return nil
@@ -155,19 +157,20 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 		r.RSS = values[1]
 		r.PageFaults = values[2]
 		r.MajorPageFaults = values[3]
-		// The hierarchical limits may be a parent's. They only save reading files that say "unlimited".
-		memoryLimited := bounded(values[4]).Known
-		swapLimited := bounded(values[6]).Known
+		// The hierarchical limits in memory.stat may be those of a parent, so they are not reported. If
+		// they are unlimited, the cgroup has no limit either, and its own limit files need not be read.
+		memoryLimited := asLimit(values[4]).Known
+		swapLimited := asLimit(values[6]).Known
 		if memoryLimited {
-			r.MemoryLimit = bounded(s.number(t.dirs["memory"], group, "memory.limit_in_bytes"))
+			r.MemoryLimit = asLimit(s.number(t.dirs["memory"], group, "memory.limit_in_bytes"))
 		}
 		if all {
 			r.Swap = values[5]
 		}
 		if all && swapLimited && r.MemoryLimit.Known {
-			both := bounded(s.number(t.dirs["memory"], group, "memory.memsw.limit_in_bytes"))
-			if both.Known && both.N >= r.MemoryLimit.N {
-				r.SwapLimit = Value{both.N - r.MemoryLimit.N, true} // the kernel's limit covers memory plus swap
+			memoryAndSwap := asLimit(s.number(t.dirs["memory"], group, "memory.memsw.limit_in_bytes"))
+			if memoryAndSwap.Known && memoryAndSwap.N >= r.MemoryLimit.N {
+				r.SwapLimit = Value{memoryAndSwap.N - r.MemoryLimit.N, true}
 			}
 		}
 	}
@@ -187,13 +190,15 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 	}
 
 	r.Memory = s.number(dir, group, "memory.current")
-	r.MemoryLimit = bounded(s.number(dir, group, "memory.max"))
+	r.MemoryLimit = asLimit(s.number(dir, group, "memory.max"))
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2Names)
 		anon := values[1]
 		file := values[4]
-		if group == "/" && !r.Memory.Known && anon.Known && file.Known {
-			r.Memory = Value{anon.N + file.N, true} // the root has no memory.current; v1 reports this sum
+		isRootWithoutUsage := group == "/" && !r.Memory.Known
+		if isRootWithoutUsage && anon.Known && file.Known {
+			// The root cgroup has no memory.current. cgroup v1 reports this sum for it.
+			r.Memory = Value{anon.N + file.N, true}
 		}
 		r.setWorkingSet(values[0])
 		r.RSS = values[1]
@@ -203,7 +208,7 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 
 	if all {
 		r.Swap = s.number(dir, group, "memory.swap.current")
-		r.SwapLimit = bounded(s.number(dir, group, "memory.swap.max"))
+		r.SwapLimit = asLimit(s.number(dir, group, "memory.swap.max"))
 		r.Tasks = s.number(dir, group, "pids.current")
 		t.readPressure(s, group, r)
 	}
@@ -224,13 +229,15 @@ func (t *Tree) readPressure(s *scratch, group string, r *Reading) {
 	r.IOPressure = parsePressure(s.file(dir, group, "io.pressure"))
 }
 
+// setWorkingSet subtracts the inactive page cache from r.Memory, which must have been read.
 func (r *Reading) setWorkingSet(inactive Value) {
 	if r.Memory.Known && inactive.Known {
 		r.WorkingSet = Value{r.Memory.N - min(inactive.N, r.Memory.N), true}
 	}
 }
 
-func bounded(v Value) Value {
+// asLimit interprets v as a limit. The result is unknown if v means "unlimited".
+func asLimit(v Value) Value {
 	if v.N >= noLimit {
 		return Value{}
 	}

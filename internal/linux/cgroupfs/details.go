@@ -51,7 +51,7 @@ var (
 	}
 	v1ThrottleNames  = []string{"nr_periods", "nr_throttled", "throttled_time"}
 	v2CPUDetailNames = []string{"nr_periods", "nr_throttled", "throttled_usec", "user_usec", "system_usec"}
-	v1OOMNames       = []string{"oom_kill"}
+	oomKillNames     = []string{"oom_kill"}
 	v2EventNames     = []string{"oom_kill", "max", "high"}
 )
 
@@ -66,7 +66,8 @@ func (t *Tree) ReadDetails(group string, d *Details) error {
 	} else {
 		t.detailsV1(s, group, d)
 	}
-	if !d.UserCPU.Known && !d.Cache.Known && !d.Shares.Known {
+	exists := d.UserCPU.Known || d.Cache.Known || d.Shares.Known
+	if !exists {
 		return fmt.Errorf("read details of cgroup %s: %w", group, fs.ErrNotExist)
 	}
 	return nil
@@ -99,17 +100,19 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	d.Kernel = s.number(memory, group, "memory.kmem.usage_in_bytes")
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
 	d.LimitHits = s.number(memory, group, "memory.failcnt")
-	d.MemoryReservation = bounded(s.number(memory, group, "memory.soft_limit_in_bytes"))
-	d.MemoryAndSwapLimit = bounded(s.number(memory, group, "memory.memsw.limit_in_bytes"))
+	d.MemoryReservation = asLimit(s.number(memory, group, "memory.soft_limit_in_bytes"))
+	d.MemoryAndSwapLimit = asLimit(s.number(memory, group, "memory.memsw.limit_in_bytes"))
 	if control := s.file(memory, group, "memory.oom_control"); control != nil {
-		d.OOMKills = s.stat(control, v1OOMNames)[0]
+		d.OOMKills = s.stat(control, oomKillNames)[0]
 	}
 
 	d.TaskLimit = s.number(t.dirs["pids"], group, "pids.max")
-	d.Devices = parseV1IO(s.file(io, group, "blkio.throttle.io_service_bytes_recursive"), d.Devices, func(dev *DeviceIO) (read, written *uint64) {
+	byteCounts := s.file(io, group, "blkio.throttle.io_service_bytes_recursive")
+	d.Devices = parseV1IO(byteCounts, d.Devices, func(dev *DeviceIO) (read, written *uint64) {
 		return &dev.ReadBytes, &dev.WriteBytes
 	})
-	d.Devices = parseV1IO(s.file(io, group, "blkio.throttle.io_serviced_recursive"), d.Devices, func(dev *DeviceIO) (read, written *uint64) {
+	operationCounts := s.file(io, group, "blkio.throttle.io_serviced_recursive")
+	d.Devices = parseV1IO(operationCounts, d.Devices, func(dev *DeviceIO) (read, written *uint64) {
 		return &dev.Reads, &dev.Writes
 	})
 }

@@ -11,7 +11,7 @@ func (t *Tree) OOMKills(group string) Value {
 		name = "memory.events"
 	}
 	if data := s.file(dir, group, name); data != nil {
-		return s.stat(data, v1OOMNames)[0] // the same name in both versions
+		return s.stat(data, oomKillNames)[0] // Both cgroup versions use this key.
 	}
 	return Value{}
 }

@@ -2,7 +2,7 @@ package cgroupfs
 
 import "bytes"
 
-// The keys that Read reads from flat keyed files.
+// The keys that Read reads from memory.stat and cpu.stat. Their values are returned in this order.
 var (
 	v1Names = []string{
 		"total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault", "hierarchical_memory_limit", "total_swap", "hierarchical_memsw_limit",
@@ -80,8 +80,9 @@ func parsePressure(data []byte) Pressure {
 	return p
 }
 
-func parsePressureStats(line []byte, w *PressureStats) bool {
-	total := false
+// parsePressureStats parses the fields of one PSI line, and reports whether the line has a valid total.
+func parsePressureStats(line []byte, stats *PressureStats) bool {
+	hasTotal := false
 	for len(line) > 0 {
 		field := line
 		if i := bytes.IndexByte(line, ' '); i >= 0 {
@@ -97,18 +98,18 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 		value := field[equals+1:]
 		switch string(field[:equals]) {
 		case "avg10":
-			w.Avg10 = parsePercent(value)
+			stats.Avg10 = parsePercent(value)
 		case "avg60":
-			w.Avg60 = parsePercent(value)
+			stats.Avg60 = parsePercent(value)
 		case "avg300":
-			w.Avg300 = parsePercent(value)
+			stats.Avg300 = parsePercent(value)
 		case "total":
 			n := parseNumber(value)
-			w.Total = n.N
-			total = n.Known
+			stats.Total = n.N
+			hasTotal = n.Known
 		}
 	}
-	return total
+	return hasTotal
 }
 
 // parsePercent parses a number with two decimals, the kernel's format.

@@ -90,6 +90,7 @@ func (s *scratch) open(dir, group, name string) int {
 	s.path = append(s.path, name...)
 	s.path = append(s.path, 0)
 
+	// The path is absolute, so openat ignores its first argument.
 	for {
 		fd, _, errno := unix.Syscall6(unix.SYS_OPENAT, ^uintptr(0), uintptr(unsafe.Pointer(&s.path[0])), unix.O_RDONLY|unix.O_CLOEXEC, 0, 0, 0)
 		switch errno {
@@ -107,7 +108,8 @@ func (s *scratch) number(dir, group, name string) Value {
 	return parseNumber(s.file(dir, group, name))
 }
 
-// stat returns the values of names. The result is valid until the next call.
+// stat parses "name value" lines, and returns the values of names in the same order. The result is
+// valid until the next call.
 func (s *scratch) stat(data []byte, names []string) []Value {
 	into := s.values[:len(names)]
 	parseStat(data, names, into)

@@ -29,7 +29,8 @@ const hostPIDNamespace = "pid:[4026531836]"
 
 // Detect returns the kind of container in which this process runs.
 func Detect() Kind {
-	// A machine whose disk was made from an image may have the files of a container.
+	// A host whose disk was created from a container image may have the marker files that kindOf
+	// checks, so the PID namespace is checked first.
 	if namespace, _ := os.Readlink("/proc/self/ns/pid"); namespace == hostPIDNamespace {
 		return None
 	}
@@ -37,7 +38,8 @@ func Detect() Kind {
 	return kindOf(exists, environ)
 }
 
-// kindOf decides by the files and the variable that container managers provide for this purpose.
+// kindOf recognizes a container by the marker files that container managers create, and by the
+// variable "container" in initEnviron, the environment of process 1.
 func kindOf(exists func(path string) bool, initEnviron []byte) Kind {
 	manager := ""
 	for variable := range bytes.SplitSeq(initEnviron, []byte{0}) {
@@ -45,6 +47,7 @@ func kindOf(exists func(path string) bool, initEnviron []byte) Kind {
 			manager = string(value)
 		}
 	}
+	// An engine is Docker, Podman or another manager of application containers.
 	isEngine := exists("/.dockerenv") || exists("/run/.containerenv") || slices.Contains([]string{"docker", "podman", "oci"}, manager)
 	switch {
 	case isEngine && !exists("/run/systemd/system"):
@@ -61,10 +64,12 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// minimalInits are the programs that an engine runs as process 1 with --init. Each ends with its child.
+// minimalInits are the programs that Docker or Podman runs as process 1 with --init. Each exits when
+// its child does.
 var minimalInits = []string{"docker-init", "podman-init", "catatonit", "tini", "dumb-init"}
 
-// IsMainProcess reports whether the container ends with this process, and all other processes with it.
+// IsMainProcess reports whether this process is the container's command. When such a process exits, the
+// container stops, and all other processes in it are killed.
 func IsMainProcess() bool {
 	if os.Getpid() == 1 {
 		return true

@@ -11,8 +11,9 @@ import (
 
 // Limits are the limits of the container. A field is 0 if there is none, as on a host.
 type Limits struct {
-	Memory   int64 // bytes
-	MilliCPU int64 // by a quota, or by a set of CPUs
+	Memory int64 // bytes
+	// MilliCPU is the CPU quota or the size of the cpuset, whichever is smaller.
+	MilliCPU int64
 }
 
 // unlimited is below the number that cgroup v1 reports for "no limit", and above any real one.
@@ -33,16 +34,20 @@ func readLimits(sys fs.FS) Limits {
 	}
 
 	var limits Limits
-	if memory := positive(read("memory.max", "memory/memory.limit_in_bytes"), 0); memory < unlimited {
+	if memory := numberAt(read("memory.max", "memory/memory.limit_in_bytes"), 0); memory < unlimited {
 		limits.Memory = memory
 	}
-	quota := append(read("cpu.max", "cpu/cpu.cfs_quota_us"), read("cpu/cpu.cfs_period_us")...)
-	if period := positive(quota, 1); period > 0 {
-		limits.MilliCPU = positive(quota, 0) * 1000 / period
+	// cgroup v2 has the quota and the period in one file, and v1 has a file for each.
+	quotaAndPeriod := read("cpu.max", "cpu/cpu.cfs_quota_us")
+	quotaAndPeriod = append(quotaAndPeriod, read("cpu/cpu.cfs_period_us")...)
+	if period := numberAt(quotaAndPeriod, 1); period > 0 {
+		limits.MilliCPU = numberAt(quotaAndPeriod, 0) * 1000 / period
 	}
 
-	online, _ := fs.ReadFile(sys, "devices/system/cpu/online") // without it, the set is no limit
-	allowed := countCPUs(strings.Join(read("cpuset.cpus.effective", "cpuset/cpuset.effective_cpus"), ""))
+	// A cpuset is a limit only if it is known to have fewer CPUs than the host.
+	online, _ := fs.ReadFile(sys, "devices/system/cpu/online")
+	effective := read("cpuset.cpus.effective", "cpuset/cpuset.effective_cpus")
+	allowed := countCPUs(strings.Join(effective, ""))
 	isConfined := allowed > 0 && allowed < countCPUs(string(online))
 	if isConfined && (limits.MilliCPU == 0 || allowed*1000 < limits.MilliCPU) {
 		limits.MilliCPU = allowed * 1000
@@ -50,8 +55,8 @@ func readLimits(sys fs.FS) Limits {
 	return limits
 }
 
-// positive returns one of the words as a number, or 0 if it is none or is negative.
-func positive(words []string, i int) int64 {
+// numberAt returns words[i] as a number. It returns 0 if the word is missing, not a number or negative.
+func numberAt(words []string, i int) int64 {
 	if i >= len(words) {
 		return 0
 	}

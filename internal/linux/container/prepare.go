@@ -16,7 +16,7 @@ const (
 	cgroupRoot = "/sys/fs/cgroup"
 	// leafCgroup receives the processes of the container's own cgroup.
 	leafCgroup = "init"
-	// moveAttempts bounds the race with processes that fork, or that the engine starts meanwhile.
+	// moveAttempts bounds the race with processes that fork, or that Docker or Podman starts meanwhile.
 	moveAttempts = 20
 )
 
@@ -68,7 +68,7 @@ func moveProcesses(from, to string) error {
 }
 
 // ShareMounts makes all mounts shared, as systemd does on a host, so that pods can use mount propagation.
-// Nothing propagates to the host unless the engine was told so.
+// Nothing propagates to the host unless Docker or Podman was configured for that.
 func ShareMounts() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
 		return &fs.PathError{Op: "share", Path: "/", Err: err}
@@ -95,8 +95,8 @@ func EnsureTmpfs(dir string) error {
 	return nil
 }
 
-// AllowDevices lifts nodev and nosuid from a mount point, which Podman sets on its volumes. The root
-// filesystems of pods would inherit them.
+// AllowDevices removes the options nodev and nosuid from a mount point. Podman sets them on its volumes,
+// and the root filesystems of pods would inherit them.
 func AllowDevices(dir string) error {
 	var stat unix.Statfs_t
 	if err := unix.Statfs(dir, &stat); err != nil {

@@ -42,7 +42,8 @@ type Supervisor struct {
 	// Monitor blocks while the process is healthy, and returns nil once its context is done. If it
 	// returns an error instead, the next Ensure finds the process as Monitor left it.
 	Monitor func(context.Context, *Process) error
-	// Failed receives the reason for each restart. If it returns an error, Run returns that instead.
+	// Failed receives the reason for each restart. If it returns an error, Run returns that error
+	// and does not restart the process.
 	Failed func(error) error
 
 	Log *slog.Logger
@@ -77,7 +78,8 @@ func (s Supervisor) Run(ctx context.Context) error {
 	}
 }
 
-// runOnce returns why the process is not running, unless ctx is done.
+// runOnce adopts or starts the process, and monitors it until it fails. It returns the cause of the
+// failure. The result is meaningless if ctx is done.
 func (s Supervisor) runOnce(ctx context.Context) error {
 	p, err := s.Ensure(ctx)
 	if err != nil {

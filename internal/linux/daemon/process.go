@@ -62,7 +62,8 @@ func Start(argv, env []string, stdout, stderr *os.File) (*Process, error) {
 		return nil, err
 	}
 	p, err := Open(child.Pid)
-	if err != nil { // it could not be supervised
+	if err != nil {
+		// Without a pidfd the child cannot be supervised, so it must not be left running.
 		errKill := child.Kill()
 		_, errWait := child.Wait()
 		return nil, errors.Join(err, errKill, errWait)
@@ -92,11 +93,13 @@ func (p *Process) Wait(ctx context.Context) error {
 		if n <= 0 {
 			return false
 		}
-		_ = unix.Waitid(unix.P_PIDFD, int(fd), nil, unix.WEXITED|unix.WNOHANG, nil) // init reaps any other
+		// This fails for a process that is not a child, which init reaps.
+		_ = unix.Waitid(unix.P_PIDFD, int(fd), nil, unix.WEXITED|unix.WNOHANG, nil)
 		return true
 	})
 	if !stop() {
-		<-interrupted // or the deadline could end a later Wait
+		// The callback has started. If it set its deadline after this call, it would interrupt a later Wait.
+		<-interrupted
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return ctx.Err()

@@ -32,7 +32,7 @@ type FileID struct {
 // A DeletedFile is a regular file without any name.
 type DeletedFile struct {
 	ID    FileID
-	Mount Mount  // through which the file was opened
+	Mount Mount  // the mount through which the file was opened
 	Bytes uint64 // allocated blocks
 }
 
@@ -65,11 +65,18 @@ func DeletedFiles(ctx context.Context, pid int) ([]DeletedFile, error) {
 	for _, link := range links {
 		var s unix.Statx_t
 		err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS|unix.STATX_BTIME|unix.STATX_MNT_ID, &s)
-		if err != nil || s.Mask&unix.STATX_MNT_ID == 0 || s.Nlink > 0 || s.Mode&unix.S_IFMT != unix.S_IFREG {
-			continue // closed meanwhile, or it has another name
+		if err != nil {
+			continue // The file may have been closed meanwhile.
+		}
+		hasMountID := s.Mask&unix.STATX_MNT_ID != 0
+		hasAnotherName := s.Nlink > 0
+		isRegular := s.Mode&unix.S_IFMT == unix.S_IFREG
+		if !hasMountID || hasAnotherName || !isRegular {
+			continue
 		}
 		if m := mounts[s.Mnt_id]; m != nil {
-			all = append(all, DeletedFile{FileID{unix.Mkdev(s.Dev_major, s.Dev_minor), s.Ino, s.Btime}, mountOf(m), s.Blocks * 512})
+			id := FileID{device: unix.Mkdev(s.Dev_major, s.Dev_minor), inode: s.Ino, born: s.Btime}
+			all = append(all, DeletedFile{ID: id, Mount: mountOf(m), Bytes: s.Blocks * blockSize})
 		}
 	}
 	return all, nil

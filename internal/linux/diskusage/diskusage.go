@@ -101,10 +101,10 @@ type walk struct {
 	mu      sync.Mutex              // guards the fields below
 	changed sync.Cond               // signaled when the stack grows, pending reaches 0 or err is set
 	stack   []*directory            // discovered but not opened; LIFO keeps few directories open
-	pending int                     // on the stack or being counted
+	pending int                     // number of directories that are on the stack or being counted
 	open    map[*directory]struct{} // directories that have a descriptor
-	linked  map[uint64]struct{}
-	started int // workers
+	linked  map[uint64]struct{}     // hard-linked inodes that have been counted
+	started int                     // number of workers
 	used    Usage
 	err     error
 }
@@ -135,13 +135,13 @@ func (w *walk) next() *directory {
 	if w.err != nil || w.pending == 0 {
 		return nil
 	}
-	f := w.stack[len(w.stack)-1]
+	d := w.stack[len(w.stack)-1]
 	w.stack = w.stack[:len(w.stack)-1]
-	return f
+	return d
 }
 
 // add records the usage of a directory and queues its subdirectories.
-func (w *walk) add(f *directory, used Usage, below []*directory) {
+func (w *walk) add(d *directory, used Usage, below []*directory) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.used.Bytes += used.Bytes
@@ -153,9 +153,10 @@ func (w *walk) add(f *directory, used Usage, below []*directory) {
 	}
 
 	w.pending += len(below) - 1
-	f.waiting = len(below)
-	if f.fd >= 0 && f.parent != nil && (f.waiting == 0 || len(w.open) > maxOpen) {
-		w.closeLocked(f)
+	d.waiting = len(below)
+	canClose := d.fd >= 0 && d.parent != nil // The root stays open for the whole walk.
+	if canClose && (d.waiting == 0 || len(w.open) > maxOpen) {
+		w.closeLocked(d)
 	}
 	if len(below) > 0 || w.pending == 0 {
 		w.changed.Broadcast()

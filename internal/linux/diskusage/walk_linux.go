@@ -36,13 +36,13 @@ const (
 func openRoot(path string) (*directory, Usage, error) {
 	fd, err := unix.Open(path, openFlags, 0)
 	if err == nil {
-		f := &directory{fd: fd}
+		d := &directory{fd: fd}
 		var s unix.Statx_t
-		if err := statx(fd, empty, unix.AT_EMPTY_PATH, &s); err != nil {
+		if err := statx(fd, emptyPath, unix.AT_EMPTY_PATH, &s); err != nil {
 			return nil, Usage{}, errors.Join(err, unix.Close(fd))
 		}
-		f.device = device{s.Dev_major, s.Dev_minor}
-		return f, Usage{s.Blocks * blockSize, 1}, nil
+		d.device = device{s.Dev_major, s.Dev_minor}
+		return d, Usage{s.Blocks * blockSize, 1}, nil
 	}
 	if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) {
 		return nil, Usage{}, err
@@ -59,9 +59,11 @@ func openRoot(path string) (*directory, Usage, error) {
 type worker struct {
 	*walk
 	buffer [bufferSize]byte
-	names  []byte
-	ends   []int
-	stat   unix.Statx_t
+	// names has the NUL-terminated names of the current directory's subdirectories, one after another.
+	// ends has the offset at which each name ends.
+	names []byte
+	ends  []int
+	stat  unix.Statx_t
 }
 
 func (w *walk) work() {
@@ -76,13 +78,13 @@ func (w *walk) work() {
 		}()
 	}
 
-	own := &worker{walk: w}
-	for f := w.next(); f != nil; f = w.next() {
-		used, below, err := own.count(f)
+	counter := &worker{walk: w}
+	for d := w.next(); d != nil; d = w.next() {
+		used, below, err := counter.count(d)
 		if err != nil && !errors.Is(err, errGone) {
 			w.fail(err)
 		}
-		w.add(f, used, below)
+		w.add(d, used, below)
 	}
 }
 
@@ -90,12 +92,12 @@ func (w *walk) work() {
 type priority struct {
 	disk  uintptr // class and level, encoded as for ioprio_set(2)
 	nice  int
-	known bool
+	known bool // whether both priorities could be read
 }
 
 const (
-	thisThread = 1 // IOPRIO_WHO_PROCESS; ID 0 is the calling thread
-	idleDisk   = 3 << 13
+	thisThread = 1       // IOPRIO_WHO_PROCESS; ID 0 is the calling thread
+	idleDisk   = 3 << 13 // IOPRIO_CLASS_IDLE
 	lowNice    = 10
 )
 
@@ -121,9 +123,9 @@ func (p priority) restore() bool {
 
 // count opens a directory, unless it is the root, and sums the usage of the files directly in it.
 // It returns the subdirectories, which are not yet counted.
-func (w *worker) count(f *directory) (used Usage, below []*directory, err error) {
-	if f.parent != nil {
-		used, err = w.enter(f)
+func (w *worker) count(d *directory) (used Usage, below []*directory, err error) {
+	if d.parent != nil {
+		used, err = w.enter(d)
 		if err != nil {
 			return Usage{}, nil, err
 		}
@@ -132,7 +134,7 @@ func (w *worker) count(f *directory) (used Usage, below []*directory, err error)
 	w.names = w.names[:0]
 	w.ends = w.ends[:0]
 	for {
-		n, err := unix.ReadDirent(f.fd, w.buffer[:])
+		n, err := unix.ReadDirent(d.fd, w.buffer[:])
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -140,27 +142,27 @@ func (w *worker) count(f *directory) (used Usage, below []*directory, err error)
 			break // removed concurrently
 		}
 		if err != nil {
-			return used, nil, &fs.PathError{Op: "read", Path: f.path(), Err: err}
+			return used, nil, &fs.PathError{Op: "read", Path: d.path(), Err: err}
 		}
 		if n <= 0 {
 			break
 		}
-		if err := w.entries(f, w.buffer[:n], &used); err != nil {
+		if err := w.entries(d, w.buffer[:n], &used); err != nil {
 			return used, nil, err
 		}
 		if w.aborted() {
 			return used, nil, nil
 		}
 	}
-	return used, w.subdirs(f), nil
+	return used, w.subdirs(d), nil
 }
 
 // entries counts the files in one getdents64 buffer and collects the names of subdirectories.
-func (w *worker) entries(f *directory, data []byte, used *Usage) error {
+func (w *worker) entries(d *directory, data []byte, used *Usage) error {
 	for len(data) > nameOffset {
 		length := int(binary.NativeEndian.Uint16(data[lengthOffset:]))
 		if length <= nameOffset || length > len(data) {
-			return &fs.PathError{Op: "read", Path: f.path(), Err: unix.EBADMSG}
+			return &fs.PathError{Op: "read", Path: d.path(), Err: unix.EBADMSG}
 		}
 		kind := data[typeOffset]
 		name := data[nameOffset:length]
@@ -170,11 +172,11 @@ func (w *worker) entries(f *directory, data []byte, used *Usage) error {
 			continue
 		}
 		if kind != unix.DT_DIR {
-			switch err := statx(f.fd, &name[0], 0, &w.stat); {
+			switch err := statx(d.fd, &name[0], 0, &w.stat); {
 			case errors.Is(err, unix.ENOENT):
 				continue
 			case err != nil:
-				return &fs.PathError{Op: "stat", Path: f.path() + "/" + string(name[:len(name)-1]), Err: err}
+				return &fs.PathError{Op: "stat", Path: d.path() + "/" + string(name[:len(name)-1]), Err: err}
 			}
 			if w.stat.Mode&unix.S_IFMT != unix.S_IFDIR {
 				w.file(used)
@@ -219,14 +221,14 @@ func (w *worker) subdirs(parent *directory) []*directory {
 }
 
 // enter opens a directory and returns the usage of the directory itself.
-func (w *worker) enter(f *directory) (Usage, error) {
-	fd, err := w.openBelow(f)
+func (w *worker) enter(d *directory) (Usage, error) {
+	fd, err := w.openBelow(d)
 	if err != nil {
 		return Usage{}, err
 	}
-	w.setFD(f, fd)
-	if err := statx(fd, empty, unix.AT_EMPTY_PATH, &w.stat); err != nil {
-		return Usage{}, &fs.PathError{Op: "stat", Path: f.path(), Err: err}
+	w.setFD(d, fd)
+	if err := statx(fd, emptyPath, unix.AT_EMPTY_PATH, &w.stat); err != nil {
+		return Usage{}, &fs.PathError{Op: "stat", Path: d.path(), Err: err}
 	}
 	if (device{w.stat.Dev_major, w.stat.Dev_minor}) != w.device {
 		return Usage{}, errGone
@@ -236,13 +238,13 @@ func (w *worker) enter(f *directory) (Usage, error) {
 
 // openBelow opens a directory relative to its parent, or from the root if the parent was closed to
 // respect maxOpen.
-func (w *worker) openBelow(f *directory) (fd int, err error) {
-	if from := w.borrowFD(f.parent); from >= 0 {
-		fd, err = openDir(from, f.name)
+func (w *worker) openBelow(d *directory) (fd int, err error) {
+	if from := w.borrowFD(d.parent); from >= 0 {
+		fd, err = openDir(from, d.name)
 	} else {
-		fd, err = w.openFromRoot(f)
+		fd, err = w.openFromRoot(d)
 	}
-	w.opened(f.parent)
+	w.returnFD(d.parent)
 	switch {
 	case err == nil:
 		return fd, nil
@@ -251,17 +253,18 @@ func (w *worker) openBelow(f *directory) (fd int, err error) {
 	case errors.Is(err, errGone):
 		return -1, err
 	}
-	return -1, &fs.PathError{Op: "open", Path: f.path(), Err: err}
+	return -1, &fs.PathError{Op: "open", Path: d.path(), Err: err}
 }
 
 // openFromRoot opens a directory whose parent was closed. Only the root is guaranteed to stay open.
-func (w *worker) openFromRoot(f *directory) (fd int, err error) {
-	var chain []*directory
-	for p := f; p.parent != nil; p = p.parent {
-		chain = append(chain, p)
-		f = p.parent
+func (w *worker) openFromRoot(d *directory) (fd int, err error) {
+	var chain []*directory // d and its ancestors, without the root
+	root := d
+	for root.parent != nil {
+		chain = append(chain, root)
+		root = root.parent
 	}
-	from := f.fd // the root's descriptor is constant during the walk
+	from := root.fd // the root's descriptor is constant during the walk
 	for i, c := range slices.Backward(chain) {
 		if w.aborted() {
 			err = errGone
@@ -299,8 +302,8 @@ func openDir(parent int, name string) (int, error) {
 	}
 }
 
-// empty is the empty path for AT_EMPTY_PATH.
-var empty = new(byte)
+// emptyPath is the empty path for AT_EMPTY_PATH.
+var emptyPath = new(byte)
 
 // statx is unix.Statx for a NUL-terminated name, which avoids a copy.
 func statx(dir int, name *byte, flags int, out *unix.Statx_t) error {
@@ -324,11 +327,11 @@ func isDots(name []byte) bool {
 }
 
 // path returns the path relative to the root, for error messages.
-func (f *directory) path() string {
-	if f.parent == nil {
+func (d *directory) path() string {
+	if d.parent == nil {
 		return "."
 	}
-	return f.parent.path() + "/" + f.name[:len(f.name)-1]
+	return d.parent.path() + "/" + d.name[:len(d.name)-1]
 }
 
 func (w *walk) aborted() bool {
@@ -338,37 +341,38 @@ func (w *walk) aborted() bool {
 }
 
 // setFD records that a directory is open.
-func (w *walk) setFD(f *directory, fd int) {
+func (w *walk) setFD(d *directory, fd int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	f.fd = fd
-	w.open[f] = struct{}{}
+	d.fd = fd
+	w.open[d] = struct{}{}
 }
 
 // borrowFD returns a directory's descriptor, or a negative number if it was closed. The descriptor
-// stays open until the caller calls opened.
-func (w *walk) borrowFD(f *directory) int {
+// stays open until the caller calls returnFD.
+func (w *walk) borrowFD(d *directory) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return f.fd
+	return d.fd
 }
 
-// opened records that the attempt to open one of f's subdirectories has finished.
-func (w *walk) opened(f *directory) {
+// returnFD records that the attempt to open one of d's subdirectories has finished. After the last
+// attempt it closes d, unless d is the root.
+func (w *walk) returnFD(d *directory) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	f.waiting--
-	if f.waiting == 0 && f.fd >= 0 && f.parent != nil {
-		w.closeLocked(f)
+	d.waiting--
+	if d.waiting == 0 && d.fd >= 0 && d.parent != nil {
+		w.closeLocked(d)
 	}
 }
 
 // closeLocked closes a directory. The caller must ensure that no worker has borrowed its
 // descriptor; borrowers are counted in waiting.
-func (w *walk) closeLocked(f *directory) {
-	_ = unix.Close(f.fd) // read-only
-	f.fd = -1
-	delete(w.open, f)
+func (w *walk) closeLocked(d *directory) {
+	_ = unix.Close(d.fd) // read-only
+	d.fd = -1
+	delete(w.open, d)
 }
 
 // release closes the remaining descriptors after all workers have exited: the root's, and others if
@@ -376,7 +380,7 @@ func (w *walk) closeLocked(f *directory) {
 func (w *walk) release() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for f := range w.open {
-		w.closeLocked(f)
+	for d := range w.open {
+		w.closeLocked(d)
 	}
 }

@@ -64,12 +64,12 @@ func IsManaged(project uint32) bool { return project >= First && project < End }
 // quota or the parent is in the same project, and fs.ErrNotExist if dir does not exist. An
 // unmanaged project may span other directories too; see IsManaged.
 func Read(dir string) (Usage, error) {
-	f, err := open(dir)
+	d, err := open(dir)
 	if err != nil {
 		return Usage{}, wrap("read", dir, err)
 	}
-	defer f.close()
-	used, err := f.read()
+	defer d.close()
+	used, err := d.read()
 	return used, wrap("read", dir, err)
 }
 
@@ -77,12 +77,12 @@ func Read(dir string) (Usage, error) {
 // a managed project retains it and gets the new limit. The error is ErrNone if the filesystem has
 // no project quota. On error nothing is changed.
 func Assign(dir string, limit Limit) (Usage, error) {
-	f, err := open(dir)
+	d, err := open(dir)
 	if err != nil {
 		return Usage{}, wrap("assign", dir, err)
 	}
-	defer f.close()
-	used, err := f.assign(limit)
+	defer d.close()
+	used, err := d.assign(limit)
 	return used, wrap("assign", dir, err)
 }
 
@@ -90,15 +90,15 @@ func Assign(dir string, limit Limit) (Usage, error) {
 // reused. The caller should delete the content next, since it still counts toward that ID. Free
 // returns nil if there is nothing to free.
 func Free(dir string) error {
-	f, err := open(dir)
+	d, err := open(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return wrap("free", dir, err)
 	}
-	defer f.close()
-	err = f.free()
+	defer d.close()
+	err = d.free()
 	if errors.Is(err, ErrNone) {
 		return nil
 	}
@@ -112,48 +112,48 @@ func wrap(op, dir string, err error) error {
 	return fmt.Errorf("%s project quota of %s: %w", op, dir, err)
 }
 
-func (f directory) read() (Usage, error) {
-	project, _, err := f.project()
+func (d directory) read() (Usage, error) {
+	project, _, err := d.project()
 	if err != nil {
 		return Usage{}, err
 	}
 	if project == 0 {
 		return Usage{}, ErrNone
 	}
-	parent, err := f.parent()
+	parent, err := d.parent()
 	if err != nil {
 		return Usage{}, err
 	}
 	defer parent.close()
-	if shared, _, err := parent.project(); err == nil && shared == project {
+	if parentProject, _, err := parent.project(); err == nil && parentProject == project {
 		return Usage{}, ErrNone
 	}
-	return f.usage(project)
+	return d.usage(project)
 }
 
 // attempts is how many random IDs Assign tries. Among a billion, repeated collisions are
 // improbable.
 const attempts = 16
 
-func (f directory) assign(limit Limit) (Usage, error) {
-	have, flags, err := f.project()
+func (d directory) assign(limit Limit) (Usage, error) {
+	current, flags, err := d.project()
 	if err != nil {
 		return Usage{}, err
 	}
-	if IsManaged(have) && flags&inherit != 0 {
-		if err := f.limit(have, limit); err != nil {
+	if IsManaged(current) && flags&inherit != 0 {
+		if err := d.setLimit(current, limit); err != nil {
 			return Usage{}, err
 		}
-		return f.usage(have)
+		return d.usage(current)
 	}
-	if have != 0 && !IsManaged(have) {
+	if current != 0 && !IsManaged(current) {
 		return Usage{}, ErrForeign
 	}
 
-	if _, err := f.usage(First); err != nil { // check for support before changing anything
+	if _, err := d.usage(First); err != nil { // check for support before changing anything
 		return Usage{}, err
 	}
-	empty, err := f.isEmpty()
+	empty, err := d.isEmpty()
 	if err != nil {
 		return Usage{}, err
 	}
@@ -163,44 +163,45 @@ func (f directory) assign(limit Limit) (Usage, error) {
 
 	for range attempts {
 		project := First + rand.Uint32N(End-First)
-		before, err := f.usage(project)
+		before, err := d.usage(project)
 		if err != nil {
 			return Usage{}, err
 		}
 		if before.Inodes > 0 || before.Bytes > 0 || before.Limit > 0 {
 			continue // in use
 		}
-		if err := f.setProject(project, flags|inherit); err != nil {
+		if err := d.setProject(project, flags|inherit); err != nil {
 			return Usage{}, err
 		}
-		used, err := f.usage(project)
+		used, err := d.usage(project)
 		if err == nil && used.Inodes > 1 {
 			continue // a concurrent Assign chose the same ID, and retries too
 		}
 		if err == nil && limit.Bytes > 0 {
-			if err = f.limit(project, limit); err == nil {
-				used, err = f.usage(project)
+			if err = d.setLimit(project, limit); err == nil {
+				used, err = d.usage(project)
 			}
 		}
 		if err != nil {
-			return Usage{}, errors.Join(err, f.setProject(have, flags))
+			return Usage{}, errors.Join(err, d.setProject(current, flags))
 		}
 		return used, nil
 	}
-	return Usage{}, errors.Join(errors.New("no free project ID found"), f.setProject(have, flags))
+	return Usage{}, errors.Join(errors.New("no free project ID found"), d.setProject(current, flags))
 }
 
-func (f directory) free() error {
-	project, flags, err := f.project()
+func (d directory) free() error {
+	project, flags, err := d.project()
 	if err != nil {
 		return err
 	}
 	if !IsManaged(project) {
 		return nil
 	}
-	// The directory leaves the project last, because only it shows which limit is left.
-	if err := f.limit(project, Limit{}); err != nil {
+	// The directory leaves the project last. After a failure, the next attempt needs the directory's
+	// project ID to find the limit.
+	if err := d.setLimit(project, Limit{}); err != nil {
 		return err
 	}
-	return f.setProject(0, flags&^inherit)
+	return d.setProject(0, flags&^inherit)
 }

@@ -45,15 +45,15 @@ type directory struct{ file *os.File }
 
 // open opens a directory without following a symlink or blocking.
 func open(dir string) (directory, error) {
-	f, err := os.OpenFile(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	return directory{f}, err
+	file, err := os.OpenFile(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	return directory{file}, err
 }
 
-func (f directory) close() { _ = f.file.Close() } // read-only
+func (d directory) close() { _ = d.file.Close() } // read-only
 
 // parent opens the directory's current parent.
-func (f directory) parent() (directory, error) {
-	fd, err := unix.Openat(int(f.file.Fd()), "..", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+func (d directory) parent() (directory, error) {
+	fd, err := unix.Openat(int(d.file.Fd()), "..", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return directory{}, fmt.Errorf("open parent directory: %w", err)
 	}
@@ -61,26 +61,26 @@ func (f directory) parent() (directory, error) {
 }
 
 // project returns the directory's project ID, 0 if it has none, and its flags.
-func (f directory) project() (project, flags uint32, err error) {
+func (d directory) project() (project, flags uint32, err error) {
 	var x xattr
-	if err := f.ioctl(getXattr, &x); err != nil {
+	if err := d.ioctl(getXattr, &x); err != nil {
 		return 0, 0, err
 	}
 	return x.project, x.flags, nil
 }
 
-func (f directory) setProject(project, flags uint32) error {
+func (d directory) setProject(project, flags uint32) error {
 	var x xattr
-	if err := f.ioctl(getXattr, &x); err != nil {
+	if err := d.ioctl(getXattr, &x); err != nil {
 		return err
 	}
 	x.project = project
 	x.flags = flags
-	return f.ioctl(setXattr, &x)
+	return d.ioctl(setXattr, &x)
 }
 
-func (f directory) ioctl(request uintptr, x *xattr) error {
-	_, _, errno := unix.Syscall(unix.SYS_IOCTL, f.file.Fd(), request, uintptr(unsafe.Pointer(x)))
+func (d directory) ioctl(request uintptr, x *xattr) error {
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, d.file.Fd(), request, uintptr(unsafe.Pointer(x)))
 	switch errno {
 	case 0:
 		return nil
@@ -92,11 +92,11 @@ func (f directory) ioctl(request uintptr, x *xattr) error {
 }
 
 // usage returns the usage of a project, which is zero for an unused ID.
-func (f directory) usage(project uint32) (Usage, error) {
+func (d directory) usage(project uint32) (Usage, error) {
 	var q quota
-	err := f.quotactl(getQuota, project, &q)
-	if errors.Is(err, unix.ENOENT) { // xfs
-		err = nil
+	err := d.quotactl(getQuota, project, &q)
+	if errors.Is(err, unix.ENOENT) {
+		err = nil // xfs has no quota record for an unused ID.
 	}
 	if err != nil {
 		return Usage{}, err
@@ -108,13 +108,13 @@ func (f directory) usage(project uint32) (Usage, error) {
 	return Usage{Project: project, Bytes: q.bytes, Inodes: q.inodes, Limit: limit * quotaBlock}, nil
 }
 
-// limit sets a project's limits. statfs reports the soft limit, and the hard limit is enforced.
-func (f directory) limit(project uint32, l Limit) error {
+// setLimit sets a project's limits. statfs reports the soft limit, and the hard limit is enforced.
+func (d directory) setLimit(project uint32, l Limit) error {
 	q := quota{softBlocks: blocks(l.Bytes), valid: blockLimits}
 	if l.Bytes > 0 {
 		q.hardBlocks = q.softBlocks + blocks(l.Slack)
 	}
-	return f.quotactl(setQuota, project, &q)
+	return d.quotactl(setQuota, project, &q)
 }
 
 func blocks(bytes uint64) uint64 {
@@ -124,8 +124,8 @@ func blocks(bytes uint64) uint64 {
 	return bytes / quotaBlock
 }
 
-func (f directory) quotactl(command uintptr, project uint32, q *quota) error {
-	_, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.file.Fd(), command<<8|projectQuota, uintptr(project), uintptr(unsafe.Pointer(q)), 0, 0)
+func (d directory) quotactl(command uintptr, project uint32, q *quota) error {
+	_, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, d.file.Fd(), command<<8|projectQuota, uintptr(project), uintptr(unsafe.Pointer(q)), 0, 0)
 	switch errno {
 	case 0:
 		return nil
@@ -136,8 +136,8 @@ func (f directory) quotactl(command uintptr, project uint32, q *quota) error {
 	}
 }
 
-func (f directory) isEmpty() (bool, error) {
-	_, err := f.file.Readdirnames(1)
+func (d directory) isEmpty() (bool, error) {
+	_, err := d.file.Readdirnames(1)
 	if errors.Is(err, io.EOF) {
 		return true, nil
 	}

@@ -51,7 +51,8 @@ func FromEnvironment() (cfg Config, err error) {
 type Notifier struct {
 	cfg Config
 
-	unhealthy bool // the last check has failed; it belongs to Run
+	// unhealthy indicates that the last health check has failed. Only Run's goroutine uses it.
+	unhealthy bool
 }
 
 // New returns a Notifier; call Run to start it.
@@ -64,14 +65,14 @@ func (n *Notifier) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	var live <-chan time.Time
+	var nextPing <-chan time.Time
 	if n.cfg.Watchdog > 0 {
-		live = time.After(n.cfg.Watchdog / 2)
+		nextPing = time.After(n.cfg.Watchdog / 2)
 	}
 
 	ready := n.cfg.Ready
 	degraded := n.cfg.Degraded
-	started := func() {
+	reportStarted := func() {
 		ready = nil
 		degraded = nil
 		n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
@@ -79,11 +80,13 @@ func (n *Notifier) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ready:
-			started()
+			reportStarted()
 		case <-degraded:
-			started()
-		case <-live:
-			live = time.After(n.ping(ctx, ready == nil))
+			reportStarted()
+		case <-nextPing:
+			hasStarted := ready == nil
+			delay := n.ping(ctx, hasStarted)
+			nextPing = time.After(delay)
 		case <-ctx.Done():
 			n.notify(daemon.SdNotifyStopping)
 			return nil

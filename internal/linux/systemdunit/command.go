@@ -71,6 +71,7 @@ func parseCommand(shown string, readFile func(string) ([]byte, error)) (Command,
 		}
 	}
 
+	// A word that is just $NAME expands to any number of arguments, whereas ${NAME} expands within its word.
 	for word := range strings.FieldsSeq(argv[0][1]) {
 		if name, ok := strings.CutPrefix(word, "$"); ok && !strings.ContainsAny(name, "${") {
 			c.Args = append(c.Args, splitWords(c.Env[name])...)
@@ -104,7 +105,11 @@ func parseEnvironment(content string, env map[string]string) error {
 			return fmt.Errorf("line %d: want NAME=VALUE", 1+strings.Count(strings.TrimSuffix(content, rest), "\n"))
 		}
 		if name := m[1]; name != "" {
-			env[name] = m[2] + escapeInQuotes.ReplaceAllString(m[3], "$1") + escape.ReplaceAllString(m[4], "$1")
+			// At most one of the three forms is not empty.
+			singleQuoted := m[2]
+			doubleQuoted := escapeInQuotes.ReplaceAllString(m[3], "$1")
+			unquoted := escape.ReplaceAllString(m[4], "$1")
+			env[name] = singleQuoted + doubleQuoted + unquoted
 		}
 		rest = rest[len(m[0]):]
 	}

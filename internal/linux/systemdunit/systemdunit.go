@@ -83,8 +83,8 @@ func (u Unit) Stopped(ctx context.Context) bool {
 func (u Unit) Enabled(ctx context.Context) bool { return u.has(ctx, "UnitFileState", "enabled") }
 
 // Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped. It
-// does nothing while the unit's ExecStop command runs: that may be the caller, which would wait for
-// itself, and would turn a restart into a stop.
+// does nothing while the unit's ExecStop command runs, because the caller may be that command.
+// The command would wait for itself, and would turn a restart into a stop.
 func (u Unit) Stop(ctx context.Context) error { return u.stop(ctx) }
 
 // RequestStop is like Stop, but does not wait, so the unit's own process may call it.
