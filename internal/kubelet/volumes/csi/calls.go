@@ -28,9 +28,9 @@ func (e *callError) Error() string {
 	return fmt.Sprintf("%s: %s (%s)", e.call, e.s.Message(), e.s.Code())
 }
 
-// final reports whether err means that a call has definitely failed, as opposed to possibly still
+// isFinal reports whether err means that a call has definitely failed, as opposed to possibly still
 // running. The list of codes is upstream's.
-func final(err error) bool {
+func isFinal(err error) bool {
 	var e *callError
 	if !errors.As(err, &e) {
 		return false
@@ -84,18 +84,24 @@ func (h *Host) queryDriver(ctx context.Context, d *driver) error {
 	}
 	return h.call(ctx, d, "NodeGetCapabilities", func(ctx context.Context, c spec.NodeClient) error {
 		all, err := c.NodeGetCapabilities(ctx, &spec.NodeGetCapabilitiesRequest{})
-		d.can = map[spec.NodeServiceCapability_RPC_Type]bool{}
+		d.capabilities = map[spec.NodeServiceCapability_RPC_Type]bool{}
 		for _, capability := range all.GetCapabilities() {
-			d.can[capability.GetRpc().GetType()] = true
+			d.capabilities[capability.GetRpc().GetType()] = true
 		}
 		return err
 	})
 }
 
-func (d *driver) stages() bool { return d.can[spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME] }
+// stages reports whether the driver mounts a volume once per node, at a staging path, before it
+// publishes the volume to pods.
+func (d *driver) stages() bool {
+	return d.capabilities[spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME]
+}
 
-// groups reports whether the driver applies fsGroup itself.
-func (d *driver) groups() bool { return d.can[spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP] }
+// appliesFSGroup reports whether the driver applies fsGroup itself.
+func (d *driver) appliesFSGroup() bool {
+	return d.capabilities[spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP]
+}
 
 // capability returns the VolumeCapability to request for v.
 func (d *driver) capability(v *podvolumes.Volume) *spec.VolumeCapability {
@@ -105,7 +111,7 @@ func (d *driver) capability(v *podvolumes.Volume) *spec.VolumeCapability {
 		return out
 	}
 	mount := &spec.VolumeCapability_MountVolume{FsType: v.CSI.FSType, MountFlags: v.MountOptions}
-	if v.FSGroup != nil && d.groups() {
+	if v.FSGroup != nil && d.appliesFSGroup() {
 		mount.VolumeMountGroup = strconv.FormatInt(*v.FSGroup, 10)
 	}
 	out.AccessType = &spec.VolumeCapability_Mount{Mount: mount}
@@ -115,7 +121,7 @@ func (d *driver) capability(v *podvolumes.Volume) *spec.VolumeCapability {
 // accessMode converts a Kubernetes access mode to CSI's. A driver without the
 // SINGLE_NODE_MULTI_WRITER capability gets SINGLE_NODE_WRITER for both single-node modes.
 func (d *driver) accessMode(mode v1.PersistentVolumeAccessMode) spec.VolumeCapability_AccessMode_Mode {
-	multiWriter := d.can[spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
+	multiWriter := d.capabilities[spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
 	switch mode {
 	case v1.ReadWriteOnce:
 		if multiWriter {

@@ -94,11 +94,11 @@ type Host struct {
 // volume identifies a CSI volume independently of any pod.
 type volume struct{ driver, handle string }
 
-// lock serializes the operations on one volume. waiting counts its holder and waiters, and is
-// guarded by Host.mu.
+// lock serializes the operations on one volume. users counts the callers that have locked it or
+// wait for it, and is guarded by Host.mu.
 type lock struct {
-	token   chan struct{} // capacity 1; full while locked
-	waiting int
+	token chan struct{} // capacity 1; full while locked
+	users int
 }
 
 // New returns a Host without drivers.
@@ -131,13 +131,13 @@ func (h *Host) lock(ctx context.Context, v volume) (unlock func(), err error) {
 		h.mu.locks[v] = l
 	}
 
-	l.waiting++
+	l.users++
 	h.mu.Unlock()
 	leave := func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		l.waiting--
-		if l.waiting == 0 {
+		l.users--
+		if l.users == 0 {
 			delete(h.mu.locks, v)
 		}
 	}

@@ -23,10 +23,10 @@ type Driver struct {
 // driver is a registered driver. It is immutable; an update replaces it.
 type driver struct {
 	Driver
-	endpoint    string
-	version     *version.Version
-	can         map[spec.NodeServiceCapability_RPC_Type]bool
-	lastQueried time.Time // time of the last NodeGetInfo; zero forces a refresh
+	endpoint     string
+	version      *version.Version
+	capabilities map[spec.NodeServiceCapability_RPC_Type]bool
+	lastQueried  time.Time // time of the last NodeGetInfo; zero forces a refresh
 }
 
 // errNoDriver is returned when a driver is not registered.
@@ -38,7 +38,7 @@ func (h *Host) Register(ctx context.Context, name, endpoint string, versions []s
 	if !isName(name) {
 		return fmt.Errorf("%q is not a valid CSI driver name", name)
 	}
-	highest, err := supported(versions)
+	highest, err := highestSupported(versions)
 	if err != nil {
 		return fmt.Errorf("CSI driver %s: %w", name, err)
 	}
@@ -57,8 +57,8 @@ func (h *Host) Register(ctx context.Context, name, endpoint string, versions []s
 	h.mu.drivers[name] = d
 	h.mu.Unlock()
 	h.cfg.Changed()
-	// Prefetch the CSIDriver, which is now cached and may come from the checkpoint, so that Attaches is
-	// correct before the first pod arrives. After a failure, SetUp fetches it.
+	// Prefetch the CSIDriver object, so that Attaches is correct before the first pod arrives. The object
+	// comes from the cache, which may have restored it from its checkpoint. After a failure, SetUp fetches it.
 	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
 	if _, err := h.settings(ctx, name); err != nil {
@@ -92,12 +92,14 @@ func (h *Host) Drivers() []Driver {
 	return drivers
 }
 
+// find returns the registered driver of that name, or nil.
 func (h *Host) find(name string) *driver {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.drivers[name]
 }
 
+// driver is like find, but returns an error if the driver is not registered.
 func (h *Host) driver(name string) (*driver, error) {
 	if d := h.find(name); d != nil {
 		return d, nil
@@ -105,8 +107,8 @@ func (h *Host) driver(name string) (*driver, error) {
 	return nil, fmt.Errorf("CSI driver %s %w", name, errNoDriver)
 }
 
-// supported returns the highest of versions that is supported, which is any 1.x.
-func supported(versions []string) (*version.Version, error) {
+// highestSupported returns the highest of versions that is supported, which is any 1.x.
+func highestSupported(versions []string) (*version.Version, error) {
 	var highest *version.Version
 	for _, text := range versions {
 		v, err := version.ParseGeneric(text)

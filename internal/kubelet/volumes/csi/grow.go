@@ -61,7 +61,7 @@ func (j *job) growStaged(ctx context.Context, vol volume, staging string) error 
 
 // expand calls NodeExpandVolume for the volume at path.
 func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, staging, path string) error {
-	if !d.can[spec.NodeServiceCapability_RPC_EXPAND_VOLUME] {
+	if !d.capabilities[spec.NodeServiceCapability_RPC_EXPAND_VOLUME] {
 		return nil
 	}
 	secrets, err := h.secrets(ctx, v, v.CSI.ExpandSecret)

@@ -14,13 +14,13 @@ import (
 // health returns the abnormal condition of a pod's volume: "" if it is healthy, or nil if the
 // driver does not report health.
 func (h *Host) health(ctx context.Context, d *driver, r *record, uid types.UID, id podvolumes.ID) *string {
-	if !d.can[spec.NodeServiceCapability_RPC_GET_VOLUME_HEALTH] {
+	if !d.capabilities[spec.NodeServiceCapability_RPC_GET_VOLUME_HEALTH] {
 		return nil
 	}
 	var abnormal *string
 	err := h.call(ctx, d, "NodeGetVolumeHealth", func(ctx context.Context, c spec.NodeClient) error {
 		resp, err := c.NodeGetVolumeHealth(ctx, &spec.NodeGetVolumeHealthRequest{
-			VolumeId: r.Handle, VolumePublishPath: h.layout.target(uid, id), StagingTargetPath: h.staged(d, r, id),
+			VolumeId: r.Handle, VolumePublishPath: h.layout.target(uid, id), StagingTargetPath: h.stagingPath(d, r, id),
 		})
 		if err == nil {
 			abnormal = new(describeHealth(resp.GetVolumeHealth().GetHealthStatuses()))
@@ -45,23 +45,23 @@ var healthNames = map[spec.VolumeHealthErrorType]string{
 func describeHealth(entries []*spec.VolumeHealth_VolumeHealthEntry) string {
 	var all []string
 	for _, e := range entries {
-		word, ok := healthNames[e.GetStatus()]
+		text, ok := healthNames[e.GetStatus()]
 		if !ok {
 			continue
 		}
 		if e.GetReason() != "" {
-			word += " (" + e.GetReason() + ")"
+			text += " (" + e.GetReason() + ")"
 		}
 		if e.GetMessage() != "" {
-			word += ": " + e.GetMessage()
+			text += ": " + e.GetMessage()
 		}
-		all = append(all, word)
+		all = append(all, text)
 	}
 	return strings.Join(all, "; ")
 }
 
-// Field numbers of the VolumeCondition, a flag and a message, that earlier CSI versions had in
-// NodeGetVolumeStatsResponse and that deployed drivers still send.
+// Earlier CSI versions had a VolumeCondition in NodeGetVolumeStatsResponse, and deployed drivers still
+// send it. These are the protobuf field numbers of the condition, and of the flag and the message in it.
 const (
 	conditionField = 2
 	abnormalField  = 1

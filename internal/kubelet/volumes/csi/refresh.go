@@ -48,11 +48,11 @@ func (h *Host) Refresh(ctx context.Context) time.Duration {
 func (h *Host) refreshPeriod(ctx context.Context, name string) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
-	want, err := h.settings(ctx, name)
+	driverSettings, err := h.settings(ctx, name)
 	if err != nil {
 		return 0
 	}
-	return want.refresh
+	return driverSettings.refresh
 }
 
 // refresh queries one driver and reports whether its volume limit has changed.
@@ -78,9 +78,9 @@ func (h *Host) refresh(ctx context.Context, d *driver) (changed bool) {
 	return updated.MaxVolumes != d.MaxVolumes
 }
 
-// exhausted forces a refresh of a driver at the next check, because it could not attach a volume
+// forceRefresh makes the next Refresh query a driver, because the driver could not attach a volume
 // that the scheduler expected to fit.
-func (h *Host) exhausted(name string) {
+func (h *Host) forceRefresh(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	d := h.mu.drivers[name]

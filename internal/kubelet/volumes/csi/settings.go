@@ -19,7 +19,7 @@ import (
 // settings contains the relevant fields of a CSIDriver object.
 type settings struct {
 	driver         string
-	known          bool          // the CSIDriver exists
+	exists         bool          // the CSIDriver exists
 	attach         bool          // attachRequired
 	podInfo        bool          // podInfoOnMount
 	republish      bool          // requiresRepublish
@@ -62,7 +62,7 @@ func settingsOf(name string, s *storagev1.CSIDriverSpec) settings {
 	if s == nil {
 		return out
 	}
-	out.known = true
+	out.exists = true
 	out.attach = s.AttachRequired == nil || *s.AttachRequired
 	out.podInfo = s.PodInfoOnMount != nil && *s.PodInfoOnMount
 	out.republish = s.RequiresRepublish != nil && *s.RequiresRepublish
@@ -86,20 +86,20 @@ func (s settings) checkMode(a *podvolumes.CSIAttributes) error {
 		mode = storagev1.VolumeLifecycleEphemeral
 	}
 	switch {
-	case !s.known && a.Ephemeral:
+	case !s.exists && a.Ephemeral:
 		return fmt.Errorf("CSI driver %s has no CSIDriver object, but inline volumes require one that lists %q in spec.volumeLifecycleModes", s.driver, mode)
-	case s.known && !slices.Contains(s.modes, mode):
+	case s.exists && !slices.Contains(s.modes, mode):
 		return fmt.Errorf("CSI driver %s does not support this volume mode: spec.volumeLifecycleModes of its CSIDriver lists %q, not %q", s.driver, s.modes, mode)
 	}
 	return nil
 }
 
-// context returns the volume context for NodePublishVolume. Service account tokens are added to it
-// or, if the driver requests that, to secrets.
-func (h *Host) context(ctx context.Context, v *podvolumes.Volume, want settings, secrets map[string]string) (map[string]string, error) {
+// volumeContext returns the volume context for NodePublishVolume. Service account tokens are added to the
+// context or, if the driver requests that, to the map secrets.
+func (h *Host) volumeContext(ctx context.Context, v *podvolumes.Volume, driverSettings settings, secrets map[string]string) (map[string]string, error) {
 	volumeContext := map[string]string{}
 	maps.Copy(volumeContext, v.CSI.Context)
-	if want.podInfo {
+	if driverSettings.podInfo {
 		maps.Copy(volumeContext, map[string]string{
 			"csi.storage.k8s.io/pod.name":            v.Pod.Name,
 			"csi.storage.k8s.io/pod.namespace":       v.Pod.Namespace,
@@ -108,12 +108,12 @@ func (h *Host) context(ctx context.Context, v *podvolumes.Volume, want settings,
 			"csi.storage.k8s.io/ephemeral":           strconv.FormatBool(v.CSI.Ephemeral),
 		})
 	}
-	tokens, err := h.tokens(ctx, v, want.tokens)
+	tokens, err := h.tokens(ctx, v, driverSettings.tokens)
 	if err != nil || tokens == "" {
 		return volumeContext, err
 	}
 	const key = "csi.storage.k8s.io/serviceAccount.tokens"
-	if want.tokensAsSecret {
+	if driverSettings.tokensAsSecret {
 		secrets[key] = tokens
 	} else {
 		volumeContext[key] = tokens

@@ -15,7 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-const dirMode = 0o750 // of a volume's parent directories, as upstream
+// dirMode is the mode of a volume's parent directories, as upstream.
+const dirMode = 0o750
 
 // SetUp stages and publishes a volume and returns its host path. For a published volume it does
 // nothing, unless the driver requires republishing. While the volume is not attached to this node,
@@ -49,15 +50,15 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 		return "", err
 	}
 
-	want, err := h.settings(ctx, v.CSI.Driver)
+	driverSettings, err := h.settings(ctx, v.CSI.Driver)
 	switch {
-	case done && (err != nil || !want.republish):
+	case done && (err != nil || !driverSettings.republish):
 		return containerSource, nil // the volume is usable even if the API is unavailable
 	case err != nil:
 		return "", err
 	}
 
-	if err := want.checkMode(v.CSI); err != nil {
+	if err := driverSettings.checkMode(v.CSI); err != nil {
 		return "", err
 	}
 	d, err := h.driver(v.CSI.Driver)
@@ -65,11 +66,11 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 		return "", err
 	}
 
-	published, err := h.attached(ctx, v, want)
+	publishContext, err := h.publishContext(ctx, v, driverSettings)
 	if err != nil {
 		return "", err
 	}
-	job := job{h: h, d: d, v: v, want: want, published: published, target: target, again: done}
+	job := job{h: h, d: d, v: v, driverSettings: driverSettings, publishContext: publishContext, target: target, republishing: done}
 	if err := job.run(ctx, vol); err != nil {
 		return "", err
 	}
@@ -112,10 +113,10 @@ func (h *Host) setDone(target string, done bool) {
 	}
 }
 
-// attached returns the publish context from the driver's controller, for a volume that requires
+// publishContext returns the publish context from the driver's controller, for a volume that requires
 // attachment. Until it is attached, the error matches podvolumes.ErrWaiting.
-func (h *Host) attached(ctx context.Context, v *podvolumes.Volume, want settings) (map[string]string, error) {
-	if v.CSI.Ephemeral || !want.attach {
+func (h *Host) publishContext(ctx context.Context, v *podvolumes.Volume, driverSettings settings) (map[string]string, error) {
+	if v.CSI.Ephemeral || !driverSettings.attach {
 		return nil, nil
 	}
 	name := podvolumes.CSIAttachment(v.CSI.Handle, v.CSI.Driver, h.cfg.Node)
@@ -127,16 +128,16 @@ func (h *Host) attached(ctx context.Context, v *podvolumes.Volume, want settings
 		return nil, wait(err)
 	}
 	if isExhausted(attachment) {
-		h.exhausted(v.CSI.Driver)
+		h.forceRefresh(v.CSI.Driver)
 	}
-	if err := isAttached(attachment); err != nil {
+	if err := checkAttached(attachment); err != nil {
 		return nil, wait(err)
 	}
 	return attachment.Status.AttachmentMetadata, nil
 }
 
-// isAttached returns nil if the volume is attached, and otherwise the reason.
-func isAttached(a *storagev1.VolumeAttachment) error {
+// checkAttached returns nil if the volume is attached, and otherwise the reason.
+func checkAttached(a *storagev1.VolumeAttachment) error {
 	switch {
 	case a.DeletionTimestamp != nil:
 		return errors.New("it is being deleted: the volume is being detached from this node")
@@ -151,15 +152,17 @@ func isAttached(a *storagev1.VolumeAttachment) error {
 
 // job is the state of one SetUp.
 type job struct {
-	h         *Host
-	d         *driver
-	v         *podvolumes.Volume
-	want      settings
-	published map[string]string // publish context from the driver's controller
-	target    string
-	again     bool // the volume is already published to the pod
+	h              *Host
+	d              *driver
+	v              *podvolumes.Volume
+	driverSettings settings
+	publishContext map[string]string // the VolumeAttachment's metadata; nil without attachment
+	target         string            // the path at which the driver publishes the volume
+	republishing   bool              // the volume is already published to the pod
 }
 
+// run records, stages and publishes the volume. Unless it is republishing, it then applies the fsGroup
+// and writes the ready marker.
 func (j *job) run(ctx context.Context, vol volume) error {
 	if err := j.recordUser(vol); err != nil {
 		return err
@@ -172,17 +175,17 @@ func (j *job) run(ctx context.Context, vol volume) error {
 		}
 	}
 	if err := j.publish(ctx, staging); err != nil {
-		return errors.Join(err, j.forget(staging, err))
+		return errors.Join(err, j.undoRecord(staging, err))
 	}
-	if j.again {
+	if j.republishing {
 		return nil
 	}
-	if !j.d.groups() && podvolumes.CSIAppliesFSGroup(j.want.group, j.v) {
+	if !j.d.appliesFSGroup() && podvolumes.CSIAppliesFSGroup(j.driverSettings.group, j.v) {
 		if err := j.h.cfg.SetGroup(ctx, j.target, j.v); err != nil {
 			return err
 		}
 	}
-	return j.mark()
+	return j.markReady()
 }
 
 // recordUser persists that the pod is about to use the volume.
@@ -225,10 +228,10 @@ func link(target, path string) error {
 	return os.Symlink(target, path)
 }
 
-// forget removes the record after a final publish error. There is nothing to unpublish, and the
-// driver may be unavailable when the pod is deleted.
-func (j *job) forget(staging string, err error) error {
-	mayBeInUse := !final(err) || j.again || staging != ""
+// undoRecord removes the record after a publish that has definitely failed. There is nothing to unpublish,
+// and the driver may be unavailable when the pod is deleted.
+func (j *job) undoRecord(staging string, err error) error {
+	mayBeInUse := !isFinal(err) || j.republishing || staging != ""
 	if mayBeInUse {
 		return nil
 	}
@@ -241,8 +244,8 @@ func (j *job) forget(staging string, err error) error {
 // readOnlySuffix ends the ready marker of a read-only volume.
 const readOnlySuffix = "\nro"
 
-// mark writes the ready marker, which contains the volume's name in the pod.
-func (j *job) mark() error {
+// markReady writes the ready marker, which contains the volume's name in the pod.
+func (j *job) markReady() error {
 	path := j.h.layout.Ready(j.v.PodUID, j.v.ID)
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
@@ -284,7 +287,7 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 
 	err = h.call(ctx, j.d, "NodeStageVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodeStageVolume(ctx, &spec.NodeStageVolumeRequest{
-			VolumeId: vol.handle, PublishContext: j.published, StagingTargetPath: dir,
+			VolumeId: vol.handle, PublishContext: j.publishContext, StagingTargetPath: dir,
 			VolumeCapability: j.d.capability(j.v), Secrets: secrets, VolumeContext: j.v.CSI.Context,
 		})
 		return err
@@ -308,7 +311,7 @@ func (j *job) publish(ctx context.Context, staging string) error {
 	if err != nil {
 		return err
 	}
-	volumeContext, err := j.h.context(ctx, j.v, j.want, secrets)
+	volumeContext, err := j.h.volumeContext(ctx, j.v, j.driverSettings, secrets)
 	if err != nil {
 		return err
 	}
@@ -317,7 +320,7 @@ func (j *job) publish(ctx context.Context, staging string) error {
 	}
 	return j.h.call(ctx, j.d, "NodePublishVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodePublishVolume(ctx, &spec.NodePublishVolumeRequest{
-			VolumeId: j.v.CSI.Handle, PublishContext: j.published, StagingTargetPath: staging, TargetPath: j.target,
+			VolumeId: j.v.CSI.Handle, PublishContext: j.publishContext, StagingTargetPath: staging, TargetPath: j.target,
 			VolumeCapability: j.d.capability(j.v), Readonly: j.v.ReadOnly, Secrets: secrets, VolumeContext: volumeContext,
 		})
 		return err

@@ -30,13 +30,13 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if err != nil {
 		return usage, err
 	}
-	if !d.can[spec.NodeServiceCapability_RPC_GET_VOLUME_STATS] {
+	if !d.capabilities[spec.NodeServiceCapability_RPC_GET_VOLUME_STATS] {
 		return usage, fmt.Errorf("CSI driver %s: %w", d.Name, ErrNoStats)
 	}
 	usage.Driver = d.Name
 	err = h.call(ctx, d, "NodeGetVolumeStats", func(ctx context.Context, c spec.NodeClient) error {
 		resp, err := c.NodeGetVolumeStats(ctx, &spec.NodeGetVolumeStatsRequest{
-			VolumeId: r.Handle, VolumePath: h.layout.target(uid, id), StagingTargetPath: h.staged(d, r, id),
+			VolumeId: r.Handle, VolumePath: h.layout.target(uid, id), StagingTargetPath: h.stagingPath(d, r, id),
 		})
 		usage.Abnormal = condition(resp.ProtoReflect().GetUnknown())
 		for _, u := range resp.GetUsage() {
@@ -57,14 +57,15 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if abnormal := h.health(ctx, d, r, uid, id); abnormal != nil {
 		usage.Abnormal = abnormal
 	}
-	if usage == (podvolumes.Usage{Method: podvolumes.ByDriver, Driver: d.Name}) {
+	nothingReported := usage == podvolumes.Usage{Method: podvolumes.ByDriver, Driver: d.Name}
+	if nothingReported {
 		return usage, fmt.Errorf("CSI driver %s reports no stats for volume %s: %w", d.Name, r.Handle, podvolumes.ErrNoUsage)
 	}
 	return usage, nil
 }
 
-// staged returns a volume's staging path, or "" if it is not staged.
-func (h *Host) staged(d *driver, r *record, id podvolumes.ID) string {
+// stagingPath returns a volume's staging path, or "" if it is not staged.
+func (h *Host) stagingPath(d *driver, r *record, id podvolumes.ID) string {
 	if !d.stages() || r.ephemeral() {
 		return ""
 	}
@@ -72,7 +73,7 @@ func (h *Host) staged(d *driver, r *record, id podvolumes.ID) string {
 }
 
 // usageValues converts a driver's usage for one unit. Omitted fields read as 0, so used and
-// available count as unknown if both are 0, which no real volume reports.
+// available count as unknown if both are 0. No real volume has 0 for both.
 func usageValues(u *spec.VolumeUsage) (total, used, available *uint64) {
 	if u.GetTotal() > 0 {
 		total = new(uint64(u.GetTotal()))

@@ -33,7 +33,8 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	r, err := readRecord(h.layout.record(uid, id))
 	switch {
 	case isNotExist(err):
-		// Either no call was ever made, or only these files remain.
+		// Without a record, either the driver was never called, or an earlier teardown has finished all
+		// calls. Only the node's own files can remain.
 		if err := removeTarget(target); err != nil {
 			return fmt.Errorf("%w; no record identifies its driver", err)
 		}
@@ -95,11 +96,12 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 	staging := h.layout.staging(vol, id)
 	parent := filepath.Dir(staging)
 	if !exists(parent) && !id.Block {
-		return nil // never staged; a block volume still has its shared record to remove
+		// The volume was never staged. A block volume continues, to remove the record that its pods share.
+		return nil
 	}
 
-	others, err := h.others(vol, uid, id)
-	if err != nil || others {
+	shared, err := h.usedByOthers(vol, uid, id)
+	if err != nil || shared {
 		return err
 	}
 	if d.stages() && (!id.Block || exists(staging)) {
@@ -122,8 +124,11 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 	if !id.Block {
 		return remove(filepath.Join(parent, recordName), parent)
 	}
-	record := h.layout.record(uid, id)
-	return remove(filepath.Dir(h.layout.target(uid, id)), filepath.Join(record, recordName), record, h.layout.DeviceMap(id), filepath.Dir(record))
+	recordDir := h.layout.record(uid, id)
+	publishDir := filepath.Dir(h.layout.target(uid, id))
+	recordFile := filepath.Join(recordDir, recordName)
+	volumeDir := filepath.Dir(recordDir)
+	return remove(publishDir, recordFile, recordDir, h.layout.DeviceMap(id), volumeDir)
 }
 
 func exists(path string) bool {

@@ -11,15 +11,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// users indexes the records of the pods' filesystem volumes. They are read once, on first use,
-// since otherwise every teardown would reread hundreds of them. Block volumes are tracked by their
-// symlinks instead.
+// users tracks which pods use each filesystem volume, so that only the last pod unstages the volume. It
+// is an index of the pods' [record] files. The records are read once, on first use, since otherwise every
+// teardown would reread hundreds of them. Block volumes are tracked by their symlinks instead.
 type users struct {
 	mu sync.Mutex // guards the fields below; locked while records are read
 
-	read    bool
-	volumes map[string]volume // by the directory of a pod's volume
-	unknown []string          // directories whose record cannot be read
+	read       bool              // the records have been read
+	volumes    map[string]volume // by the directory of a pod's volume
+	unreadable []string          // directories whose record cannot be read
 }
 
 // add indexes a pod's volume, before its record is written.
@@ -34,11 +34,11 @@ func (u *users) remove(dir string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.volumes, dir)
-	u.unknown = slices.DeleteFunc(u.unknown, func(other string) bool { return other == dir })
+	u.unreadable = slices.DeleteFunc(u.unreadable, func(other string) bool { return other == dir })
 }
 
-// others reports whether a volume is used in a directory other than dir.
-func (u *users) others(l layout, v volume, dir string) (bool, error) {
+// usedByOthers reports whether a volume is used in a directory other than dir.
+func (u *users) usedByOthers(l layout, v volume, dir string) (bool, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if err := u.readLocked(l); err != nil {
@@ -51,7 +51,7 @@ func (u *users) others(l layout, v volume, dir string) (bool, error) {
 		}
 	}
 
-	for _, other := range u.unknown {
+	for _, other := range u.unreadable {
 		if other == dir {
 			continue
 		}
@@ -83,7 +83,7 @@ func (u *users) readLocked(l layout) error {
 		switch {
 		case isNotExist(err):
 		case err != nil:
-			u.unknown = append(u.unknown, dir)
+			u.unreadable = append(u.unreadable, dir)
 		case !r.ephemeral():
 			u.volumes[dir] = r.volume()
 		}
@@ -92,17 +92,17 @@ func (u *users) readLocked(l layout) error {
 	return nil
 }
 
-// others reports whether a pod other than uid uses a volume.
-func (h *Host) others(vol volume, uid types.UID, id podvolumes.ID) (bool, error) {
+// usedByOthers reports whether a pod other than uid uses a volume.
+func (h *Host) usedByOthers(vol volume, uid types.UID, id podvolumes.ID) (bool, error) {
 	if id.Block {
-		return h.othersOfDevice(uid, id)
+		return h.deviceUsedByOthers(uid, id)
 	}
-	return h.users.others(h.layout, vol, h.layout.Volume(uid, id))
+	return h.users.usedByOthers(h.layout, vol, h.layout.Volume(uid, id))
 }
 
-// othersOfDevice is others for a block volume. It counts pods with a symlink, and pods for which an
+// deviceUsedByOthers is usedByOthers for a block volume. It counts pods with a symlink, and pods for which an
 // upstream kubelet published the volume but has removed the symlink.
-func (h *Host) othersOfDevice(uid types.UID, id podvolumes.ID) (bool, error) {
+func (h *Host) deviceUsedByOthers(uid types.UID, id podvolumes.ID) (bool, error) {
 	links, err := filepath.Glob(h.layout.Volume("*", id))
 	if err != nil {
 		return false, err

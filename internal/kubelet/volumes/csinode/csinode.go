@@ -64,7 +64,8 @@ type Config struct {
 	Refresh func(ctx context.Context) time.Duration
 	Log     *slog.Logger
 
-	CallTimeout time.Duration // for one attempt to publish; default 10s
+	// CallTimeout limits one attempt to publish. Default 10s.
+	CallTimeout time.Duration
 	// FirstRetry and MaxRetry bound the backoff between attempts. Default 500ms and 1m.
 	FirstRetry, MaxRetry time.Duration
 }
@@ -83,9 +84,9 @@ type Publisher struct {
 
 	mu struct {
 		sync.Mutex
-		drivers map[string]*Driver // a nil value marks a deregistered driver
-		err     error
-		failing time.Time // start of the current series of failures
+		drivers      map[string]*Driver // a nil value marks a deregistered driver
+		err          error
+		failingSince time.Time // start of the current series of failures
 	}
 }
 
@@ -121,6 +122,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	defer refresher.Wait()
 	if p.cfg.Refresh != nil {
 		refresher.Go(func() {
+			// Each call of Refresh returns the delay until the next call.
 			for retry.Sleep(ctx, p.cfg.Refresh(ctx)) {
 			}
 		})
@@ -150,7 +152,7 @@ func (p *Publisher) setErr(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil && p.mu.err == nil {
-		p.mu.failing = time.Now()
+		p.mu.failingSince = time.Now()
 		p.cfg.Log.Warn("cannot publish CSI drivers; retrying", "err", err)
 	}
 	p.mu.err = err
@@ -168,7 +170,7 @@ func (p *Publisher) Problems() []health.Problem {
 		Severity: health.Error,
 		Object:   health.Object{Kind: "CSINode", Name: p.cfg.Node},
 		Message:  p.mu.err.Error(),
-		Since:    p.mu.failing,
+		Since:    p.mu.failingSince,
 	}}
 }
 

@@ -69,7 +69,7 @@ func (w *world) want(annotation string, labels map[string]string, drivers ...sto
 		if owner := have.OwnerReferences; len(owner) != 1 || owner[0].UID != "uid" {
 			return fmt.Errorf("owners %v", owner)
 		}
-		if got := node.Annotations[nodeIDs]; got != annotation {
+		if got := node.Annotations[nodeIDAnnotation]; got != annotation {
 			return fmt.Errorf("annotation %q, want %q", got, annotation)
 		}
 		if diff := cmp.Diff(node.Labels, labels); diff != "" {

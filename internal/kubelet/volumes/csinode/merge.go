@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// nodeIDs is the Node annotation that maps driver names to node IDs, as JSON.
-const nodeIDs = "csi.volume.kubernetes.io/nodeid"
+// nodeIDAnnotation is the Node annotation that maps driver names to node IDs, as JSON.
+const nodeIDAnnotation = "csi.volume.kubernetes.io/nodeid"
 
 // merge adds or updates drivers in a CSINode, removes those that are nil, and reports whether
 // anything changed.
@@ -62,9 +62,9 @@ func ownedBy(c *storagev1.CSINode, node *v1.Node) bool {
 // driver may use them. rejected contains the drivers whose topology conflicts with existing labels.
 func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejected map[string]error, err error) {
 	ids := map[string]string{}
-	if text := node.Annotations[nodeIDs]; text != "" {
+	if text := node.Annotations[nodeIDAnnotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &ids); err != nil {
-			return nil, nil, fmt.Errorf("annotation %s of Node %s cannot be read; remove it: %w", nodeIDs, node.Name, err)
+			return nil, nil, fmt.Errorf("annotation %s of Node %s cannot be read; remove it: %w", nodeIDAnnotation, node.Name, err)
 		}
 	}
 
@@ -77,7 +77,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 			delete(ids, name)
 			continue
 		}
-		if err := collides(node.Labels, labels, d); err != nil {
+		if err := checkTopology(node.Labels, labels, d); err != nil {
 			rejected[name] = err
 			continue
 		}
@@ -99,7 +99,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 			}
 			value = string(text)
 		}
-		metadata["annotations"] = map[string]any{nodeIDs: value}
+		metadata["annotations"] = map[string]any{nodeIDAnnotation: value}
 	}
 
 	if len(labels) > 0 {
@@ -119,9 +119,9 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 	return patch, rejected, nil
 }
 
-// collides returns an error if a driver's topology conflicts with the Node's labels or another
-// driver's.
-func collides(have, next map[string]string, d *Driver) error {
+// checkTopology returns an error if a driver's topology conflicts with have, the Node's labels, or with
+// next, the labels that other drivers are about to add.
+func checkTopology(have, next map[string]string, d *Driver) error {
 	for _, key := range slices.Sorted(maps.Keys(d.Topology)) {
 		for _, labels := range []map[string]string{have, next} {
 			if value, ok := labels[key]; ok && value != d.Topology[key] {

@@ -47,7 +47,7 @@ func list(fd int) (listing, error) {
 // Field offsets in struct linux_dirent64.
 const (
 	lengthAt = 16 // d_reclen
-	nameAt   = 19
+	nameAt   = 19 // d_name
 )
 
 // names yields each name except "." and "..".
@@ -79,7 +79,7 @@ func statAt(dir int, name cname, stat *unix.Statx_t) error {
 	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_EMPTY_PATH
 	_, _, errno := unix.Syscall6(unix.SYS_STATX, uintptr(dir), uintptr(unsafe.Pointer(unsafe.SliceData(name))),
 		flags, statMask, uintptr(unsafe.Pointer(stat)), 0)
-	return failed(errno)
+	return errnoErr(errno)
 }
 
 // openAt opens name in dir.
@@ -89,7 +89,7 @@ func openAt(dir int, name cname, flags, resolve uint64) (int, error) {
 		fd, _, errno := unix.Syscall6(unix.SYS_OPENAT2, uintptr(dir), uintptr(unsafe.Pointer(unsafe.SliceData(name))),
 			uintptr(unsafe.Pointer(&how)), unsafe.Sizeof(how), 0, 0)
 		if errno != unix.EINTR && errno != unix.EAGAIN { // EAGAIN means that a rename raced with the open
-			return int(fd), failed(errno)
+			return int(fd), errnoErr(errno)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func chownAt(dir int, name cname, gid uint32) error {
 	const sameOwner = ^uintptr(0)
 	_, _, errno := unix.Syscall6(unix.SYS_FCHOWNAT, uintptr(dir), uintptr(unsafe.Pointer(unsafe.SliceData(name))),
 		sameOwner, uintptr(gid), unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH, 0)
-	return failed(errno)
+	return errnoErr(errno)
 }
 
 // chmodAt sets the permissions of name in dir. It returns EOPNOTSUPP for a symlink, and ENOSYS
@@ -107,10 +107,11 @@ func chownAt(dir int, name cname, gid uint32) error {
 func chmodAt(dir int, name cname, mode uint32) error {
 	_, _, errno := unix.Syscall6(unix.SYS_FCHMODAT2, uintptr(dir), uintptr(unsafe.Pointer(unsafe.SliceData(name))),
 		uintptr(mode), unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH, 0, 0)
-	return failed(errno)
+	return errnoErr(errno)
 }
 
-func failed(errno unix.Errno) error {
+// errnoErr converts the result of a system call to an error, which is nil for 0.
+func errnoErr(errno unix.Errno) error {
 	if errno == 0 {
 		return nil
 	}

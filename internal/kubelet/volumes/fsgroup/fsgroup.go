@@ -36,7 +36,7 @@ const (
 // A Result summarizes one call of Set.
 type Result struct {
 	Files    int64   // files visited, including directories and symlinks
-	Refused  int64   // those of them that the kernel refused to change
+	Refused  int64   // visited files that the kernel refused to change
 	Examples []error // errors of the first few refused files
 }
 
@@ -55,8 +55,8 @@ func Set(ctx context.Context, path string, gid int64, slow func(files int64)) (R
 	stopReporting := s.reportProgress(slow)
 	defer stopReporting()
 
-	s.slots <- struct{}{}
-	s.top(path)
+	s.slots <- struct{}{} // the calling goroutine occupies the first slot
+	s.changeTree(path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.result.Files = s.files.Load()
@@ -70,7 +70,7 @@ func Set(ctx context.Context, path string, gid int64, slow func(files int64)) (R
 func Has(path string, gid int64) bool {
 	var stat unix.Statx_t
 	return unix.Statx(unix.AT_FDCWD, path, 0, statMask, &stat) == nil && isDir(&stat) &&
-		int64(stat.Gid) == gid && missing(&stat) == 0
+		int64(stat.Gid) == gid && missingBits(&stat) == 0
 }
 
 // Owns reports whether the file at path belongs to the group gid.
@@ -81,11 +81,12 @@ func Owns(path string, gid int64) bool {
 
 // setter is the state of one call of Set.
 type setter struct {
-	gid     uint32
-	slots   chan struct{} // semaphore with one token per working goroutine
-	files   atomic.Int64
-	stopped atomic.Bool // by an error or by cancellation
-	links   sync.Mutex  // locked while changing a file that has several hard links
+	gid   uint32
+	slots chan struct{} // semaphore with one token per working goroutine
+	files atomic.Int64
+	// stopped is set once an error or a cancellation has stopped the walk.
+	stopped atomic.Bool
+	links   sync.Mutex // locked while changing a file that has several hard links
 
 	mu struct {
 		sync.Mutex
@@ -104,6 +105,7 @@ func (s *setter) fail(err error) {
 	s.stopped.Store(true)
 }
 
+// refuse counts a file that the kernel refused to change. The walk continues.
 func (s *setter) refuse(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

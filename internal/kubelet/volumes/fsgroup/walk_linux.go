@@ -15,8 +15,8 @@ import (
 // inTree confines an open to its directory: it neither escapes nor crosses a mount.
 const inTree = unix.RESOLVE_NO_XDEV | unix.RESOLVE_BENEATH
 
-// top changes the whole tree.
-func (s *setter) top(path string) {
+// changeTree changes the whole tree at path, which may be a single file.
+func (s *setter) changeTree(path string) {
 	fd, err := openAt(unix.AT_FDCWD, nameOf(path), unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		s.fail(&fs.PathError{Op: "open", Path: path, Err: err})
@@ -30,7 +30,7 @@ func (s *setter) top(path string) {
 	}
 	if !isDir(&stat) {
 		s.files.Add(1)
-		s.settle(path, itself, s.change(fd, itself, &stat))
+		s.recordResult(path, itself, s.change(fd, itself, &stat))
 		return
 	}
 	root, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
@@ -51,17 +51,18 @@ func (s *setter) walkDir(fd int, path string, depth int) {
 		return
 	}
 
-	w := walker{setter: s, fd: fd, path: path, depth: depth, private: stat.Uid == 0 && stat.Mode&0o022 == 0}
-	now := w.read()
-	for len(now) > 0 && !s.stopped.Load() {
-		names := now
+	onlyRootWrites := stat.Uid == 0 && stat.Mode&0o022 == 0
+	w := walker{setter: s, fd: fd, path: path, depth: depth, private: onlyRootWrites}
+	current := w.read()
+	for len(current) > 0 && !s.stopped.Load() {
+		names := current
 		next := w.read()
 		if len(next) > 0 {
-			w.share(func() { w.entries(names) })
+			w.share(func() { w.changeEntries(names) })
 		} else {
-			w.entries(names) // the last batch, which for most directories is the only one
+			w.changeEntries(names) // the last batch, which for most directories is the only one
 		}
-		now = next
+		current = next
 	}
 
 	w.wait()
@@ -69,7 +70,7 @@ func (s *setter) walkDir(fd int, path string, depth int) {
 		return
 	}
 	s.files.Add(1)
-	s.settle(path, itself, s.change(fd, itself, &stat))
+	s.recordResult(path, itself, s.change(fd, itself, &stat))
 }
 
 // walker changes the entries of one directory, from one or more goroutines.
@@ -86,7 +87,7 @@ type walker struct {
 	shared  atomic.Bool // other goroutines were started
 }
 
-// share runs work in a new goroutine if a slot is free, and inline otherwise.
+// share runs work in a new goroutine if one of the setter's slots is free, and inline otherwise.
 func (w *walker) share(work func()) {
 	select {
 	case w.slots <- struct{}{}:
@@ -100,7 +101,7 @@ func (w *walker) share(work func()) {
 	}
 }
 
-// wait waits for the goroutines that share started, lending its own slot meanwhile.
+// wait waits for the goroutines that share started, and frees the caller's slot meanwhile.
 func (w *walker) wait() {
 	if !w.shared.Load() {
 		return
@@ -119,15 +120,15 @@ func (w *walker) read() listing {
 	return batch
 }
 
-// entries changes the files in one batch.
-func (w *walker) entries(batch listing) {
+// changeEntries changes the files in one batch.
+func (w *walker) changeEntries(batch listing) {
 	lastChanged := false
 	seen := int64(0)
 	for name := range batch.names {
 		if w.stopped.Load() {
 			break
 		}
-		result := w.entry(name, lastChanged)
+		result := w.changeEntry(name, lastChanged)
 		lastChanged = result == changed
 		if result != skipped {
 			seen++
@@ -140,16 +141,16 @@ func (w *walker) entries(batch listing) {
 type outcome int
 
 const (
-	skipped   outcome = iota // gone, on another mount, or a directory, which counts itself
+	skipped   outcome = iota // the entry is gone, is on another mount, or is a directory, which walkDir counts
 	unchanged                // already correct
 	changed                  // needed a change
 )
 
-// entry changes one entry. guess predicts that it needs a change, as the previous one did, which
-// saves a stat that the change repeats anyway.
-func (w *walker) entry(name cname, guess bool) outcome {
-	if guess && !w.private {
-		return w.opened(name)
+// changeEntry changes one entry. expectChange is set if the previous entry needed a change, so that this
+// entry probably does too. Opening such an entry at once saves a stat, which changeByFD repeats anyway.
+func (w *walker) changeEntry(name cname, expectChange bool) outcome {
+	if expectChange && !w.private {
+		return w.changeByFD(name)
 	}
 	var stat unix.Statx_t
 	err := statAt(w.fd, name, &stat)
@@ -160,19 +161,19 @@ func (w *walker) entry(name cname, guess bool) outcome {
 		w.fail(&fs.PathError{Op: "stat", Path: w.pathOf(name), Err: err})
 		return skipped
 	case isDir(&stat):
-		return w.opened(name)
-	case stat.Gid == w.gid && missing(&stat) == 0:
+		return w.changeByFD(name)
+	case stat.Gid == w.gid && missingBits(&stat) == 0:
 		return unchanged
 	case w.private && stat.Nlink == 1:
-		w.settle(w.path, name, w.change(w.fd, name, &stat))
+		w.recordResult(w.path, name, w.change(w.fd, name, &stat))
 		return changed
 	}
-	return w.opened(name)
+	return w.changeByFD(name)
 }
 
-// opened changes an entry through a descriptor. If the entry is swapped concurrently, the change
+// changeByFD changes an entry through a descriptor. If the entry is swapped concurrently, the change
 // applies to its replacement in the same directory, based on that file's own attributes.
-func (w *walker) opened(name cname) outcome {
+func (w *walker) changeByFD(name cname) outcome {
 	fd, err := openAt(w.fd, name, unix.O_PATH|unix.O_NOFOLLOW, inTree)
 	switch {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EXDEV):
@@ -193,8 +194,8 @@ func (w *walker) opened(name cname) outcome {
 		return skipped
 	}
 	if stat.Nlink > 1 {
-		// Through another hard link, another goroutine may be between this file's chown, which
-		// clears the set-ID bits, and the chmod that restores them.
+		// Another goroutine may be changing this file through another hard link. Its chown clears the
+		// set-ID bits until its chmod restores them, so read the mode again under the lock.
 		w.links.Lock()
 		defer w.links.Unlock()
 		if err := statAt(fd, itself, &stat); err != nil {
@@ -203,10 +204,10 @@ func (w *walker) opened(name cname) outcome {
 		}
 	}
 
-	if stat.Gid == w.gid && missing(&stat) == 0 {
+	if stat.Gid == w.gid && missingBits(&stat) == 0 {
 		return unchanged
 	}
-	w.settle(w.path, name, w.change(fd, itself, &stat))
+	w.recordResult(w.path, name, w.change(fd, itself, &stat))
 	return changed
 }
 
@@ -216,12 +217,12 @@ func (w *walker) subdir(fd int, path string) {
 		w.fail(fmt.Errorf("%s: directories are nested more than %d deep", path, maxDepth))
 		return
 	}
-	own, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	dirFD, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		w.fail(&fs.PathError{Op: "open", Path: path, Err: err})
 		return
 	}
-	w.share(func() { w.walkDir(own, path, w.depth+1) })
+	w.share(func() { w.walkDir(dirFD, path, w.depth+1) })
 }
 
 func (w *walker) pathOf(name cname) string { return filepath.Join(w.path, name.String()) }
@@ -231,8 +232,8 @@ func isDir(stat *unix.Statx_t) bool { return stat.Mode&unix.S_IFMT == unix.S_IFD
 // isMount reports whether the file is a mount root. Kernels before 5.8 do not report this.
 func isMount(stat *unix.Statx_t) bool { return stat.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 }
 
-// missing returns the permission bits that a file lacks.
-func missing(stat *unix.Statx_t) uint32 {
+// missingBits returns the permission bits that a file lacks.
+func missingBits(stat *unix.Statx_t) uint32 {
 	bits := uint32(0o660)
 	switch stat.Mode & unix.S_IFMT {
 	case unix.S_IFLNK:
@@ -244,9 +245,9 @@ func missing(stat *unix.Statx_t) uint32 {
 }
 
 // change sets the group and permissions of name in the directory open as fd, or of fd's own file if
-// name is itself. stat contains its current attributes.
+// name is [itself], the empty name. stat contains the file's current attributes.
 func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
-	again := missing(stat) != 0
+	needsChmod := missingBits(stat) != 0
 	if stat.Gid != s.gid {
 		if err := chownAt(fd, name, s.gid); err != nil {
 			return err
@@ -254,13 +255,13 @@ func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 		// chown clears a file's set-ID bits.
 		hasSetID := stat.Mode&(unix.S_ISUID|unix.S_ISGID) != 0
 		if hasSetID && !isDir(stat) {
-			again = true
+			needsChmod = true
 		}
 	}
-	if !again || stat.Mode&unix.S_IFMT == unix.S_IFLNK {
+	if !needsChmod || stat.Mode&unix.S_IFMT == unix.S_IFLNK {
 		return nil
 	}
-	mode := uint32(stat.Mode)&0o7777 | missing(stat)
+	mode := uint32(stat.Mode)&0o7777 | missingBits(stat)
 	err := chmodAt(fd, name, mode)
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
 		return chmodLegacy(fd, name, mode)
@@ -271,14 +272,15 @@ func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 // chmodLegacy is chmodAt for kernels before 6.6.
 func chmodLegacy(fd int, name cname, mode uint32) error {
 	if name.String() != "" {
-		return unix.Fchmodat(fd, name.String(), mode, 0) // known not to be a symlink, and cannot be swapped
+		// The name is known not to be a symlink, and cannot be swapped because its directory is private.
+		return unix.Fchmodat(fd, name.String(), mode, 0)
 	}
 	// The /proc entry resolves to the same file, even for an O_PATH descriptor.
 	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), mode)
 }
 
-// settle records the result of changing name in dir, or dir itself.
-func (s *setter) settle(dir string, name cname, err error) {
+// recordResult records the result of changing name in dir, or dir itself.
+func (s *setter) recordResult(dir string, name cname, err error) {
 	if err == nil {
 		return
 	}

@@ -34,8 +34,8 @@ const (
 	firstRetry = time.Second
 	// maxJitter spreads the renewals of certificates that are due at the same time, as upstream.
 	maxJitter = 5 * time.Minute
-	// overdue is how late a renewal may be before a warning event is emitted, as upstream.
-	overdue = 10 * time.Minute
+	// overdueAfter is how late a renewal may be before a warning event is emitted, as upstream.
+	overdueAfter = 10 * time.Minute
 	// renewalCheckInterval is how often to check whether a certificate is due, since the wall clock
 	// may jump.
 	renewalCheckInterval = time.Minute
@@ -62,7 +62,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		projections map[key]*projection
-		pending     []*projection // not started by Run yet
+		pending     []*projection // projections that Run has not started yet
 		subscribers []func(types.UID)
 	}
 }
@@ -71,7 +71,7 @@ type Manager struct {
 type key struct {
 	pod    types.UID
 	volume string
-	index  int
+	index  int // position in the volume's sources
 }
 
 // A projection is the state of one certificate, from the first call of PodCertificate until
@@ -85,14 +85,14 @@ type key struct {
 // The previous certificate is served during a renewal. Manager.mu guards the fields below source.
 type projection struct {
 	key
-	owner  *v1.Pod
+	owner  *v1.Pod // the pod that has the volume
 	source *v1.PodCertificateProjection
 
-	released bool
+	released bool               // Release has been called for the pod
 	cancel   context.CancelFunc // nil until started
 	issued   *podvolumes.Certificate
-	rejected error // final
-	failing  error // the last error since the last success, if any
+	rejected error // the signer's final rejection, if any
+	lastErr  error // the last error since the last success, if any
 }
 
 // New returns a Manager. Call Run to start it.
@@ -166,7 +166,7 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 	case p.issued != nil:
 		return p.issued, nil
 	}
-	return nil, fmt.Errorf("signer %s: %w", source.SignerName, cmp.Or(p.failing, errPending))
+	return nil, fmt.Errorf("signer %s: %w", source.SignerName, cmp.Or(p.lastErr, errPending))
 }
 
 func sourceOf(pod *v1.Pod, volume string, index int) (*v1.PodCertificateProjection, error) {
@@ -218,17 +218,17 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 				log.Warn("cannot obtain pod certificate; retrying", "err", err)
 			}
 			m.mu.Lock()
-			p.failing = err // no notification: the volume manager retries on its own
+			p.lastErr = err // no notification: the volume manager retries on its own
 			m.mu.Unlock()
 			retry.Sleep(ctx, retry.JitteredBackoff(failures, firstRetry, m.cfg.MaxRetry))
 			continue
 		}
 		failures = 0
 		stopWarning()
-		stopWarning = m.warn(p, got)
+		stopWarning = m.scheduleWarnings(p, got)
 		m.set(p, func() {
 			p.issued = &got.Certificate
-			p.failing = nil
+			p.lastErr = nil
 		})
 		sleepUntil(ctx, got.refresh.Add(jitter(p.key)))
 	}
@@ -259,10 +259,10 @@ func (m *Manager) set(p *projection, change func()) {
 	}
 }
 
-// warn schedules warning events for when a certificate's renewal is overdue and when it expires.
+// scheduleWarnings schedules warning events for when a certificate's renewal is overdue and when it expires.
 // stop cancels them.
-func (m *Manager) warn(p *projection, c issued) (stop func()) {
-	late := time.AfterFunc(time.Until(c.refresh.Add(overdue)), func() {
+func (m *Manager) scheduleWarnings(p *projection, c issued) (stop func()) {
+	late := time.AfterFunc(time.Until(c.refresh.Add(overdueAfter)), func() {
 		m.cfg.Recorder.Event(p.owner, v1.EventTypeWarning, "CertificateOverdueForRefresh", "PodCertificate refresh overdue")
 	})
 	expired := time.AfterFunc(time.Until(c.expires), func() {

@@ -281,7 +281,7 @@ func TestRetry(t *testing.T) {
 		}
 
 		t.Log("nobody renews it")
-		time.Sleep(time.Hour + overdue + maxJitter)
+		time.Sleep(time.Hour + overdueAfter + maxJitter)
 		if event := w.lastEvent(); !strings.Contains(event, "CertificateOverdueForRefresh") {
 			t.Errorf("event %q", event)
 		}

@@ -39,7 +39,7 @@ func markFinished(claim *v1.PersistentVolumeClaim, size resource.Quantity) *v1.P
 }
 
 // markFailed returns the claim with a NodeResizeError condition. An infeasible resize is also
-// marked as such, and waits for a different size.
+// marked as infeasible, and the claim waits for a different size.
 func markFailed(claim *v1.PersistentVolumeClaim, growErr error, infeasible bool, now time.Time) *v1.PersistentVolumeClaim {
 	out := claim.DeepCopy()
 	if infeasible && out.Status.AllocatedResourceStatuses[v1.ResourceStorage] != "" {

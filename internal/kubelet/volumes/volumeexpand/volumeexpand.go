@@ -25,13 +25,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-const timeout = 10 * time.Minute // for growing one volume
+// timeout limits the expansion of one volume.
+const timeout = 10 * time.Minute
 
 // Config configures an Expander. All fields are required.
 type Config struct {
 	// Grow expands a mounted volume to v.GrowTo. It must be idempotent. Its errors are recorded in
-	// the claim. After podvolumes.ErrCannotGrow the claim waits for a different size;
-	// podvolumes.ErrGrowsLater is not an error of Expander.Grow.
+	// the claim. After podvolumes.ErrCannotGrow, the claim waits for a different size. After
+	// podvolumes.ErrGrowsLater, Expander.Grow returns nil and the next mount expands the volume.
 	Grow   func(ctx context.Context, v *podvolumes.Volume) error
 	Claims func(namespace string) kubeapi.PersistentVolumeClaims
 	Events record.EventRecorder

@@ -40,7 +40,7 @@ func describeSubPath(s podvolumes.SubPath) string {
 	return fmt.Sprintf("subPath %q of %s", s.Path, podvolumes.Describe(s.Volume))
 }
 
-// bindSubPath performs a binding.
+// bindSubPath creates the bind mount of p and wakes the callers that wait for it.
 func (m *Manager) bindSubPath(ctx context.Context, st *podState, p *binding) {
 	path, err := m.cfg.SubPaths.BindSubPath(ctx, p.spec)
 	m.mu.Lock()
@@ -52,8 +52,8 @@ func (m *Manager) bindSubPath(ctx context.Context, st *podState, p *binding) {
 	m.wake.Notify() // the pod's unmount may be waiting for the binding
 }
 
-// begin records the pod's current operation; "" clears it.
-func (m *Manager) begin(st *podState, what string) {
+// setOperation records the pod's current operation; "" clears it.
+func (m *Manager) setOperation(st *podState, what string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st.operation = operation{what, time.Now()}
@@ -77,9 +77,9 @@ func (st *podState) inFlightLocked() []operation {
 // stuckLocked returns an error for each operation that has exceeded stuckAfter.
 func (st *podState) stuckLocked() []error {
 	var errs []error
-	for _, d := range st.inFlightLocked() {
-		if time.Since(d.since) >= stuckAfter {
-			errs = append(errs, &stuckError{d})
+	for _, running := range st.inFlightLocked() {
+		if time.Since(running.since) >= stuckAfter {
+			errs = append(errs, &stuckError{running})
 		}
 	}
 	return errs

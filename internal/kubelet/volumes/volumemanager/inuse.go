@@ -23,7 +23,7 @@ func (m *Manager) InUse() []v1.UniqueVolumeName {
 func (m *Manager) inUseLocked() []v1.UniqueVolumeName {
 	var names []v1.UniqueVolumeName
 	for _, st := range m.mu.pods {
-		names = append(names, st.uses...)
+		names = append(names, st.attachable...)
 		for _, v := range st.volumes {
 			if v.inUse != "" {
 				names = append(names, v.inUse)
@@ -43,13 +43,13 @@ func (m *Manager) notifyInUseLocked() {
 	}
 }
 
-// useLocked records the volumes that a pod is about to use, and blocks the volumes that the pod may not use
+// reserveLocked records the volumes that a pod is about to use, and blocks the volumes that the pod may not use
 // yet. It reserves ReadWriteOncePod volumes immediately, so that only one of two concurrent pods gets them.
-func (m *Manager) useLocked(st *podState, resolved []resolution) {
+func (m *Manager) reserveLocked(st *podState, resolved []resolution) {
 	if st.intent != intentMount {
-		return // dropped concurrently; entries recorded now would never be removed
+		return // Unmount was called meanwhile; entries recorded now would never be removed
 	}
-	st.uses = nil
+	st.attachable = nil
 	st.blocked = false
 	for i := range resolved {
 		r := &resolved[i]
@@ -57,12 +57,12 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 			continue
 		}
 		if r.volume.InUse != "" {
-			st.uses = append(st.uses, r.volume.InUse)
+			st.attachable = append(st.attachable, r.volume.InUse)
 		}
 		if _, exists := st.volumes[r.id]; exists || !r.volume.OncePod {
 			continue
 		}
-		if other := m.userLocked(r.volume.PV.Name, st.uid); other != nil {
+		if other := m.otherUserLocked(r.volume.PV.Name, st.uid); other != nil {
 			st.blocked = true
 			r.blocked = fmt.Errorf("%s: volume uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
 			continue
@@ -71,9 +71,11 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 	}
 
 	m.notifyInUseLocked()
+	// An attachable volume must wait until the Node's status lists it; see Config.Reported.
 	for i := range resolved {
 		r := &resolved[i]
-		if r.volume != nil && r.blocked == nil && r.volume.InUse != "" && !m.cfg.Reported(r.volume.InUse) {
+		attachable := r.volume != nil && r.volume.InUse != ""
+		if attachable && r.blocked == nil && !m.cfg.Reported(r.volume.InUse) {
 			r.blocked = &unreportedError{r.name}
 		}
 	}
@@ -81,15 +83,15 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 
 // initialState returns the state of a volume before it is set up.
 func initialState(v *podvolumes.Volume) volumeState {
-	known := volumeState{inUse: v.InUse}
+	state := volumeState{inUse: v.InUse}
 	if v.PV != nil {
-		known.pv = v.PV.Name
+		state.pv = v.PV.Name
 	}
-	return known
+	return state
 }
 
-// userLocked returns a pod other than uid that uses a PersistentVolume, or nil.
-func (m *Manager) userLocked(pv string, uid types.UID) *podState {
+// otherUserLocked returns a pod other than uid that uses a PersistentVolume, or nil.
+func (m *Manager) otherUserLocked(pv string, uid types.UID) *podState {
 	for _, st := range m.mu.pods {
 		if st.uid == uid {
 			continue

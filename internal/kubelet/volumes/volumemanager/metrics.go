@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// totals is computed at scrape time.
+// totals describes the gauge of volume counts, which is computed at scrape time.
 var totals = prometheus.NewDesc("volume_manager_total_volumes",
 	"Number of volumes that are desired (desired_state_of_world) and mounted (actual_state_of_world), by plugin.", []string{"plugin_name", "state"}, nil)
 
@@ -51,8 +51,8 @@ func newOperations() *prometheus.HistogramVec {
 	}, []string{"volume_plugin", "operation_name", "status", "migrated"})
 }
 
-// measure records the duration of a step, if it is a mount or an unmount.
-func (m *Manager) measure(s *step, start time.Time, err error) {
+// observeDuration records the duration of a step, if it is a mount or an unmount.
+func (m *Manager) observeDuration(s *step, start time.Time, err error) {
 	operation := map[op]string{setUp: "volume_mount", tearDown: "volume_unmount"}[s.op]
 	if operation == "" {
 		return

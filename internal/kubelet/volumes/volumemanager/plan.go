@@ -43,7 +43,7 @@ func (s step) String() string {
 
 // A resolution is the result of resolving one of a pod's volumes.
 type resolution struct {
-	id      podvolumes.ID // if err is set, the existing volume of this name, or zero
+	id      podvolumes.ID // if err is set, the ID of the existing volume of this name, or zero
 	name    string
 	volume  *podvolumes.Volume
 	err     error
@@ -85,7 +85,7 @@ func planMount(resolved []resolution, actual map[podvolumes.ID]volumeState) (ste
 		default:
 			errs = append(errs, err)
 		}
-		if err == nil && r.volume.GrowTo > have.grown {
+		if err == nil && r.volume.GrowTo > have.grownTo {
 			steps = append(steps, step{op: grow, name: r.name, id: r.id, volume: r.volume})
 		}
 	}

@@ -18,11 +18,15 @@ import (
 )
 
 const (
-	firstRetry      = 500 * time.Millisecond
-	firstWaiting    = 20 * time.Millisecond // like firstRetry, but while waiting for an API object
-	waitingRetry    = 5 * time.Second       // maximum backoff while waiting for an API object
-	slow            = 5 * time.Second       // a pod that takes longer releases its worker slot
-	shutdownTimeout = 5 * time.Second       // how long Run waits for hung operations
+	firstRetry = 500 * time.Millisecond // backoff after the first failure
+	// firstWaitingRetry and maxWaitingRetry bound the backoff while a pod waits for an API object.
+	firstWaitingRetry = 20 * time.Millisecond
+	maxWaitingRetry   = 5 * time.Second
+	// slowAfter is how long a pod may occupy one of the Config.Parallel worker slots. After that, its
+	// attempt continues without a slot.
+	slowAfter = 5 * time.Second
+	// shutdownTimeout is how long Run waits for hung operations.
+	shutdownTimeout = 5 * time.Second
 )
 
 // Run reconciles volumes until ctx is done and every operation has finished. An operation that
@@ -44,11 +48,11 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 	}
-	return m.finish(&work)
+	return m.awaitOperations(&work)
 }
 
-// finish waits for the operations in flight.
-func (m *Manager) finish(work *sync.WaitGroup) error {
+// awaitOperations waits for the operations in flight.
+func (m *Manager) awaitOperations(work *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() { // outlives Run only if an operation does
 		work.Wait()
@@ -65,8 +69,8 @@ func (m *Manager) finish(work *sync.WaitGroup) error {
 	defer m.mu.Unlock()
 	var hanging []string
 	for _, st := range m.mu.pods {
-		for _, d := range st.inFlightLocked() {
-			hanging = append(hanging, fmt.Sprintf("%s: %s", st.object(), d.what))
+		for _, running := range st.inFlightLocked() {
+			hanging = append(hanging, fmt.Sprintf("%s: %s", st.object(), running.what))
 		}
 	}
 	slices.Sort(hanging)
@@ -130,7 +134,7 @@ func (m *Manager) work(ctx context.Context, st *podState, slots chan struct{}) {
 		<-slots
 		m.wake.Notify()
 	})
-	slowTimer := time.AfterFunc(slow, func() {
+	slowTimer := time.AfterFunc(slowAfter, func() {
 		release()
 		m.logSlow(st)
 	})
@@ -155,22 +159,23 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	}
 	m.mu.Lock()
 	if want == intentMount && st.intent == intentMount {
-		m.useLocked(st, resolved)
+		m.reserveLocked(st, resolved)
 	}
 
 	actual := maps.Clone(st.volumes)
 	m.mu.Unlock()
 	steps, errs := plan(want, sweep, resolved, actual)
 	for _, s := range steps {
-		if want == intentUnmount && len(errs) > 0 && s.op != tearDown {
-			break // remove the pod's directory only after everything else
+		unmountFailed := want == intentUnmount && len(errs) > 0
+		if unmountFailed && s.op != tearDown {
+			break // the pod's directory is removed only if every earlier step has succeeded
 		}
 		if !m.hasIntent(st, want) {
 			break // the desired state has changed
 		}
 		start := time.Now()
 		err := m.apply(ctx, st, s)
-		m.measure(&s, start, err)
+		m.observeDuration(&s, start, err)
 		if err != nil {
 			errs = append(errs, err)
 			if s.op == cleanSubPaths {
@@ -178,7 +183,7 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 			}
 		}
 	}
-	m.settle(ctx, st, generation, want, podvolumes.Join(errs...))
+	m.finishAttempt(ctx, st, generation, want, podvolumes.Join(errs...))
 }
 
 // hasIntent reports whether a pod's intent is still want.
@@ -188,8 +193,8 @@ func (m *Manager) hasIntent(st *podState, want intent) bool {
 	return st.intent == want
 }
 
-// resolve resolves each of a pod's volumes against the API. If that fails for a volume, the result has the ID
-// under which names lists the volume, if it does.
+// resolve resolves each of a pod's volumes against the API. names contains the IDs of the existing
+// volumes. A volume that cannot be resolved gets its ID from names, or the zero ID if it is not listed.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]podvolumes.ID) []resolution {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
@@ -212,8 +217,8 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 
 // apply performs one step and updates the actual state.
 func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
-	m.begin(st, s.String())
-	defer m.begin(st, "")
+	m.setOperation(st, s.String())
+	defer m.setOperation(st, "")
 	switch s.op {
 	case setUp:
 		path, err := m.cfg.Mounts.SetUp(ctx, s.volume)
@@ -229,13 +234,13 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			now.readOnly = s.volume.ReadOnly
 			now.complete = s.id.Kind.UsableOffline()
 			now.verified = true
-			now.grown = before.grown
+			now.grownTo = before.grownTo
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath
 			}
 			return now
 		})
-		m.name(st, s.name, s.id)
+		m.recordName(st, s.name, s.id)
 	case grow:
 		if m.cfg.Grower == nil {
 			return nil
@@ -247,11 +252,11 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			return err
 		}
 		m.update(st, s.id, func(v volumeState) volumeState {
-			v.grown = s.volume.GrowTo
+			v.grownTo = s.volume.GrowTo
 			return v
 		})
 	case retain:
-		m.name(st, s.name, s.id)
+		m.recordName(st, s.name, s.id)
 		if s.err != nil {
 			m.cfg.Log.Debug("cannot update volume; keeping its content", "podUID", st.uid, "volume", s.name, "err", s.err)
 		}
@@ -270,6 +275,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	return nil
 }
 
+// update replaces the actual state of a volume with the result of change. It adds the volume if necessary.
 func (m *Manager) update(st *podState, id podvolumes.ID, change func(volumeState) volumeState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -282,20 +288,21 @@ func (m *Manager) isSetUp(st *podState, id podvolumes.ID) bool {
 	return st.volumes[id].verified
 }
 
-func (m *Manager) name(st *podState, name string, id podvolumes.ID) {
+// recordName records which volume a name in the pod's spec refers to.
+func (m *Manager) recordName(st *podState, name string, id podvolumes.ID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st.names[name] = id
 }
 
-// settle records the result of an attempt and schedules the next.
-func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, want intent, err error) {
+// finishAttempt records the result of an attempt and schedules the next.
+func (m *Manager) finishAttempt(ctx context.Context, st *podState, generation uint64, want intent, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st.busy = false
 	st.operation = operation{}
 	defer st.broadcast()
-	defer m.wake.Notify() // the pod may be due again, and a slow one released its slot earlier
+	defer m.wake.Notify() // the pod may be due again, and a slow pod has no slot left whose release would wake the loop
 	m.notifyInUseLocked()
 	if ctx.Err() != nil {
 		return
@@ -303,7 +310,7 @@ func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, w
 
 	m.logLocked(st, err)
 	if st.err == nil {
-		st.failing = time.Now()
+		st.failingSince = time.Now()
 	}
 	st.err = err
 	switch {
@@ -320,7 +327,7 @@ func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, w
 		return
 	default:
 		st.failures = 0
-		st.due = m.nextCheck(st)
+		st.due = m.nextRefresh(st)
 	}
 	if err == nil && want == intentMount {
 		st.reached = generation
@@ -332,14 +339,14 @@ func (m *Manager) backoff(failures int, err error) time.Duration {
 	if errors.Is(err, podvolumes.ErrWaiting) {
 		// Typically the API server's caches have not seen the new pod yet, and it briefly rejects
 		// the token request.
-		return retry.JitteredBackoff(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
+		return retry.JitteredBackoff(failures, firstWaitingRetry, min(m.cfg.MaxRetry, maxWaitingRetry))
 	}
 	return retry.JitteredBackoff(failures, firstRetry, m.cfg.MaxRetry)
 }
 
-// nextCheck returns when to refresh the content of a pod's volumes, or zero if none has refreshable
+// nextRefresh returns when to refresh the content of a pod's volumes, or zero if none has refreshable
 // content. Pods are spread over the period by UID.
-func (m *Manager) nextCheck(st *podState) time.Time {
+func (m *Manager) nextRefresh(st *podState) time.Time {
 	for id := range st.volumes {
 		if id.Kind.RequiresRemount() && st.intent == intentMount {
 			return notify.Slot(string(st.uid), time.Now(), m.cfg.Period)

@@ -48,25 +48,25 @@ type podState struct {
 	pod        *v1.Pod               // latest spec; nil unless intent is intentMount
 	sweep      bool                  // also remove the pod's directory after unmounting
 	generation uint64                // incremented on every request
-	uses       []v1.UniqueVolumeName // attachable volumes that the pod needs
+	attachable []v1.UniqueVolumeName // attachable volumes that the pod needs
 
 	// Actual.
 	volumes  map[podvolumes.ID]volumeState
 	names    map[string]podvolumes.ID        // by volume name
-	bindings map[podvolumes.SubPath]*binding // in progress
+	bindings map[podvolumes.SubPath]*binding // subPath bind mounts in progress
 
 	// Progress.
-	mustReach uint64        // the generation that WaitForMount waits for
-	reached   uint64        // the generation of the last fully successful attempt
-	err       error         // error of the last attempt, if any
-	failing   time.Time     // start of the current series of failures
-	failures  int           // consecutive
-	blocked   bool          // the last attempt needed a volume that another pod uses
-	due       time.Time     // time of the next attempt; zero means only on request
-	busy      bool          // a goroutine is reconciling the pod
-	operation operation     // its current step
-	gone      bool          // removed from the map
-	changed   chan struct{} // closed and replaced after every attempt
+	mustReach    uint64        // the generation that WaitForMount waits for
+	reached      uint64        // the generation of the last fully successful attempt
+	err          error         // error of the last attempt, if any
+	failingSince time.Time     // start of the current series of failures
+	failures     int           // number of consecutive failures
+	blocked      bool          // the last attempt needed a volume that another pod uses
+	due          time.Time     // time of the next attempt; zero means only on request
+	busy         bool          // a goroutine is reconciling the pod
+	operation    operation     // the step that the goroutine is performing
+	gone         bool          // the pod has been removed from Manager.mu.pods
+	changed      chan struct{} // closed and replaced after every attempt
 }
 
 // volumeState is the actual state of one volume.
@@ -76,7 +76,7 @@ type volumeState struct {
 	source   string              // see podvolumes.SubPath.Source
 	complete bool                // usable as is, without its API objects
 	verified bool                // set up by this process, not merely found on disk
-	grown    int64               // size in bytes to which this process expanded it, or 0
+	grownTo  int64               // size in bytes to which this process expanded it, or 0
 	pv       string              // name of its PersistentVolume, if any
 	inUse    v1.UniqueVolumeName // see podvolumes.Volume
 }
@@ -107,6 +107,7 @@ func (st *podState) phase() phase {
 	}
 }
 
+// stateLocked returns a pod's state, which it creates if the pod is unknown.
 func (m *Manager) stateLocked(uid types.UID) *podState {
 	st := m.mu.pods[uid]
 	if st == nil {

@@ -124,9 +124,9 @@ func TestRequestDuringSlowAttempt(t *testing.T) {
 		hang := make(chan struct{})
 		d.hang["setUp v"] = hang
 		w.request(podOf("a", emptyDir("v"), emptyDir("w")), intentMount)
-		time.Sleep(2 * slow)
+		time.Sleep(2 * slowAfter)
 		w.request(podOf("a"), intentUnmount)
-		time.Sleep(slow)
+		time.Sleep(slowAfter)
 		close(hang)
 		synctest.Wait()
 		if got := w.phaseOf("a"); got != phaseGone {
@@ -211,7 +211,7 @@ func TestInUse(t *testing.T) {
 		st := w.stateLocked("a")
 		st.intent = intentMount
 		waiting := resolved()
-		w.useLocked(st, waiting)
+		w.reserveLocked(st, waiting)
 		w.mu.Unlock()
 		if !errors.Is(waiting[0].blocked, podvolumes.ErrWaiting) {
 			t.Errorf("it is not blocked: %v", waiting[0].blocked)
@@ -223,9 +223,9 @@ func TestInUse(t *testing.T) {
 		known = true
 		w.mu.Lock()
 		free := resolved()
-		w.useLocked(st, free)
+		w.reserveLocked(st, free)
 		st.volumes[free[0].id] = initialState(free[0].volume)
-		w.dropLocked(st)
+		w.requestUnmountLocked(st)
 		w.notifyInUseLocked()
 		w.mu.Unlock()
 		if free[0].blocked != nil {

@@ -11,7 +11,7 @@ import (
 // retries. known must return true for every pod that is desired or has anything running, so do not
 // call Sweep until all pod sources have synced.
 func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
-	if err := m.ready(ctx); err != nil {
+	if err := m.awaitReconstruction(ctx); err != nil {
 		return err
 	}
 	uids, err := m.cfg.Dirs.Pods(ctx)
@@ -24,7 +24,7 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 		if st.intent != intentMount && !st.sweep {
 			m.cfg.Log.Info("removing orphaned pod directory", "podUID", uid)
 			st.sweep = true
-			m.dropLocked(st) // even if it is unmounting already, so that the directory is removed too
+			m.requestUnmountLocked(st) // even if it is unmounting already, so that the directory is removed too
 		}
 		m.mu.Unlock()
 	}

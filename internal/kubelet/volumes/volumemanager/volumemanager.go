@@ -75,8 +75,8 @@ type Config struct {
 	StoresLabels func(path string) (bool, error)
 
 	// Reported reports whether the Node's status lists a volume as in use. An attachable volume is
-	// set up only then, so that it cannot be detached under the pod. It must not block. If nil, no
-	// volume waits.
+	// set up only once it is listed, so that it cannot be detached while the pod uses it. Reported must
+	// not block. If it is nil, no volume waits.
 	Reported func(v1.UniqueVolumeName) bool
 	// InUseChanged is called when the result of InUse changes. It must not block or call the
 	// Manager.
@@ -123,7 +123,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		pods  map[types.UID]*podState
-		inUse []v1.UniqueVolumeName // as last reported
+		inUse []v1.UniqueVolumeName // the result of InUse at the last call of InUseChanged
 	}
 }
 

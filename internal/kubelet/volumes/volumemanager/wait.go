@@ -17,28 +17,30 @@ import (
 // an API object is missing. Mounting continues in the background. The call is cheap for a pod whose
 // volumes are mounted.
 func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
-	if err := m.ready(ctx); err != nil {
+	if err := m.awaitReconstruction(ctx); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	st := m.stateLocked(pod.UID)
 	before := st.pod
-	fresh := before == nil || st.intent != intentMount
+	firstRequest := before == nil || st.intent != intentMount
 	st.pod = pod
 	st.intent = intentMount
 	st.sweep = false
-	changed := fresh || !sameContent(before, pod)
-	mounts := fresh
-	if changed && !fresh {
-		mounts = !sameVolumes(before, pod)
+	changed := firstRequest || !sameContent(before, pod)
+	volumesChanged := firstRequest
+	if changed && !firstRequest {
+		volumesChanged = !sameVolumes(before, pod)
 	}
 	m.mu.Unlock()
 
 	if changed {
-		m.cfg.Cache.Acquire(pod) // first, so that the objects are being fetched when the attempt starts
+		// Acquire comes first, so that the pod's API objects are being fetched when the attempt starts.
+		m.cfg.Cache.Acquire(pod)
 		m.mu.Lock()
 		m.requestLocked(st)
-		if mounts {
+		// Wait only for a change of the volumes. A change of their content is applied in the background.
+		if volumesChanged {
 			st.mustReach = st.generation
 		}
 		m.mu.Unlock()
@@ -47,32 +49,32 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 }
 
 // Unmount removes a pod from the desired state and waits until its volumes are torn down. If ctx is
-// done first, that continues in the background. The caller must ensure that none of the pod's
+// done first, the teardown continues in the background. The caller must ensure that none of the pod's
 // containers is running.
 func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
-	if err := m.ready(ctx); err != nil {
+	if err := m.awaitReconstruction(ctx); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	st := m.stateLocked(uid)
 	if st.intent != intentUnmount {
-		m.dropLocked(st)
+		m.requestUnmountLocked(st)
 	}
 	m.mu.Unlock()
 	return m.wait(ctx, st, func() bool { return st.phase() == phaseGone })
 }
 
-// dropLocked marks a pod for unmounting.
-func (m *Manager) dropLocked(st *podState) {
+// requestUnmountLocked marks a pod for unmounting.
+func (m *Manager) requestUnmountLocked(st *podState) {
 	st.intent = intentUnmount
 	st.pod = nil
-	st.uses = nil
+	st.attachable = nil
 	st.blocked = false
 	m.requestLocked(st)
 }
 
-// ready waits until the actual state has been reconstructed.
-func (m *Manager) ready(ctx context.Context) error {
+// awaitReconstruction waits until the actual state has been reconstructed.
+func (m *Manager) awaitReconstruction(ctx context.Context) error {
 	select {
 	case <-m.reconstructed:
 		return nil
@@ -111,7 +113,7 @@ func (m *Manager) waitErr(st *podState, cause error) error {
 }
 
 // waitError is returned when a wait is abandoned. It matches both the volume error and the
-// context's, but prints only the former, since the wait itself is of no interest to users.
+// context's, but prints only the volume error, since the wait itself is of no interest to users.
 type waitError struct{ err, cause error }
 
 func (s *waitError) Error() string   { return s.err.Error() }
@@ -133,15 +135,15 @@ func (m *Manager) Problems() []health.Problem {
 	defer m.mu.Unlock()
 	var problems []health.Problem
 	for _, st := range m.mu.pods {
-		for _, d := range st.inFlightLocked() {
-			if time.Since(d.since) >= stuckAfter {
+		for _, running := range st.inFlightLocked() {
+			if time.Since(running.since) >= stuckAfter {
 				problems = append(problems, health.Problem{
 					Code:     health.MountFailed,
 					Severity: health.Error,
 					Object:   st.object(),
-					Message:  (&stuckError{d}).Error(),
+					Message:  (&stuckError{running}).Error(),
 					Hint:     "repair the disk or server, and the operation continues",
-					Since:    d.since,
+					Since:    running.since,
 				})
 			}
 		}
@@ -152,7 +154,7 @@ func (m *Manager) Problems() []health.Problem {
 				Object:   st.object(),
 				Message:  st.err.Error(),
 				Hint:     "remove the cause; the node keeps retrying",
-				Since:    st.failing,
+				Since:    st.failingSince,
 			})
 		}
 	}
@@ -184,8 +186,9 @@ func (m *Manager) ReadOnly(uid types.UID, volume string) bool {
 }
 
 // Relabel reports whether the runtime must give a pod's volume the pod's SELinux label. As upstream,
-// that applies to writable local volumes, and to writable CSI volumes whose filesystem stores
-// labels. It does not cover the kinds that are private to the pod, which always get the label.
+// the label is for writable local volumes, and for writable CSI volumes whose filesystem stores
+// labels. Relabel does not cover the kinds that are private to the pod, such as emptyDir, which always
+// get the label.
 func (m *Manager) Relabel(uid types.UID, volume string) (bool, error) {
 	var id podvolumes.ID
 	var have volumeState

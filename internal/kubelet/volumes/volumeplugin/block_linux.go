@@ -52,22 +52,23 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 		marker += readOnlySuffix
 	}
 	ready := h.layout.Ready(v.PodUID, v.ID)
-	// The marker is written before the symlink, so that reconstruction always finds the volume's name.
-	if err := mark(ready, marker); err != nil {
+	// The marker is written before the symlink, so that Found always knows the volume's name after a restart.
+	if err := writeMarker(ready, marker); err != nil {
 		return err
 	}
 	if err := makeDir(filepath.Dir(link)); err != nil {
 		return err
 	}
 
-	fresh := filepath.Join(filepath.Dir(ready), "device")
-	return atomicfile.Symlink(dev.Path, link, fresh)
+	tempLink := filepath.Join(filepath.Dir(ready), "device")
+	return atomicfile.Symlink(dev.Path, link, tempLink)
 }
 
 // readOnlySuffix ends the ready marker of a read-only block volume.
 const readOnlySuffix = "\nro"
 
-// tearDownBlock removes a pod's device symlink, after any mapping that an upstream kubelet created.
+// tearDownBlock removes a pod's device symlink. It first removes any mapping that an upstream kubelet
+// created; see [Host.Unmap].
 func (h *Host) tearDownBlock(uid types.UID, id podvolumes.ID) error {
 	if err := h.Unmap(uid, id); err != nil {
 		return err

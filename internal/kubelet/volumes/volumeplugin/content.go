@@ -17,7 +17,7 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
 		if err := makeDir(dir); err != nil {
 			return err
 		}
@@ -61,7 +61,7 @@ func makeNested(dir string, nested []string) error {
 	var errs []error
 	for _, name := range nested {
 		if _, err := root.Stat(name); err == nil {
-			continue // may be one of the volume's files, on which a subPath is mounted
+			continue // the path may be one of the volume's files, on which a subPath is mounted
 		}
 		errs = append(errs, root.MkdirAll(name, 0o755))
 	}

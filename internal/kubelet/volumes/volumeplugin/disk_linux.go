@@ -35,15 +35,15 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	// Check whether the device is mounted already. The pod's own mount suffices if another process has
 	// unmounted the global mount.
 	for _, point := range []string{target, h.layout.Volume(v.PodUID, v.ID)} {
-		on, err := deviceOn(point)
+		mountInfo, err := topMountOn(point)
 		switch {
 		case err != nil:
 			return "", err
-		case on == nil: // nothing is mounted here
-		case on.Source == dev.Path || unix.Mkdev(uint32(on.Major), uint32(on.Minor)) == dev.Number:
+		case mountInfo == nil: // nothing is mounted here
+		case mountInfo.Source == dev.Path || unix.Mkdev(uint32(mountInfo.Major), uint32(mountInfo.Minor)) == dev.Number:
 			return point, h.forgetFormatting(v.Dir)
 		default:
-			return "", fmt.Errorf("%s is mounted on %s instead of %s: unmount it", on.Source, point, dev.Path)
+			return "", fmt.Errorf("%s is mounted on %s instead of %s: unmount it", mountInfo.Source, point, dev.Path)
 		}
 	}
 
@@ -64,7 +64,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		return "", err
 	}
 
-	interrupted, err := h.formatting(v.Dir, dev)
+	interrupted, err := h.formatWasInterrupted(v.Dir, dev)
 	if err != nil {
 		return "", err
 	}
@@ -107,7 +107,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 type disk struct {
 	fsType      string // from the PersistentVolume; empty means any
 	readOnly    bool   // the device must not be written
-	interrupted bool   // an earlier attempt found it blank and began to format it
+	interrupted bool   // an earlier attempt found the device blank and began to format it
 }
 
 // A diskPlan says how to prepare a device.
@@ -175,18 +175,18 @@ func (h *Host) formatAndMount(ctx context.Context, device, target string, plan d
 		return nil
 	}
 
-	var why mount.MountError
-	errors.As(err, &why)
+	var mountErr mount.MountError
+	errors.As(err, &mountErr)
 	err = errors.New(oneLine(err.Error()))
 	switch {
-	case why.Type == mount.FormatFailed && !plan.format:
-		return fmt.Errorf("the %s on %s is damaged and blkid does not recognize it: repair it with %s", plan.fsType, device, repair(plan.fsType, device))
-	case why.Type == mount.HasFilesystemErrors:
-		return fmt.Errorf("the %s on %s is damaged, and the automatic check could not fix it: repair it with %s (%w)", plan.fsType, device, repair(plan.fsType, device), err)
+	case mountErr.Type == mount.FormatFailed && !plan.format:
+		return fmt.Errorf("the %s on %s is damaged and blkid does not recognize it: repair it with %s", plan.fsType, device, repairCommand(plan.fsType, device))
+	case mountErr.Type == mount.HasFilesystemErrors:
+		return fmt.Errorf("the %s on %s is damaged, and the automatic check could not fix it: repair it with %s (%w)", plan.fsType, device, repairCommand(plan.fsType, device), err)
 	case plan.format:
 		return fmt.Errorf("create a filesystem of type %s on %s and mount it: %w", plan.fsType, device, err)
 	}
-	return fmt.Errorf("mount the %s on %s (if it is damaged, repair it with %s): %w", plan.fsType, device, repair(plan.fsType, device), err)
+	return fmt.Errorf("mount the %s on %s (if it is damaged, repair it with %s): %w", plan.fsType, device, repairCommand(plan.fsType, device), err)
 }
 
 // oneLine flattens a command's output for an event, dropping the command line that mount-utils
@@ -198,7 +198,8 @@ func oneLine(text string) string {
 	return strings.Join(strings.Fields(text), " ")
 }
 
-func repair(fsType, device string) string {
+// repairCommand returns the command with which the operator can repair a filesystem.
+func repairCommand(fsType, device string) string {
 	switch fsType {
 	case "xfs":
 		return "xfs_repair " + device
@@ -237,8 +238,8 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 	return os.Remove(target) // an empty former mount point
 }
 
-// deviceOn returns the topmost mount on path, or nil if there is none.
-func deviceOn(path string) (*mount.MountInfo, error) {
+// topMountOn returns the topmost mount on path, or nil if there is none.
+func topMountOn(path string) (*mount.MountInfo, error) {
 	isMount, err := mounted(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // neither a mount nor an error
@@ -269,8 +270,8 @@ type formatMark struct {
 
 const formatMarkVersion = 1
 
-// formatting reports whether an earlier attempt began to format the device.
-func (h *Host) formatting(pv string, dev *blockdev.Device) (bool, error) {
+// formatWasInterrupted reports whether an earlier attempt began to format the device.
+func (h *Host) formatWasInterrupted(pv string, dev *blockdev.Device) (bool, error) {
 	data, err := os.ReadFile(h.layout.Formatting(pv))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -298,6 +299,7 @@ func (h *Host) beginFormatting(pv string, dev *blockdev.Device) error {
 	return atomicfile.Write(path, append(data, '\n'), 0o600)
 }
 
+// forgetFormatting removes the marker that beginFormatting wrote, if there is one.
 func (h *Host) forgetFormatting(pv string) error {
 	err := os.Remove(h.layout.Formatting(pv))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -306,7 +308,8 @@ func (h *Host) forgetFormatting(pv string) error {
 	return err
 }
 
-// volumeKey returns the lock key of a PersistentVolume. It is locked before any deviceKey.
+// volumeKey returns the lock key of a PersistentVolume. A caller that also locks a deviceKey locks
+// the volumeKey first.
 func volumeKey(pv string) string { return "volume " + pv }
 
 // deviceKey returns the lock key of a device's whole disk, which its partitions share.
@@ -315,7 +318,7 @@ func deviceKey(number uint64) string { return fmt.Sprint("device ", blockdev.Who
 // A rawUser is a pod that uses a device as a raw block volume.
 type rawUser struct {
 	pod    types.UID
-	number uint64
+	number uint64 // the device number
 }
 
 // rawUsers returns the pods that use the device, or an overlapping one, as a raw block volume.

@@ -80,7 +80,7 @@ func TestDisk(t *testing.T) {
 				t.Errorf("the device holds %s", got)
 			}
 			global := string(h.layout) + "/plugins/kubernetes.io/local-volume/mounts/pv-1"
-			on, err := deviceOn(global)
+			on, err := topMountOn(global)
 			must(t, err)
 			if on == nil || on.Source != device || !slices.Contains(on.MountOptions, "noatime") {
 				t.Errorf("mounted: %+v", on)
@@ -108,7 +108,7 @@ func TestDisk(t *testing.T) {
 			}
 
 			must(t, again.TearDown(t.Context(), uid, v.ID))
-			if on, err := deviceOn(global); err != nil || on == nil {
+			if on, err := topMountOn(global); err != nil || on == nil {
 				t.Errorf("unmounted under the second pod: %v", err)
 			}
 			for range 2 {

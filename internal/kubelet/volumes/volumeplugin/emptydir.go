@@ -13,9 +13,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// setUpEmptyDir creates an emptyDir on disk, tmpfs or hugetlbfs. Once the ready marker exists, the
-// pod controls the permissions. After a reboot a memory-backed volume has its marker but no mount,
-// and starts empty again, as upstream.
+// setUpEmptyDir creates an emptyDir on disk, tmpfs or hugetlbfs. Once the ready marker exists (see
+// [podvolumes.Layout.Ready]), the pod controls the permissions. After a reboot a memory-backed volume
+// has its marker but no mount, and starts empty again, as upstream.
 func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volume) error {
 	ready := h.layout.Ready(v.PodUID, v.ID)
 	isMount, err := mounted(dir)
@@ -60,7 +60,7 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 			return err
 		}
 	}
-	return mark(ready, "")
+	return writeMarker(ready, "")
 }
 
 // mountMemory mounts the tmpfs or hugetlbfs of an emptyDir that is not on disk.
@@ -90,9 +90,9 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// mark writes a marker file without syncing it. After a power failure the marker may be missing or
+// writeMarker writes a marker file without syncing it. After a power failure the marker may be missing or
 // empty, and the volume is set up again.
-func mark(path, text string) error {
+func writeMarker(path, text string) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}

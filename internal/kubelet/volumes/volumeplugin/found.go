@@ -51,6 +51,7 @@ func (h *Host) Found(ctx context.Context) ([]podvolumes.Found, error) {
 	return found, nil
 }
 
+// foundOf returns a pod's filesystem volumes and block volumes.
 func (h *Host) foundOf(uid types.UID) ([]podvolumes.Found, error) {
 	volumes, err := h.foundIn(uid, h.layout.Volumes(uid), false)
 	devices, deviceErr := h.foundIn(uid, h.layout.VolumeDevices(uid), true)
@@ -65,7 +66,8 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 	}
 	listNames := subdirs
 	if block {
-		listNames = entries // symlinks, and files with a device mounted on them
+		// A block volume is not a directory, but a symlink or a file with a device mounted on it.
+		listNames = entries
 	}
 
 	var found []podvolumes.Found
@@ -84,16 +86,16 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 				mark, _ := os.ReadFile(h.layout.Ready(uid, id)) // missing after an interrupted setup
 				f.Name, f.ReadOnly = strings.CutSuffix(string(mark), readOnlySuffix)
 			}
-			f.Complete = f.Name != "" && h.complete(uid, id)
+			f.Complete = f.Name != "" && h.isComplete(uid, id)
 			found = append(found, f)
 		}
 	}
 	return found, nil
 }
 
-// complete reports whether a pod can use a volume without its API objects: a content volume must
+// isComplete reports whether a pod can use a volume without its API objects: a content volume must
 // contain published content, and a PersistentVolume must be mounted or linked.
-func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
+func (h *Host) isComplete(uid types.UID, id podvolumes.ID) bool {
 	dir := h.layout.Volume(uid, id)
 	if id.Block {
 		info, err := os.Stat(dir)

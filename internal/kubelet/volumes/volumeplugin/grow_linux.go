@@ -39,24 +39,26 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if v.Block {
 		return nil
 	}
+	// Resize through the mount that all pods share or, if it is missing, through the pod's own mount.
 	for _, point := range []string{h.layout.Disk(v.Dir), h.layout.Volume(v.PodUID, v.ID)} {
-		on, err := deviceOn(point)
+		mountInfo, err := topMountOn(point)
 		switch {
 		case err != nil:
 			return err
-		case on == nil:
+		case mountInfo == nil:
 			continue
-		case slices.Contains(on.SuperOptions, "ro"):
+		case slices.Contains(mountInfo.SuperOptions, "ro"):
 			return fmt.Errorf("the filesystem on %s is mounted read-only and cannot grow", dev.Path)
 		}
 		run := utilexec.New()
-		resizer := mount.NewResizeFs(commands{run, func(name string, args ...string) utilexec.Cmd { return run.CommandContext(ctx, name, args...) }})
-		done, err := resizer.Resize(on.Source, point)
+		cancellable := func(name string, args ...string) utilexec.Cmd { return run.CommandContext(ctx, name, args...) }
+		resizer := mount.NewResizeFs(commands{run, cancellable})
+		done, err := resizer.Resize(mountInfo.Source, point)
 		if err != nil {
-			return fmt.Errorf("grow the filesystem on %s: %s", on.Source, explainResizeError(err.Error()))
+			return fmt.Errorf("grow the filesystem on %s: %s", mountInfo.Source, explainResizeError(err.Error()))
 		}
 		if !done {
-			return fmt.Errorf("blkid finds no filesystem on %s, which is mounted", on.Source)
+			return fmt.Errorf("blkid finds no filesystem on %s, which is mounted", mountInfo.Source)
 		}
 		return nil
 	}
@@ -69,8 +71,8 @@ func checkFits(dir string, size int64) error {
 	if err := unix.Statfs(dir, &disk); err != nil {
 		return &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	if has := int64(disk.Blocks * uint64(disk.Bsize)); has > 0 && has < size { // some filesystems report no size
-		return fmt.Errorf("the filesystem of %s has %d bytes, but %d are required: %w", dir, has, size, podvolumes.ErrCannotGrow)
+	if capacity := int64(disk.Blocks * uint64(disk.Bsize)); capacity > 0 && capacity < size { // some filesystems report no size
+		return fmt.Errorf("the filesystem of %s has %d bytes, but %d are required: %w", dir, capacity, size, podvolumes.ErrCannotGrow)
 	}
 	return nil
 }

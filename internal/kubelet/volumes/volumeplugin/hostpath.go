@@ -36,12 +36,12 @@ func setUpHostPath(v *podvolumes.Volume) error {
 		return fmt.Errorf("hostPath type %s: %w", want, err)
 	}
 
-	is, ok := typeChecks[want]
+	hasType, ok := typeChecks[want]
 	switch {
 	case !ok:
 		return fmt.Errorf("%q is not a type of hostPath", want)
-	case !is(info.Mode()):
-		return fmt.Errorf("hostPath %s is not of type %s: it is a %s", v.HostPath, want, describe(info.Mode()))
+	case !hasType(info.Mode()):
+		return fmt.Errorf("hostPath %s is not of type %s: it is a %s", v.HostPath, want, describeFileType(info.Mode()))
 	}
 	return nil
 }
@@ -56,7 +56,8 @@ var typeChecks = map[v1.HostPathType]func(fs.FileMode) bool{
 	v1.HostPathBlockDev:          func(m fs.FileMode) bool { return m.Type() == fs.ModeDevice },
 }
 
-func describe(mode fs.FileMode) string {
+// describeFileType names the type of a file for messages.
+func describeFileType(mode fs.FileMode) string {
 	switch mode.Type() {
 	case 0:
 		return "file"

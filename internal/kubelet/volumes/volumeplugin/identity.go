@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// skipIdentityCheck is the annotation that, set to "true" on a PersistentVolume, lets pods use
-// whatever is at its path.
+// skipIdentityCheck is an annotation of a PersistentVolume. If it is "true", pods may use whatever
+// is at the PersistentVolume's path.
 const skipIdentityCheck = "holdfast.dev/skip-identity-check"
 
 // recordedIdentity returns the disk identity that the provisioner stored on a local
@@ -44,26 +44,26 @@ func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err erro
 }
 
 // checkIdentity fails if path is provably not the disk that a local PersistentVolume was created
-// for: the pod would see another workload's data, or fill the filesystem under a missing mount. In
-// doubt it succeeds, since the upstream kubelet does not check at all.
+// for: the pod would see another workload's data, or fill the filesystem under a missing mount. If
+// the identity is uncertain, checkIdentity succeeds, since the upstream kubelet does not check at all.
 func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path string) error {
 	want, ok := recordedIdentity(v)
 	if !ok {
 		return nil
 	}
 	var found string
-	e := h.disks.Inspect(ctx, path)
+	inspected := h.disks.Inspect(ctx, path)
 	switch {
-	case errors.Is(e.Err, diskprobe.ErrTimeout), ctx.Err() != nil:
-		return errors.Join(e.Err, ctx.Err())
-	case errors.Is(e.Err, diskprobe.ErrNotMountPoint):
+	case errors.Is(inspected.Err, diskprobe.ErrTimeout), ctx.Err() != nil:
+		return errors.Join(inspected.Err, ctx.Err())
+	case errors.Is(inspected.Err, diskprobe.ErrNotMountPoint):
 		found = "a directory with nothing mounted on it"
-	case want.Compare(e.Identity) != diskprobe.Different:
+	case want.Compare(inspected.Identity) != diskprobe.Different:
 		return nil
-	case want.Volatile && e.Identity.Volatile: // a volatile identity changes on every boot
+	case want.Volatile && inspected.Identity.Volatile: // a volatile identity changes on every boot
 		return nil
 	default:
-		found = e.Identity.Describe()
+		found = inspected.Identity.Describe()
 	}
 	return fmt.Errorf("local PersistentVolume %s was created for %s, but %s is %s: put the volume back, or annotate the PersistentVolume with %s=true",
 		v.Dir, want.Describe(), v.HostPath, found, skipIdentityCheck)

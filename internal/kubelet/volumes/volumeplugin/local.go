@@ -30,8 +30,8 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 	}
-	// Create the pod's mount point first: its existence makes the next process clean up the
-	// following steps after a crash.
+	// Create the pod's mount point first. If this process crashes in a later step, the next process
+	// finds the mount point and cleans up.
 	if err := makeDir(dir); err != nil {
 		return err
 	}
@@ -59,14 +59,14 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 			return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 		}
 	default:
-		return fmt.Errorf("local PersistentVolume %s: %s is a %s, not a directory or a block device", v.Dir, v.HostPath, describe(info.Mode()))
+		return fmt.Errorf("local PersistentVolume %s: %s is a %s, not a directory or a block device", v.Dir, v.HostPath, describeFileType(info.Mode()))
 	}
 
 	if isMount {
-		if err := sameDir(source, dir); err != nil {
+		if err := checkSameDir(source, dir); err != nil {
 			return err
 		}
-		return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
+		return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
 	}
 
 	shared, err := h.usedByPods(source)
@@ -74,7 +74,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 		return err
 	}
 	if v.FSGroup != nil && !v.ReadOnly {
-		if err := h.groupLocal(ctx, v, source, shared); err != nil {
+		if err := h.setLocalGroup(ctx, v, source, shared); err != nil {
 			return err
 		}
 	}
@@ -85,13 +85,13 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err := h.mounter.MountSensitiveWithoutSystemd(source, dir, "", options, nil); err != nil {
 		return errors.Join(fmt.Errorf("bind %s: %w", source, err), unmount(dir))
 	}
-	// The marker lets reconstruction name the volume without its claim.
-	return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
+	// After a restart, Found reads the volume's name from the marker, without needing the claim.
+	return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
 }
 
-// groupLocal applies the pod's fsGroup to a local volume before the pod can see it. As upstream, a
+// setLocalGroup applies the pod's fsGroup to a local volume before the pod can see it. As upstream, a
 // volume that another pod uses retains its group.
-func (h *Host) groupLocal(ctx context.Context, v *podvolumes.Volume, source string, shared bool) error {
+func (h *Host) setLocalGroup(ctx context.Context, v *podvolumes.Volume, source string, shared bool) error {
 	if shared {
 		if !fsgroup.Owns(source, *v.FSGroup) {
 			h.log.Warn("not applying fsGroup: the volume is in use by another pod", "podUID", v.PodUID, "volume", v.Name, "fsGroup", *v.FSGroup)
@@ -104,8 +104,8 @@ func (h *Host) groupLocal(ctx context.Context, v *podvolumes.Volume, source stri
 	return h.setGroup(ctx, source, v)
 }
 
-// sameDir returns an error unless source is what is mounted on dir.
-func sameDir(source, dir string) error {
+// checkSameDir returns an error unless source is what is mounted on dir.
+func checkSameDir(source, dir string) error {
 	a, err := os.Stat(source)
 	if err != nil {
 		return err

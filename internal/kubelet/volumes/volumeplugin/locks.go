@@ -23,20 +23,20 @@ func (l *locks) lock(key string) (unlock func()) {
 	if l.mu.byKey == nil {
 		l.mu.byKey = map[string]*keyLock{}
 	}
-	own := l.mu.byKey[key]
-	if own == nil {
-		own = &keyLock{}
-		l.mu.byKey[key] = own
+	entry := l.mu.byKey[key]
+	if entry == nil {
+		entry = &keyLock{}
+		l.mu.byKey[key] = entry
 	}
-	own.users++
+	entry.users++
 	l.mu.Unlock()
-	own.Lock()
+	entry.Lock()
 	return func() {
-		own.Unlock()
+		entry.Unlock()
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		own.users--
-		if own.users == 0 {
+		entry.users--
+		if entry.users == 0 {
 			delete(l.mu.byKey, key)
 		}
 	}

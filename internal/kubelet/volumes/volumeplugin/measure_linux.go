@@ -48,16 +48,16 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		return podvolumes.Usage{}, podvolumes.ErrNoUsage
 	}
 
-	own, err := h.ownFilesystem(path)
+	whole, err := h.isWholeFilesystem(path)
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
-	if own {
+	if whole {
 		usage.Method = podvolumes.ByFilesystem
 		return usage, nil
 	}
 	if file.Mode&unix.S_IFMT == unix.S_IFDIR {
-		if quota, ok := h.quota(ctx, path); ok {
+		if quota, ok := h.quotaUsage(ctx, path); ok {
 			return byQuota(usage, quota), nil
 		}
 	}
@@ -81,20 +81,21 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 // walk sums the files of a volume without keeping its mount busy, so the volume can be unmounted
 // meanwhile.
 func walk(ctx context.Context, path string) (diskusage.Usage, error) {
-	if f, err := detached(path); err == nil {
+	if f, err := cloneMount(path); err == nil {
 		defer f.Close()
 		path = fmt.Sprintf("/proc/self/fd/%d", f.Fd())
 	}
-	counted, err := diskusage.Measure(ctx, path+"/.", diskusage.Options{Background: true}) // the "/." follows a hostPath that is a symlink
+	// The suffix "/." makes the walk follow a hostPath that is a symlink.
+	counted, err := diskusage.Measure(ctx, path+"/.", diskusage.Options{Background: true})
 	if errors.Is(err, unix.ENOTDIR) {
 		counted, err = diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 	}
 	return counted, err
 }
 
-// detached opens a detached clone of the mount at path, which disappears when it is closed. It
+// cloneMount opens a detached clone of the mount at path, which disappears when it is closed. It
 // fails if path is not a mount point.
-func detached(path string) (*os.File, error) {
+func cloneMount(path string) (*os.File, error) {
 	var s unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, 0, &s); err != nil {
 		return nil, &fs.PathError{Op: "statx", Path: path, Err: err}
@@ -131,7 +132,7 @@ func bySubvolume(usage podvolumes.Usage, group qgroup.Usage) podvolumes.Usage {
 }
 
 // usageOf converts statfs results. Available bytes exclude blocks reserved for root. A filesystem
-// that allocates inodes dynamically reports 0 of 0, which is omitted.
+// that allocates inodes dynamically reports a total of 0 inodes, and its inode counts are omitted.
 func usageOf(disk *unix.Statfs_t) podvolumes.Usage {
 	var u podvolumes.Usage
 	if disk.Blocks > 0 {
@@ -168,15 +169,17 @@ type mountKey struct {
 	id, device, inode uint64
 }
 
-// ownFilesystem reports whether the root of a filesystem, rather than a subdirectory, is mounted at
+// isWholeFilesystem reports whether the root of a filesystem, rather than a subdirectory, is mounted at
 // path. The result is cached per mount, because on a full node reading the mount table takes a
 // hundred times as long as the measurement.
-func (h *Host) ownFilesystem(path string) (bool, error) {
+func (h *Host) isWholeFilesystem(path string) (bool, error) {
 	var s unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, unix.STATX_MNT_ID|unix.STATX_INO, &s); err != nil {
 		return false, &fs.PathError{Op: "statx", Path: path, Err: err}
 	}
-	if s.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 && s.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
+	kernelReportsMountRoots := s.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0
+	isMountRoot := s.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	if kernelReportsMountRoots && !isMountRoot {
 		return false, nil
 	}
 	key := mountKey{path, s.Mnt_id, unix.Mkdev(s.Dev_major, s.Dev_minor), s.Ino}

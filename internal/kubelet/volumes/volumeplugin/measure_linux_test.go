@@ -142,13 +142,13 @@ func TestMeasureKeepsNothingBusy(t *testing.T) {
 		}
 	}
 	fill(t, filepath.Join(source, "f"), 1)
-	if _, err := detached(volume); err == nil {
+	if _, err := cloneMount(volume); err == nil {
 		t.Error("a directory that nothing is mounted on is detached")
 	}
 	if err := unix.Mount(source, volume, "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
-	f, err := detached(volume)
+	f, err := cloneMount(volume)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func mountTmpfs(dir string, size int64, mode uint32) error {
 }
 
 // mountHugePages mounts a hugetlbfs with pages of pageSize bytes on dir. It stores at most size
-// bytes, rounded up to whole pages; 0 leaves only the limits of the host and the pod's cgroup.
+// bytes, rounded up to whole pages; if size is 0, only the host and the pod's cgroup limit it.
 func mountHugePages(dir string, pageSize, size int64) error {
 	options := fmt.Sprintf("pagesize=%d", pageSize)
 	if size > 0 {
@@ -132,7 +132,7 @@ const resolveBelow = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS
 func openAt(dir int, name string, flags, resolve uint64) (int, error) {
 	var fd int
 	var err error
-	for range maxRaces {
+	for range maxOpenAttempts {
 		fd, err = unix.Openat2(dir, name, &unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: resolve})
 		if err == nil {
 			return fd, nil
@@ -144,19 +144,19 @@ func openAt(dir int, name string, flags, resolve uint64) (int, error) {
 	return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 }
 
-// maxRaces is how often an open is retried after racing with a rename, which a pod can cause
-// continuously.
-const maxRaces = 10_000
+// maxOpenAttempts is how often an open is tried if it races with a rename. The attempts are limited
+// because a pod can rename files continuously.
+const maxOpenAttempts = 10_000
 
 // eachName calls do for every entry of the directory open as fd, until ctx is done. It continues
 // after errors from do and returns the first few. It reads in batches, so the directory may be of
 // any size.
 func eachName(ctx context.Context, fd int, path string, do func(name string) error) error {
-	own, err := openAt(fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	dirFD, err := openAt(fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
-	f := os.NewFile(uintptr(own), path)
+	f := os.NewFile(uintptr(dirFD), path)
 	var errs []error
 	for {
 		names, err := f.Readdirnames(1024)

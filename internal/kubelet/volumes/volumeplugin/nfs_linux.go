@@ -26,11 +26,11 @@ const (
 	// nfsDialTimeout limits the connectivity check before a mount. The mount itself would block for
 	// minutes and cannot be cancelled.
 	nfsDialTimeout = 10 * time.Second
-	// nfsUnmountTimeout is how long an unmount waits for an unresponsive server before it is forced
-	// and unwritten data is lost, as upstream.
+	// nfsUnmountTimeout is how long an unmount waits for an unresponsive server. After that, as upstream,
+	// the unmount is forced and unwritten data is lost.
 	nfsUnmountTimeout = 30 * time.Second
-	// maxOptions is the kernel's limit on mount data, in bytes. It would truncate the rest.
-	maxOptions = 4095
+	// maxOptionBytes is the kernel's limit on mount data, in bytes. The kernel truncates longer data.
+	maxOptionBytes = 4095
 )
 
 // setUpNFS mounts an export.
@@ -40,7 +40,7 @@ func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) e
 		return err
 	}
 	if isMount {
-		return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
+		return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
 	}
 	options, err := parseNFSOptions(v.MountOptions, v.ReadOnly)
 	if err != nil {
@@ -53,7 +53,7 @@ func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) e
 		err = fmt.Errorf("mount %s: %w", nfsSource(v.NFSServer, v.NFSPath), err)
 		return errors.Join(err, removeEmpty(dir))
 	}
-	return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
+	return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
 }
 
 // nfsSource formats an export as it appears in the mount table.
@@ -81,8 +81,8 @@ func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error
 			options = append(options, version)
 		}
 		data := strings.Join(append(options, "addr="+addr), ",")
-		if len(data) > maxOptions {
-			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptions)
+		if len(data) > maxOptionBytes {
+			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptionBytes)
 		}
 		err := unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data)
 		if errors.Is(err, unix.ENODEV) {
@@ -123,18 +123,18 @@ func negotiate(versions []string, mount func(version string) error) error {
 // locate returns the server's address and the versions to try. A server that refuses connections to
 // the NFS port may still offer version 3 on a port that its portmapper names.
 func (o nfsOptions) locate(ctx context.Context, server string) (addr string, versions []string, err error) {
-	addr, err = reach(ctx, server, o.port)
+	addr, err = reachableAddress(ctx, server, o.port)
 	if errors.Is(err, unix.ECONNREFUSED) && o.portmapper != "" {
-		if addr, err := reach(ctx, server, o.portmapper); err == nil {
+		if addr, err := reachableAddress(ctx, server, o.portmapper); err == nil {
 			return addr, []string{nfsV3}, nil
 		}
 	}
 	return addr, o.versions, err
 }
 
-// reach returns the first address of the server that accepts a connection on the TCP port, or simply
-// the first if port is empty.
-func reach(ctx context.Context, server, port string) (string, error) {
+// reachableAddress returns the first address of the server that accepts a connection on the TCP port, or simply
+// the server's first address if port is empty.
+func reachableAddress(ctx context.Context, server, port string) (string, error) {
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", server)
 	if err != nil {
 		return "", fmt.Errorf("resolve nfs.server %s: %w", server, err)

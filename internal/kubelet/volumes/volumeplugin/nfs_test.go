@@ -133,7 +133,7 @@ func TestNFSRejected(t *testing.T) {
 		{"a server with options", "127.0.0.1,addr=192.0.2.1", "/export", nil, "nfs.server must be"},
 		{"a path that is none", "127.0.0.1", "-o bind /", nil, "nfs.path an absolute path"},
 		{"another address", "127.0.0.1", "/export", []string{"nolock,addr=192.0.2.1"}, "addr is not allowed"},
-		{"too many options", "127.0.0.1", "/export", []string{"vers=3", strings.Repeat("x", maxOptions)}, "longer than"},
+		{"too many options", "127.0.0.1", "/export", []string{"vers=3", strings.Repeat("x", maxOptionBytes)}, "longer than"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -10,10 +10,13 @@ import (
 
 // nfsOptions are mount options in the form that the kernel accepts.
 type nfsOptions struct {
-	flags    uintptr
-	data     []string // without the negotiated version and the address
-	versions []string // options to try in order; "" means that data has the version
-	port     string   // TCP port of the server; empty if unknown or not TCP
+	flags uintptr
+	// data contains the NFS-specific options. mountNFS adds the negotiated version and the server's address.
+	data []string
+	// versions lists the version options to try, in order. It is [""] if data already selects a version.
+	versions []string
+	// port is the server's TCP port. It is empty if the port is unknown or the protocol is not TCP.
+	port string
 	// portmapper is the port of the server's portmapper, if the options allow falling back to it.
 	portmapper string
 }

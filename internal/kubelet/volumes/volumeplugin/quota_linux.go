@@ -12,8 +12,8 @@ import (
 )
 
 // sizeSlack is how far an emptyDir's quota exceeds its sizeLimit, in bytes. Upstream evicts a pod
-// that exceeds the limit, which an exact quota would prevent. The slack leaves space for one more
-// write, which xfs, the coarsest case, allocates 4 MiB at a time. df in the pod still shows the
+// that exceeds the limit. With an exact quota, the pod could never exceed it, so the slack leaves space
+// for one more write. xfs allocates in the largest steps, 4 MiB at a time. df in the pod still shows the
 // sizeLimit.
 const sizeSlack = 8 << 20
 
@@ -22,7 +22,8 @@ const sizeSlack = 8 << 20
 //
 // Only a pod with a user namespace gets a limit. Other pods can move their files to any project, so
 // limits would let them discover and exhaust other pods' projects. Upstream gives such pods no
-// project at all; Holdfast does, and periodically verifies its usage against a walk.
+// project at all. Holdfast gives them a project without a limit, and periodically verifies the project's
+// usage against a walk.
 func (h *Host) assignProject(dir string, v *podvolumes.Volume) {
 	var limit projectquota.Limit
 	if v.OwnUsers && v.SizeLimit > 0 {
@@ -41,25 +42,26 @@ func (h *Host) freeProject(dir string) {
 	}
 }
 
-// checkPeriod is the interval between verifications of a quota that the pod could evade.
+// checkPeriod is the interval between verifications of a quota that the pod could evade by moving files
+// to another project. A verification compares the quota's usage with a walk of the volume.
 const checkPeriod = time.Hour
 
-// checks records which volumes' quota usage can be trusted.
-type checks struct {
+// quotaChecks records which volumes' quota usage can be trusted.
+type quotaChecks struct {
 	mu   sync.Mutex // guards last
 	last map[string]check
 }
 
 // check is the last verification of a volume's quota usage.
 type check struct {
-	at    time.Time
-	faked bool
+	at     time.Time
+	evaded bool // the volume had files outside its project
 }
 
 // due reports whether the volume at path must be verified now, and whether it was found to evade
 // its quota. A new volume is first verified after one period, to avoid walking every volume at
 // startup.
-func (c *checks) due(path string, now time.Time) (due, faked bool) {
+func (c *quotaChecks) due(path string, now time.Time) (due, evaded bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last, ok := c.last[path]
@@ -67,17 +69,17 @@ func (c *checks) due(path string, now time.Time) (due, faked bool) {
 		c.putLocked(path, check{at: now})
 		return false, false
 	}
-	return now.Sub(last.at) >= checkPeriod, last.faked
+	return now.Sub(last.at) >= checkPeriod, last.evaded
 }
 
 // put records a verification.
-func (c *checks) put(path string, last check) {
+func (c *quotaChecks) put(path string, last check) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.putLocked(path, last)
 }
 
-func (c *checks) putLocked(path string, last check) {
+func (c *quotaChecks) putLocked(path string, last check) {
 	if c.last == nil {
 		c.last = map[string]check{}
 	}
@@ -89,9 +91,9 @@ func (c *checks) putLocked(path string, last check) {
 	c.last[path] = last
 }
 
-// quota returns the usage of a volume's project. ok is false if it is unavailable or cannot be
+// quotaUsage returns the usage of a volume's project. ok is false if it is unavailable or cannot be
 // trusted.
-func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage, ok bool) {
+func (h *Host) quotaUsage(ctx context.Context, path string) (used projectquota.Usage, ok bool) {
 	used, err := projectquota.Read(path)
 	if err != nil || !projectquota.IsManaged(used.Project) {
 		return used, false
@@ -100,9 +102,9 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 		return used, true
 	}
 
-	due, faked := h.checks.due(path, time.Now())
-	if faked {
-		h.checks.put(path, check{time.Now(), true})
+	due, evaded := h.quotaChecks.due(path, time.Now())
+	if evaded {
+		h.quotaChecks.put(path, check{time.Now(), true})
 		return used, false
 	}
 	if !due {
@@ -119,18 +121,18 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 		return used, false
 	}
 
-	faked = isFaked(used, counted)
-	if faked {
+	evaded = evadesQuota(used, counted)
+	if evaded {
 		h.log.Warn("volume has files outside its project quota; measuring it by walking from now on",
 			"path", path, "count", counted.Bytes, "bytes", used.Bytes)
 	}
-	h.checks.put(path, check{time.Now(), faked})
-	return used, !faked
+	h.quotaChecks.put(path, check{time.Now(), evaded})
+	return used, !evaded
 }
 
-// isFaked reports whether a walk found significantly more than the quota reports. The reverse is
-// normal, since the quota includes deleted files that are still open.
-func isFaked(reported projectquota.Usage, counted diskusage.Usage) bool {
+// evadesQuota reports whether a walk found significantly more bytes than the quota reports. Fewer bytes
+// are normal, since the quota includes deleted files that are still open.
+func evadesQuota(reported projectquota.Usage, counted diskusage.Usage) bool {
 	const tolerance = 1 << 20 // allows for deletions since the walk
 	return counted.Bytes > reported.Bytes+tolerance && counted.Bytes-reported.Bytes > reported.Bytes/16
 }

@@ -127,7 +127,7 @@ func TestQuotaFaked(t *testing.T) {
 			}
 		}
 		measure(podvolumes.ByQuota)
-		h.checks.put(path, check{at: time.Now().Add(-checkPeriod)})
+		h.quotaChecks.put(path, check{at: time.Now().Add(-checkPeriod)})
 		measure(podvolumes.ByWalk)
 		measure(podvolumes.ByWalk)
 		if n := strings.Count(log.String(), "outside its project quota"); n != 1 {
@@ -198,7 +198,7 @@ func TestQuotaIsFaked(t *testing.T) {
 		"much is missing":              {100 * mib, 110 * mib, true},
 		"all is missing":               {4096, 2 * mib, true},
 	} {
-		if got := isFaked(projectquota.Usage{Bytes: test.said}, diskusage.Usage{Bytes: test.counted}); got != test.want {
+		if got := evadesQuota(projectquota.Usage{Bytes: test.said}, diskusage.Usage{Bytes: test.counted}); got != test.want {
 			t.Errorf("%s: %v, want %v", name, got, test.want)
 		}
 	}
@@ -206,7 +206,7 @@ func TestQuotaIsFaked(t *testing.T) {
 
 // Verifications are due once per period, and removed volumes are forgotten.
 func TestQuotaChecks(t *testing.T) {
-	var c checks
+	var c quotaChecks
 	now := time.Unix(1_700_000_000, 0)
 	after := func(path string, d time.Duration, wantDue, wantFaked bool) {
 		t.Helper()

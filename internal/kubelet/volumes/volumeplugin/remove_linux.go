@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxOpen limits the open directories during one removal. A pod can nest directories far deeper
+// maxOpenDirs limits the open directories during one removal. A pod can nest directories far deeper
 // than the open file limit.
-const maxOpen = 100
+const maxOpenDirs = 100
 
 // removeTree removes a file or a directory tree without following symlinks. A mount point is left
-// untouched and is an error; a missing path is not. If ctx is done, the rest is left for the next
-// attempt.
+// untouched and is an error. A missing path is not an error. If ctx is done, the remaining files are
+// left for the next attempt.
 func removeTree(ctx context.Context, path string) error {
 	parent, err := openAt(unix.AT_FDCWD, filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -55,12 +55,12 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	case err == nil, errors.Is(err, unix.ENOENT):
 		return nil
 	case errors.Is(err, unix.EBUSY):
-		return stillMounted(path)
+		return stillMountedError(path)
 	case !errors.Is(err, unix.EISDIR) && !errors.Is(err, unix.EPERM):
 		return &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
 
-	if depth >= maxOpen {
+	if depth >= maxOpenDirs {
 		return r.flatten(parent, name, path)
 	}
 	// RESOLVE_NO_XDEV makes the open fail on any mount point, including a bind mount from the same
@@ -68,11 +68,12 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	fd, err := openAt(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, unix.RESOLVE_NO_XDEV|unix.RESOLVE_NO_SYMLINKS|unix.RESOLVE_BENEATH)
 	switch {
 	case errors.Is(err, unix.EXDEV):
-		return stillMounted(path)
+		return stillMountedError(path)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP):
-		return immutable(path) // not a directory, so the unlink above failed with EPERM
+		// The file is not a directory, so the unlink above must have failed with EPERM.
+		return immutableError(path)
 	case err != nil:
 		return err
 	}
@@ -93,7 +94,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 
 	err = unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
 	if errors.Is(err, unix.EPERM) {
-		return immutable(path)
+		return immutableError(path)
 	}
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return &fs.PathError{Op: "remove", Path: path, Err: err}
@@ -111,9 +112,9 @@ func (r *remover) flatten(parent int, name, path string) error {
 			r.moved = true
 			return nil
 		case errors.Is(err, unix.EBUSY):
-			return stillMounted(path)
+			return stillMountedError(path)
 		case errors.Is(err, unix.EPERM):
-			return immutable(path)
+			return immutableError(path)
 		case !errors.Is(err, unix.EEXIST):
 			return &fs.PathError{Op: "move", Path: path, Err: err}
 		}
@@ -121,13 +122,13 @@ func (r *remover) flatten(parent int, name, path string) error {
 	return &fs.PathError{Op: "move", Path: path, Err: unix.EEXIST}
 }
 
-// immutable returns the error for a file that even root cannot remove.
-func immutable(path string) error {
+// immutableError returns the error for a file that even root cannot remove.
+func immutableError(path string) error {
 	return fmt.Errorf("%s cannot be removed because it or its directory is immutable or append-only: clear the flag with chattr -i -a: %w", path, fs.ErrPermission)
 }
 
-// stillMounted returns the error for a mount point. It matches EBUSY.
-func stillMounted(path string) error { return &mountedError{path} }
+// stillMountedError returns the error for a mount point. It matches EBUSY.
+func stillMountedError(path string) error { return &mountedError{path} }
 
 type mountedError struct{ path string }
 

@@ -7,8 +7,8 @@ import (
 	"k8s.io/mount-utils"
 )
 
-// StoresLabels reports whether the filesystem at path stores SELinux labels, which none does on a
-// host without SELinux. It uses only the mount table, so that a hung volume cannot block it.
+// StoresLabels reports whether the filesystem at path stores SELinux labels. On a host without
+// SELinux, no filesystem does. StoresLabels uses only the mount table, so that a hung volume cannot block it.
 func StoresLabels(path string) (bool, error) {
 	mounts, err := mount.ParseMountInfo("/proc/self/mountinfo")
 	if err != nil {
@@ -19,7 +19,8 @@ func StoresLabels(path string) (bool, error) {
 
 func storesLabels(mounts []mount.MountInfo, path string) bool {
 	var nearest mount.MountInfo
-	for _, m := range mounts { // of two on one mount point, the later is on top
+	// Of two mounts on the same mount point, the later mount is on top.
+	for _, m := range mounts {
 		if len(m.MountPoint) >= len(nearest.MountPoint) && mount.PathWithinBase(path, m.MountPoint) {
 			nearest = m
 		}

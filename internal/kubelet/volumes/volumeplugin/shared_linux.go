@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ensureShared makes dir a shared mount unless it is in one, which the runtime requires for mount
-// propagation. systemd shares all mounts; other init systems do not. Upstream shares the kubelet's
-// whole directory instead.
+// ensureShared makes dir a shared mount unless dir is within a shared mount already. The runtime
+// requires that for mount propagation. systemd shares all mounts; other init systems do not. Upstream
+// shares the kubelet's whole directory instead.
 func ensureShared(dir string) error {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -22,18 +22,18 @@ func ensureShared(dir string) error {
 		return err
 	}
 
-	var top mountinfo.Info
+	var nearest mountinfo.Info
 	for _, m := range mounts {
 		containsDir := strings.HasPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/")
-		if containsDir && len(m.Mountpoint) >= len(top.Mountpoint) {
-			top = *m
+		if containsDir && len(m.Mountpoint) >= len(nearest.Mountpoint) {
+			nearest = *m
 		}
 	}
 
-	if strings.Contains(top.Optional, "shared:") {
+	if strings.Contains(nearest.Optional, "shared:") {
 		return nil
 	}
-	if top.Mountpoint != dir {
+	if nearest.Mountpoint != dir {
 		err = unix.Mount(dir, dir, "", unix.MS_BIND, "")
 	}
 	if err == nil {

@@ -23,12 +23,12 @@ func (h *Host) retryAfterDetach(ctx context.Context, dir string, do func() error
 	if !errors.Is(err, unix.EBUSY) {
 		return err
 	}
-	left, leftErr := detachBelow(ctx, dir)
-	if left > 0 {
-		h.log.Info("detached mounts that a pod left in its volume", "path", dir, "count", left)
+	count, detachErr := detachBelow(ctx, dir)
+	if count > 0 {
+		h.log.Info("detached mounts that a pod left in its volume", "path", dir, "count", count)
 	}
-	if left == 0 || leftErr != nil {
-		return errors.Join(err, leftErr)
+	if count == 0 || detachErr != nil {
+		return errors.Join(err, detachErr)
 	}
 	return do()
 }

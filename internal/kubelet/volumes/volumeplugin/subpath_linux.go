@@ -78,7 +78,7 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 }
 
 // resolveInside resolves the symlinks in the existing part of path as the host sees them. It returns
-// the result relative to the volume, or false if that is outside. The pod can change the links at
+// the result relative to the volume, or false if the result is outside the volume. The pod can change the links at
 // any time, so the result must still be opened with resolveBelow.
 func resolveInside(volume, path string) (string, bool) {
 	root, err := filepath.EvalSymlinks(volume)
@@ -104,9 +104,9 @@ func resolveInside(volume, path string) (string, bool) {
 	return "", false
 }
 
-// makeInSource creates a subPath of a volume that is mounted read-only, through the directory from
-// which it is mounted: the PersistentVolume's path, or the mount of its device. If that is read-only
-// too, it fails.
+// makeInSource creates a subPath of a volume that is mounted read-only, through the volume's source
+// directory. That directory is the PersistentVolume's path or, if the path is a device, the device's mount
+// point. makeInSource fails if the source directory is read-only too.
 func (h *Host) makeInSource(volume int, s SubPath) error {
 	source, err := openAt(unix.AT_FDCWD, s.Source, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if errors.Is(err, unix.ENOTDIR) {
@@ -147,8 +147,8 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 		return "", err
 	}
 	if isMount {
-		var now unix.Stat_t
-		if unix.Lstat(target, &now) == nil && now.Dev == source.Dev && now.Ino == source.Ino {
+		var targetStat unix.Stat_t
+		if unix.Lstat(target, &targetStat) == nil && targetStat.Dev == source.Dev && targetStat.Ino == source.Ino {
 			return target, nil
 		}
 	}
@@ -214,8 +214,8 @@ func makeBelow(volume int, path string) (int, error) {
 	}
 	elems := strings.Split(filepath.Clean(path), "/")
 	for i, elem := range elems {
-		before := filepath.Join(append([]string{"."}, elems[:i]...)...)
-		parent, err := openAt(volume, before, unix.O_PATH|unix.O_DIRECTORY, resolveBelow)
+		parentPath := filepath.Join(append([]string{"."}, elems[:i]...)...)
+		parent, err := openAt(volume, parentPath, unix.O_PATH|unix.O_DIRECTORY, resolveBelow)
 		if err != nil {
 			return -1, err
 		}
@@ -229,7 +229,7 @@ func makeBelow(volume int, path string) (int, error) {
 }
 
 // makeIn creates the directory name in parent, unless it exists, with the permissions and group of
-// top.
+// top, the volume's root.
 func makeIn(parent int, name string, top unix.Stat_t) error {
 	err := unix.Mkdirat(parent, name, 0o700)
 	if errors.Is(err, unix.EEXIST) {

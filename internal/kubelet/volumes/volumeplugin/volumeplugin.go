@@ -33,7 +33,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-const dirMode = 0o750 // of a volume's parent directories, as upstream
+// dirMode is the mode of a volume's parent directories, as upstream.
+const dirMode = 0o750
 
 // Config configures a Host.
 type Config struct {
@@ -41,7 +42,7 @@ type Config struct {
 	Log    *slog.Logger
 	Events recorder // receives events about slow setups; optional
 
-	// PrepareHostPath, if not nil, receives the path of a hostPath volume before that is checked.
+	// PrepareHostPath, if not nil, receives the path of a hostPath volume before the path is checked.
 	PrepareHostPath func(path string)
 	// CheckLocal, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
@@ -64,19 +65,19 @@ const mountCacheSize = 2048
 
 // A Host manages volumes on the local host.
 type Host struct {
-	layout  podvolumes.Layout
-	log     *slog.Logger
-	events  recorder
-	mounter mount.Interface
-	locks   locks
-	checks  checks
-	disks   *diskprobe.Inventory
+	layout      podvolumes.Layout
+	log         *slog.Logger
+	events      recorder
+	mounter     mount.Interface
+	locks       locks
+	quotaChecks quotaChecks
+	disks       *diskprobe.Inventory
 
 	prepareHostPath func(path string)                                                            // may be nil
 	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
 	checkHostPath   func(path string) error                                                      // may be nil
 
-	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
+	wholeMounts       *lru.Cache    // mountKey to bool; see isWholeFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
 }
 
@@ -184,7 +185,7 @@ func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error
 
 	switch id.Kind {
 	case podvolumes.Local:
-		// Release the disk first: while dir exists, a restart retries this.
+		// Release the disk first: as long as dir exists, the teardown is retried after a restart.
 		if err := h.releaseDisk(ctx, id.Dir); err != nil {
 			return err
 		}
@@ -214,8 +215,8 @@ func (h *Host) RemovePod(ctx context.Context, uid types.UID) error {
 	return nil
 }
 
-// checkID rejects names that would escape the pod's directory. The API validates them too, but a
-// volume found on disk has not passed through it.
+// checkID rejects names that would escape the pod's directory. The API validates the names too, but a
+// volume found on disk has not passed through the API.
 func checkID(uid types.UID, id podvolumes.ID) error {
 	return checkNames(string(uid), string(id.Kind), id.Dir)
 }
