@@ -2,8 +2,8 @@
 // requests from those that the node has allocated to it.
 //
 // The desired resources are in the API's spec. The allocated resources are those that the node has
-// admitted; the two agree once the node accepts a resize. The containers are updated afterwards,
-// which is the resize's progress.
+// admitted; the two agree once the node accepts a resize. The containers are updated afterwards;
+// until then the resize is in progress.
 //
 // All functions are pure and safe for concurrent use. They never modify their arguments, and
 // results share unchanged data with them.
@@ -21,15 +21,17 @@ import (
 
 // Pending explains why a requested resize has not been allocated.
 type Pending struct {
-	Reason     string // v1.PodReasonDeferred or v1.PodReasonInfeasible
-	Message    string
-	Generation int64 // of the pod that requested the resize
+	Reason  string // v1.PodReasonDeferred or v1.PodReasonInfeasible
+	Message string
+	// Generation is the generation of the pod that requested the resize.
+	Generation int64
 }
 
 // Progress describes a resize that is allocated but not yet applied to the containers.
 type Progress struct {
-	Error      string // why the resize is stalled; empty if it is not
-	Generation int64  // of the pod when the resize was allocated
+	Error string // why the resize is stalled; empty if it is not
+	// Generation is the pod's generation when the resize was allocated.
+	Generation int64
 }
 
 // Preserve returns pod with the resources of started, an earlier version of the same pod.

@@ -18,13 +18,15 @@ import (
 )
 
 // A KeyFunc returns the random key of fingerprints. Without the key, a fingerprint does not allow
-// anyone to confirm a guess of a secret value. It is called only for containers that have such values.
+// anyone to confirm a guess of a secret value. The function is called only for containers that
+// read a ConfigMap or Secret at their start.
 type KeyFunc func() []byte
 
 // A fingerprint identifies the values that a container has read at its start. The runtime stores its
 // JSON form with the container, so it outlives the kubelet's process.
 type fingerprint struct {
-	// Key identifies the key of the digests. Digests of different keys cannot be compared.
+	// Key identifies the HMAC key of the digests without disclosing it. Digests that were computed with
+	// different keys cannot be compared.
 	Key string `json:"key"`
 	// Digests has a digest for each object that provides a value, by "KIND NAME".
 	Digests map[string]string `json:"digests,omitempty"`
@@ -51,22 +53,22 @@ func Fingerprint(pod *v1.Pod, c *v1.Container, get Getter, key KeyFunc) string {
 // Changed returns the objects, as "KIND NAME", from which a container would now get other values than
 // those of its recorded Fingerprint. It returns none if that cannot be determined.
 func Changed(recorded string, pod *v1.Pod, c *v1.Container, get Getter, key KeyFunc) []string {
-	var then fingerprint
-	if err := json.Unmarshal([]byte(recorded), &then); err != nil {
+	var atStart fingerprint
+	if err := json.Unmarshal([]byte(recorded), &atStart); err != nil {
 		return nil
 	}
-	now, err := newFingerprint(pod, c, get, key())
-	if err != nil || now.Key != then.Key {
+	current, err := newFingerprint(pod, c, get, key())
+	if err != nil || current.Key != atStart.Key {
 		return nil
 	}
 	var changed []string
-	for object, digest := range then.Digests {
-		if now.Digests[object] != digest {
+	for object, digest := range atStart.Digests {
+		if current.Digests[object] != digest {
 			changed = append(changed, object)
 		}
 	}
-	for object := range now.Digests {
-		if _, known := then.Digests[object]; !known {
+	for object := range current.Digests {
+		if _, known := atStart.Digests[object]; !known {
 			changed = append(changed, object)
 		}
 	}
@@ -74,6 +76,8 @@ func Changed(recorded string, pod *v1.Pod, c *v1.Container, get Getter, key KeyF
 	return changed
 }
 
+// readsOnce reports whether a container reads a ConfigMap or Secret only at its start: through its
+// environment or a subPath mount.
 func readsOnce(pod *v1.Pod, c *v1.Container) bool {
 	if len(envReferences(pod, c)) > 0 {
 		return true

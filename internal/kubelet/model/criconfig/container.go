@@ -117,7 +117,8 @@ func containerAnnotations(pod *v1.Pod, c *v1.Container, attempt int32) map[strin
 		out[runtimelabels.MemoryRequest] = strconv.FormatInt(c.Resources.Requests.Memory().Value(), 10)
 	}
 	if c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
-		// The hook must run even if the pod is removed while the kubelet is down. It may name a port.
+		// The hook must run even if the pod is removed while the kubelet is down. The hook may refer to a
+		// port by name, so the ports are stored too.
 		out[runtimelabels.PreStopHandler] = encode(c.Lifecycle.PreStop)
 		if len(c.Ports) > 0 {
 			out[runtimelabels.ContainerPorts] = encode(c.Ports)

@@ -20,8 +20,8 @@ import (
 // A Credential authenticates one attempt to pull an image.
 type Credential struct {
 	Auth *runtimeapi.AuthConfig
-	// Secret or Account identifies the credential's origin, unless it is available to every pod on
-	// the node. A pod with the same origin may use the images pulled with it.
+	// Secret or Account identifies the credential's origin. Both are nil for a credential that is available
+	// to every pod on the node. A pod that has the same origin may use the images pulled with the credential.
 	Secret  *kubeletconfig.ImagePullSecret
 	Account *kubeletconfig.ImagePullServiceAccount
 }
@@ -155,9 +155,9 @@ func (a registryAuth) hash(auth *runtimeapi.AuthConfig) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// strip removes the URL parts from a registry key: the scheme, and the API version used by old
+// trimURLParts removes the URL parts from a registry key: the scheme, and the API version used by old
 // registries.
-func strip(key string) string {
+func trimURLParts(key string) string {
 	key = strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://")
 	key = strings.TrimSuffix(key, "/")
 	if host, rest, _ := strings.Cut(key, "/"); rest == "v1" || rest == "v2" {
@@ -166,10 +166,11 @@ func strip(key string) string {
 	return key
 }
 
-// matches reports whether a registry key applies to an image. The host is matched label by label
+// matches reports whether a registry key applies to an image. A key names one entry of a registry
+// configuration, such as https://registry.example.com/team. The host is matched label by label
 // with globs. As upstream, the path is a plain prefix, and may follow an API version.
 func matches(key, host, repo string) bool {
-	keyHost, keyPath, _ := strings.Cut(strip(key), "/")
+	keyHost, keyPath, _ := strings.Cut(trimURLParts(key), "/")
 	if slices.Contains(hubKeys, keyHost) {
 		keyHost = hub
 	}
@@ -183,7 +184,7 @@ func matches(key, host, repo string) bool {
 
 // keyScope returns a key without its URL parts, so that a longer result is more specific.
 func keyScope(key string) string {
-	host, keyPath, _ := strings.Cut(strip(key), "/")
+	host, keyPath, _ := strings.Cut(trimURLParts(key), "/")
 	return path.Join(host, trimAPIVersion(keyPath))
 }
 

@@ -82,7 +82,8 @@ func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 	case v1.DNSClusterFirst:
 		if len(n.ClusterDNS) == 0 {
 			// Upstream warns at every pod start here. A standalone node often has no cluster DNS,
-			// so warn only if the pod chose the policy explicitly, by its non-default name.
+			// so warn only if the pod chose the policy explicitly. ClusterFirst may be the API's default, but
+			// ClusterFirstWithHostNet is always the pod's choice.
 			if pod.Spec.DNSPolicy == v1.DNSClusterFirstWithHostNet {
 				warnings = append(warnings, Warning{reason.MissingClusterDNS, fmt.Sprintf("pod: %q. kubelet does not have ClusterDNS IP configured and cannot create Pod using %q policy. Falling back to %q policy.", pod.Namespace+"/"+pod.Name, policy, v1.DNSDefault)})
 			}

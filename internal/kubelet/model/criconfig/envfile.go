@@ -61,7 +61,7 @@ func envFileValue(content, key string) (string, error) {
 		case !strings.HasPrefix(rest, "'"):
 			return "", fmt.Errorf("line %d: the value is not in single quotes", i+1)
 		}
-		value, next, err := quoted(lines, i, rest[1:])
+		value, next, err := parseQuoted(lines, i, rest[1:])
 		if err != nil {
 			return "", err
 		}
@@ -73,9 +73,9 @@ func envFileValue(content, key string) (string, error) {
 	return "", nil
 }
 
-// quoted parses a quoted value that starts with first, the rest of line i after the opening quote.
+// parseQuoted parses a quoted value that starts with first, the rest of line i after the opening quote.
 // It returns the value and the line of the closing quote.
-func quoted(lines []string, i int, first string) (value string, last int, err error) {
+func parseQuoted(lines []string, i int, first string) (value string, last int, err error) {
 	var out strings.Builder
 	rest := first
 	for at := i; ; at++ {

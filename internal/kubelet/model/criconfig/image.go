@@ -50,8 +50,8 @@ func UsesAnyImage(pod *v1.Pod, refs []string) bool {
 }
 
 // localRegistry is the registry host in the names of the images bundled with a node. No such
-// registry exists, so the policy Always, the API's default for the tag latest, means IfNotPresent
-// for these images.
+// registry exists, so the pull policy Always means IfNotPresent for these images. Always is the API's
+// default for the tag latest.
 const localRegistry = "holdfast.local"
 
 // IsLocal reports whether an image is bundled with the node.

@@ -82,7 +82,7 @@ func VolumeMount(pod *v1.Pod, m *v1.VolumeMount, hostPath string, recursive bool
 	if i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == m.Name }); i >= 0 {
 		v := &pod.Spec.Volumes[i]
 		out.Readonly = out.Readonly || readOnly(v)
-		// Volumes private to the pod get its SELinux label. The volume manager decides on the others.
+		// Volumes private to the pod get its SELinux label. The volume manager decides for other volumes.
 		out.SelinuxRelabel = kubeletWritten(v) || v.EmptyDir != nil
 	}
 	return out

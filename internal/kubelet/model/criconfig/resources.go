@@ -124,18 +124,21 @@ func (n *Node) oomScore(pod *v1.Pod, c *v1.Container) int64 {
 		return oomBestEffort - 1
 	}
 	spare := spareRequest(pod)
-	score := n.burstable(c.Resources.Requests.Memory().Value() + spare)
+	score := n.burstableScore(c.Resources.Requests.Memory().Value() + spare)
 	if IsSidecar(c) && slices.ContainsFunc(pod.Spec.InitContainers, func(i v1.Container) bool { return i.Name == c.Name }) {
 		// A sidecar is not killed before the containers that it serves.
-		least := slices.MinFunc(pod.Spec.Containers, func(a, b v1.Container) int {
+		smallest := slices.MinFunc(pod.Spec.Containers, func(a, b v1.Container) int {
 			return a.Resources.Requests.Memory().Cmp(*b.Resources.Requests.Memory())
 		})
-		score = min(score, n.burstable(least.Resources.Requests.Memory().Value()+spare))
+		score = min(score, n.burstableScore(smallest.Resources.Requests.Memory().Value()+spare))
 	}
+	// A burstable container ranks strictly between guaranteed and best-effort containers.
 	return min(max(score, oomBestEffort+oomGuaranteed), oomBestEffort-1)
 }
 
-func (n *Node) burstable(request int64) int64 {
+// burstableScore returns the OOM score adjustment for a memory request in bytes. The larger the request's
+// share of the host's memory, the lower the score.
+func (n *Node) burstableScore(request int64) int64 {
 	return oomBestEffort - oomBestEffort*request/n.MemoryCapacity
 }
 

@@ -11,9 +11,11 @@ import (
 )
 
 // NeedsServices reports whether a pod's environment depends on Service objects.
-func (n *Node) NeedsServices(pod *v1.Pod) bool { return n.ServiceHost == "" || links(pod) }
+func (n *Node) NeedsServices(pod *v1.Pod) bool {
+	return n.ServiceHost == "" || serviceLinksEnabled(pod)
+}
 
-func links(pod *v1.Pod) bool {
+func serviceLinksEnabled(pod *v1.Pod) bool {
 	return pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks
 }
 
@@ -29,7 +31,7 @@ func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string
 		}
 		if s.Namespace == v1.NamespaceDefault && s.Name == apiServiceName {
 			api = s
-		} else if s.Namespace == pod.Namespace && links(pod) {
+		} else if s.Namespace == pod.Namespace && serviceLinksEnabled(pod) {
 			linked = append(linked, s)
 		}
 	}

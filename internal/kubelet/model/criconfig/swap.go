@@ -16,8 +16,9 @@ import (
 const SwapMax = "memory.swap.max"
 
 // initialResources returns the resources of a new container. Under NoSwap the pod's cgroup already
-// prevents swapping, but a container can read only its own limit. That limit is not part of
-// Resources, so that a running container which lacks it does not count as being resized.
+// prevents swapping, but a container can read only its own limit. The container therefore gets a limit
+// of zero too. [Node.Resources] omits this limit, so that a running container without it does not count
+// as being resized.
 func (n *Node) initialResources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContainerResources {
 	out := n.Resources(pod, c)
 	if n.NoSwap && !n.LimitedSwap {

@@ -12,7 +12,8 @@ import (
 
 // A Layout describes where a running container can write, as far as the runtime reports it.
 type Layout struct {
-	PID   int // of the container's first process; 0 if unknown
+	// PID is the ID of the container's first process, or 0 if it is unknown.
+	PID   int
 	Binds []Bind
 }
 
@@ -77,8 +78,8 @@ func (u *Usage) Volume(m podvolumes.Measurement) podvolumes.Measurement {
 	return m
 }
 
-// deleted sums the files in a place that were already deleted when it was walked. The walk may have counted a
-// file that was deleted later.
+// deleted sums the deleted files of one volume or container, which the Volume and ContainerID of place
+// select. It omits the files that were deleted after the time walked, because the walk may have counted them.
 func (u *Usage) deleted(place DeletedFile, walked time.Time) (sum Amount) {
 	for _, f := range u.Deleted {
 		if f.Volume == place.Volume && f.ContainerID == place.ContainerID && f.Since.Before(walked) {

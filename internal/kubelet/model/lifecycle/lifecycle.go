@@ -9,7 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Kind is the type of a request to a pod worker.
+// A Kind is the type of a request to a pod worker. The source that a request refers to is where the pod
+// comes from: files, a URL or the API.
 type Kind int
 
 // The kinds of requests.

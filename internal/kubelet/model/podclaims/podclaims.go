@@ -20,7 +20,7 @@ type Claim struct {
 	Generated bool
 }
 
-// OfPod returns a pod's claims, each once. It fails if one has not been generated yet.
+// OfPod returns a pod's claims, each once. It fails if a claim has not been generated from its template yet.
 func OfPod(pod *v1.Pod) ([]Claim, error) {
 	var claims []Claim
 	add := func(claim Claim) {

@@ -15,7 +15,7 @@ type Certificate struct {
 
 // Certificates returns the PEM blocks of text as certificates, in order, without headers or
 // surrounding text.
-func Certificates(text string) []byte { return certificates(blocks([]byte(text))) }
+func Certificates(text string) []byte { return encodeCertificates(pemBlocks([]byte(text))) }
 
 // certificate adds the files of a podCertificate source: the key and the chain, bundled or
 // separate.

@@ -14,10 +14,10 @@ import (
 
 // content collects the files of one volume.
 type content struct {
-	files map[string]atomicdir.File
-	group bool   // the pod has an fsGroup, which needs read permission
-	mode  *int32 // the volume's default; nil means 0644
-	user  *int64 // the volume's default
+	files      map[string]atomicdir.File
+	hasFSGroup bool   // the pod has an fsGroup, which needs read permission
+	mode       *int32 // default mode of the files; nil means 0644
+	user       *int64 // default owner of the files; may be nil
 }
 
 // put adds a file. As upstream, a later source of a projected volume overwrites an earlier source's
@@ -30,7 +30,7 @@ func (c *content) put(name string, data []byte, mode *int32, user *int64) {
 	if mode != nil {
 		bits = fs.FileMode(*mode).Perm()
 	}
-	if c.group {
+	if c.hasFSGroup {
 		bits |= 0o440
 	}
 	if user == nil {
@@ -42,7 +42,7 @@ func (c *content) put(name string, data []byte, mode *int32, user *int64) {
 // files returns the files of a content volume.
 func (r resolver) files(ctx context.Context) (map[string]atomicdir.File, error) {
 	c := &content{files: map[string]atomicdir.File{}}
-	c.group = r.pod.Spec.SecurityContext != nil && r.pod.Spec.SecurityContext.FSGroup != nil
+	c.hasFSGroup = r.pod.Spec.SecurityContext != nil && r.pod.Spec.SecurityContext.FSGroup != nil
 	var err error
 	switch v := r.volume; {
 	case v.ConfigMap != nil:
@@ -89,7 +89,7 @@ func (r resolver) projected(ctx context.Context, c *content, sources []v1.Volume
 
 func (r resolver) configMap(ctx context.Context, c *content, name string, items []v1.KeyToPath, opt *bool) error {
 	object, err := r.objects.GetConfigMap(ctx, r.pod.Namespace, name)
-	if optional(opt, err) {
+	if isOptionalAndMissing(opt, err) {
 		return nil
 	}
 	if err != nil {
@@ -105,7 +105,7 @@ func (r resolver) configMap(ctx context.Context, c *content, name string, items 
 
 func (r resolver) secret(ctx context.Context, c *content, name string, items []v1.KeyToPath, opt *bool) error {
 	object, err := r.objects.GetSecret(ctx, r.pod.Namespace, name)
-	if optional(opt, err) {
+	if isOptionalAndMissing(opt, err) {
 		return nil
 	}
 	if err != nil {

@@ -26,7 +26,7 @@ type CSIAttributes struct {
 
 	StageSecret, PublishSecret, ExpandSecret *v1.SecretReference // optional
 
-	ServiceAccount string // the pod's
+	ServiceAccount string // name of the pod's service account
 }
 
 // CSIUniqueName returns the name of a CSI volume in Node.status.
@@ -35,7 +35,7 @@ func CSIUniqueName(driver, handle string) v1.UniqueVolumeName {
 }
 
 // AccessMode returns the access mode to request from the driver: as upstream, the
-// PersistentVolume's first.
+// PersistentVolume's first access mode.
 func (a *CSIAttributes) AccessMode() v1.PersistentVolumeAccessMode {
 	if len(a.AccessModes) == 0 {
 		return v1.ReadWriteOnce

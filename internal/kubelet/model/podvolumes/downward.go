@@ -38,17 +38,17 @@ func (r resolver) downward(c *content, items []v1.DownwardAPIVolumeFile) error {
 // upstream, an unset CPU, memory or ephemeral storage limit defaults to the node's allocatable, and
 // an unset request to 0.
 func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.ResourceList) (string, error) {
-	var own *v1.Container
+	var container *v1.Container
 	for c := range containers(pod) {
 		if c.Name == ref.ContainerName {
-			own = c
+			container = c
 		}
 	}
 
-	if own == nil {
+	if container == nil {
 		return "", fmt.Errorf("the pod has no container %q", ref.ContainerName)
 	}
-	which, name, _ := strings.Cut(ref.Resource, ".")
+	section, name, _ := strings.Cut(ref.Resource, ".")
 	resourceName := v1.ResourceName(name)
 	hugePages := strings.HasPrefix(name, v1.ResourceHugePagesPrefix)
 	switch resourceName {
@@ -60,16 +60,16 @@ func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.Re
 	}
 
 	var value resource.Quantity
-	switch which {
+	switch section {
 	case "limits":
-		limit, ok := own.Resources.Limits[resourceName]
+		limit, ok := container.Resources.Limits[resourceName]
 		unset := !ok || limit.IsZero()
 		if unset && !hugePages {
 			limit = allocatable[resourceName]
 		}
 		value = limit
 	case "requests":
-		value = own.Resources.Requests[resourceName]
+		value = container.Resources.Requests[resourceName]
 	default:
 		return "", fmt.Errorf("unsupported container resource %q", ref.Resource)
 	}

@@ -54,6 +54,7 @@ func hugePageSize(pod *v1.Pod, medium v1.StorageMedium) (int64, error) {
 	case len(requested) > 1:
 		return 0, fmt.Errorf("emptyDir.medium %s: the pod requests huge pages of several sizes: name one in the medium, such as HugePages-2Mi", medium)
 	}
+	// The pod requests exactly one size.
 	for size := range requested {
 		want = size
 	}

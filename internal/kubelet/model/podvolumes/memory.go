@@ -21,7 +21,7 @@ func memorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.Res
 			size = limit
 		}
 	}
-	if limited(pod) {
+	if hasMemoryLimit(pod) {
 		limits := resource.PodLimits(pod, resource.PodResourcesOptions{})
 		lowerTo(limits.Memory().Value())
 	}
@@ -31,8 +31,8 @@ func memorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.Res
 	return size
 }
 
-// limited reports whether the pod as a whole has a memory limit.
-func limited(pod *v1.Pod) bool {
+// hasMemoryLimit reports whether the pod as a whole has a memory limit.
+func hasMemoryLimit(pod *v1.Pod) bool {
 	if resource.IsPodLevelResourcesSet(pod) {
 		if _, ok := pod.Spec.Resources.Limits[v1.ResourceMemory]; ok {
 			return true

@@ -46,8 +46,8 @@ func (k Kind) UsableOffline() bool { return k.HasContent() || k == Local || k ==
 // its content may change.
 func (k Kind) RequiresRemount() bool { return k.HasContent() || k == CSI }
 
-// InMemory reports whether such a volume's content is stored in memory instead of on the disk. Only ConfigMaps
-// are known not to be secret.
+// InMemory reports whether such a volume's content is stored in memory instead of on the disk, because
+// the content may be secret. Only ConfigMaps are known not to be secret.
 func (k Kind) InMemory() bool { return k.HasContent() && k != ConfigMap }
 
 // An ID identifies a volume within a pod's directory.
@@ -59,10 +59,12 @@ type ID struct {
 	Block bool
 }
 
-// A Volume is a resolved pod volume: everything a plugin needs to set it up.
+// A Volume is a resolved pod volume: everything a plugin needs to set it up. A field whose comment
+// begins with kinds, such as "EmptyDir:", is set only for those kinds. For the content kinds, see
+// [Kind.HasContent].
 type Volume struct {
 	ID
-	Name   string // in the pod's spec
+	Name   string // the volume's name in the pod's spec
 	Pod    types.NamespacedName
 	PodUID types.UID
 
@@ -156,16 +158,16 @@ type Found struct {
 	ID
 	PodUID   types.UID
 	Path     string
-	Name     string              // in the pod's spec; empty if unknown
+	Name     string              // the volume's name in the pod's spec; empty if unknown
 	Complete bool                // usable as is, even if its API objects are unavailable
 	PV       string              // name of the PersistentVolume, if any
 	InUse    v1.UniqueVolumeName // see Volume.InUse
-	ReadOnly bool                // block volumes only
+	ReadOnly bool                // known only for CSI volumes and local block volumes
 }
 
 // A Device is a block volume as passed to containers.
 type Device struct {
-	Path     string // on the host; may be a symlink
+	Path     string // host path of the device; may be a symlink
 	ReadOnly bool
 }
 
@@ -176,8 +178,13 @@ type SubPath struct {
 	VolumePath string // host path of the volume
 	Path       string // relative to the volume
 	Container  string
-	Index      int    // of the mount in the container's volumeMounts
-	ReadOnly   bool   // a missing path is created only through Source
-	Source     string // with ReadOnly: the PersistentVolume's host path, if it may be written
-	Content    bool   // the kubelet writes the volume's content; a missing path becomes an empty directory
+	// Index is the position of the mount in the container's volumeMounts.
+	Index int
+	// ReadOnly is set if the volume is mounted read-only. A missing Path is then created through Source.
+	ReadOnly bool
+	// Source is the host path of the PersistentVolume, if only the pod's request makes the volume read-only
+	// (see [Volume.ReadOnlyByPod]). Otherwise it is empty.
+	Source string
+	// Content is set if the kubelet writes the volume's content. A missing Path then becomes an empty directory.
+	Content bool
 }

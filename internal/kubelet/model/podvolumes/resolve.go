@@ -43,8 +43,9 @@ type Host struct {
 	// Attaches reports whether a CSI driver's volumes must be attached to the node. It must not
 	// block. If nil, all drivers require attachment.
 	Attaches func(driver string) bool
-	// Confine, if not nil, returns the path that a pod gets in place of a path of the host, and whether
-	// it may only read that. ownData indicates that the pod expects its own data there.
+	// Confine, if not nil, prevents pods from writing to the host. It returns the path that a pod gets in
+	// place of a host path, and whether the pod may only read the returned path. ownData is set if the pod
+	// expects its own data at the host path: in a PersistentVolume, or a hostPath of type DirectoryOrCreate.
 	Confine func(path string, ownData bool) (_ string, readOnly bool)
 }
 
@@ -102,6 +103,7 @@ type resolver struct {
 	host    Host
 }
 
+// waiting returns a [WaitingError] for the named object, with the cause err.
 func (r resolver) waiting(kind RefKind, name string, err error) error {
 	ref := Ref{kind, r.pod.Namespace, name}
 	if kind == RefPersistentVolume || kind == RefTrustBundle {
@@ -128,7 +130,7 @@ func (r resolver) hugePages(out Volume) (Volume, error) {
 
 // hostPath resolves a hostPath volume. As upstream, fsGroup does not apply.
 func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume, error) {
-	if err := r.absolute("hostPath.path", source.Path); err != nil {
+	if err := r.checkAbsolute("hostPath.path", source.Path); err != nil {
 		return Volume{}, err
 	}
 	out.Kind = HostPath
@@ -140,7 +142,7 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	return r.confine(out), nil
 }
 
-// confine prevents a pod from writing to the host, if the node demands that.
+// confine prevents a pod from writing to the host, if [Host.Confine] is set.
 func (r resolver) confine(out Volume) Volume {
 	if r.host.Confine == nil {
 		return out
@@ -152,8 +154,8 @@ func (r resolver) confine(out Volume) Volume {
 	return out
 }
 
-// absolute rejects a relative path, whose meaning would depend on the kubelet's working directory.
-func (r resolver) absolute(field, path string) error {
+// checkAbsolute rejects a relative path, whose meaning would depend on the kubelet's working directory.
+func (r resolver) checkAbsolute(field, path string) error {
 	if filepath.IsAbs(path) {
 		return nil
 	}
@@ -234,7 +236,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		out.MountOptions = pv.Spec.MountOptions
 		return r.nfs(out, pv.Spec.NFS), nil
 	}
-	if err := r.absolute("local.path of PersistentVolume "+pv.Name, pv.Spec.Local.Path); err != nil {
+	if err := r.checkAbsolute("local.path of PersistentVolume "+pv.Name, pv.Spec.Local.Path); err != nil {
 		return Volume{}, err
 	}
 
@@ -273,7 +275,7 @@ func isBlock(pv *v1.PersistentVolume) bool {
 
 // growTo returns the size in bytes to which the node must expand a volume, or 0. As upstream, the
 // PersistentVolume must be larger than the claim's status capacity, and the claim must show that
-// node expansion is pending. Older resizers signal that only by a condition.
+// node expansion is pending. Older resizers signal a pending expansion only by a condition.
 func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
 	size := pv.Spec.Capacity.Storage()
 	reported := claim.Status.Capacity.Storage()
@@ -318,13 +320,13 @@ func readOnlyModes(modes []v1.PersistentVolumeAccessMode) bool {
 	return len(modes) == 1 && modes[0] == v1.ReadOnlyMany
 }
 
-// optional reports whether err means that an optional object is missing.
-func optional(flag *bool, err error) bool {
+// isOptionalAndMissing reports whether err means that an optional object is missing.
+func isOptionalAndMissing(flag *bool, err error) bool {
 	return flag != nil && *flag && apierrors.IsNotFound(err)
 }
 
-// checkAffinity returns an error if a volume's node affinity does not match the node's labels. Nil
-// labels are not known yet and match.
+// checkAffinity returns an error if a volume's node affinity does not match the node's labels. If
+// labels is nil, the node's labels are not known yet, and every affinity matches.
 func checkAffinity(affinity *v1.VolumeNodeAffinity, labels map[string]string) error {
 	if labels == nil || affinity == nil || affinity.Required == nil {
 		return nil

@@ -44,7 +44,7 @@ func supportedProjected(source *v1.ProjectedVolumeSource) error {
 		switch {
 		case s.Secret != nil, s.ConfigMap != nil, s.DownwardAPI != nil, s.ServiceAccountToken != nil, s.ClusterTrustBundle != nil, s.PodCertificate != nil:
 		default:
-			return fmt.Errorf("projected.sources[%d].%s: this version cannot project it", i, setField(s))
+			return fmt.Errorf("projected.sources[%d].%s: this version cannot project it", i, unionMember(s))
 		}
 	}
 	return nil
@@ -58,7 +58,7 @@ func SupportedPV(pv *v1.PersistentVolume) error {
 	if pv.Spec.Local != nil || pv.Spec.HostPath != nil || pv.Spec.NFS != nil || pv.Spec.CSI != nil {
 		return nil
 	}
-	return fmt.Errorf("PersistentVolume %s: spec.%s: this version mounts only local, hostPath, nfs and csi", pv.Name, setField(pv.Spec.PersistentVolumeSource))
+	return fmt.Errorf("PersistentVolume %s: spec.%s: this version mounts only local, hostPath, nfs and csi", pv.Name, unionMember(pv.Spec.PersistentVolumeSource))
 }
 
 // NeedsAPIPod returns the field, if any, through which a volume depends on an API object tied to
@@ -81,11 +81,11 @@ func NeedsAPIPod(v *v1.Volume) string {
 func ByRuntime(v *v1.Volume) bool { return v.Image != nil }
 
 // sourceField returns the JSON name of a volume's source.
-func sourceField(v *v1.Volume) string { return setField(v.VolumeSource) }
+func sourceField(v *v1.Volume) string { return unionMember(v.VolumeSource) }
 
-// setField returns the JSON name of the first non-nil pointer field of a union. Reflection covers
+// unionMember returns the JSON name of the first non-nil pointer field of a union. Reflection covers
 // the sources that later API versions add.
-func setField(union any) string {
+func unionMember(union any) string {
 	value := reflect.ValueOf(union)
 	for i := range value.NumField() {
 		field := value.Field(i)

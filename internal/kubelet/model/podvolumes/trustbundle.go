@@ -29,7 +29,7 @@ func (r resolver) trustBundle(ctx context.Context, c *content, source *v1.Cluste
 	if len(chosen) == 0 && !isOptional {
 		return r.waiting(RefTrustBundle, describeBundles(source), errNoBundle)
 	}
-	r.putPrivately(c, source.Path, anchors(chosen), source.User)
+	r.putPrivately(c, source.Path, trustAnchors(chosen), source.User)
 	return nil
 }
 
@@ -70,19 +70,19 @@ func chooseBundles(all []certificatesv1.ClusterTrustBundle, source *v1.ClusterTr
 	return chosen, nil
 }
 
-// anchors returns the certificates of bundles as PEM, sorted, deduplicated and without headers or
+// trustAnchors returns the certificates of bundles as PEM, sorted, deduplicated and without headers or
 // comments, so that the file changes only when the set of certificates does.
-func anchors(bundles []certificatesv1.ClusterTrustBundle) []byte {
+func trustAnchors(bundles []certificatesv1.ClusterTrustBundle) []byte {
 	var all [][]byte
 	for i := range bundles {
-		all = append(all, blocks([]byte(bundles[i].Spec.TrustBundle))...)
+		all = append(all, pemBlocks([]byte(bundles[i].Spec.TrustBundle))...)
 	}
 	slices.SortFunc(all, bytes.Compare)
-	return certificates(slices.CompactFunc(all, bytes.Equal))
+	return encodeCertificates(slices.CompactFunc(all, bytes.Equal))
 }
 
-// blocks returns the contents of the PEM blocks in text.
-func blocks(text []byte) [][]byte {
+// pemBlocks returns the contents of the PEM blocks in text.
+func pemBlocks(text []byte) [][]byte {
 	var all [][]byte
 	for {
 		block, rest := pem.Decode(text)
@@ -94,8 +94,8 @@ func blocks(text []byte) [][]byte {
 	}
 }
 
-// certificates encodes DER certificates as PEM, in order.
-func certificates(all [][]byte) []byte {
+// encodeCertificates encodes DER certificates as PEM, in order.
+func encodeCertificates(all [][]byte) []byte {
 	out := []byte{} // not nil: no certificates yield an empty file
 	for _, one := range all {
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: one})...)
@@ -103,14 +103,16 @@ func certificates(all [][]byte) []byte {
 	return out
 }
 
-// putPrivately adds a file that only its owner can read, if the owner is known: the explicit user,
-// or the user that all containers run as. Upstream does the same.
+// putPrivately adds a file that only its owner can read, if the owner is known. The owner is the
+// explicit user, or else the user that all containers run as. If the pod has an fsGroup, only the owner
+// and that group can read the file. Upstream does the same.
 func (r resolver) putPrivately(c *content, path string, data []byte, user *int64) {
 	if user == nil && c.user == nil {
 		user = fsUser(r.pod)
 	}
 	var mode *int32
-	if user != nil || c.user != nil || c.group {
+	hasOwner := user != nil || c.user != nil
+	if hasOwner || c.hasFSGroup {
 		private := int32(0o600)
 		mode = &private
 	}

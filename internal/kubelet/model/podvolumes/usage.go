@@ -55,10 +55,10 @@ func (u Usage) Within(limit uint64) Usage {
 
 // A Measurement is the latest known usage of one pod volume.
 type Measurement struct {
-	Name string // in the pod's spec
+	Name string // the volume's name in the pod's spec
 	Usage
 	Time  time.Time // when it was measured
-	Stale bool      // the latest attempt since then failed or hangs
+	Stale bool      // the latest attempt to measure again has failed or hangs
 	// Claim is the name of the volume's claim in the pod's namespace, if any.
 	Claim string
 	// Unenforced is set if the capacity is the size of the claim, which writes can exceed.
@@ -66,5 +66,5 @@ type Measurement struct {
 	// Ephemeral is set if the volume counts toward the pod's ephemeral storage: it stores the pod's
 	// own data on the node's disk.
 	Ephemeral bool
-	Source    string // the source's field name, such as emptyDir or configMap
+	Source    string // field name of the volume's source, such as emptyDir or configMap
 }

@@ -25,9 +25,9 @@ import (
 // prefixed with namespace/ if the namespace differs.
 const Annotation = "holdfast.dev/after"
 
-// after returns a static pod's dependencies in annotation order, as namespace/name with the node
-// suffix.
-func after(pod *v1.Pod) []string {
+// dependencies returns a static pod's dependencies in annotation order, as namespace/name. Each name ends
+// in the node's name, as [staticpod.Name] returns it.
+func dependencies(pod *v1.Pod) []string {
 	if !staticpod.IsStatic(pod) {
 		return nil
 	}
@@ -48,10 +48,10 @@ func after(pod *v1.Pod) []string {
 }
 
 // HasDependencies reports whether a pod depends on any other.
-func HasDependencies(pod *v1.Pod) bool { return len(after(pod)) > 0 }
+func HasDependencies(pod *v1.Pod) bool { return len(dependencies(pod)) > 0 }
 
 // DependsOn reports whether other is a direct dependency of pod.
-func DependsOn(pod, other *v1.Pod) bool { return slices.Contains(after(pod), fullName(other)) }
+func DependsOn(pod, other *v1.Pod) bool { return slices.Contains(dependencies(pod), fullName(other)) }
 
 // A Wait explains why a pod may not start yet.
 type Wait struct {
@@ -62,7 +62,7 @@ type Wait struct {
 // Waits returns why a pod that is not running may not start yet. static contains the static pods by
 // namespace/name, and status returns a pod's current status.
 func Waits(pod *v1.Pod, static map[string]*v1.Pod, status func(types.UID) (v1.PodStatus, bool)) Wait {
-	names := after(pod)
+	names := dependencies(pod)
 	if len(names) == 0 {
 		return Wait{}
 	}
@@ -94,15 +94,15 @@ func Check(pod *v1.Pod, namespace string) string {
 		if entry == "" {
 			continue
 		}
-		in, name, found := strings.Cut(entry, "/")
+		entryNamespace, name, found := strings.Cut(entry, "/")
 		if !found {
-			in = namespace
+			entryNamespace = namespace
 			name = entry
 		}
 		switch {
-		case len(validation.IsDNS1123Label(in)) > 0, len(validation.IsDNS1123Subdomain(name)) > 0:
+		case len(validation.IsDNS1123Label(entryNamespace)) > 0, len(validation.IsDNS1123Subdomain(name)) > 0:
 			return fmt.Sprintf("%q is not a valid pod reference: use name or namespace/name", entry)
-		case in == namespace && name == pod.Name:
+		case entryNamespace == namespace && name == pod.Name:
 			return "the pod would wait for itself"
 		}
 	}
@@ -143,7 +143,7 @@ func findCycle(pod *v1.Pod, static map[string]*v1.Pod) []string {
 	seen := map[string]bool{}
 	var walk func(at *v1.Pod) []string
 	walk = func(at *v1.Pod) []string {
-		for _, name := range after(at) {
+		for _, name := range dependencies(at) {
 			if name == start {
 				return []string{fullName(at), start}
 			}
@@ -176,14 +176,15 @@ type Wave struct {
 	Pods  []*v1.Pod
 }
 
-// Waves is like StopOrder, but class maps priorities to classes, and lower classes stop first.
+// Waves is like StopOrder, but orders the pods by class instead of by priority. A class is a number
+// that the function class assigns to a priority, and lower classes stop first.
 func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 	byName := map[string]*v1.Pod{}
 	for _, p := range pods {
 		byName[fullName(p)] = p
 	}
 	type rank struct {
-		class int // the highest among the pod and its dependents
+		class int // the highest class among the pod and its dependents
 		depth int // the longest path from a dependent
 	}
 	ranks := map[string]rank{}
@@ -191,7 +192,8 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 		ranks[fullName(p)] = rank{class: class(priority(p))}
 	}
 
-	// len(pods) rounds settle every chain. Cycles would never settle and are skipped.
+	// Each round passes every pod's rank on to its dependencies, so len(pods) rounds suffice for the
+	// longest chain. The members of a cycle are skipped, because their depths would grow forever.
 	for range pods {
 		settled := true
 		for _, p := range pods {
@@ -199,7 +201,7 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 			if findCycle(p, byName) != nil {
 				continue
 			}
-			for _, name := range after(p) {
+			for _, name := range dependencies(p) {
 				r, known := ranks[name]
 				if !known {
 					continue

@@ -8,16 +8,17 @@ import (
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 )
 
-// classes maps the built-in priority classes to their values.
-var classes = map[string]int32{
+// builtinClasses maps the built-in priority classes to their values.
+var builtinClasses = map[string]int32{
 	scheduling.SystemNodeCritical:    scheduling.SystemCriticalPriority + 1000,
 	scheduling.SystemClusterCritical: scheduling.SystemCriticalPriority,
 }
 
 // setPriority resolves a built-in priority class to its value. Upstream leaves that to API
-// admission, which static pods bypass, and so stops and evicts such a pod first instead of last.
+// admission, which static pods bypass. Upstream therefore stops and evicts such a pod first instead
+// of last.
 func setPriority(p *corev1.Pod) {
-	if value, ok := classes[p.Spec.PriorityClassName]; ok && p.Spec.Priority == nil {
+	if value, ok := builtinClasses[p.Spec.PriorityClassName]; ok && p.Spec.Priority == nil {
 		p.Spec.Priority = &value
 	}
 }
@@ -25,12 +26,12 @@ func setPriority(p *corev1.Pod) {
 // ApplyPriorityClass sets the priority and preemption policy of a pod returned by New from its
 // priority class, as API admission does, unless the pod sets them. A pod with neither class nor
 // priority gets the global default class, the lowest if there are several. A class that is not in
-// among has no effect.
-func ApplyPriorityClass(p *corev1.Pod, among []*schedulingv1.PriorityClass) {
+// classes has no effect.
+func ApplyPriorityClass(p *corev1.Pod, classes []*schedulingv1.PriorityClass) {
 	if p.Spec.PriorityClassName == "" && p.Spec.Priority == nil {
-		p.Spec.PriorityClassName = defaultClass(among)
+		p.Spec.PriorityClassName = defaultClass(classes)
 	}
-	for _, class := range among {
+	for _, class := range classes {
 		if class.Name != p.Spec.PriorityClassName {
 			continue
 		}
@@ -43,9 +44,9 @@ func ApplyPriorityClass(p *corev1.Pod, among []*schedulingv1.PriorityClass) {
 	}
 }
 
-func defaultClass(among []*schedulingv1.PriorityClass) string {
+func defaultClass(classes []*schedulingv1.PriorityClass) string {
 	var found *schedulingv1.PriorityClass
-	for _, class := range among {
+	for _, class := range classes {
 		if !class.GlobalDefault {
 			continue
 		}
@@ -65,13 +66,13 @@ func IsCritical(pod *corev1.Pod) bool {
 }
 
 // PriorityWarning returns a warning if a pod's priority and priority class do not have the effect
-// that they suggest, or "". among lists the known classes other than the built-in ones. As
+// that they suggest, or "". classes lists the known classes other than the built-in ones. As
 // upstream, the pod runs regardless.
-func PriorityWarning(pod *corev1.Pod, among []*schedulingv1.PriorityClass) string {
+func PriorityWarning(pod *corev1.Pod, classes []*schedulingv1.PriorityClass) string {
 	name := pod.Spec.PriorityClassName
 	priority := pod.Spec.Priority
-	value, known := classes[name]
-	for _, class := range among {
+	value, known := builtinClasses[name]
+	for _, class := range classes {
 		if class.Name == name {
 			value = class.Value
 			known = true

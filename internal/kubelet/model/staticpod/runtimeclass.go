@@ -9,8 +9,8 @@ import (
 )
 
 // ApplyRuntimeClass adds a RuntimeClass's overhead (unless the pod sets one), node selector and
-// tolerations to a static pod. Upstream leaves that to API admission, which static pods bypass, so
-// there the mirror shows an overhead that the pod does not have.
+// tolerations to a static pod. Upstream leaves that to API admission, which static pods bypass. With
+// upstream, the mirror therefore shows an overhead that the pod does not have.
 //
 // The API server rejects a pod whose node selector conflicts with its class. Here the pod gets both
 // requirements, so no node admits it.
@@ -23,7 +23,7 @@ func ApplyRuntimeClass(pod *corev1.Pod, class *nodev1.RuntimeClass) {
 	}
 	for name, value := range class.Scheduling.NodeSelector {
 		if own, ok := pod.Spec.NodeSelector[name]; ok && own != value {
-			require(pod, name, value)
+			requireNodeLabel(pod, name, value)
 			continue
 		}
 		if pod.Spec.NodeSelector == nil {
@@ -38,8 +38,8 @@ func ApplyRuntimeClass(pod *corev1.Pod, class *nodev1.RuntimeClass) {
 	}
 }
 
-// require adds a node label to the pod's required node affinity.
-func require(pod *corev1.Pod, name, value string) {
+// requireNodeLabel adds a node label to the pod's required node affinity.
+func requireNodeLabel(pod *corev1.Pod, name, value string) {
 	if pod.Spec.Affinity == nil {
 		pod.Spec.Affinity = &corev1.Affinity{}
 	}

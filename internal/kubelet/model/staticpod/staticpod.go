@@ -23,7 +23,7 @@ import (
 const (
 	// SourceAnnotation is the source that a pod came from.
 	SourceAnnotation = "kubernetes.io/config.source"
-	// HashAnnotation is a static pod's UID. It distinguishes the current mirror from that of an
+	// HashAnnotation is a static pod's UID. It distinguishes the current mirror from the mirror of an
 	// older version.
 	HashAnnotation = "kubernetes.io/config.hash"
 	// SeenAnnotation is when the node first saw the pod, as [TimeFormat].
@@ -37,7 +37,7 @@ const (
 const RevisionAnnotation = "holdfast.dev/config.revision"
 
 // EmptyKeysAnnotation lists, on a mirror pod, the static pod's labels, annotations and node
-// selectors whose value is empty. The hash ignores those, so editing them restarts no pod.
+// selectors whose value is empty. The hash ignores empty values, so editing them restarts no pod.
 const EmptyKeysAnnotation = "holdfast.dev/config.empty-keys"
 
 // TimeFormat is RFC 3339 with fixed-width nanoseconds, the format of the upstream kubelet's
@@ -94,7 +94,8 @@ func isKubeletAnnotation(annotation string) bool {
 	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation, RevisionAnnotation, EmptyKeysAnnotation}, annotation)
 }
 
-// tolerateAll prevents taint-based eviction, because no controller would recreate the pod.
+// tolerateAll makes a pod tolerate every NoExecute taint. That prevents its eviction, which would be
+// final because no controller would recreate the pod.
 func tolerateAll(p *corev1.Pod) {
 	all := corev1.Toleration{Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute}
 	if !slices.Contains(p.Spec.Tolerations, all) {
@@ -153,7 +154,8 @@ func sameEmptyKeys(mirror, pod *corev1.Pod) bool {
 	if recorded, ok := mirror.Annotations[EmptyKeysAnnotation]; ok {
 		return recorded == strings.Join(want, ",")
 	}
-	have := emptyKeys(mirror) // the pod had none, or 0.2.0 created the mirror
+	// The annotation is missing if the pod had no empty values, or if Holdfast 0.2.0 created the mirror.
+	have := emptyKeys(mirror)
 	return !slices.ContainsFunc(want, func(key string) bool { return !slices.Contains(have, key) })
 }
 

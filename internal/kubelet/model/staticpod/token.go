@@ -47,7 +47,8 @@ func AddToken(pod *corev1.Pod) {
 	}
 }
 
-// mountToken adds the token mount unless the path is taken, and reports whether it did.
+// mountToken adds the token mount unless the container has a mount at that path. It reports whether it
+// added the mount.
 func mountToken(c *corev1.Container, volume string) bool {
 	if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == tokenMountPath }) {
 		return false

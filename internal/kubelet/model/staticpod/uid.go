@@ -18,7 +18,7 @@ import (
 // comments, YAML or JSON), null and empty fields, the status and the kubelet's own annotations.
 // Neither the file's path nor API defaults affect it.
 //
-// It fails if written is not a single JSON object.
+// written is the manifest as JSON. UID fails if written is not a single JSON object.
 func UID(written []byte, node, source string) (types.UID, error) {
 	dec := json.NewDecoder(bytes.NewReader(written))
 	dec.UseNumber() // hash numbers as written

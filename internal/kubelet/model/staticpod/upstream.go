@@ -17,8 +17,9 @@ import (
 // UpstreamUIDs returns the UIDs that an upstream kubelet of the same minor version may have given
 // the pod of a manifest that sets none. location is the manifest's path or URL.
 //
-// Upstream hashes the defaulted pod in its internal form. There are two results for a pod in the
-// default namespace, because written does not show whether the manifest named it.
+// written is the manifest as JSON. Upstream hashes the defaulted pod in its internal form. There are two
+// results for a pod in the default namespace, because written does not show whether the manifest named
+// that namespace.
 func UpstreamUIDs(written []byte, node, source, location string) ([]types.UID, error) {
 	var external corev1.Pod
 	if err := json.Unmarshal(written, &external); err != nil {
@@ -50,7 +51,7 @@ func UpstreamUIDs(written []byte, node, source, location string) ([]types.UID, e
 }
 
 // Adopt gives a pod returned by New the UID under which an upstream kubelet started it. That
-// kubelet's mirror pod then represents it.
+// kubelet's mirror pod then represents the pod.
 func Adopt(p *corev1.Pod, uid types.UID) {
 	p.UID = uid
 	p.Annotations[HashAnnotation] = string(uid)
