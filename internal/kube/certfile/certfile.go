@@ -33,13 +33,19 @@ type Pair struct{ files files[*tls.Certificate] }
 // with nil when a new pair is loaded, and with the error when loading fails in a new way. Calls are
 // serialized.
 func NewPair(certFile, keyFile string, onReload func(error)) *Pair {
-	return &Pair{files[*tls.Certificate]{names: []string{certFile, keyFile}, ctimeGranularity: ctimeGranularity, onReload: onReload, parse: func(content [][]byte) (*tls.Certificate, error) {
+	parse := func(content [][]byte) (*tls.Certificate, error) {
 		pair, err := tls.X509KeyPair(content[0], content[1])
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", certFile, keyFile, err)
 		}
 		return &pair, nil
-	}}}
+	}
+	return &Pair{files[*tls.Certificate]{
+		names:            []string{certFile, keyFile},
+		ctimeGranularity: ctimeGranularity,
+		parse:            parse,
+		onReload:         onReload,
+	}}
 }
 
 // Certificate returns the latest valid pair, or nil if none was ever loaded. The caller must not
@@ -63,13 +69,20 @@ type Pool struct{ files files[*x509.CertPool] }
 func NewPool(file string, more []byte, onReload func(error)) *Pool {
 	always := x509.NewCertPool()
 	always.AppendCertsFromPEM(more)
-	return &Pool{files[*x509.CertPool]{names: []string{file}, ctimeGranularity: ctimeGranularity, last: always, onReload: onReload, parse: func(content [][]byte) (*x509.CertPool, error) {
+	parse := func(content [][]byte) (*x509.CertPool, error) {
 		pool := always.Clone()
 		if !pool.AppendCertsFromPEM(content[0]) {
 			return nil, fmt.Errorf("CA file %s contains no PEM certificate", file)
 		}
 		return pool, nil
-	}}}
+	}
+	return &Pool{files[*x509.CertPool]{
+		names:            []string{file},
+		ctimeGranularity: ctimeGranularity,
+		parse:            parse,
+		onReload:         onReload,
+		last:             always,
+	}}
 }
 
 // CertPool returns the latest valid set. The caller must not modify it.
@@ -95,7 +108,7 @@ type files[T any] struct {
 	last    T        // the latest valid value
 	content [][]byte // the source of last; nil if there is none
 	err     error
-	stamps  []stamp // as of the last read
+	stamps  []stamp // the stamps of the files at the last read
 }
 
 // A stamp detects changes to a file without reading it. A missing file has the zero stamp.
@@ -103,7 +116,8 @@ type stamp struct {
 	inode   uint64
 	size    int64
 	changed time.Time
-	fresh   bool // so recent that another write may not change the stamp
+	// fresh is set if the last write is so recent that another write may leave the stamp unchanged.
+	fresh bool
 }
 
 func stampOf(name string, ctimeGranularity time.Duration) stamp {
@@ -115,6 +129,7 @@ func stampOf(name string, ctimeGranularity time.Duration) stamp {
 	return stamp{inode: s.Ino, size: s.Size, changed: changed, fresh: time.Since(changed).Abs() < ctimeGranularity}
 }
 
+// get reloads the files if necessary. It returns the latest valid value, and the current error.
 func (f *files[T]) get() (T, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -44,7 +44,7 @@ func (t roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	start := time.Now()
 	resp, err := t.next.RoundTrip(req)
 	t.requests.duration.WithLabelValues(req.Method, req.URL.Host).Observe(time.Since(start).Seconds())
-	code := "<error>" // as upstream
+	code := "<error>" // upstream's label for a request without a response
 	if err == nil {
 		code = strconv.Itoa(resp.StatusCode)
 	}

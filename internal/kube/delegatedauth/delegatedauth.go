@@ -46,9 +46,11 @@ type Config struct {
 // A Reviewer sends reviews to the API server and caches their results. A review that could not be
 // completed is not cached. A Reviewer is safe for concurrent use.
 type Reviewer struct {
-	cfg       Config
+	cfg Config
+	// users caches the valid tokens and rejected the invalid tokens. The caches are separate, so that
+	// invalid tokens cannot evict valid tokens.
 	users     Cache[User]
-	rejected  Cache[error] // separate, so that invalid tokens cannot evict valid tokens
+	rejected  Cache[error]
 	decisions Cache[Decision]
 }
 
@@ -111,7 +113,8 @@ func (r *Reviewer) Authorize(ctx context.Context, user User, attributes Attribut
 		spec.Extra[name] = authorizationv1.ExtraValue(values)
 	}
 
-	key, err := spec.Marshal() // deterministic: it sorts map keys
+	// The encoding can serve as a cache key, because Marshal sorts the keys of maps.
+	key, err := spec.Marshal()
 	if err != nil {
 		return Decision{}, fmt.Errorf("review access: %w", err)
 	}

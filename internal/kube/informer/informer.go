@@ -23,7 +23,7 @@ type Options struct {
 }
 
 // New returns an informer for the objects of client, which have the type of example. clientset is the
-// origin of client, and determines whether lists are streamed.
+// clientset that client comes from. client-go queries it to learn whether lists can be streamed.
 func New[L runtime.Object](clientset any, client listwatch.Client[L], example runtime.Object, opts Options) cache.SharedIndexInformer {
 	client = listwatch.DetectRestore(client)
 	source := &cache.ListWatch{

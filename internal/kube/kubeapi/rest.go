@@ -70,10 +70,10 @@ func New(config *rest.Config) (*Client, error) {
 		Leases:                 resource[coordinationv1.Lease, coordinationv1.LeaseList](coordination, "leases"),
 		PodCertificateRequests: resource[certificatesv1.PodCertificateRequest, certificatesv1.PodCertificateRequestList](certificates, "podcertificaterequests"),
 		ResourceClaims: func(namespace string) ResourceClaims {
-			return unlisted[resourcev1.ResourceClaim](resources, "resourceclaims", namespace)
+			return clientWithoutList[resourcev1.ResourceClaim](resources, "resourceclaims", namespace)
 		},
 		ServiceAccounts: func(namespace string) ServiceAccounts {
-			return accounts{unlisted[corev1.ServiceAccount](core, "serviceaccounts", namespace)}
+			return serviceAccountClient{clientWithoutList[corev1.ServiceAccount](core, "serviceaccounts", namespace)}
 		},
 
 		Nodes:                      resource[corev1.Node, corev1.NodeList](core, "nodes")(""),
@@ -84,9 +84,9 @@ func New(config *rest.Config) (*Client, error) {
 		VolumeAttachments:          resource[storagev1.VolumeAttachment, storagev1.VolumeAttachmentList](storage, "volumeattachments")(""),
 		CertificateSigningRequests: resource[certificatesv1.CertificateSigningRequest, certificatesv1.CertificateSigningRequestList](certificates, "certificatesigningrequests")(""),
 		ClusterTrustBundles:        resource[certificatesv1.ClusterTrustBundle, certificatesv1.ClusterTrustBundleList](certificates, "clustertrustbundles")(""),
-		ResourceSlices:             listed[resourcev1.ResourceSlice, resourcev1.ResourceSliceList](resources, "resourceslices", ""),
-		TokenReviews:               unlisted[authenticationv1.TokenReview](authentication, "tokenreviews", ""),
-		SubjectAccessReviews:       unlisted[authorizationv1.SubjectAccessReview](authorization, "subjectaccessreviews", ""),
+		ResourceSlices:             clientWithList[resourcev1.ResourceSlice, resourcev1.ResourceSliceList](resources, "resourceslices", ""),
+		TokenReviews:               clientWithoutList[authenticationv1.TokenReview](authentication, "tokenreviews", ""),
+		SubjectAccessReviews:       clientWithoutList[authorizationv1.SubjectAccessReview](authorization, "subjectaccessreviews", ""),
 
 		ServerVersion: func(ctx context.Context) (*version.Info, error) { return serverVersion(ctx, core) },
 	}, nil
@@ -129,6 +129,8 @@ func newServer(config rest.Config) (*server, error) {
 	return &server{config: config, http: client}, err
 }
 
+// group returns the REST client of one API group. It records an error in s.err, so that New checks
+// only once.
 func (s *server) group(version schema.GroupVersion) rest.Interface {
 	config := s.config
 	config.GroupVersion = &version
@@ -156,26 +158,32 @@ type (
 	}
 )
 
+// resource returns a function that creates the client of a resource in one namespace. The namespace
+// of a cluster-scoped resource is "".
 func resource[T, L any, PT object[T], PL list[L]](group rest.Interface, name string) func(namespace string) Resource[PT, PL] {
-	return func(namespace string) Resource[PT, PL] { return listed[T, L, PT, PL](group, name, namespace) }
+	return func(namespace string) Resource[PT, PL] { return clientWithList[T, L, PT, PL](group, name, namespace) }
 }
 
-func listed[T, L any, PT object[T], PL list[L]](group rest.Interface, name, namespace string) *gentype.ClientWithList[PT, PL] {
+// clientWithList returns a client for objects of type T, whose list has the type L.
+func clientWithList[T, L any, PT object[T], PL list[L]](group rest.Interface, name, namespace string) *gentype.ClientWithList[PT, PL] {
 	return gentype.NewClientWithList(name, group, runtime.NewParameterCodec(Scheme()), namespace,
 		func() PT { return new(T) }, func() PL { return new(L) }, gentype.PrefersProtobuf[PT]())
 }
 
-func unlisted[T any, PT object[T]](group rest.Interface, name, namespace string) *gentype.Client[PT] {
+// clientWithoutList returns a client for objects of type T that cannot list them.
+func clientWithoutList[T any, PT object[T]](group rest.Interface, name, namespace string) *gentype.Client[PT] {
 	return gentype.NewClient(name, group, runtime.NewParameterCodec(Scheme()), namespace, func() PT { return new(T) }, gentype.PrefersProtobuf[PT]())
 }
 
-type accounts struct {
+// A serviceAccountClient adds the token subresource to the generic client.
+type serviceAccountClient struct {
 	*gentype.Client[*corev1.ServiceAccount]
 }
 
-func (a accounts) CreateToken(ctx context.Context, name string, request *authenticationv1.TokenRequest, opts metav1.CreateOptions) (*authenticationv1.TokenRequest, error) {
+func (a serviceAccountClient) CreateToken(ctx context.Context, name string, request *authenticationv1.TokenRequest, opts metav1.CreateOptions) (*authenticationv1.TokenRequest, error) {
 	issued := new(authenticationv1.TokenRequest)
-	return issued, a.GetClient().Post().UseProtobufAsDefault().
+	err := a.GetClient().Post().UseProtobufAsDefault().
 		Namespace(a.GetNamespace()).Resource("serviceaccounts").Name(name).SubResource("token").
 		VersionedParams(&opts, runtime.NewParameterCodec(Scheme())).Body(request).Do(ctx).Into(issued)
+	return issued, err
 }

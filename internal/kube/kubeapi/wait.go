@@ -19,9 +19,12 @@ type List interface {
 // A Condition describes an object and the state to wait for, such as a certificate request that a
 // signer has completed.
 type Condition[T metav1.Object] struct {
-	What     string // kind and name, for errors
-	Name     string
-	Selector string // a field selector that matches the object, and possibly others
+	// What describes the object in errors, by its kind and name.
+	What string
+	// Name is the name of the object.
+	Name string
+	// Selector is a field selector that matches the object, and possibly other objects.
+	Selector string
 	// Done reports whether the object has reached the state. An error aborts the wait.
 	Done func(T) (bool, error)
 	// Deleted is returned if the object does not exist or is deleted.

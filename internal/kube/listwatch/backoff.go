@@ -27,7 +27,7 @@ func ClusterBackoff(failures int, err error) time.Duration {
 const maxRetryAfter = 5 * time.Minute
 
 // retryAfter returns between one and two times the delay that the server has requested, or zero.
-// An overloaded server names the same delay to all its clients.
+// The jitter spreads the retries, because an overloaded server requests the same delay of all its clients.
 func retryAfter(err error) time.Duration {
 	seconds, ok := apierrors.SuggestsClientDelay(err)
 	if !ok {

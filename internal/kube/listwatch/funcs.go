@@ -12,8 +12,8 @@ type Funcs[T Object] struct {
 	OnPut     func(T)
 	OnDelete  func(T)
 
-	listing bool
-	listed  []T
+	listing bool // set between BeginList and EndList
+	listed  []T  // the objects of the list in progress
 }
 
 // BeginList implements Sink.

@@ -33,9 +33,9 @@ const (
 	// shortWatch is how long a watch without events must last to count as healthy. client-go turns
 	// some broken connections into a watch that closes immediately.
 	shortWatch = time.Second
-	// maxBroken is how many consecutive watches may fail at the same resource version before a
-	// relist. The next event may be undecodable.
-	maxBroken = 3
+	// maxFailedWatches is how many consecutive watches may fail at the same resource version before a
+	// relist. The cause may be an event that cannot be decoded, which only a relist skips.
+	maxFailedWatches = 3
 )
 
 var (
@@ -67,7 +67,8 @@ type Config[T Object] struct {
 	FieldSelector, LabelSelector string
 	// PageSize is the number of objects in one response. Default: all.
 	PageSize int64
-	// Stream tries a streaming list first, which costs the server less memory.
+	// Stream tries a streaming list first: a watch that begins with an event for each existing object.
+	// It costs the server less memory.
 	Stream bool
 	// StaleFirstList lets the server's cache serve the first list. A later list is never older
 	// than what the sink has received.
@@ -86,12 +87,19 @@ type Config[T Object] struct {
 type Loop[T Object] struct {
 	cfg Config[T]
 
-	version string // to resume from; empty forces a list
-	oldest  string // the oldest version that the next list may have; empty means the newest
-	listed  bool   // the sink has received a complete list
-	broken  int    // consecutive watches that failed at version
-
-	interrupted bool // the server may have been down, and restored, since it confirmed version
+	// version is the resource version from which the next watch resumes. If it is empty, the loop
+	// lists first.
+	version string
+	// minListVersion is the oldest resource version that the next list may have. If it is empty, the
+	// list must have the newest version.
+	minListVersion string
+	// hasListed is set once the sink has received a complete list.
+	hasListed bool
+	// failedWatches counts the consecutive watches that have failed at version.
+	failedWatches int
+	// interrupted is set if the server may have been down since it last confirmed version. Its etcd may
+	// have been restored meanwhile.
+	interrupted bool
 }
 
 // New returns a loop, and starts nothing.
@@ -143,9 +151,9 @@ func (l *Loop[T]) Sync(ctx context.Context) error {
 
 	// The server's cache can serve a list that is at least as new as an expired version. A version
 	// that the server does not know, as after a restore of etcd, requires a consistent list.
-	l.oldest = ""
+	l.minListVersion = ""
 	if apierrors.IsResourceExpired(err) {
-		l.oldest = l.version
+		l.minListVersion = l.version
 	}
 
 	l.version = ""
@@ -164,13 +172,15 @@ func (l *Loop[T]) listAndWatch(ctx context.Context) error {
 		if complete || !streamingUnsupported(err) {
 			return err
 		}
+		// Fall back to a plain list. After a streaming list has timed out, none is attempted again.
 		l.cfg.Stream = !errors.Is(err, errListTimeout)
 	}
 
 	if err := l.listPages(ctx, l.cfg.PageSize); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the sink has seen enough
+	// The sink may have canceled ctx, because the list contained all that it needs.
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	return l.watch(ctx)
@@ -192,7 +202,7 @@ func (l *Loop[T]) listPages(ctx context.Context, pageSize int64) error {
 	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: pageSize}
 	options := first
 	options.ResourceVersion = l.listVersion()
-	if l.oldest != "" {
+	if l.minListVersion != "" {
 		options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 	}
 
@@ -218,10 +228,10 @@ func (l *Loop[T]) listPages(ctx context.Context, pageSize int64) error {
 
 // listVersion returns the resource version with which to request a list.
 func (l *Loop[T]) listVersion() string {
-	if l.cfg.StaleFirstList && !l.listed {
-		return "0"
+	if l.cfg.StaleFirstList && !l.hasListed {
+		return "0" // any version, so the server's cache can respond
 	}
-	return l.oldest
+	return l.minListVersion
 }
 
 func (l *Loop[T]) listPage(ctx context.Context, options metav1.ListOptions) (metav1.ListMeta, error) {
@@ -238,11 +248,12 @@ func (l *Loop[T]) listTimeoutError() error {
 	return fmt.Errorf("%w after %v", errListTimeout, l.cfg.ListTimeout)
 }
 
+// endList records that a list is complete at a resource version, and notifies the sink.
 func (l *Loop[T]) endList(version string) {
 	l.version = version
-	l.oldest = ""
-	l.listed = true
-	l.broken = 0
+	l.minListVersion = ""
+	l.hasListed = true
+	l.failedWatches = 0
 	l.interrupted = false
 	l.cfg.Report(nil)
 	l.cfg.Sink.EndList()

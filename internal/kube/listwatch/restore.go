@@ -78,7 +78,9 @@ func DetectRestore[L runtime.Object](client Client[L]) Client[L] {
 type restoreDetector[L runtime.Object] struct {
 	client Client[L]
 
-	interrupted atomic.Bool // the server may have been down, and restored, since the last list or check
+	// interrupted is set if the server may have been down since the last list or check. Its etcd may have
+	// been restored meanwhile.
+	interrupted atomic.Bool
 }
 
 func (d *restoreDetector[L]) List(ctx context.Context, options metav1.ListOptions) (L, error) {
@@ -111,6 +113,7 @@ func (d *restoreDetector[L]) Watch(ctx context.Context, options metav1.ListOptio
 	return w, nil
 }
 
+// check reports a restore as an expired resource version, which makes a reflector list again.
 func (d *restoreDetector[L]) check(ctx context.Context, watched metav1.ListOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, defaultListTimeout)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// watchOptions returns the options of a watch, and the time after which its connection is dead.
+// watchOptions returns the options of a watch, and the time after which its connection counts as dead.
 func (l *Loop[T]) watchOptions() (metav1.ListOptions, time.Duration) {
 	timeout := minWatch + rand.N(minWatch)
 	return metav1.ListOptions{
@@ -38,9 +38,9 @@ func (l *Loop[T]) stream(ctx context.Context, follow func(context.Context, Event
 	defer cancelWatch()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	errSlow := l.listTimeoutError()
-	slow := time.AfterFunc(l.cfg.ListTimeout, func() { cancel(errSlow) })
-	defer slow.Stop()
+	errTimeout := l.listTimeoutError()
+	listTimer := time.AfterFunc(l.cfg.ListTimeout, func() { cancel(errTimeout) })
+	defer listTimer.Stop()
 
 	events, err := l.cfg.Source.Watch(ctx, options)
 	if err != nil {
@@ -57,7 +57,7 @@ func (l *Loop[T]) stream(ctx context.Context, follow func(context.Context, Event
 			l.cfg.Sink.Put(object)
 		}
 		if kind == watch.Bookmark && endsInitialEvents(object) {
-			slow.Stop()
+			listTimer.Stop()
 			l.endList(object.GetResourceVersion())
 			return true, follow(ctx, events)
 		}
@@ -84,7 +84,8 @@ func (l *Loop[T]) watch(ctx context.Context) error {
 	}
 
 	if apierrors.IsForbidden(err) {
-		l.version = "" // a sink may discard what its user may no longer see
+		// The sink may discard the objects that the client is no longer allowed to see, so a list must follow.
+		l.version = ""
 	}
 	if err != nil {
 		return err
@@ -94,6 +95,7 @@ func (l *Loop[T]) watch(ctx context.Context) error {
 		return l.read(ctx, events)
 	}
 
+	// After an outage, a silent watch may mean that etcd was restored; see errServerBehind.
 	err = l.readConfirmed(ctx, events, func() bool {
 		err := l.checkVersion(ctx, options)
 		if err != nil {
@@ -122,11 +124,12 @@ func (l *Loop[T]) read(ctx context.Context, events Events[T]) error {
 	return l.readConfirmed(ctx, events, func() bool { return true })
 }
 
-// readConfirmed is read for a watch whose silence proves nothing. If no event arrives at first, it
-// calls confirm on another goroutine, which must end ctx if it returns false.
+// readConfirmed delivers a watch's events until it ends. If no event arrives within shortWatch, it
+// calls confirm on another goroutine to learn whether the silent watch is healthy. confirm must cancel
+// ctx if it returns false.
 func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm func() bool) error {
 	reported := make(chan struct{})
-	long := time.AfterFunc(shortWatch, func() {
+	silenceTimer := time.AfterFunc(shortWatch, func() {
 		defer close(reported)
 		if confirm() {
 			l.interrupted = false // the loop's goroutine waits for reported before it continues
@@ -135,7 +138,7 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 	})
 	// lasted reports whether the watch has outlasted shortWatch. Afterwards the timer is idle.
 	lasted := sync.OnceValue(func() bool {
-		if long.Stop() {
+		if silenceTimer.Stop() {
 			return false
 		}
 		<-reported
@@ -161,7 +164,7 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 		}
 		healthy = true
 		l.version = object.GetResourceVersion()
-		l.broken = 0
+		l.failedWatches = 0
 		l.interrupted = false
 		l.cfg.Report(nil)
 		switch kind {
@@ -176,10 +179,10 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 
 // watchFailed counts a failed watch, and forces a relist if resuming makes no progress.
 func (l *Loop[T]) watchFailed(err error) error {
-	l.broken++
-	if l.broken >= maxBroken {
+	l.failedWatches++
+	if l.failedWatches >= maxFailedWatches {
 		l.version = ""
-		l.broken = 0
+		l.failedWatches = 0
 	}
 	return fmt.Errorf("watch failed: %w", err)
 }

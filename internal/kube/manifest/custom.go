@@ -10,7 +10,7 @@ import (
 func (d Document) Decode(into any) []Problem {
 	root := d.root
 	var problems []Problem
-	if root == nil {
+	if root == nil { // the document was restored or generated
 		root, problems = jsonTree(d.Written)
 	}
 	if len(problems) == 0 {
@@ -26,6 +26,7 @@ func (d Document) Decode(into any) []Problem {
 	}
 	for i := range problems {
 		problems[i].File = d.File
+		// Positions within Written do not correspond to the file.
 		if d.root == nil {
 			problems[i].Line = d.Line
 			problems[i].Column = 0

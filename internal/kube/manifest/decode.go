@@ -26,15 +26,16 @@ const maxProblems = 20
 type decoder struct {
 	parser   *Parser
 	file     string
-	inherit  typeMeta // the type of the enclosing list's items
-	key      Key      // filled in as far as it is known
+	inherit  typeMeta // the default type of the enclosing list's items
+	key      Key      // the object's key, as far as it is known yet
 	problems []Problem
 }
 
 // typeMeta is an object's apiVersion and kind as written.
 type typeMeta struct{ apiVersion, kind string }
 
-// report records a problem at a field path of the document.
+// report records a problem at a field path of the document. suggestion is the probable correct
+// spelling, and hint is the remedy. Either may be empty.
 func (d *decoder) report(line, col int, reason Reason, path, message, suggestion, hint string) {
 	if len(d.problems) >= maxProblems {
 		return
@@ -47,17 +48,18 @@ func (d *decoder) report(line, col int, reason Reason, path, message, suggestion
 }
 
 // list reports whether root is a list of objects, and returns its items and their default type. A
-// `List` holds any kind; a `PodList` and the like hold one.
+// `List` may contain any kind; a `PodList` and the like contain one kind.
 func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) {
 	name := root.str("kind")
-	single, isList := strings.CutSuffix(name, "List")
-	_, known := d.parser.exact(root.str("apiVersion"), single)
+	itemKind, isList := strings.CutSuffix(name, "List")
+	_, known := d.parser.findExact(root.str("apiVersion"), itemKind)
 	switch {
 	case !isList:
 		return nil, typeMeta{}, false
-	case single == "" && root.str("apiVersion") == "v1":
+	case itemKind == "" && root.str("apiVersion") == "v1":
+		// The items of a List state their own types.
 	case known:
-		inherit = typeMeta{root.str("apiVersion"), single}
+		inherit = typeMeta{root.str("apiVersion"), itemKind}
 	default:
 		return nil, typeMeta{}, false
 	}
@@ -115,7 +117,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 	if isEncrypted {
 		written = d.written(plain, k)
 	}
-	obj, err := typed(k, written)
+	obj, err := decodeWithDefaults(k, written)
 	if err != nil {
 		d.report(root.line, root.col, ReasonWrongType, "", err.Error(), "", "")
 		return Document{}, false
@@ -174,10 +176,10 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		return Kind{}, false
 	}
 
-	k, f := d.parser.resolve(apiVersion, name)
-	if f != nil {
-		line, col := root.locate(f.Field)
-		d.report(line, col, f.Reason, f.Field, f.Message, "", f.Hint)
+	k, problem := d.parser.resolve(apiVersion, name)
+	if problem != nil {
+		line, col := root.locate(problem.Field)
+		d.report(line, col, problem.Reason, problem.Field, problem.Message, "", problem.Hint)
 		return Kind{}, false
 	}
 	d.key.Group = k.GVK.Group
@@ -190,8 +192,8 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 
 	prefix := meta.str("generateName")
 	needsGeneratedName := d.key.Name == "" && prefix != ""
-	if needsGeneratedName && d.parser.name != nil {
-		d.key.Name = d.parser.name(prefix)
+	if needsGeneratedName && d.parser.generateName != nil {
+		d.key.Name = d.parser.generateName(prefix)
 	}
 	if d.key.Name == "" {
 		line, col := root.locate("metadata.name")
@@ -208,7 +210,7 @@ func (d *decoder) guess(root *value, missing string) string {
 			return missing
 		}
 	}
-	if k, ok := d.parser.named(root.str("kind")); ok && missing == "apiVersion" {
+	if k, ok := d.parser.findByName(root.str("kind")); ok && missing == "apiVersion" {
 		return "apiVersion: " + k.GVK.GroupVersion().String()
 	}
 	return ""
@@ -256,13 +258,13 @@ func (d *decoder) written(root *value, k Kind) json.RawMessage {
 	enc := json.NewEncoder(&b) // sorts map keys
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(data); err != nil {
-		panic(err) // the tree holds only JSON values
+		panic(err) // the tree contains only JSON values
 	}
 	return bytes.TrimSpace(b.Bytes())
 }
 
-// typed decodes a document and applies upstream's defaults.
-func typed(k Kind, written []byte) (runtime.Object, error) {
+// decodeWithDefaults decodes a document and applies upstream's defaults.
+func decodeWithDefaults(k Kind, written []byte) (runtime.Object, error) {
 	if k.isCustom() {
 		obj := &unstructured.Unstructured{}
 		err := obj.UnmarshalJSON(written)
@@ -328,7 +330,7 @@ func advise(e *field.Error) (suggestion, hint string) {
 	bad := fmt.Sprint(e.BadValue)
 	switch e.Type {
 	case field.ErrorTypeNotSupported:
-		return Nearest(bad, quoted(e.Detail)), ""
+		return Nearest(bad, quotedSubstrings(e.Detail)), ""
 	case field.ErrorTypeRequired:
 		return "", "add this field"
 	case field.ErrorTypeForbidden:
@@ -340,6 +342,7 @@ func advise(e *field.Error) (suggestion, hint string) {
 		}
 		return "", "remove this field"
 	default:
+		// A file mode that lacks its leading zero, such as 755, was meant as nine bits in octal.
 		mode, err := strconv.ParseUint(bad, 8, 9)
 		isMode := strings.HasSuffix(e.Field, ".defaultMode") || strings.HasSuffix(e.Field, ".mode")
 		if isMode && err == nil {
@@ -349,8 +352,8 @@ func advise(e *field.Error) (suggestion, hint string) {
 	}
 }
 
-// quoted returns the double-quoted substrings of s.
-func quoted(s string) []string {
+// quotedSubstrings returns the double-quoted substrings of s.
+func quotedSubstrings(s string) []string {
 	var found []string
 	parts := strings.Split(s, `"`)
 	for i := 1; i < len(parts); i += 2 {

@@ -58,7 +58,9 @@ func (k Kind) isCustom() bool { return k.Scheme == nil }
 // It allows privileged pods in upstream's validation. That is a process-wide
 // setting, and the first caller to set it wins.
 func New() *Parser {
-	capabilities.Setup(true, 0)
+	const allowPrivileged = true
+	const noBandwidthLimit = 0
+	capabilities.Setup(allowPrivileged, noBandwidthLimit)
 	scheme := runtime.NewScheme()
 	// The groups' install packages would also link the alpha and beta versions.
 	groups := runtime.NewSchemeBuilder(
@@ -73,18 +75,18 @@ func New() *Parser {
 		return Kind{GVK: gv.WithKind(name), Scheme: scheme, Namespaced: namespaced, Validate: validate}
 	}
 	v1 := corev1.SchemeGroupVersion
-	return &Parser{core: []Kind{
+	return &Parser{coreKinds: []Kind{
 		kind(v1, "Pod", true, validatePod),
-		kind(v1, "Namespace", false, checks(validation.ValidateNamespace)),
-		kind(v1, "ConfigMap", true, checks(validation.ValidateConfigMap)),
-		kind(v1, "Secret", true, checks(validation.ValidateSecret)),
-		kind(v1, "ServiceAccount", true, checks(validation.ValidateServiceAccount)),
-		kind(v1, "PersistentVolume", false, checks(validatePersistentVolume)),
-		kind(v1, "PersistentVolumeClaim", true, checks(validateClaim)),
-		kind(storagev1.SchemeGroupVersion, "StorageClass", false, checks(storagevalidation.ValidateStorageClass)),
-		kind(schedulingv1.SchemeGroupVersion, "PriorityClass", false, checks(schedulingvalidation.ValidatePriorityClass)),
-		kind(nodev1.SchemeGroupVersion, "RuntimeClass", false, checks(nodevalidation.ValidateRuntimeClass)),
-		kind(certificatesv1.SchemeGroupVersion, "ClusterTrustBundle", false, checks(validateTrustBundle)),
+		kind(v1, "Namespace", false, asValidator(validation.ValidateNamespace)),
+		kind(v1, "ConfigMap", true, asValidator(validation.ValidateConfigMap)),
+		kind(v1, "Secret", true, asValidator(validation.ValidateSecret)),
+		kind(v1, "ServiceAccount", true, asValidator(validation.ValidateServiceAccount)),
+		kind(v1, "PersistentVolume", false, asValidator(validatePersistentVolume)),
+		kind(v1, "PersistentVolumeClaim", true, asValidator(validateClaim)),
+		kind(storagev1.SchemeGroupVersion, "StorageClass", false, asValidator(storagevalidation.ValidateStorageClass)),
+		kind(schedulingv1.SchemeGroupVersion, "PriorityClass", false, asValidator(schedulingvalidation.ValidatePriorityClass)),
+		kind(nodev1.SchemeGroupVersion, "RuntimeClass", false, asValidator(nodevalidation.ValidateRuntimeClass)),
+		kind(certificatesv1.SchemeGroupVersion, "ClusterTrustBundle", false, asValidator(validateTrustBundle)),
 	}}
 }
 
@@ -92,7 +94,7 @@ func New() *Parser {
 // listed with the preferred version first, and custom resources.
 func (p *Parser) WithAllKinds(kinds []Kind) *Parser {
 	all := *p
-	all.more = kinds
+	all.extraKinds = kinds
 	return &all
 }
 
@@ -101,7 +103,7 @@ func (p *Parser) CoreKinds() *Parser { return p.WithAllKinds(nil) }
 
 // find returns the first kind that matches.
 func (p *Parser) find(match func(gvk schema.GroupVersionKind) bool) (Kind, bool) {
-	for _, kinds := range [][]Kind{p.core, p.more} {
+	for _, kinds := range [][]Kind{p.coreKinds, p.extraKinds} {
 		if i := slices.IndexFunc(kinds, func(k Kind) bool { return match(k.GVK) }); i >= 0 {
 			return kinds[i], true
 		}
@@ -109,18 +111,20 @@ func (p *Parser) find(match func(gvk schema.GroupVersionKind) bool) (Kind, bool)
 	return Kind{}, false
 }
 
-func (p *Parser) exact(apiVersion, name string) (Kind, bool) {
+// findExact returns the kind with this apiVersion and name.
+func (p *Parser) findExact(apiVersion, name string) (Kind, bool) {
 	return p.find(func(gvk schema.GroupVersionKind) bool {
 		return gvk.Kind == name && gvk.GroupVersion().String() == apiVersion
 	})
 }
 
-func (p *Parser) named(name string) (Kind, bool) {
+// findByName returns the preferred version of the kind with this name, in any group.
+func (p *Parser) findByName(name string) (Kind, bool) {
 	return p.find(func(gvk schema.GroupVersionKind) bool { return gvk.Kind == name })
 }
 
-// checks adapts a typed validation function to Kind.Validate.
-func checks[T runtime.Object](f func(T) field.ErrorList) func(runtime.Object) field.ErrorList {
+// asValidator adapts a typed validation function to Kind.Validate.
+func asValidator[T runtime.Object](f func(T) field.ErrorList) func(runtime.Object) field.ErrorList {
 	return func(obj runtime.Object) field.ErrorList { return f(obj.(T)) }
 }
 
@@ -171,15 +175,15 @@ var systemKinds = []schema.GroupKind{
 
 // resolve returns the kind of a document, or the reason why it is unsupported.
 func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
-	if k, ok := p.exact(apiVersion, name); ok {
+	if k, ok := p.findExact(apiVersion, name); ok {
 		return k, nil
 	}
 	gvk := schema.FromAPIVersionAndKind(apiVersion, name)
 	_, builtinGroup := p.find(func(known schema.GroupVersionKind) bool { return known.Group == gvk.Group })
-	other, otherVersion := p.named(name)
+	other, hasOtherVersion := p.findByName(name)
 	problem := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
-	acceptsAllKinds := p.more != nil
-	isCustomGroup := !builtinGroup && strings.Contains(gvk.Group, ".")
+	acceptsAllKinds := p.extraKinds != nil
+	isCustomGroup := !builtinGroup && strings.Contains(gvk.Group, ".") // a CRD's group always has a dot
 	isCustomResource := isCustomGroup && gvk.Version != ""
 	names := p.kindNames()
 
@@ -191,8 +195,8 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 		problem.Message = "a " + name + " is not an API object"
 		problem.Hint = "put it in a directory as kustomization.yaml"
 	case acceptsAllKinds && isCustomResource:
-		return Kind{GVK: gvk}, nil // a CRD's group always has a dot
-	case otherVersion:
+		return Kind{GVK: gvk}, nil
+	case hasOtherVersion:
 		problem.Field = "apiVersion"
 		problem.Hint = withSuggestion(other.GVK.GroupVersion().String(), "")
 		problem.Message = fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name)
@@ -212,7 +216,7 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 
 func (p *Parser) kindNames() []string {
 	var names []string
-	for _, k := range slices.Concat(p.core, p.more) {
+	for _, k := range slices.Concat(p.coreKinds, p.extraKinds) {
 		names = append(names, k.GVK.Kind)
 	}
 	return names

@@ -47,8 +47,8 @@ func (k Key) String() string {
 // A Document is one valid object. Its contents are shared: copy Object or Written before modifying
 // them.
 type Document struct {
-	File string // as passed to Parse
-	Line int    // of the document's first key, starting at 1
+	File string // the name that was passed to Parse
+	Line int    // the line of the document's first key, starting at 1
 	Key  Key
 	GVK  schema.GroupVersionKind
 
@@ -79,15 +79,15 @@ func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 // Problem returns a problem located at a field of the document, such as `spec.volumes[0].secret`.
 // It is for checks that run after parsing.
 func (d Document) Problem(reason Reason, fieldPath, message, hint string) Problem {
-	f := Problem{
+	problem := Problem{
 		File: d.File, Line: d.Line, Reason: reason,
 		Object: d.Key.object(),
 		Field:  fieldPath, Message: message, Hint: hint,
 	}
 	if d.root != nil {
-		f.Line, f.Column = d.root.locate(fieldPath)
+		problem.Line, problem.Column = d.root.locate(fieldPath)
 	}
-	return f
+	return problem
 }
 
 // Duplicate returns the problem of d defining the same object as first.
@@ -96,27 +96,31 @@ func (d Document) Duplicate(first Document) Problem {
 		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, first.File, first.Line), "rename or delete one of the two")
 }
 
-// A Result holds the documents and problems of one file.
+// A Result contains the documents and problems of one file.
 type Result struct {
 	Documents []Document // in file order
 	Problems  []Problem  // in file order
-	// Lists holds the kind (List, PodList) of each list in the file. It distinguishes an empty list
+	// Lists contains the kind (List, PodList) of each list in the file. It distinguishes an empty list
 	// from a file of comments.
 	Lists []string
 }
 
 // A Parser decodes manifest files.
 type Parser struct {
-	core []Kind
-	more []Kind                     // nil unless the parser accepts all kinds
-	name func(prefix string) string // nil if generateName is not allowed
+	// coreKinds are the kinds of [New].
+	coreKinds []Kind
+	// extraKinds are the kinds of [Parser.WithAllKinds]. If it is nil, the parser also rejects custom
+	// resources and encrypted Secrets.
+	extraKinds []Kind
+	// generateName completes metadata.generateName. It is nil if that field is not allowed.
+	generateName func(prefix string) string
 }
 
 // WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
 // it. It is for files that are read only once.
 func (p *Parser) WithNameGenerator(name func(prefix string) string) *Parser {
 	naming := *p
-	naming.name = name
+	naming.generateName = name
 	return &naming
 }
 
@@ -145,17 +149,17 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		return r
 	}
 	for _, chunk := range split(file, data) {
-		var one Result
+		var chunkResult Result
 		root, problems := chunk.tree()
 		switch {
 		case len(problems) > 0:
-			one.Problems = problems
-		case root != nil && !root.isNull(): // more than comments
-			p.read(&one, file, root)
+			chunkResult.Problems = problems
+		case root != nil && !root.isNull(): // the chunk has more than comments
+			p.read(&chunkResult, file, root)
 		}
-		r.Documents = append(r.Documents, one.Documents...)
-		r.Lists = append(r.Lists, one.Lists...)
-		r.addProblems(file, chunk.explain(one.Problems))
+		r.Documents = append(r.Documents, chunkResult.Documents...)
+		r.Lists = append(r.Lists, chunkResult.Lists...)
+		r.addProblems(file, chunk.explain(chunkResult.Problems))
 	}
 	return r
 }
@@ -196,14 +200,14 @@ func (p *Parser) ParseGenerated(file string, data []byte) Result {
 const maxFileProblems = 50
 
 func (r *Result) addProblems(file string, problems []Problem) {
-	for _, f := range problems {
-		f.File = file
+	for _, problem := range problems {
+		problem.File = file
 		switch {
 		case len(r.Problems) < maxFileProblems:
-			r.Problems = append(r.Problems, f)
+			r.Problems = append(r.Problems, problem)
 		case len(r.Problems) == maxFileProblems:
 			r.Problems = append(r.Problems, Problem{
-				File: file, Line: f.Line, Reason: f.Reason,
+				File: file, Line: problem.Line, Reason: problem.Reason,
 				Message: "too many problems", Hint: "fix the ones before this line first",
 			})
 		}
@@ -252,7 +256,7 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	if doc.IsEncrypted() {
 		plain = d.written(withPlaceholders(root), k)
 	}
-	obj, err := typed(k, plain)
+	obj, err := decodeWithDefaults(k, plain)
 	if err != nil {
 		return Document{}, fmt.Errorf("restore %s of %s: %w", doc.Key, file, err)
 	}

@@ -81,7 +81,7 @@ func CheckRunnable(d Document) []Problem {
 
 type runnableChecker struct {
 	doc      Document
-	mounted  map[string]bool // by volume name
+	mounted  map[string]bool // the names of the volumes that a container mounts
 	problems []Problem
 }
 

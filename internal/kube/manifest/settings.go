@@ -72,7 +72,7 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 		s.Written, err = json.Marshal(s.root.generic())
 		if err != nil {
 			d.report(s.root.line, s.root.col, ReasonSyntax, "", err.Error(), "", "")
-		} else if err := decodes[T](s.Written); err != nil {
+		} else if err := checkDecodable[T](s.Written); err != nil {
 			d.report(s.root.line, s.root.col, ReasonWrongType, "", err.Error(), "", "")
 		}
 	}
@@ -83,9 +83,9 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 	return s, d.problems
 }
 
-// decodes returns an error if written, having passed the strict check, still does not decode into
+// checkDecodable returns an error if written, having passed the strict check, still does not decode into
 // T.
-func decodes[T any](written []byte) error {
+func checkDecodable[T any](written []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(written))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(new(T)); err != nil {

@@ -35,7 +35,7 @@ var valueFields = []string{"data", "stringData"}
 
 func isSecret(key Key) bool { return key.Group == "" && key.Kind == "Secret" }
 
-// IsEncrypted reports whether the document is a Secret that SOPS has encrypted. Written then holds the
+// IsEncrypted reports whether the document is a Secret that SOPS has encrypted. Written then has the
 // ciphertext. Object has the Secret's keys, each with a placeholder that changes when its ciphertext does.
 func (d Document) IsEncrypted() bool {
 	if !isSecret(d.Key) || !bytes.Contains(d.Written, []byte(`"`+SOPSField+`"`)) {
@@ -46,7 +46,8 @@ func (d Document) IsEncrypted() bool {
 	return fields[SOPSField] != nil
 }
 
-// hasEncryptedType reports a document that SOPS has encrypted as a whole, which is its default.
+// hasEncryptedType reports whether the apiVersion or kind is ciphertext, and records a problem if so.
+// By default, SOPS encrypts every value of a document.
 func (d *decoder) hasEncryptedType(root *value) bool {
 	for _, field := range []string{"apiVersion", "kind"} {
 		if strings.HasPrefix(root.str(field), CiphertextPrefix) {
@@ -62,14 +63,14 @@ func (d *decoder) reportAt(root *value, path, message, hint string) {
 	d.report(line, col, ReasonInvalid, path, message, "", hint)
 }
 
-// checkEncrypted reports what keeps a node from decrypting a built-in object that has SOPSField. It needs
+// checkEncrypted reports what prevents a node from decrypting a built-in object that has SOPSField. It needs
 // no key.
 func (d *decoder) checkEncrypted(root *value) {
 	switch {
 	case !isSecret(d.key):
 		d.reportAt(root, SOPSField, "only Secrets are decrypted", moveToSecretHint)
 		return
-	case d.parser.more == nil:
+	case d.parser.extraKinds == nil:
 		d.reportAt(root, SOPSField, "this source does not decrypt Secrets", "use the manifest directory or repository of a standalone node")
 		return
 	}
@@ -135,6 +136,7 @@ func withPlaceholders(root *value) *value {
 	return plain
 }
 
+// placeholdersOf returns a copy of the value of data or stringData, with each ciphertext replaced.
 func placeholdersOf(field member) *value {
 	values := *field.value
 	values.fields = slices.Clone(values.fields)
@@ -177,7 +179,7 @@ func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint stri
 	return problems
 }
 
-// checkPlainSecret reports the values of a Secret that has lost its SOPSField.
+// checkPlainSecret reports the encrypted values of a Secret that has lost its SOPSField.
 func checkPlainSecret(d Document) []Problem {
 	return strayCiphertext(d, ciphertext.Match, "encrypt a whole Secret manifest with SOPS, and retain its field sops")
 }

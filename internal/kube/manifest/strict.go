@@ -48,23 +48,23 @@ func (d *decoder) allDuplicates(v *value, path string) {
 // A checker walks a document and its type side by side.
 type checker struct {
 	*decoder
-	root reflect.Type
+	root reflect.Type // the type of the whole document
 }
 
 func (c *checker) wrongType(v *value, path, want, hint string) {
-	is := v.describe()
-	if c.private(path) {
-		is = v.describeKind()
+	got := v.describe()
+	if c.isConfidential(path) {
+		got = v.describeKind()
 	}
-	c.report(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("expected %s, got %s", want, is), "", hint)
+	c.report(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("expected %s, got %s", want, got), "", hint)
 }
 
 // envPath matches a container's environment, one of its items, or an item's value.
 var envPath = regexp.MustCompile(`\.env(\[\d+\](\.value)?)?$`)
 
-// private reports whether the value at path may be a secret. Problems end up in logs and events,
+// isConfidential reports whether the value at path may be a secret. Problems end up in logs and events,
 // which more users can read than Secrets.
-func (c *checker) private(path string) bool {
+func (c *checker) isConfidential(path string) bool {
 	return c.key.Kind == "Secret" || envPath.MatchString(path)
 }
 
@@ -77,6 +77,7 @@ func (d *decoder) duplicates(v *value, path string) {
 	}
 }
 
+// value checks that v, which is at path, can be decoded into the type t.
 func (c *checker) value(v *value, t reflect.Type, path string) {
 	c.duplicates(v, path)
 	t = deref(t)
@@ -84,7 +85,7 @@ func (c *checker) value(v *value, t reflect.Type, path string) {
 	case v.isNull():
 		return // the API treats null as absent
 	case isUnmarshaler(t):
-		c.special(v, t, path)
+		c.unmarshaler(v, t, path)
 		return
 	}
 	switch t.Kind() {
@@ -154,7 +155,7 @@ func (c *checker) list(v *value, t reflect.Type, path string) {
 	}
 	if v.shape != sequence {
 		hint := "begin each item with \"- \""
-		if v.shape == scalar && !c.private(path) {
+		if v.shape == scalar && !c.isConfidential(path) {
 			hint = "write [" + v.text + "], or one item per line, starting with \"- \""
 		}
 		c.wrongType(v, path, "a list", hint)
@@ -174,7 +175,7 @@ func (c *checker) text(v *value, path string) {
 		return
 	}
 	hint := "put it in quotes"
-	if !c.private(path) {
+	if !c.isConfidential(path) {
 		hint += fmt.Sprintf(": %q", v.text)
 	}
 	c.wrongType(v, path, "a string", hint)
@@ -215,6 +216,7 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 	c.wrongType(v, path, "an integer", hint)
 }
 
+// binary checks the value of a []byte field, which JSON encodes as base64.
 func (c *checker) binary(v *value, path string) {
 	s, ok := v.data.(string)
 	if v.shape != scalar || !ok {
@@ -232,8 +234,8 @@ func (c *checker) binary(v *value, path string) {
 	}
 }
 
-// special checks a value whose type implements json.Unmarshaler.
-func (c *checker) special(v *value, t reflect.Type, path string) {
+// unmarshaler checks a value whose type implements json.Unmarshaler.
+func (c *checker) unmarshaler(v *value, t reflect.Type, path string) {
 	data, err := json.Marshal(v.generic())
 	if err == nil {
 		err = json.Unmarshal(data, reflect.New(t).Interface())

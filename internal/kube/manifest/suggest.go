@@ -71,6 +71,7 @@ func distance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return max(len(a), len(b)) // no field name is that long
 	}
+	// Only the last two rows of the distance matrix are needed: prev, and the row before it.
 	before := make([]int, len(b)+1)
 	prev := make([]int, len(b)+1)
 	for j := range prev {
@@ -99,9 +100,9 @@ func distance(a, b string) int {
 	return prev[len(b)]
 }
 
-// foreign maps field names of other tools and kinds to the equivalent path here, relative to the
+// foreignFields maps field names of other tools and kinds to the equivalent path here, relative to the
 // struct in which users usually write them.
-var foreign = map[string]string{
+var foreignFields = map[string]string{
 	"environment": "env", "entrypoint": "command", "cmd": "args",
 	"env_file": "envFrom", "healthcheck": "livenessProbe", "cap_add": "securityContext.capabilities.add",
 	"cap_drop": "securityContext.capabilities.drop", "mem_limit": "resources.limits.memory", "cpus": "resources.limits.cpu",
@@ -118,19 +119,19 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 	if near != "" && distance(strings.ToLower(near), strings.ToLower(m.name)) <= 1 {
 		return near, ""
 	}
-	if word, ok := foreign[strings.ToLower(m.name)]; ok && has(t, word) {
+	if word, ok := foreignFields[strings.ToLower(m.name)]; ok && hasField(t, word) {
 		return "", fmt.Sprintf("here it is %q", word)
 	}
-	if longer := extended(m, t); longer != "" {
+	if longer := longerFieldName(m, t); longer != "" {
 		return longer, ""
 	}
-	if place, ok := c.belongs(m, path, 0); ok {
+	if place, ok := c.findElsewhere(m, path, 0); ok {
 		return "", place
 	}
 	if near != "" {
 		return near, ""
 	}
-	if place, ok := c.belongs(m, path, 1); ok {
+	if place, ok := c.findElsewhere(m, path, 1); ok {
 		return "", place
 	}
 	if len(names) > 12 {
@@ -139,16 +140,16 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 	return "", "remove it, or write one of " + strings.Join(names, ", ")
 }
 
-// has reports whether a struct has the first step of a path.
-func has(t reflect.Type, path string) bool {
+// hasField reports whether a struct has the first step of a path.
+func hasField(t reflect.Type, path string) bool {
 	first, _, _ := strings.Cut(path, ".")
 	_, ok := fieldsOf(t).byName[first]
 	return ok
 }
 
-// extended returns the only field that starts or ends with the key and accepts its value:
+// longerFieldName returns the only field that starts or ends with the key and accepts its value:
 // initialDelaySeconds for initialDelay, secretName for name.
-func extended(m member, t reflect.Type) string {
+func longerFieldName(m member, t reflect.Type) string {
 	if len(m.name) < 4 {
 		return ""
 	}
@@ -167,19 +168,22 @@ func extended(m member, t reflect.Type) string {
 	return found[0]
 }
 
-// belongs searches the object's type for another field that accepts the value and whose name is
-// within the given edit distance.
-func (c *checker) belongs(m member, path string, letters int) (string, bool) {
+// findElsewhere searches the object's type for another field that accepts the value and whose name is
+// within maxDistance edits of the key. It returns a hint that names the field's place.
+func (c *checker) findElsewhere(m member, path string, maxDistance int) (string, bool) {
 	return c.search(path, func(name string) bool {
-		return distance(strings.ToLower(name), strings.ToLower(m.name)) <= letters
+		return distance(strings.ToLower(name), strings.ToLower(m.name)) <= maxDistance
 	}, m)
 }
 
 // A place is the location of a field in a kind's type.
 type place struct {
-	steps    []string // list items as "[]"
-	name     string   // of the field
-	required bool     // every step is a required field
+	// steps is the path of the struct that has the field. The step into a list's item is "[]".
+	steps []string
+	// name is the JSON name of the field.
+	name string
+	// required is set if every step is a required field.
+	required bool
 }
 
 // search returns a hint naming the matching field nearest to path. Fields with required parents win
@@ -200,7 +204,7 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 	best := slices.MinFunc(found, func(a, b place) int {
 		return cmp.Or(
 			cmp.Compare(treeDistance(from, a.steps), treeDistance(from, b.steps)),
-			cmp.Compare(boolOrder(a.required), boolOrder(b.required)),
+			cmp.Compare(trueFirst(a.required), trueFirst(b.required)),
 			cmp.Compare(len(a.steps), len(b.steps)),
 		)
 	})
@@ -216,7 +220,8 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 }
 
 // collect visits every field below a struct. It does not recurse into a type from within itself,
-// and skips fields that users do not write, such as status.
+// and skips fields that users do not write, such as status. steps and required describe the struct, as
+// in a [place]. inside contains the types that enclose the struct.
 func collect(t reflect.Type, steps []string, required bool, inside map[reflect.Type]bool, visit func(place, reflect.Type)) {
 	t = deref(t)
 	for t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8 {
@@ -248,7 +253,7 @@ func collect(t reflect.Type, steps []string, required bool, inside map[reflect.T
 	}
 }
 
-// accepts reports whether a field of type t can hold a value of this shape.
+// accepts reports whether a field of type t can store a value of this shape.
 func accepts(t reflect.Type, v *value) bool {
 	t = deref(t)
 	switch {
@@ -291,7 +296,8 @@ func treeDistance(a, b []string) int {
 
 func isItem(step string) bool { return step == "[]" }
 
-func boolOrder(first bool) int {
+// trueFirst is a sort key that orders true before false.
+func trueFirst(first bool) int {
 	if first {
 		return 0
 	}

@@ -30,12 +30,18 @@ const (
 type value struct {
 	shape     shape
 	line, col int
-	data      any            // scalar: nil, bool, int64, uint64, float64 or string
-	text      string         // scalar: as written
-	fields    []member       // mapping; the first occurrence of each key
-	repeated  []member       // mapping: repeated keys
-	index     map[string]int // mapping: key to position in fields
-	items     []*value       // sequence
+
+	// A scalar has these fields.
+	data any    // nil, bool, int64, uint64, float64 or string
+	text string // the source text
+
+	// A mapping has these fields.
+	fields   []member       // the first occurrence of each key
+	repeated []member       // the later occurrences
+	index    map[string]int // the position of each key in fields
+
+	// A sequence has this field.
+	items []*value
 }
 
 // A member is one key of a mapping.
@@ -190,6 +196,7 @@ func child(path, name string) string {
 	}
 }
 
+// index returns the path of an item of the list at path.
 func index(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
 
 func shorten(s string, limit int) string {

@@ -21,19 +21,21 @@ import (
 type chunk struct {
 	data []byte
 	line int // number of preceding lines in the file
-	json bool
-	yaml bool // with json: fall back to YAML
+	// isJSON is set if the chunk is parsed as JSON.
+	isJSON bool
+	// mayBeYAML is set if the chunk is parsed as YAML after it has failed to parse as JSON.
+	mayBeYAML bool
 }
 
 // split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
 // document.
 func split(file string, data []byte) []chunk {
 	if strings.EqualFold(filepath.Ext(file), ".json") {
-		return []chunk{{data: data, json: true}}
+		return []chunk{{data: data, isJSON: true}}
 	}
 	startsWithBrace := bytes.HasPrefix(bytes.TrimSpace(data), []byte("{"))
 	if startsWithBrace && !hasSeparator(data) {
-		return []chunk{{data: data, json: true, yaml: true}}
+		return []chunk{{data: data, isJSON: true, mayBeYAML: true}}
 	}
 
 	var chunks []chunk
@@ -67,46 +69,46 @@ func isSeparator(line []byte) bool {
 	return len(rest) == 0 || strings.IndexByte(" \t\r\n", rest[0]) >= 0
 }
 
-// tree parses the chunk. It returns a nil tree and no problems if the chunk holds only comments and
+// tree parses the chunk. It returns a nil tree and no problems if the chunk has only comments and
 // directives.
-func (p chunk) tree() (*value, []Problem) {
-	if p.json {
-		v, problems := jsonTree(p.data)
-		if len(problems) == 0 || !p.yaml {
+func (c chunk) tree() (*value, []Problem) {
+	if c.isJSON {
+		v, problems := jsonTree(c.data)
+		if len(problems) == 0 || !c.mayBeYAML {
 			return v, problems
 		}
 		// A brace may also start a YAML flow mapping. JSON is tried first because it may be
 		// indented with tabs.
-		asYAML := chunk{data: p.data, line: p.line}
-		if v, more := asYAML.tree(); len(more) == 0 || !startsAsJSON(p.data) {
-			return v, more
+		asYAML := chunk{data: c.data, line: c.line}
+		if v, yamlProblems := asYAML.tree(); len(yamlProblems) == 0 || !startsAsJSON(c.data) {
+			return v, yamlProblems
 		}
 		return nil, problems
 	}
-	if p.blank() {
+	if c.blank() {
 		return nil, nil
 	}
 
-	dec := yaml.NewDecoder(bytes.NewReader(p.data))
+	dec := yaml.NewDecoder(bytes.NewReader(c.data))
 	var doc yaml.Node
 	err := dec.Decode(&doc)
 	if errors.Is(err, io.EOF) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, []Problem{p.syntax(err)}
+		return nil, []Problem{c.syntaxProblem(err)}
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		if err == nil {
 			err = errors.New("yaml: a second document without a `---` line before it")
 		}
-		return nil, []Problem{p.syntax(err)}
+		return nil, []Problem{c.syntaxProblem(err)}
 	}
 	if len(doc.Content) == 0 {
 		return nil, nil
 	}
 
-	b := yamlBuilder{line: p.line}
+	b := yamlBuilder{line: c.line}
 	v := b.value(doc.Content[0], 0)
 	return v, b.problems
 }
@@ -119,10 +121,10 @@ func startsAsJSON(data []byte) bool {
 	return bytes.HasPrefix(inside, []byte(`"`))
 }
 
-// blank reports whether the chunk holds only white space, comments, directives and document
+// blank reports whether the chunk has only white space, comments, directives and document
 // markers.
-func (p chunk) blank() bool {
-	for line := range bytes.Lines(p.data) {
+func (c chunk) blank() bool {
+	for line := range bytes.Lines(c.data) {
 		line = bytes.TrimSpace(line)
 		if isSeparator(line) || bytes.Equal(line, []byte("...")) {
 			line = bytes.TrimSpace(line[3:])
@@ -147,12 +149,12 @@ func textProblem(err error, line int) Problem {
 
 // explain adds the likely cause to the problems of a chunk that was pasted from a
 // web page. The problems themselves point elsewhere.
-func (p chunk) explain(problems []Problem) []Problem {
+func (c chunk) explain(problems []Problem) []Problem {
 	if len(problems) == 0 {
 		return nil
 	}
-	if err := textfile.CheckPasted(p.data); err != nil {
-		cause := textProblem(err, p.line)
+	if err := textfile.CheckPasted(c.data); err != nil {
+		cause := textProblem(err, c.line)
 		cause.Object = problems[0].Object
 		return append([]Problem{cause}, problems...)
 	}
@@ -164,7 +166,7 @@ var (
 	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)' referenced`)
 )
 
-// syntaxHints holds remedies for the YAML parser's most frequent errors.
+// syntaxHints lists remedies for the YAML parser's most frequent errors.
 var syntaxHints = []struct{ message, hint string }{
 	{"mapping values are not allowed", "a value that contains \": \" needs quotes, or the indentation is wrong"},
 	{"did not find expected key", "check the indentation of this line and of the one before it"},
@@ -175,38 +177,38 @@ var syntaxHints = []struct{ message, hint string }{
 	{"unknown anchor", "an alias (*name) needs its anchor (&name) in the same document; a value that begins with * needs quotes"},
 }
 
-// syntax translates an error of the YAML parser.
-func (p chunk) syntax(err error) Problem {
+// syntaxProblem translates an error of the YAML parser.
+func (c chunk) syntaxProblem(err error) Problem {
 	msg := strings.TrimPrefix(err.Error(), "yaml: ")
-	f := Problem{Line: p.line + 1, Reason: ReasonSyntax}
+	problem := Problem{Line: c.line + 1, Reason: ReasonSyntax}
 	if m := yamlLine.FindStringSubmatch(msg); m != nil {
 		n, _ := strconv.Atoi(m[1])
-		f.Line = p.line + n
+		problem.Line = c.line + n
 		msg = msg[len(m[0]):]
 	}
 	if m := unknownAnchor.FindStringSubmatch(msg); m != nil {
 		// The name may be an unquoted password, so the alias is identified by its line.
-		before, _, _ := bytes.Cut(p.data, []byte("*"+m[1]))
-		f.Line = p.line + 1 + bytes.Count(before, []byte("\n"))
+		before, _, _ := bytes.Cut(c.data, []byte("*"+m[1]))
+		problem.Line = c.line + 1 + bytes.Count(before, []byte("\n"))
 		msg = "unknown anchor"
 	}
-	f.Message = "not valid YAML: " + msg
+	problem.Message = "not valid YAML: " + msg
 	for _, h := range syntaxHints {
 		if strings.Contains(msg, h.message) {
-			f.Hint = h.hint
+			problem.Hint = h.hint
 		}
 	}
-	if n := textfile.TabIndented(p.data); n > 0 {
-		f.Line = p.line + n
-		f.Hint = "indent with spaces, not with a tab"
+	if n := textfile.TabIndented(c.data); n > 0 {
+		problem.Line = c.line + n
+		problem.Hint = "indent with spaces, not with a tab"
 	}
-	return f
+	return problem
 }
 
 // yamlBuilder converts YAML nodes to values. It expands aliases and merge keys, and resolves
 // scalars as kubectl does.
 type yamlBuilder struct {
-	line     int
+	line     int          // number of preceding lines in the file
 	open     []*yaml.Node // anchors whose value is being built
 	inAlias  int          // depth of alias expansion
 	aliased  int          // values built inside aliases
@@ -235,7 +237,7 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 		b.inAlias++
 		c := *b.value(n.Alias, depth+1)
 		b.inAlias--
-		// report problems where the alias is used
+		// Problems are reported where the alias is used, not at its anchor.
 		c.line = v.line
 		c.col = v.col
 		return &c
@@ -340,15 +342,15 @@ func (b *yamlBuilder) scalar(v *value, n *yaml.Node) {
 			b.report(n, "not valid YAML: the value is not a "+tag, "remove the tag")
 			return
 		}
-		v.data = b.exact(n, data)
+		v.data = b.jsonScalar(n, data)
 	default:
-		// The tag may be an unquoted password.
+		// The message omits the tag, which may be an unquoted password.
 		b.report(n, "this tag (!name) is not supported", "write a plain value; one that begins with ! needs quotes")
 	}
 }
 
-// exact converts a decoded scalar to one of the types of value.data.
-func (b *yamlBuilder) exact(n *yaml.Node, data any) any {
+// jsonScalar converts a decoded scalar to one of the types of value.data.
+func (b *yamlBuilder) jsonScalar(n *yaml.Node, data any) any {
 	switch t := data.(type) {
 	case int:
 		return int64(t)

@@ -21,8 +21,10 @@ func WithoutValues(message string) string {
 		if match == nil {
 			return short.String() + rest
 		}
-		short.WriteString(rest[:match[3]])
-		value := rest[match[1]-1:]
+		labelEnd := match[3]       // the end of "Invalid value" or the like
+		valueStart := match[1] - 1 // the opening bracket
+		short.WriteString(rest[:labelEnd])
+		value := rest[valueStart:]
 		decoder := json.NewDecoder(strings.NewReader(value))
 		if decoder.Decode(new(json.RawMessage)) != nil {
 			return short.String() + lastCause(value)

@@ -12,8 +12,8 @@ import (
 )
 
 // CompactType is the media type of the compact form, which a client requests from /metrics/resource
-// with an Accept header. It contains what a metrics server needs of both the text and the Summary, in
-// a thirtieth of their size.
+// with an Accept header. It contains what a metrics server needs of both the text format and the kubelet's
+// Summary API, in a thirtieth of their size.
 //
 // The form is a sequence of records: the node, and then its pods, sorted by namespace and name.
 //
@@ -35,7 +35,8 @@ import (
 const CompactType = "application/vnd.holdfast.resource-metrics.v1"
 
 // AppendCompact is like Append for the compact form. If several pods or containers have one name, it
-// includes only the last to start. It includes only volumes that have a claim. activity is by pod UID.
+// includes only the last to start. It includes only volumes that have a claim. The keys of
+// activity are pod UIDs.
 func AppendCompact(dst []byte, summary *stats.Summary, activity map[string]Activity, failed bool) []byte {
 	summary = cmp.Or(summary, &stats.Summary{})
 	e := encoder{buf: dst}
@@ -97,9 +98,10 @@ func latest[T any](all []T, keyOf func(*T) key) []*T {
 	return slices.CompactFunc(sorted, func(x, y *T) bool { return byName(keyOf(x), keyOf(y)) == 0 })
 }
 
+// An encoder appends the compact form to buf; see CompactType.
 type encoder struct {
 	buf  []byte
-	base int64 // the node's time
+	base int64 // the node's time in Unix milliseconds, to which all other times are relative
 	used int   // the length of buf without trailing absent fields
 }
 
@@ -108,7 +110,7 @@ func (e *encoder) absent() { e.buf = append(e.buf, 0) }
 // number appends a number modulo 2^63, so an overflow looks like a counter reset. The CPU counter of a
 // node with 400 busy cores overflows within a year.
 func (e *encoder) number(n uint64) {
-	e.buf = binary.AppendUvarint(e.buf, n&math.MaxInt64+1)
+	e.buf = binary.AppendUvarint(e.buf, (n&math.MaxInt64)+1)
 	e.used = len(e.buf)
 }
 
@@ -126,7 +128,8 @@ func (e *encoder) time(t time.Time) {
 		return
 	}
 	before := e.base - t.UnixMilli()
-	e.number(uint64(before<<1 ^ before>>63))
+	zigzag := (before << 1) ^ (before >> 63)
+	e.number(uint64(zigzag))
 }
 
 func (e *encoder) string(s string) {
@@ -135,7 +138,7 @@ func (e *encoder) string(s string) {
 	e.used = len(e.buf)
 }
 
-// record prefixes what fields appends with its length.
+// record calls fields to append the content of a record, and inserts the length before that content.
 func (e *encoder) record(fields func()) {
 	start := len(e.buf)
 	fields()
@@ -222,7 +225,7 @@ func (e *encoder) stall(psi *stats.PSIStats) {
 
 // Hundredths converts a percentage to hundredths of a percent, from 0 to 10,000.
 func Hundredths(percent float64) uint16 {
-	if percent > 0 { // and not NaN
+	if percent > 0 { // false for NaN too
 		return uint16(math.Round(100 * min(percent, 100)))
 	}
 	return 0

@@ -60,8 +60,9 @@ type (
 	Filesystem struct{ UsedBytes, CapacityBytes, AvailableBytes, InodesUsed, Inodes, InodesFree int64 }
 )
 
-// DecodeCompact returns the node in a body, and calls each for every pod in order, with a Pod that
-// it reuses. It stops at the first error. maxItems limits the containers, and the volumes, of a pod.
+// DecodeCompact returns the node in a body, and calls each for every pod in order. The same Pod is
+// reused for every call. It stops at the first error. A body is malformed if a pod has more than maxItems
+// containers, or more than maxItems volumes.
 func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, error) {
 	d := decoder{rest: body}
 	after := d.open()
@@ -89,9 +90,10 @@ func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, erro
 	return node, nil
 }
 
+// A decoder reads the compact form; see CompactType. Its methods return no errors, but set malformed.
 type decoder struct {
-	rest      string // of the innermost open record
-	base      int64
+	rest      string // the unread part of the innermost open record
+	base      int64  // the node's time in Unix milliseconds
 	malformed bool
 }
 
@@ -155,6 +157,7 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 	afterPod := d.open()
 	namespace := d.string()
 	name := d.string()
+	// Pods must be sorted by namespace and name. An empty namespace repeats that of the previous pod.
 	if namespace == "" {
 		d.require(p.Namespace != "" && name > p.Name)
 		namespace = p.Namespace

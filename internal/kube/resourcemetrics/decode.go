@@ -31,8 +31,8 @@ func fingerprint(labels []byte) Fingerprint {
 	return Fingerprint{maphash.Bytes(seed, labels), len(labels)}
 }
 
-// begins reports whether text starts with the labels that f identifies.
-func (f Fingerprint) begins(text []byte) bool {
+// isPrefixOf reports whether text starts with the labels that f identifies.
+func (f Fingerprint) isPrefixOf(text []byte) bool {
 	return f.size > 0 && f.size <= len(text) && fingerprint(text[:f.size]) == f
 }
 
@@ -59,8 +59,9 @@ func (d *Decoder) Ignore(series ...Series) {
 	}
 }
 
-// Expect makes Next match the labels of an earlier sample instead of parsing them. It applies until
-// the next Expect.
+// Expect predicts the labels of the following lines, by the fingerprint of an earlier sample. If a line
+// has those labels, Next sets Sample.Expected instead of parsing them. The prediction applies until the
+// next Expect.
 func (d *Decoder) Expect(labels Fingerprint) { d.expected = labels }
 
 // Err describes the first malformed line. Next skips malformed lines.
@@ -103,8 +104,9 @@ func (d *Decoder) Next(s *Sample) bool {
 // sample parses one line. known reports whether it belongs to a known series, and reason is set if
 // it is malformed.
 func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
-	rest, same := cutPrefix(line, families[d.last].name)
-	if !same || len(rest) == 0 || rest[0] != '{' {
+	rest, hasLastName := cutPrefix(line, families[d.last].name)
+	continuesSeries := hasLastName && len(rest) > 0 && rest[0] == '{'
+	if !continuesSeries {
 		end := bytes.IndexAny(line, "{ \t")
 		if end <= 0 {
 			return false, "no value"
@@ -121,7 +123,7 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 	}
 	*s = Sample{Series: d.last}
 	switch {
-	case d.expected.begins(rest):
+	case d.expected.isPrefixOf(rest):
 		s.Labels = d.expected
 		s.Expected = true
 	case len(rest) > 0 && rest[0] == '{':
@@ -155,6 +157,7 @@ func skipBlanks(text []byte) []byte {
 
 func isBlank(c byte) bool { return c == ' ' || c == '\t' }
 
+// number parses a value and an optional timestamp with strconv. reason is set if they are malformed.
 func (s *Sample) number(text []byte) (reason string) {
 	end := 0
 	for end < len(text) && !isBlank(text[end]) {

@@ -10,11 +10,11 @@ import (
 // strconv would take half of the decoder's time. It returns false for input that it cannot round
 // exactly as strconv does.
 func (s *Sample) fastNumber(text []byte) bool {
-	const maxDigits = 18
-	mantissa, whole, text := digits(0, text)
-	var fraction, count int
+	const maxDigits = 18 // always fits in an int64
+	mantissa, wholeDigits, text := digits(0, text)
+	var fractionDigits, count int
 	if rest, ok := cutPrefix(text, "."); ok {
-		mantissa, fraction, text = digits(mantissa, rest)
+		mantissa, fractionDigits, text = digits(mantissa, rest)
 	}
 
 	var exponent, millis int64
@@ -28,13 +28,13 @@ func (s *Sample) fastNumber(text []byte) bool {
 	if rest, ok := cutPrefix(text, " "); ok {
 		millis, count, text = digits(0, rest)
 	}
-	if len(text) > 0 || whole == 0 || max(whole+fraction, count) > maxDigits {
+	if len(text) > 0 || wholeDigits == 0 || max(wholeDigits+fractionDigits, count) > maxDigits {
 		return false
 	}
 
 	// A mantissa below 2^53 and a power of ten up to 1e22 are exact as floats, so their
 	// product and quotient are rounded only once.
-	power := int(exponent) - fraction
+	power := int(exponent) - fractionDigits
 	exact := mantissa < 1<<53
 	switch {
 	case power < 0 && exact:
@@ -61,7 +61,8 @@ func quotient(a, b uint64) float64 {
 	return math.Ldexp(float64(q|min(remainder, 1)), shiftB-shiftA-63)
 }
 
-// digits appends the digits at the start of text to n, which may overflow.
+// digits reads the decimal digits at the start of text as further digits of n. The value may overflow,
+// so the caller must check count.
 func digits(n int64, text []byte) (value int64, count int, rest []byte) {
 	if len(text) >= 8 {
 		if eight, ok := eightDigits(binary.LittleEndian.Uint64(text)); ok {
@@ -78,8 +79,10 @@ func digits(n int64, text []byte) (value int64, count int, rest []byte) {
 // eightDigits converts eight bytes at once, the first in the lowest bits, if all are digits.
 func eightDigits(w uint64) (value int64, ok bool) {
 	const each = 0x0101010101010101
-	w ^= '0' * each
+	w ^= '0' * each // each digit becomes its value
+	// A byte is at most 9 if its upper four bits are clear both before and after adding 6.
 	ok = (w|(w+6*each))&(0xf0*each) == 0
+	// Combine neighbours into numbers of two digits, then four, then eight.
 	w = (w*10 + w>>8) & 0x00ff00ff00ff00ff
 	w = (w*100 + w>>16) & 0x0000ffff0000ffff
 	return int64(uint32(w*10000 + w>>32)), ok

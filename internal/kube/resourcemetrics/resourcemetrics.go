@@ -73,7 +73,7 @@ func (s Series) String() string { return families[s].name }
 // reports a collection error, in which case summary may be nil.
 func Append(dst []byte, summary *stats.Summary, failed bool) []byte {
 	if summary != nil {
-		for s := range ResourceScrapeError {
+		for s := range ResourceScrapeError { // every series before it
 			dst = appendFamily(dst, s, summary)
 		}
 	}
@@ -93,7 +93,7 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 	f := &families[s]
 	start := len(dst)
 	dst = appendHeader(dst, f)
-	head := len(dst)
+	headerEnd := len(dst)
 	switch f.level {
 	case ofNode:
 		if v, ok := nodeValue(s, &summary.Node); ok {
@@ -122,7 +122,7 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 		}
 	}
 
-	if len(dst) == head {
+	if len(dst) == headerEnd {
 		return dst[:start]
 	}
 	return dst
