@@ -23,7 +23,7 @@ const (
 	// visibleTimeout is how long the CRI plugin may take to list an imported image.
 	visibleTimeout = 30 * time.Second
 	// pinLabel exempts an image from garbage collection. A node without a registry could not pull
-	// it again.
+	// the image again.
 	pinLabel = "io.cri-containerd.pinned"
 	pinValue = "pinned"
 )
@@ -70,7 +70,10 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	defer cancel()
 	rewritten, w := io.Pipe()
 	var rewrite sync.WaitGroup
-	rewrite.Go(func() { _ = w.CloseWithError(ociimage.Rewrite(w, archive, images)) }) // always nil
+	rewrite.Go(func() {
+		err := ociimage.Rewrite(w, archive, images)
+		_ = w.CloseWithError(err) // always returns nil
+	})
 	err := h.cfg.ctr(ctx, rewritten, "images", "import", "--label", pinLabel+"="+pinValue, "-")
 	_ = rewritten.Close()
 	rewrite.Wait()
@@ -79,14 +82,14 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	}
 
 	// containerd does not sync the layers that it unpacks here and never verifies them, so a power
-	// loss would leave empty files. Its own option, import --local --sync-fs, records the image
-	// before unpacking it.
+	// loss would leave empty files. Its own option for this, import --local --sync-fs, is no
+	// substitute: it records the image before unpacking it.
 	if err := syncDisk(h.cfg.RootDir); err != nil {
 		return err
 	}
 
-	// Only the names in the archive pin an image, and its digest references do not. So the image can be
-	// collected once those names refer to another image.
+	// The import has also pinned the digest references (REPOSITORY@DIGEST). Only the names in the archive
+	// should pin an image, so that it can be collected once those names refer to another image.
 	for _, img := range images {
 		for _, ref := range img.DigestRefs() {
 			if slices.ContainsFunc(images, func(other ociimage.Named) bool { return other.Ref == ref }) {

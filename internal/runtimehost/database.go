@@ -29,7 +29,7 @@ const snapshotterDir = "io.containerd.snapshotter.v1.overlayfs"
 func (s store) metadataDB() string { return s.path("io.containerd.metadata.v1.bolt", "meta.db") }
 func (s store) snapshotDB() string { return s.path(snapshotterDir, "metadata.db") }
 
-// damagedDir contains the databases that were last set aside. The node warns while it exists.
+// damagedDir contains the databases that the last reset moved away. The node warns while it exists.
 func (s store) damagedDir() string { return s.path("damaged") }
 
 // CheckDatabase checks the databases of the private containerd in a node's root directory. The error
@@ -46,7 +46,8 @@ func (s store) check() (path string, err error) {
 			return path, err
 		}
 	}
-	// containerd would create an empty snapshot database, and then fail to find the layers of every image.
+	// A missing or empty snapshot database counts as damaged if layers exist. containerd would create a new
+	// database, and then fail to find the layers of every image.
 	if info, err := os.Stat(s.snapshotDB()); err != nil || info.Size() == 0 {
 		if layers, _ := names(s.path(snapshotterDir, "snapshots")); len(layers) > 0 {
 			return s.snapshotDB(), fmt.Errorf("%s is %w: it is missing or empty", s.snapshotDB(), boltfile.ErrDamaged)
@@ -55,8 +56,8 @@ func (s store) check() (path string, err error) {
 	return "", nil
 }
 
-// reset sets the databases aside and removes the layers, which are useless without them. The damaged
-// database moves last, so that an interrupted reset is repeated.
+// reset moves both databases to damagedDir and removes the layers, which are useless without them.
+// damaged is the path of the damaged database. It moves last, so that an interrupted reset is repeated.
 func (s store) reset(damaged string) error {
 	if err := filetree.Remove(s.damagedDir()); err != nil {
 		return err

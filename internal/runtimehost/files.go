@@ -27,12 +27,12 @@ func (c Config) configFile() string    { return filepath.Join(c.containerdDir(),
 func (c Config) conflistFile() string {
 	return filepath.Join(c.cniDir(), "net.d", "10-holdfast.conflist")
 }
-func (c Config) certsDir() string    { return filepath.Join(c.containerdDir(), "certs.d") }
-func (c Config) logFile() string     { return filepath.Join(c.RootDir, "logs", "containerd.log") }
-func (c Config) socket() string      { return filepath.Join(c.RunDir, "containerd.sock") }
-func (c Config) stateDir() string    { return filepath.Join(c.RunDir, "containerd") }
-func (c Config) shimSockets() string { return filepath.Join(c.RunDir, "s") }
-func (c Config) runcRoot() string    { return filepath.Join(c.RunDir, "runc") }
+func (c Config) certsDir() string      { return filepath.Join(c.containerdDir(), "certs.d") }
+func (c Config) logFile() string       { return filepath.Join(c.RootDir, "logs", "containerd.log") }
+func (c Config) socket() string        { return filepath.Join(c.RunDir, "containerd.sock") }
+func (c Config) stateDir() string      { return filepath.Join(c.RunDir, "containerd") }
+func (c Config) shimSocketDir() string { return filepath.Join(c.RunDir, "s") }
+func (c Config) runcRoot() string      { return filepath.Join(c.RunDir, "runc") }
 func (c Config) binary(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
 }
@@ -45,7 +45,8 @@ func (c Config) pauseSeccompFile() string {
 // criNamespace is the containerd namespace of pods.
 const criNamespace = "k8s.io"
 
-// bundle returns a task's bundle directory, which exists as long as containerd knows the task.
+// bundle returns the OCI bundle directory of a [task], which exists as long as containerd knows the
+// task. With an empty id, it returns the parent directory of all bundles.
 func (c Config) bundle(namespace, id string) string {
 	return filepath.Join(c.stateDir(), "io.containerd.runtime.v2.task", namespace, id)
 }
@@ -58,8 +59,9 @@ func (c Config) criState(elem ...string) string {
 // network is the CNI network's name.
 func (c Config) network() string { return "holdfast-" + c.InstanceID }
 
-// leases returns the directory in which the IPAM plugin records address allocations, by network.
-func (c Config) leases() string { return filepath.Join(c.RunDir, "leases") }
+// leasesDir returns the directory in which the IPAM plugin records leases, by network. A lease is a file
+// that assigns an IP address to a sandbox.
+func (c Config) leasesDir() string { return filepath.Join(c.RunDir, "leases") }
 
 const bundledShim = "containerd-shim-runc-v2"
 
@@ -93,9 +95,9 @@ func (c Config) checkBinaries() error {
 //go:embed config.toml.tmpl
 var configTemplate string
 
-// render returns containerd's configuration. restrict means that the kernel rejects negative OOM
-// scores.
-func (c Config) render(restrict bool) ([]byte, error) {
+// render returns containerd's configuration. restrictOOMScore is set if the kernel rejects negative
+// OOM scores.
+func (c Config) render(restrictOOMScore bool) ([]byte, error) {
 	// A JSON string is a TOML basic string.
 	quote := func(s string) (string, error) {
 		out, err := json.Marshal(s)
@@ -107,7 +109,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	}
 
 	oomScore := -999 // killing the runtime would free little memory
-	if restrict {
+	if restrictOOMScore {
 		oomScore = 0
 	}
 
@@ -116,7 +118,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"Root":       string(c.store()),
 		"State":      c.stateDir(),
 		"Socket":     c.socket(),
-		"ShimDir":    c.shimSockets(),
+		"ShimDir":    c.shimSocketDir(),
 		"RuncRoot":   c.runcRoot(),
 		"Runc":       c.binary("runc"),
 		"Shim":       c.binary(bundledShim),
@@ -125,7 +127,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"Certs":      c.certsDir(),
 		"PauseImage": PauseImage,
 		"OOMScore":   oomScore,
-		"Restrict":   restrict,
+		"Restrict":   restrictOOMScore,
 		"SELinux":    c.selinux,
 		"Handlers":   c.Handlers,
 
@@ -164,7 +166,7 @@ func (c Config) plugins(mtu int) []object {
 			"ipMasq":      false,
 			"hairpinMode": true,
 			"mtu":         mtu,
-			"ipam":        object{"type": "host-local", "dataDir": c.leases(), "ranges": ranges, "routes": routes},
+			"ipam":        object{"type": "host-local", "dataDir": c.leasesDir(), "ranges": ranges, "routes": routes},
 		},
 		c.portmap(),
 	}
@@ -174,8 +176,8 @@ func (c Config) plugins(mtu int) []object {
 func (c Config) portmap() object {
 	plugin := object{"type": "portmap", "capabilities": object{"portMappings": true}, "backend": "iptables", "snat": true}
 	if c.SubnetIPv6.IsValid() {
-		// The kernel cannot route packets from ::1 to a pod. Refused there, a client of localhost
-		// tries 127.0.0.1.
+		// The kernel cannot route packets from ::1 to a pod, so ::1 is not mapped. A client of localhost
+		// then has its connection to ::1 refused, and tries 127.0.0.1.
 		plugin["conditionsV6"] = []string{"!", "-d", "::1/128"}
 	}
 	return plugin
@@ -207,7 +209,7 @@ func (c Config) write() (hash string, err error) {
 		netDir:                    0o755,
 		filepath.Dir(c.logFile()): 0o750,
 		c.RunDir:                  0o711,
-		c.shimSockets():           0o700,
+		c.shimSocketDir():         0o700,
 	} {
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return "", err
@@ -229,19 +231,21 @@ func (c Config) write() (hash string, err error) {
 		return "", err
 	}
 
-	binary, err := identity(c.binary("containerd"))
+	binaryID, err := fileIdentity(c.binary("containerd"))
 	if err != nil {
 		return "", err
 	}
 
 	// containerd reads the proxy variables only at startup.
-	proxy := strings.Join(registries.ProxyOf(c.Proxy.Environ(os.Environ())), "\x00")
-	return fmt.Sprintf("%x", sha256.Sum256(append(config, binary+proxy...))), nil
+	env := c.Proxy.Environ(os.Environ())
+	proxy := strings.Join(registries.ProxyOf(env), "\x00")
+	sum := sha256.Sum256(append(config, binaryID+proxy...))
+	return fmt.Sprintf("%x", sum), nil
 }
 
-// identity returns a string that changes when the file at path is replaced. Hashing the content
+// fileIdentity returns a string that changes when the file at path is replaced. Hashing the content
 // would add 100 ms to each start.
-func identity(path string) (string, error) {
+func fileIdentity(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return "", err
@@ -255,9 +259,9 @@ func identity(path string) (string, error) {
 
 // logProblems returns the last lines above level info in containerd's log.
 func logProblems(path string) string {
-	const most = 5
+	const maxLines = 5
 	lines := slices.DeleteFunc(strings.Split(logfile.Tail(path), "\n"), func(line string) bool {
 		return strings.Contains(line, " level=info ") || strings.Contains(line, " level=debug ")
 	})
-	return strings.Join(lines[max(0, len(lines)-most):], "\n")
+	return strings.Join(lines[max(0, len(lines)-maxLines):], "\n")
 }

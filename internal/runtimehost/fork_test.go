@@ -35,7 +35,7 @@ func TestFindContainerdIgnoresForkedChild(t *testing.T) {
 	if len(found) != 1 || found[0].PID != cmd.Process.Pid {
 		t.Errorf("got %d processes, want only %d", len(found), cmd.Process.Pid)
 	}
-	if _, err := exists(found, err); err != nil {
+	if _, err := anyFound(found, err); err != nil {
 		t.Error(err)
 	}
 }

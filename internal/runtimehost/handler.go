@@ -44,21 +44,24 @@ func (c Config) defaultHandler() string {
 
 const shimPrefix = "containerd-shim-"
 
-// kind derives the runtime's name and containerd's runtime type from the shim's file name: runsc-v1
-// gives runsc and io.containerd.runsc.v1.
-func (h Handler) kind() (name, dotted string, ok bool) {
-	kind, ok := strings.CutPrefix(filepath.Base(h.Shim), shimPrefix)
-	i := strings.LastIndex(kind, "-")
-	if !ok || i <= 0 || i == len(kind)-1 {
+// parseShimName derives the runtime's name and containerd's runtime type from the shim's file name: for
+// example, containerd-shim-runsc-v1 gives runsc and io.containerd.runsc.v1.
+func (h Handler) parseShimName() (name, runtimeType string, ok bool) {
+	rest, hasPrefix := strings.CutPrefix(filepath.Base(h.Shim), shimPrefix)
+	dash := strings.LastIndex(rest, "-")
+	hasNameAndVersion := dash > 0 && dash < len(rest)-1
+	if !hasPrefix || !hasNameAndVersion {
 		return "", "", false
 	}
-	return kind[:i], "io.containerd." + kind[:i] + "." + kind[i+1:], true
+	name = rest[:dash]
+	version := rest[dash+1:]
+	return name, "io.containerd." + name + "." + version, true
 }
 
 // Type returns containerd's runtime type for the handler's shim.
 func (h Handler) Type() string {
-	_, dotted, _ := h.kind()
-	return dotted
+	_, runtimeType, _ := h.parseShimName()
+	return runtimeType
 }
 
 // check returns all validation errors of a handler.
@@ -85,7 +88,7 @@ func (h Handler) check() error {
 	case h.Default && h.Binary == "":
 		errs = append(errs, errors.New("default: requires binary; select a shim with a RuntimeClass"))
 	case h.Shim != "":
-		if name, _, ok := h.kind(); !ok {
+		if name, _, ok := h.parseShimName(); !ok {
 			errs = append(errs, fmt.Errorf("shim: %q is not named %sNAME-VERSION, which determines the runtime type", h.Shim, shimPrefix))
 		} else if name == "runc" {
 			errs = append(errs, errors.New("shim: the runc shim is bundled; set binary to the OCI runtime that it should run"))

@@ -31,18 +31,18 @@ func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 		}
 		start := time.Now()
 		err := probe(ctx, conn, h.probeTimeout)
-		silent := time.Since(lastResponse).Round(time.Second)
+		silence := time.Since(lastResponse).Round(time.Second)
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
 			if !healthy {
-				h.cfg.Log.Info("the container runtime is responding again", "duration", silent)
+				h.cfg.Log.Info("the container runtime is responding again", "duration", silence)
 				h.cfg.ReportProblem("")
 			}
 			lastResponse = start
 			healthy = true
-		case silent >= h.hungLimit:
+		case silence >= h.hungLimit:
 			return fmt.Errorf("%w since %s, although it is running: %w", errHung, lastResponse.UTC().Format(time.RFC3339), err)
 		case healthy:
 			h.cfg.Log.Warn("the container runtime is not responding", "err", err)
@@ -65,8 +65,8 @@ func probe(ctx context.Context, conn *grpc.ClientConn, timeout time.Duration) er
 	return err
 }
 
-// diskFullHint returns a message suffix that names a full filesystem of containerd's, or "".
-// containerd cannot log that condition itself.
+// diskFullHint returns a message suffix that names a directory of containerd whose filesystem is
+// full, or "". containerd cannot log that condition itself.
 func (c Config) diskFullHint() string {
 	for _, dir := range []string{c.containerdDir(), c.RunDir, filepath.Dir(c.logFile())} {
 		var st unix.Statfs_t

@@ -15,15 +15,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
-// An attachment is libcni's record of a sandbox's network. It exists from the end of CNI ADD to the
-// end of DEL.
+// An attachment is the record of a sandbox's network that libcni, containerd's CNI library, writes to
+// cniCache. It exists from the end of CNI ADD to the end of DEL.
 type attachment struct {
 	NetNS          string
 	CapabilityArgs json.RawMessage
 	Result         json.RawMessage
 }
 
-// readAttachment returns a sandbox with only its ID if the record is missing or being written.
+// readAttachment returns the attachment of a sandbox, and the addresses and host ports in it. If the
+// record is missing or being written, the returned Sandbox has only its ID.
 func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 	var a attachment
 	data, _ := os.ReadFile(c.attachmentFile(id))
@@ -62,9 +63,10 @@ func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 // pending is set if a pod is starting or stopping, so that the check must be repeated.
 func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool, err error) {
 	attachments := map[string]attachment{}
-	// A sandbox's lease precedes its mappings and outlasts them.
+	// The address leases list every sandbox that may have port mappings: a lease is created before the
+	// mappings and removed after them. incomplete are the IDs of the sandboxes that lack rules.
 	incomplete, err := r.net.AuditHostPorts(ctx, func() ([]podnet.Sandbox, error) {
-		ids, err := r.cfg.leased()
+		ids, err := r.cfg.leasedSandboxes()
 		sandboxes := make([]podnet.Sandbox, len(ids))
 		for i, id := range ids {
 			attachments[id], sandboxes[i] = r.cfg.readAttachment(id)
@@ -86,7 +88,8 @@ func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool,
 	var errs []error
 	for _, id := range incomplete {
 		a := attachments[id]
-		// containerd kills a sandbox's processes before it removes the mappings.
+		// A sandbox without a network namespace or without processes may be stopping: containerd kills a
+		// sandbox's processes before it removes the mappings.
 		if _, err := os.Stat(a.NetNS); err != nil || slices.Contains(empty, a.NetNS) {
 			pending = true
 			continue

@@ -32,11 +32,12 @@ const (
 	failedCallMemory = 2 * time.Minute
 )
 
-// A hungShim is a bundled shim that does not respond.
+// A hungShim is a bundled shim that does not respond. A shim is the process through which containerd
+// supervises the containers of one or more pods.
 type hungShim struct {
 	pid   int
-	tasks []task // the tasks that have a process, which may be a zombie
-	since time.Time
+	tasks []task    // the tasks that have a process, which may be a zombie
+	since time.Time // the start of the first scan that found the shim hung
 }
 
 // pods returns the sorted names of the shim's pods, as NAMESPACE/NAME.
@@ -62,8 +63,11 @@ type shimWatcher struct {
 
 	mu struct {
 		sync.Mutex
-		hung  map[int]hungShim     // by PID, as of the last scan
-		calls map[string]time.Time // by task: when a call failed, or zero while a call is in flight
+		// hung is the result of the last scan, by PID.
+		hung map[int]hungShim
+		// calls has the ID of each task for which a CRI call is in flight or has recently failed. The value
+		// is the time of the failure, or zero while the call is in flight.
+		calls map[string]time.Time
 	}
 }
 
@@ -110,7 +114,7 @@ func (w *shimWatcher) intercept(ctx context.Context, method string, req, reply a
 func (w *shimWatcher) run(ctx context.Context, cri runtimeapi.RuntimeServiceClient, period time.Duration) {
 	var replacements sync.WaitGroup
 	defer replacements.Wait()
-	var replacing sync.Map // by PID
+	var replacing sync.Map // the PIDs of the shims that are being replaced
 	var sockets socketReaper
 	if w.draining.Load() {
 		period = min(period, time.Second)
@@ -156,7 +160,7 @@ func (w *shimWatcher) replaceAll(ctx context.Context, cri runtimeapi.RuntimeServ
 // scan pings every shim. It returns the hung shims, and the sockets on which no shim listens.
 func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []string, err error) {
 	began := time.Now()
-	silent, refused, err := pingAll(ctx, w.cfg.shimSockets(), w.hungTimeout)
+	silent, refused, err := pingAll(ctx, w.cfg.shimSocketDir(), w.hungTimeout)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -186,8 +190,9 @@ func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []stri
 	return hung, refused, nil
 }
 
-// blocks reports whether a hung shim is due to be replaced: the kubelet waits for it, or a container
-// has exited and cannot be restarted until the shim reports that.
+// blocks reports whether a hung shim blocks other work, and is therefore due to be replaced. Either the
+// kubelet waits for the shim, or a container has exited and cannot be restarted until the shim reports
+// the exit.
 func (w *shimWatcher) blocks(shim hungShim) bool {
 	if w.draining.Load() {
 		return true
@@ -219,7 +224,8 @@ func (w *shimWatcher) replace(ctx context.Context, cri runtimeapi.RuntimeService
 	defer p.Close()
 	var stops sync.WaitGroup
 	for _, t := range shim.tasks {
-		if !t.sandbox { // the exit of pause would kill a shared PID namespace at once
+		// The sandbox's pause process is spared, because its exit would kill a shared PID namespace at once.
+		if !t.sandbox {
 			stops.Go(func() { t.stop(ctx, cri, shim.pid) })
 		}
 	}
@@ -259,8 +265,8 @@ func (h *Host) ShimProblems() []health.Problem {
 	return problems
 }
 
-// shimsAt returns the bundled shims that listen on the given sockets and have tasks. Other shims need
-// not understand a ping.
+// shimsAt returns the bundled shims that listen on the given sockets and have tasks. Other shims are
+// left out, because they need not understand a ping.
 func (c Config) shimsAt(sockets []string) ([]hungShim, error) {
 	tasks, err := c.tasks()
 	byShim := map[int][]task{}
@@ -276,7 +282,7 @@ func (c Config) shimsAt(sockets []string) ([]hungShim, error) {
 		return filepath.Base(argv[0]) == bundledShim && hasFlag(argv, "-address", c.socket())
 	}
 	for pid, tasks := range byShim {
-		if matches(pid, isOwnShim) {
+		if processMatches(pid, isOwnShim) {
 			shims = append(shims, hungShim{pid: pid, tasks: tasks})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +52,7 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duratio
 			return errNoCRI // permanent: plugins load only at startup
 		}
 		if err == nil {
-			err = unready(resp.GetStatus())
+			err = checkConditions(resp.GetStatus())
 		}
 		if err == nil {
 			return nil
@@ -68,8 +69,8 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duratio
 // underlying filesystem does not support overlayfs.
 var errNoCRI = errors.New("containerd could not load its CRI plugin")
 
-// unready returns an error for each required runtime condition that is false.
-func unready(reported *runtimeapi.RuntimeStatus) error {
+// checkConditions returns an error for each required runtime condition that is false.
+func checkConditions(reported *runtimeapi.RuntimeStatus) error {
 	if len(reported.GetConditions()) == 0 {
 		return errors.New("the runtime reports no conditions")
 	}
@@ -168,12 +169,12 @@ func image(ctx context.Context, client runtimeapi.ImageServiceClient, ref string
 
 // ctr runs containerd's client in the CRI namespace.
 func (c Config) ctr(ctx context.Context, stdin io.Reader, args ...string) error {
-	args = append([]string{"--address", c.socket(), "--namespace", criNamespace}, args...)
-	cmd := exec.CommandContext(ctx, c.binary("ctr"), args...)
+	globalFlags := []string{"--address", c.socket(), "--namespace", criNamespace}
+	cmd := exec.CommandContext(ctx, c.binary("ctr"), slices.Concat(globalFlags, args)...)
 	cmd.Stdin = stdin
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("%s: %w: %s", strings.Join(args[4:], " "), err, withoutDeprecations(string(out)))
+		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, withoutDeprecations(string(out)))
 	}
 	return nil
 }

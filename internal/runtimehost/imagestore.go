@@ -18,7 +18,8 @@ import (
 
 // A StoredImage is one name of an image in the runtime. Its JSON keys are a public interface.
 type StoredImage struct {
-	Name    string   `json:"name"` // with a tag; else with a digest; else empty
+	// Name has a tag, or a digest if the image has no tag. It is empty if the image has neither.
+	Name    string   `json:"name"`
 	ID      string   `json:"id"`
 	Digests []string `json:"digests"` // as REPOSITORY@DIGEST
 	Size    uint64   `json:"size"`    // in bytes, as transferred
@@ -54,7 +55,7 @@ func (h *Host) ListImages(ctx context.Context) ([]StoredImage, error) {
 		digests := append([]string{}, img.GetRepoDigests()...)
 		names := img.GetRepoTags()
 		if len(names) == 0 {
-			names = []string{cmp.Or(digests...)}
+			names = []string{cmp.Or(digests...)} // the first digest, or ""
 		}
 		for _, name := range names {
 			all = append(all, StoredImage{Name: name, ID: img.GetId(), Digests: digests, Size: img.GetSize(), Pinned: img.GetPinned()})

@@ -24,14 +24,14 @@ import (
 // killed while creating a sandbox, it has no record of it, but the network namespace remains,
 // possibly with an address and host port rules.
 type networkState struct {
-	sandboxes  []string // IDs with a lease or a cached CNI result
+	sandboxes  []string // IDs of sandboxes with an address lease or a cached CNI result
 	namespaces []string // paths of network namespaces without processes
 }
 
 // networkState collects the existing state. containerd must not be running, so that everything
 // found belongs to earlier runs.
 func (c Config) networkState() (networkState, error) {
-	leases, err := c.leased()
+	ids, err := c.leasedSandboxes()
 	if err != nil {
 		return networkState{}, err
 	}
@@ -41,20 +41,20 @@ func (c Config) networkState() (networkState, error) {
 	}
 	for _, name := range cached {
 		if id, ok := strings.CutPrefix(name, c.network()+"-"); ok {
-			leases = append(leases, strings.TrimSuffix(id, "-"+podInterface))
+			ids = append(ids, strings.TrimSuffix(id, "-"+podInterface))
 		}
 	}
 	empty, err := c.emptyNamespaces()
-	slices.Sort(leases)
-	return networkState{slices.Compact(leases), empty}, err
+	slices.Sort(ids)
+	return networkState{slices.Compact(ids), empty}, err
 }
 
 // podInterface is the name of a pod's network interface.
 const podInterface = podnet.PodInterface
 
-// leased returns the IDs of sandboxes that have an address.
-func (c Config) leased() ([]string, error) {
-	dir := filepath.Join(c.leases(), c.network())
+// leasedSandboxes returns the IDs of sandboxes that have an address.
+func (c Config) leasedSandboxes() ([]string, error) {
+	dir := filepath.Join(c.leasesDir(), c.network())
 	files, err := names(dir)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (c Config) leased() ([]string, error) {
 	var ids []string
 	for _, name := range files {
 		if name == "lock" || strings.HasPrefix(name, "last_reserved_ip") {
-			continue
+			continue // the IPAM plugin's own file, not a lease
 		}
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -165,7 +165,7 @@ func removeNamespace(path string) error {
 }
 
 // releaseNetwork runs CNI DEL, in reverse plugin order, for a sandbox whose network namespace is
-// gone. It then removes the file record, which is libcni's record of the sandbox.
+// gone. It then removes the file at the path record, which contains the sandbox's [attachment].
 func (h *Host) releaseNetwork(ctx context.Context, id, record string) error {
 	plugins := h.cfg.plugins(0) // the MTU is irrelevant to DEL
 	slices.Reverse(plugins)

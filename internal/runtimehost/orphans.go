@@ -15,15 +15,17 @@ const idleScanTicks = 60
 
 // reapOrphans removes the containers and shims that containerd has lost track of, until ctx is done.
 //
-// An orphan is the remainder of a task that was being created or deleted. So the scans, which read all
-// of /proc, follow changes to the directories of tasks, and continue until nothing is left to watch.
+// A scan reads all of /proc, so most periods skip it. An orphan is the remainder of a [task] that was
+// being created or deleted. Scans therefore begin when the directories of tasks change, and continue
+// until no task is starting and no shim appears orphaned.
 func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
 	tick := notify.NewTicker(h.reapPeriod)
 	defer tick.Stop()
 	starts := startReaper{cfg: h.cfg, cri: cri}
 	shims := shimReaper{cfg: h.cfg}
 	var lastChanges []int64
-	settled := false // the last scan followed no change, and found nothing in progress
+	// settled is set if the last scan followed no change, succeeded, and found nothing in progress.
+	settled := false
 	for ticks := 0; ; ticks++ {
 		select {
 		case <-ctx.Done():
@@ -33,7 +35,8 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 		changes := h.cfg.taskChangeTimes()
 		changed := !slices.Equal(changes, lastChanges)
 		lastChanges = changes
-		if settled && !changed && ticks%idleScanTicks != 0 {
+		idleScanDue := ticks%idleScanTicks == 0
+		if settled && !changed && !idleScanDue {
 			continue
 		}
 
@@ -45,11 +48,11 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 		for _, id := range removed {
 			h.cfg.Log.Info("removed a container whose start was interrupted", "object", id)
 		}
-		ended, errShims := shims.scan()
+		killed, errShims := shims.scan()
 		if errShims != nil {
 			h.cfg.Log.Warn("cannot kill orphaned shims; will retry", "err", errShims)
 		}
-		for _, sandbox := range ended {
+		for _, sandbox := range killed {
 			h.cfg.Log.Info("killed an orphaned shim", "object", sandbox)
 		}
 		failed := errStarts != nil || errShims != nil
@@ -59,9 +62,9 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 }
 
 // taskChangeTimes returns the modification times of the directories that have an entry for each task,
-// shim or OCI container, in nanoseconds. That of a missing directory is 0.
+// shim or OCI container, in nanoseconds. The time of a missing directory is 0.
 func (c Config) taskChangeTimes() []int64 {
-	dirs := []string{c.bundle(criNamespace, ""), c.shimSockets()}
+	dirs := []string{c.bundle(criNamespace, ""), c.shimSocketDir()}
 	for _, oci := range c.ociRuntimes() {
 		dirs = append(dirs, oci.root)
 	}

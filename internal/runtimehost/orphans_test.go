@@ -54,7 +54,7 @@ func beginNetwork(t *testing.T, cfg Config, id string) (netns string) {
 func network(t *testing.T, cfg Config, id string) string {
 	t.Helper()
 	var found []string
-	leases, err := filepath.Glob(filepath.Join(cfg.leases(), cfg.network(), "*.*.*.*"))
+	leases, err := filepath.Glob(filepath.Join(cfg.leasesDir(), cfg.network(), "*.*.*.*"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,13 +20,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
-// A networkReconciler repairs the pod network after other software has changed the host's, and
-// reports what it cannot repair. One goroutine at a time uses it.
+// A networkReconciler repairs the pod network after other software has changed the host's network,
+// and reports what it cannot repair. One goroutine at a time uses it.
 type networkReconciler struct {
 	cfg      Config
 	net      podnet.Net
 	problems []health.Problem // last reported
-	// detached is set if pods may have lost the bridge since they were last attached.
+	// detached is set if the interfaces of pods may no longer be attached to the bridge. It is set at
+	// startup and after a repair of the network, and cleared by updatePods.
 	detached bool
 	// failed is set if the last reconcile had an error. An error is reported only in the second reconcile in
 	// a row: a single error is usually a race with a pod that stops or a firewall that reloads.
@@ -108,7 +109,8 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	pending, err := r.restoreHostPorts(ctx)
 	check("restore host ports", err)
 	check("update the interfaces of pods", r.updatePods())
-	found, err := r.diagnose(ctx, errZone == nil)
+	inZone := errZone == nil
+	found, err := r.diagnose(ctx, inZone)
 	check("check the host's firewall and routes", err)
 	if ctx.Err() == nil {
 		r.report(append(problems, found...))
@@ -117,7 +119,8 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	return !failed && !pending
 }
 
-// updatePods gives new and running pods the uplink's MTU.
+// updatePods gives new and running pods the MTU of the uplink, the host's outgoing interface. It also
+// attaches running pods to the bridge again.
 func (r *networkReconciler) updatePods() error {
 	mtu, err := r.net.UplinkMTU()
 	if err != nil {
@@ -163,7 +166,8 @@ func (r *networkReconciler) updatePods() error {
 	return nil
 }
 
-// diagnose finds the routes and firewall rules of other software that cut pods off.
+// diagnose finds the routes and firewall rules of other software that cut pods off. inZone is false if
+// the bridge could not be added to its firewalld zone.
 func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health.Problem, error) {
 	var problems []health.Problem
 	conflicts, errConflicts := r.net.Conflicts()

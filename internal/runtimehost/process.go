@@ -93,9 +93,12 @@ func (h *Host) start(hash string) (*daemon.Process, error) {
 	return daemon.Start(argv, env, log, log)
 }
 
-// environ derives containerd's environment from base. It adds the proxy settings, removes the
-// variables of the service manager and of the login session, which containerd outlives, and extends
-// PATH so that the CNI plugins find iptables. Unless GOGC is set, it halves the heap's headroom.
+// environ derives containerd's environment from base:
+//
+//   - It adds the proxy settings.
+//   - It removes the variables of the service manager and of the login session, which containerd outlives.
+//   - It extends PATH, so that the CNI plugins find iptables.
+//   - Unless GOGC is set, it sets GOGC to half of Go's default, so that the heap stays smaller.
 func (c Config) environ(base []string) []string {
 	base = c.Proxy.Environ(base)
 	path := "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

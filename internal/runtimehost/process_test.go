@@ -119,11 +119,11 @@ func TestUnready(t *testing.T) {
 			{Type: "ContainerdHasNoDeprecationWarnings", Status: false},
 		}}
 	}
-	if err := unready(reported(true, true)); err != nil {
+	if err := checkConditions(reported(true, true)); err != nil {
 		t.Error(err)
 	}
 	for _, s := range []*runtimeapi.RuntimeStatus{nil, reported(false, true), reported(true, false)} {
-		if unready(s) == nil {
+		if checkConditions(s) == nil {
 			t.Errorf("%v counts as ready", s)
 		}
 	}

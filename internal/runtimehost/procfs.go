@@ -26,11 +26,11 @@ func find(match func(argv []string) bool) ([]*daemon.Process, error) {
 
 	var found []*daemon.Process
 	for _, pid := range pids {
-		if !matches(pid, match) {
+		if !processMatches(pid, match) {
 			continue
 		}
 		p, err := daemon.Open(pid)
-		if !matches(pid, match) { // it has exited or called exec, or the PID was reused
+		if !processMatches(pid, match) { // it has exited or called exec, or the PID was reused
 			if err == nil {
 				p.Close()
 			}
@@ -54,7 +54,8 @@ func closeAll(processes []*daemon.Process) {
 // reap reaps pid if it is a child of this process. init reaps all other processes.
 func reap(pid int) { _, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) }
 
-func matches(pid int, match func(argv []string) bool) bool {
+// processMatches reports whether pid is a live process in this PID namespace whose own arguments match.
+func processMatches(pid int, match func(argv []string) bool) bool {
 	data, err := os.ReadFile(procPath(pid, "cmdline"))
 	if err != nil || len(data) == 0 { // exited, or a zombie
 		return false
@@ -77,6 +78,7 @@ func sameNamespace(pid int) bool {
 	return err1 == nil && err2 == nil && self == other
 }
 
+// allPIDs returns the PIDs of all processes other than this process.
 func allPIDs() ([]int, error) {
 	proc, err := os.Open("/proc")
 	if err != nil {

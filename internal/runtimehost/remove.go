@@ -52,8 +52,9 @@ func (h *Host) Stop(ctx context.Context) error {
 }
 
 // StopPods runs containerd while stopPods stops the pods gracefully. It adopts a running containerd
-// and replaces a hung one. It stops the containers of a hung shim itself, and then calls stopPods again
-// if that failed. If containerd cannot be started, started is false and err is the cause.
+// and replaces a hung containerd. If a shim hangs, StopPods stops its containers directly, kills the
+// shim, and retries stopPods after a failure. If containerd cannot be started, started is false and err
+// is the cause.
 func (h *Host) StopPods(ctx context.Context, stopPods func(context.Context) error) (started bool, err error) {
 	h.shims.draining.Store(true)
 	running, stop := context.WithCancel(ctx)
@@ -63,7 +64,7 @@ func (h *Host) StopPods(ctx context.Context, stopPods func(context.Context) erro
 	select {
 	case <-h.Ready():
 		err = stopPods(ctx)
-		// Calls also fail while containerd cleans up after a killed shim.
+		// One retry may not be enough: calls also fail while containerd cleans up after a killed shim.
 		const maxAttempts = 5
 		for attempt := 1; attempt <= maxAttempts; attempt++ {
 			if err == nil || !h.shims.killed.Load() {
@@ -87,9 +88,9 @@ func (h *Host) HasProcesses() (bool, error) {
 	if err := h.cfg.validate(); err != nil {
 		return false, err
 	}
-	containerd, err1 := exists(h.cfg.findContainerd())
-	pods, err2 := h.HasPods()
-	return containerd || pods, errors.Join(err1, err2)
+	hasContainerd, errContainerd := anyFound(h.cfg.findContainerd())
+	hasPods, errPods := h.HasPods()
+	return hasContainerd || hasPods, errors.Join(errContainerd, errPods)
 }
 
 // HasPods reports whether any of the instance's shims or containers is running.
@@ -97,13 +98,13 @@ func (h *Host) HasPods() (bool, error) {
 	if err := h.cfg.validate(); err != nil {
 		return false, err
 	}
-	shims, err1 := exists(h.cfg.findShims())
-	inside, err2 := cgroupProcesses(h.cfg.cgroups())
-	return shims || len(inside) > 0, errors.Join(err1, err2)
+	hasShims, errShims := anyFound(h.cfg.findShims())
+	containers, errContainers := cgroupProcesses(h.cfg.cgroups())
+	return hasShims || len(containers) > 0, errors.Join(errShims, errContainers)
 }
 
-// exists closes the result of a search for processes and reports whether it had any.
-func exists(found []*daemon.Process, err error) (bool, error) {
+// anyFound closes the result of a search for processes and reports whether it had any.
+func anyFound(found []*daemon.Process, err error) (bool, error) {
 	closeAll(found)
 	return len(found) > 0, err
 }
@@ -154,12 +155,12 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 		parents = append(parents, p.PID)
 	}
 
-	below, err := childrenOf(parents...)
+	children, err := childrenOf(parents...)
 	if err != nil {
 		return nil, err
 	}
 
-	containers = append(containers, below...)
+	containers = append(containers, children...)
 	var errs []error
 	for _, pid := range containers {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
@@ -260,7 +261,8 @@ func cgroupProcesses(dirs []string) ([]int, error) {
 			}
 			for word := range strings.FieldsSeq(string(data)) {
 				pid, err := strconv.Atoi(word)
-				if err == nil && pid > 0 && pid != os.Getpid() && !seen[pid] {
+				isOtherProcess := err == nil && pid > 0 && pid != os.Getpid()
+				if isOtherProcess && !seen[pid] {
 					seen[pid] = true
 					pids = append(pids, pid)
 				}

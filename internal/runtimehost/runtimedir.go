@@ -12,8 +12,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/payload"
 )
 
-// FindRuntimeDir returns the directory of the bundled binaries: $HOLDFAST_RUNTIME_DIR, runtime/
-// next to the running executable, libexec/holdfast under its prefix, or /usr/libexec/holdfast.
+// FindRuntimeDir returns the directory of the bundled binaries. That is $HOLDFAST_RUNTIME_DIR, if it is
+// set. Otherwise, an executable that carries the binaries unpacks them to [UnpackedDir]. Any other
+// executable uses runtime/ next to itself, libexec/holdfast under its prefix, or /usr/libexec/holdfast.
 func FindRuntimeDir() (string, error) {
 	if dir := os.Getenv("HOLDFAST_RUNTIME_DIR"); dir != "" {
 		return filepath.Abs(dir)

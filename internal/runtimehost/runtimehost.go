@@ -1,6 +1,7 @@
 // Package runtimehost runs an instance's private containerd: it writes the configuration, sets up
 // the pod network, imports the pause and demo images, supervises the process and removes it all on
-// uninstall. It is not used with an external runtime.
+// uninstall. It is not used with an external runtime. An instance is one Holdfast node, of which a host
+// may have several.
 //
 // Everything it creates is below the instance's root directory (containerd/, cni/,
 // logs/containerd.log) or run directory, or is named after the instance ID, so other containerd,
@@ -15,7 +16,7 @@
 //
 // Run supervises containerd with package daemon until its context is done. For each containerd
 // process it probes health, reaps orphans and replaces hung shims, in goroutines that it waits for.
-// Others, which outlast each containerd, watch the host's network and repair the pods'.
+// Other goroutines, which outlast each containerd, watch the host's network and repair the pod network.
 //
 // Run may be called once. Stop and Remove do not need Run and must not overlap with it. The other
 // methods may be called at any time.
@@ -111,7 +112,8 @@ type Config struct {
 	// Log receives containerd's state changes.
 	Log *slog.Logger
 
-	selinux bool // containers get SELinux labels; detected by write
+	// selinux is set if containers get SELinux labels. The write method detects it.
+	selinux bool
 }
 
 func (c Config) withDefaults() Config {
@@ -139,7 +141,11 @@ func (c Config) validate() error {
 	if len(c.RunDir) > 40 {
 		errs = append(errs, fmt.Errorf("run directory %q is longer than 40 bytes: socket paths in it would be too long", c.RunDir))
 	}
-	if parent := c.CgroupParent; filepath.Clean("/"+parent) == "/" || strings.Contains(parent, "..") || strings.ContainsAny(parent, `*?[\`) {
+	// Stop kills every process below the cgroup parent, which it finds with a glob pattern.
+	parent := c.CgroupParent
+	isRoot := filepath.Clean("/"+parent) == "/"
+	mayMatchOthers := strings.Contains(parent, "..") || strings.ContainsAny(parent, `*?[\`)
+	if isRoot || mayMatchOthers {
 		errs = append(errs, fmt.Errorf("cgroup parent %q is not a dedicated cgroup", parent))
 	}
 	return errors.Join(errs...)
@@ -150,12 +156,12 @@ type Host struct {
 	cfg   Config
 	ready chan struct{} // closed by Run
 	shims *shimWatcher
-	// probeTimeout is how long a running containerd may take to respond. At startup it is then
-	// replaced; later, hungLimit applies.
+	// probeTimeout is how long a running containerd may take to respond to one request. At startup, a
+	// slower containerd is replaced. Later, it is replaced only after hungLimit.
 	probeTimeout time.Duration
 	healthPeriod time.Duration
 	hungLimit    time.Duration
-	reapPeriod   time.Duration // between scans for orphans and hung shims
+	reapPeriod   time.Duration // the time between scans for orphans and hung shims
 	// stopTimeout is how long containerd may take to exit before it is killed. It needs a moment to
 	// close its database.
 	stopTimeout time.Duration
@@ -211,7 +217,7 @@ func (h *Host) Run(ctx context.Context) error {
 		return fmt.Errorf("pod network: %w", err)
 	}
 	defer stopWatching()
-	var previous networkState // from before the start of the current containerd
+	var previous networkState // the state before the current containerd was started
 	earlyDeaths := 0
 	return daemon.Supervisor{
 		Name:    "containerd",

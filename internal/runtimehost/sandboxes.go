@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/shimgroup"
 )
 
-// DefaultPodsPerShim saves nine tenths of the shims' fixed memory, and limits the pods that restart
-// when a shim is killed.
+// DefaultPodsPerShim is how many pods share a shim by default. It saves nine tenths of the shims' fixed
+// memory, and limits the pods that restart when a shim is killed.
 const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
@@ -52,8 +52,8 @@ func (c Config) shimIsOutdated(task string) bool {
 	return errRunning != nil || errCurrent != nil || !os.SameFile(running, current)
 }
 
-// sharesShims reports whether the sandboxes of a handler are grouped. One shim can run each of its
-// containers with another OCI runtime.
+// sharesShims reports whether the sandboxes of a runtime handler share shims. The default handler and runc
+// can share a shim even if they differ, because a shim can run each container with another OCI runtime.
 func (c Config) sharesShims(handler string) bool {
 	return handler == "" || handler == bundledHandler || handler == c.defaultHandler()
 }
@@ -63,9 +63,12 @@ func (c Config) usesRunc(handler string) bool {
 	return cmp.Or(handler, c.defaultHandler()) == bundledHandler
 }
 
-// pauseSeccomp is the part of containerd's default seccomp profile that pause needs, and runc just
-// before it executes pause. clone may only create threads. Other system calls fail with ENOSYS, for
-// which both have fallbacks. Compiling the default profile would take a tenth of a pod's start.
+// pauseSeccomp is a small seccomp profile for pause, the process of a sandbox. Compiling containerd's
+// default profile would take a tenth of a pod's start.
+//
+// It is the part of the default profile that pause needs, and that runc needs just before it executes
+// pause. clone may only create threads. Other system calls fail with ENOSYS, for which pause and runc
+// have fallbacks.
 //
 //go:embed pause-seccomp.json
 var pauseSeccomp []byte

@@ -118,7 +118,7 @@ func TestSharedShims(t *testing.T) {
 	n.removePod(f.sandbox)
 	awaitExit(t, d.shim)
 	testkit.Eventually(t, "no socket is left", func() error {
-		if left, err := names(cfg.shimSockets()); err != nil || len(left) > 0 {
+		if left, err := names(cfg.shimSocketDir()); err != nil || len(left) > 0 {
 			return fmt.Errorf("%v: %w", left, err)
 		}
 		return nil

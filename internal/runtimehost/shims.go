@@ -17,7 +17,7 @@ type shimReaper struct {
 
 // scan kills the shims that appear orphaned in two consecutive scans, and returns their sandbox IDs. One
 // scan is not enough, because a shim that is starting or exiting may briefly appear orphaned.
-func (r *shimReaper) scan() (ended []string, err error) {
+func (r *shimReaper) scan() (killed []string, err error) {
 	shims, err := r.cfg.findShims()
 	if err != nil {
 		return nil, err
@@ -36,13 +36,13 @@ func (r *shimReaper) scan() (ended []string, err error) {
 		case previous[p.PID] != id:
 			r.suspects[p.PID] = id
 		default:
-			ended = append(ended, id)
+			killed = append(killed, id)
 			errs = append(errs, p.Signal(syscall.SIGKILL))
 			reap(p.PID)
 		}
 		p.Close()
 	}
-	return ended, errors.Join(errs...)
+	return killed, errors.Join(errs...)
 }
 
 // orphaned reports whether a shim has neither containers nor the bundle of the sandbox that started

@@ -31,8 +31,10 @@ func ping(ctx context.Context, socket string, timeout time.Duration) error {
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	// A ttrpc frame header: no payload, stream 1, type request, no flags. The response is an error.
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts a blocked read or write
+	defer stop()
+	// The request is the bare header of a frame of ttrpc, the shim's protocol: no payload, stream 1, type
+	// request, no flags. The shim responds with an error, which shows that it is alive.
 	header := []byte{0, 0, 0, 0, 0, 0, 0, 1, 1, 0}
 	_, err = conn.Write(header)
 	if err == nil {
@@ -54,7 +56,7 @@ func (c Config) shimSocket(task string) string {
 	return strings.TrimPrefix(bootstrap.Address, "unix://")
 }
 
-// initPID returns a task's first process, or 0.
+// initPID returns the PID of a task's first process, or 0.
 func (c Config) initPID(task string) int {
 	data, _ := os.ReadFile(filepath.Join(c.bundle(criNamespace, task), "init.pid"))
 	pid, _ := strconv.Atoi(string(data))
@@ -67,7 +69,8 @@ func (c Config) shimPID(task string) int {
 	return stat.parent
 }
 
-// shimResponds reports whether the shim of some sandboxes responds. Some of them may be gone.
+// shimResponds reports whether the shim that the sandboxes share responds. It finds the shim through the
+// first sandbox that still exists.
 func (c Config) shimResponds(ctx context.Context, sandboxes []string) bool {
 	for _, id := range sandboxes {
 		if socket := c.shimSocket(id); socket != "" {
@@ -95,7 +98,7 @@ func pingAll(ctx context.Context, dir string, timeout time.Duration) (silent, re
 	pings.Wait()
 	for i, result := range results {
 		switch {
-		case errors.Is(result, context.DeadlineExceeded), errors.Is(result, syscall.EAGAIN): // its backlog is full
+		case errors.Is(result, context.DeadlineExceeded), errors.Is(result, syscall.EAGAIN): // EAGAIN means a full backlog
 			silent = append(silent, sockets[i])
 		case errors.Is(result, syscall.ECONNREFUSED):
 			refused = append(refused, sockets[i])

@@ -16,7 +16,7 @@ import (
 
 const (
 	snapshotsService = "/containerd.services.snapshots.v1.Snapshots/"
-	// snapshotter is the one that config.toml.tmpl selects.
+	// snapshotter is the name of the snapshotter that config.toml.tmpl selects.
 	snapshotter = "overlayfs"
 )
 
@@ -30,7 +30,8 @@ type Snapshotter struct{ conn grpc.ClientConnInterface }
 // NewSnapshotter returns a Snapshotter that uses a connection to containerd.
 func NewSnapshotter(conn grpc.ClientConnInterface) *Snapshotter { return &Snapshotter{conn} }
 
-// Snapshots returns the keys of all layers. That of a container's writable layer is the container's ID.
+// Snapshots returns the keys of all layers. The key of a container's writable layer is the
+// container's ID.
 func (s *Snapshotter) Snapshots(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithCancel(inNamespace(ctx))
 	defer cancel()
@@ -60,8 +61,8 @@ func (s *Snapshotter) Snapshots(ctx context.Context) ([]string, error) {
 	}
 }
 
-// SnapshotUsage returns the disk usage of a layer, or 0 if it was removed. containerd walks a writable
-// layer for it, and has recorded the usage of the others.
+// SnapshotUsage returns the disk usage of a layer, or 0 if it was removed. containerd measures a
+// writable layer by walking its files. For other layers it returns the recorded usage.
 func (s *Snapshotter) SnapshotUsage(ctx context.Context, key string) (bytes, inodes uint64, err error) {
 	var response emptypb.Empty
 	err = s.conn.Invoke(inNamespace(ctx), snapshotsService+"Usage", stringsMessage(snapshotter, key), &response)

@@ -28,10 +28,12 @@ const reapTimeout = 30 * time.Second
 //
 // A container whose start has succeeded, or still may, is never touched.
 type startReaper struct {
-	cfg       Config
-	cri       runtimeapi.RuntimeServiceClient
-	suspects  map[string]leftover // the result of the last scan, by ID
-	unstarted int                 // containers in the last scan, including those that may still start
+	cfg Config
+	cri runtimeapi.RuntimeServiceClient
+	// suspects are the leftovers that the last scan found for the first time, by container ID.
+	suspects map[string]leftover
+	// unstarted counts the unstarted containers of the last scan, including those that may still start.
+	unstarted int
 }
 
 // A leftover is how far an interrupted start got, which determines how to clean it up.
@@ -77,8 +79,8 @@ func (r *startReaper) scan(ctx context.Context) (removed []string, err error) {
 	return removed, errors.Join(errs...)
 }
 
-// classify determines whether containerd has abandoned an unstarted container. It uses no timeout,
-// because a start may be arbitrarily slow.
+// classify determines whether containerd has abandoned an unstarted container. It does not go by the
+// container's age, because a start may be arbitrarily slow.
 func (r *startReaper) classify(ctx context.Context, id string) (leftover, error) {
 	if missing(r.cfg.bundle(criNamespace, id)) {
 		return ociContainer, nil
@@ -97,7 +99,7 @@ func (r *startReaper) classify(ctx context.Context, id string) (leftover, error)
 	case status.Code(err) != codes.NotFound:
 		return noLeftover, err
 	case missing(r.cfg.criState("sandboxes", id)):
-		// CRI does not list a sandbox that it is still creating; only this directory shows that it does.
+		// CRI does not list a sandbox that it is still creating, but such a sandbox has this directory.
 		return sandboxTask, nil
 	}
 	return noLeftover, nil
@@ -167,7 +169,7 @@ func (o ociRuntime) unstarted() ([]string, error) {
 }
 
 // delete kills a container and removes its directory and cgroups. Cgroups that runc has not
-// recorded yet are empty, and are removed with the pod's.
+// recorded yet are empty, and are removed with the pod's cgroup.
 func (o ociRuntime) delete(ctx context.Context, id string) error {
 	out, err := exec.CommandContext(ctx, o.binary, "--root", o.root, "delete", "--force", id).CombinedOutput()
 	if err != nil {

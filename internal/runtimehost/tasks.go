@@ -18,15 +18,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
 
-// DefaultGrace is the grace period of containers whose own cannot be read.
+// DefaultGrace is the grace period of a container whose own grace period cannot be read.
 const DefaultGrace = 30 * time.Second
 
-// A task is a sandbox or container as its bundle describes it, which does not need containerd.
+// A task is containerd's term for a sandbox or container that has processes. The fields are read from
+// the task's OCI bundle directory, so they are available without containerd.
 type task struct {
 	id      string
 	pod     string // NAMESPACE/NAME
 	sandbox bool
-	pid     int // of its first process
+	pid     int // the PID of its first process
 }
 
 // tasks returns the tasks of pods. It skips bundles that it cannot read.
@@ -90,7 +91,7 @@ func stopSettings(ctx context.Context, cri runtimeapi.RuntimeServiceClient, id s
 
 // signalOf converts a CRI signal. The default is SIGTERM.
 func signalOf(s runtimeapi.Signal) syscall.Signal {
-	const sigrtmin = 34 // glibc's, which containerd uses
+	const sigrtmin = 34 // glibc's value, which containerd uses
 	if s >= runtimeapi.Signal_SIGNAL_SIGRTMIN && s <= runtimeapi.Signal_SIGNAL_SIGRTMAX {
 		return syscall.Signal(sigrtmin + s - runtimeapi.Signal_SIGNAL_SIGRTMIN)
 	}

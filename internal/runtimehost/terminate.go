@@ -45,7 +45,8 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	}
 }
 
-// pausePIDs returns the first processes of the sandboxes. It skips bundles that it cannot read.
+// pausePIDs returns a map that is true for the PID of each sandbox's pause process. It skips bundles that
+// it cannot read.
 func (c Config) pausePIDs() map[int]bool {
 	pids := map[int]bool{}
 	tasks, _ := c.tasks()

@@ -20,7 +20,8 @@ func Try(ctx context.Context, dir string, handlers []Handler) error {
 		return err
 	}
 
-	config, err := c.render(false)
+	const restrictOOMScore = false
+	config, err := c.render(restrictOOMScore)
 	if err != nil {
 		return err
 	}

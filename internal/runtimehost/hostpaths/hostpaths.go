@@ -25,7 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// The standard paths.
+// The standard paths are those of upstream's kubelet.
 const (
 	varLog         = "/var/log"
 	varLibKubelet  = "/var/lib/kubelet"
@@ -45,9 +45,10 @@ type Config struct {
 type area interface {
 	// covers reports whether a hostPath volume uses the area.
 	covers(path string) bool
-	// claim returns an *inUseError if the area belongs to another kubelet.
+	// claim makes the area's standard paths lead to the node's own directories. It returns an *inUseError
+	// if the area belongs to another kubelet.
 	claim() error
-	// substitute describes the node's own paths for the area.
+	// substitute names the node's own paths, which a pod can use instead of the area. It is for hints.
 	substitute() string
 }
 
@@ -61,8 +62,8 @@ type Paths struct {
 	logs    logArea
 	kubelet kubeletArea
 
-	mu     sync.Mutex
-	failed map[area]error // the result of the last claim
+	mu          sync.Mutex
+	claimErrors map[area]error // the result of the last claim of each area
 }
 
 // New returns Paths that have changed nothing yet.
@@ -72,7 +73,7 @@ func New(cfg Config) *Paths { return newIn("/", cfg) }
 func newIn(host string, cfg Config) *Paths {
 	kubelet := kubeletArea{standard: filepath.Join(host, varLibKubelet), own: cfg.KubeletDir}
 	logs := logArea{standard: filepath.Join(host, varLog), own: cfg.LogDir}
-	return &Paths{logs: logs, kubelet: kubelet, failed: map[area]error{}}
+	return &Paths{logs: logs, kubelet: kubelet, claimErrors: map[area]error{}}
 }
 
 func (p *Paths) areas() []area { return []area{p.logs, p.kubelet} }
@@ -83,7 +84,7 @@ func (p *Paths) Prepare(hostPath string) {
 	for _, a := range p.areas() {
 		if a.covers(filepath.Clean(hostPath)) {
 			p.mu.Lock()
-			p.failed[a] = a.claim()
+			p.claimErrors[a] = a.claim()
 			p.mu.Unlock()
 		}
 	}
@@ -106,7 +107,7 @@ func (p *Paths) Problems(pods func() []*v1.Pod) []health.Problem {
 	var problems []health.Problem
 	for _, a := range p.areas() {
 		p.mu.Lock()
-		err := p.failed[a]
+		err := p.claimErrors[a]
 		p.mu.Unlock()
 		if err == nil {
 			continue
@@ -119,7 +120,8 @@ func (p *Paths) Problems(pods func() []*v1.Pod) []health.Problem {
 			i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
 				return v.HostPath != nil && a.covers(filepath.Clean(v.HostPath.Path))
 			})
-			if i < 0 || pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
+			hasFinished := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+			if i < 0 || hasFinished {
 				continue
 			}
 			problems = append(problems, health.Problem{

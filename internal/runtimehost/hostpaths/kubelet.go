@@ -15,7 +15,8 @@ var kubeletDirs = [...]string{"pods", "plugins", "plugins_registry", "device-plu
 
 // A kubeletArea is the entries of /var/lib/kubelet that pods use.
 type kubeletArea struct {
-	standard, own string // the parents of kubeletDirs
+	standard string // /var/lib/kubelet, which gets a symlink for each of kubeletDirs
+	own      string // the node's kubelet directory, to which the symlinks lead
 }
 
 func (kubeletArea) covers(path string) bool {
@@ -38,6 +39,7 @@ func (a kubeletArea) isLinked(name string) bool {
 func (a kubeletArea) claim() error {
 	return locked(a.standard, func() error {
 		if !a.owned() {
+			// Any of these entries shows that another kubelet uses the directory, or has used it.
 			for _, name := range []string{"pods", "config.yaml", "kubeconfig", "pki", "cpu_manager_state"} {
 				if err := checkEmpty(filepath.Join(a.standard, name)); err != nil {
 					return err
@@ -105,7 +107,8 @@ func (a kubeletArea) release() error {
 			errs = append(errs, os.Remove(path))
 		}
 	}
-	if len(errs) > 0 {
+	hadLinks := len(errs) > 0 // errs has an entry, possibly nil, for each symlink
+	if hadLinks {
 		_ = unix.Rmdir(a.standard) // fails if a pod has stored files of its own there
 	}
 	return errors.Join(errs...)

@@ -16,7 +16,8 @@ var logDirs = [...]string{"pods", "containers"}
 
 // A logArea is /var/log/pods and /var/log/containers.
 type logArea struct {
-	standard, own string // the parents of logDirs
+	standard string // /var/log, which gets a bind mount for each of logDirs
+	own      string // the node's log directory, which has the sources of the mounts
 }
 
 func (logArea) covers(path string) bool {
@@ -106,7 +107,8 @@ func (a logArea) release() error {
 	for _, name := range logDirs {
 		target := filepath.Join(a.standard, name)
 		if a.isBound(name) {
-			// A collector on the host may have files open. EINVAL means that a symlink leads here.
+			// The mount is detached, because a collector on the host may have files open. EINVAL means that
+			// target is a symlink and not a mount point.
 			if err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
 				errs = append(errs, &fs.PathError{Op: "unmount", Path: target, Err: err})
 				continue

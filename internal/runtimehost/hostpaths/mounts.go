@@ -11,9 +11,9 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Intercept is a [grpc.UnaryClientInterceptor] for the kubelet's connection to the runtime. It gives a
-// container that mounts a standard path the node's own path too, to which symlinks and the kubelet's
-// requests to a CSI driver refer.
+// Intercept is a [grpc.UnaryClientInterceptor] for the kubelet's connection to the runtime. If a
+// container mounts a standard path, Intercept also mounts the node's own path in it. Symlinks and the
+// kubelet's requests to a CSI driver refer to the node's own path.
 func (p *Paths) Intercept(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if create, ok := req.(*runtimeapi.CreateContainerRequest); ok {
 		if extra := p.extraMounts(create.GetConfig().GetMounts()); len(extra) > 0 {
@@ -33,7 +33,7 @@ func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
 		if own == "" || slices.ContainsFunc(all, isAtOwnPath) {
 			continue
 		}
-		extra := proto.CloneOf(m) // as restricted as the original
+		extra := proto.CloneOf(m) // inherits options such as read-only
 		extra.HostPath = own
 		extra.ContainerPath = own
 		all = append(all, extra)

@@ -23,7 +23,7 @@ const startTimeout = 10 * time.Second
 // rollout just after the change would succeed with the old image.
 type Gate struct {
 	rescan  chan struct{} // requests a scan; one request is enough
-	started chan struct{} // closed by the first set
+	started chan struct{} // closed by the first call of set
 
 	mu struct {
 		sync.Mutex
@@ -32,8 +32,8 @@ type Gate struct {
 	}
 }
 
-// A source is an archive of an image, with the stamp of its version that needs no further import. The
-// zero value stands for an import in progress.
+// A source is an archive that provides an image. Its [stamp] identifies the version of the file that has
+// been imported, or has failed to import. The zero value stands for an import in progress.
 type source struct {
 	path string
 	stamp
@@ -46,6 +46,7 @@ func NewGate() *Gate {
 	return g
 }
 
+// set replaces the sources, and wakes all calls of wait.
 func (g *Gate) set(sources map[string][]source) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -113,7 +114,7 @@ func (s source) pending() bool {
 // updateGate publishes the sources of each image. Nothing waits for a file that cannot be imported.
 func (d *Dir) updateGate() {
 	sources := map[string][]source{}
-	for _, ref := range d.unsettled {
+	for _, ref := range d.pendingRefs {
 		sources[ref] = []source{{}}
 	}
 
@@ -124,6 +125,7 @@ func (d *Dir) updateGate() {
 			continue
 		}
 		s := source{filepath.Join(d.cfg.Dir, file), r.stamp}
+		// Nothing waits for a version whose import has failed and been reported.
 		if _, reported := d.problems[file]; reported && state.failures > 0 {
 			s.stamp = state.stamp
 		}

@@ -35,9 +35,9 @@ const (
 	period = 20 * time.Second
 	// checkPeriod is how often the imported images are verified to be present.
 	checkPeriod = time.Minute
-	// settle is how long a file must be unchanged before it is imported, or missing before it is
+	// settleTime is how long a file must be unchanged before it is imported, or missing before it is
 	// forgotten.
-	settle = 2 * time.Second
+	settleTime = 2 * time.Second
 	// incompleteTimeout is how long an incomplete file may stay unchanged before it is reported.
 	incompleteTimeout = 10 * time.Second
 	// debounceDelay is how long events are coalesced before a scan. A copy causes thousands.
@@ -65,10 +65,10 @@ type Config struct {
 	Dir string
 	// StateFile records the imports across restarts. Its directory must exist.
 	StateFile string
-	// Runtime receives the images. If it is nil, nothing is imported and Unused is reported for
-	// each archive.
+	// Runtime receives the images. If it is nil, nothing is imported.
 	Runtime runtime
-	Unused  Unused
+	// Unused is the problem that is reported for each archive if Runtime is nil.
+	Unused Unused
 	// Report receives the complete list of problems whenever it changes.
 	Report func(problems []manifest.Problem)
 	// Imported receives the fully qualified names of newly imported images.
@@ -91,7 +91,7 @@ type State string
 
 // The states of an archive.
 const (
-	Waiting   State = "waiting" // for the file to be complete
+	Waiting   State = "waiting" // the file is not complete yet
 	Importing State = "importing"
 	Imported  State = "imported"
 	Invalid   State = "wrong" // see the archive's problem; earlier images are retained
@@ -113,14 +113,14 @@ type Dir struct {
 	period  time.Duration // overridden by tests
 
 	// Run owns the fields below.
-	files     map[string]fileState
-	records   map[string]record
-	problems  map[string]manifest.Problem // by file; "" is the directory
-	ignored   map[string]bool             // already logged
-	checked   time.Time                   // when the images were last verified
-	unsettled []string                    // names that the current reconcile may give to another image
-	reported  []manifest.Problem          // the last argument of Report
-	saved     string                      // the content of the state file
+	files       map[string]fileState        // the archives in the directory, by file name
+	records     map[string]record           // the imported archives, by file name
+	problems    map[string]manifest.Problem // by file name; "" is the directory
+	ignored     map[string]bool             // the other files, which have been logged once
+	lastCheck   time.Time                   // when the images were last verified
+	pendingRefs []string                    // image names that the current reconcile may give to another image
+	reported    []manifest.Problem          // the last argument of Report
+	saved       string                      // the content of the state file
 
 	mu struct {
 		sync.Mutex
@@ -161,7 +161,7 @@ func (d *Dir) Run(ctx context.Context) error {
 		d.scan(time.Now())
 		d.updateGate()
 		next := d.reconcile(ctx)
-		d.unsettled = nil
+		d.pendingRefs = nil
 		d.publish("")
 		var due <-chan time.Time
 		if !next.IsZero() {
@@ -190,7 +190,7 @@ func (d *Dir) reconcile(ctx context.Context) (next time.Time) {
 		return time.Time{}
 	}
 	for {
-		steps, next := plan(time.Now(), d.files, d.records, d.checked)
+		steps, next := plan(time.Now(), d.files, d.records, d.lastCheck)
 		if len(steps) == 0 || ctx.Err() != nil {
 			return next
 		}
@@ -211,7 +211,7 @@ func (d *Dir) reconcile(ctx context.Context) (next time.Time) {
 			d.save()
 		}
 		if checking {
-			d.checked = time.Now()
+			d.lastCheck = time.Now()
 		}
 	}
 }

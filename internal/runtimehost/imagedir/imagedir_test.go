@@ -222,14 +222,14 @@ func (w *world) imports(want int) {
 }
 
 // soon is long enough for the next scan to act.
-const soon = period + settle + time.Second
+const soon = period + settleTime + time.Second
 
 func TestDir(t *testing.T) {
 	const a, b = "reg.example/a:1", "reg.example/b:1"
 	for name, test := range map[string]func(w *world){
 		"there at start, restart, gone": func(w *world) {
 			w.put("a.tar", w.archive("1", a, b))
-			w.advance(settle)
+			w.advance(settleTime)
 			w.run()
 			w.advance(0)
 			w.is("a.tar imported " + a + " " + b)

@@ -55,7 +55,7 @@ type Lists struct {
 	}
 
 	// Run owns the fields below.
-	pinned   map[string]string // the IDs of the images, by name
+	pinned   map[string]string // the IDs of the images that were pinned for a list, by name
 	saved    map[string]string // the content of the state file
 	reported []health.Problem
 }

@@ -30,8 +30,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 
 func (m *metrics) observe(imported int, problems []manifest.Problem) {
 	m.errors.Reset()
-	for _, f := range problems {
-		m.errors.WithLabelValues(f.File).Inc()
+	for _, p := range problems {
+		m.errors.WithLabelValues(p.File).Inc()
 	}
 	m.imported.Set(float64(imported))
 }

@@ -14,24 +14,25 @@ type stamp struct {
 	ModTime time.Time `json:"modTime"`
 }
 
-func (l stamp) same(o stamp) bool { return l.Size == o.Size && l.ModTime.Equal(o.ModTime) }
+func (s stamp) same(o stamp) bool { return s.Size == o.Size && s.ModTime.Equal(o.ModTime) }
 
 // A fileState is the current state of a file in the directory.
 type fileState struct {
 	stamp
 	since    time.Time // when this stamp was first seen
 	unusable bool      // the file can never be imported
-	// The outcome of importing this version.
-	failures int       // consecutive
-	retryAt  time.Time // zero means not until the file changes
+	// failures counts the consecutive failed imports of this version.
+	failures int
+	// retryAt is when a failed import is retried. If it is zero, the file must change first.
+	retryAt time.Time
 }
 
 // A record describes an imported archive, whose images are pinned.
 type record struct {
 	stamp
 	Images []image `json:"images"`
-	// Digests is whether the images can also be found by digest, which they cannot after an import by
-	// 0.1.0 or 0.2.0.
+	// Digests is set if the images can also be found by digest. Releases 0.1.0 and 0.2.0 imported images
+	// without their digest references.
 	Digests bool `json:"digests,omitempty"`
 
 	missingSince time.Time // when the file was first found missing; zero if it is present
@@ -65,7 +66,8 @@ const (
 //   - A file that stays missing for the settle time is forgotten.
 //
 // Steps are sorted by file, with forget steps first so that their image names become available to
-// other archives. next is when to plan again, or zero if nothing is scheduled.
+// other archives. checked is the time of the last check. next is when to plan again, or zero if
+// nothing is scheduled.
 func plan(now time.Time, files map[string]fileState, records map[string]record, checked time.Time) (steps []step, next time.Time) {
 	due := func(file string, verb verb, at time.Time) {
 		if at.After(now) {
@@ -78,7 +80,7 @@ func plan(now time.Time, files map[string]fileState, records map[string]record, 
 	}
 	for _, file := range slices.Sorted(maps.Keys(records)) {
 		if missingSince := records[file].missingSince; !missingSince.IsZero() {
-			due(file, forget, missingSince.Add(settle))
+			due(file, forget, missingSince.Add(settleTime))
 		}
 	}
 
@@ -91,7 +93,7 @@ func plan(now time.Time, files map[string]fileState, records map[string]record, 
 		case known && r.same(s.stamp):
 			due(file, check, checked.Add(checkPeriod))
 		case s.failures == 0:
-			due(file, load, settled(s, now).Add(settle))
+			due(file, load, unchangedSince(s, now).Add(settleTime))
 		case !s.retryAt.IsZero():
 			due(file, load, s.retryAt)
 		}
@@ -99,19 +101,19 @@ func plan(now time.Time, files map[string]fileState, records map[string]record, 
 	return steps, next
 }
 
-// settled returns since when a file has been unchanged: its modification time, or the time it was
-// first seen if that is earlier or the modification time is in the future. A file that was moved
-// into the directory has thus already settled.
-func settled(s fileState, now time.Time) time.Time {
+// unchangedSince returns since when a file has been unchanged. That is usually its modification time, so
+// a file that was moved into the directory is imported without delay. If the modification time is in the
+// future, or later than the time when this version was first seen, the result is the time first seen.
+func unchangedSince(s fileState, now time.Time) time.Time {
 	if s.ModTime.After(now) || s.since.Before(s.ModTime) {
 		return s.since
 	}
 	return s.ModTime
 }
 
-// owner returns another file that assigned one of the names to a different image, and that name. It
+// findConflict returns another file that assigned one of the names to a different image, and that name. It
 // returns empty strings if there is no conflict. The first archive to use a name owns it.
-func owner(records map[string]record, file string, images []ociimage.Named) (other, ref string) {
+func findConflict(records map[string]record, file string, images []ociimage.Named) (other, ref string) {
 	for _, other := range slices.Sorted(maps.Keys(records)) {
 		if other == file || !records[other].missingSince.IsZero() {
 			continue
@@ -127,7 +129,7 @@ func owner(records map[string]record, file string, images []ociimage.Named) (oth
 	return "", ""
 }
 
-// unclaimed returns the names in before that no record contains.
+// unclaimed returns the names of the images in before that no imported archive provides any longer.
 func unclaimed(before []image, records map[string]record) []string {
 	claimed := map[string]bool{}
 	for _, r := range records {

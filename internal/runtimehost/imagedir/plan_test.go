@@ -28,12 +28,12 @@ func TestPlan(t *testing.T) {
 		},
 		"being written": {
 			files: map[string]fileState{"a": {stamp: at(5, ago(time.Second)), since: now}},
-			next:  now.Add(settle - time.Second),
+			next:  now.Add(settleTime - time.Second),
 		},
 		"written by a clock ahead": {
-			files: map[string]fileState{"a": {stamp: at(5, now.Add(time.Hour)), since: ago(settle)}, "b": {stamp: at(5, now.Add(time.Hour)), since: now}},
+			files: map[string]fileState{"a": {stamp: at(5, now.Add(time.Hour)), since: ago(settleTime)}, "b": {stamp: at(5, now.Add(time.Hour)), since: now}},
 			want:  []step{{"a", load}},
-			next:  now.Add(settle),
+			next:  now.Add(settleTime),
 		},
 		"imported": {
 			files:   map[string]fileState{"a": {stamp: old}},
@@ -64,9 +64,9 @@ func TestPlan(t *testing.T) {
 		},
 		"gone for long, and just now": {
 			files:   map[string]fileState{"a": {stamp: old}},
-			records: map[string]record{"z": {stamp: old, missingSince: ago(settle)}, "y": {stamp: old, missingSince: ago(time.Second)}},
+			records: map[string]record{"z": {stamp: old, missingSince: ago(settleTime)}, "y": {stamp: old, missingSince: ago(time.Second)}},
 			want:    []step{{"z", forget}, {"a", load}},
-			next:    now.Add(settle - time.Second),
+			next:    now.Add(settleTime - time.Second),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestOwner(t *testing.T) {
 		"of a file that left": {"b.tar", "reg/z:1", "2", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, _ := owner(records, test.file, []ociimage.Named{{Ref: test.ref, IDs: []string{test.id}}})
+			got, _ := findConflict(records, test.file, []ociimage.Named{{Ref: test.ref, IDs: []string{test.id}}})
 			if got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}

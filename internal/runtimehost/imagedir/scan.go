@@ -54,7 +54,7 @@ func (d *Dir) scan(now time.Time) {
 		isArchive := hasExtension(name, extensions) || hasExtension(name, unsupportedExtensions)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && e.Type() != fs.ModeSymlink:
-		// The file has just been removed.
+			// The file has just been removed.
 		case isRegular && hasExtension(name, []string{listExtension}):
 			lists[filepath.Join(d.cfg.Dir, name)] = stamp{info.Size(), info.ModTime()}
 		case !isArchive || isSpecial:
@@ -72,7 +72,8 @@ func (d *Dir) scan(now time.Time) {
 	d.clearStaleProblems()
 }
 
-// observe returns the current state of a file, and records a problem if it can never be imported.
+// observe returns the current state of a file, and records a problem if it can never be imported. info
+// and err are the result of os.Stat.
 func (d *Dir) observe(name string, info fs.FileInfo, err error, now time.Time) fileState {
 	switch {
 	case err != nil:

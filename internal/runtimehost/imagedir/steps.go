@@ -18,15 +18,15 @@ import (
 // load imports a file, or records the problem.
 func (d *Dir) load(ctx context.Context, file string) {
 	s := d.files[file]
-	f, now, err := openStamped(filepath.Join(d.cfg.Dir, file))
+	f, current, err := openStamped(filepath.Join(d.cfg.Dir, file))
 	if err == nil {
 		defer f.Close()
-		if !now.same(s.stamp) { // it changed since the scan and must settle again
-			d.files[file] = fileState{stamp: now, since: time.Now()}
+		if !current.same(s.stamp) { // it changed since the scan and must settle again
+			d.files[file] = fileState{stamp: current, since: time.Now()}
 			return
 		}
 		d.publish(file)
-		err = d.importFile(ctx, file, f, now)
+		err = d.importFile(ctx, file, f, current)
 	}
 
 	if ctx.Err() != nil {
@@ -76,20 +76,21 @@ func (e *conflictError) Error() string {
 	return fmt.Sprintf("the name %s conflicts with a different image in %s, which remains active", e.ref, e.other)
 }
 
-// importFile reads an archive, imports it and records the result.
-func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp) error {
+// importFile reads an archive, imports it and records the result. current is the stamp of f.
+func (d *Dir) importFile(ctx context.Context, file string, f *os.File, current stamp) error {
 	began := time.Now()
 	archive, err := ociimage.ReadArchive(contextReader{ctx, f}, "")
 	if err != nil {
 		return err
 	}
-	if other, ref := owner(d.records, file, archive.Images); other != "" {
+	if other, ref := findConflict(d.records, file, archive.Images); other != "" {
 		return &conflictError{other, ref}
 	}
 
-	if !d.records[file].same(now) {
+	// If this version of the file is new, pods wait for its images until the end of this reconcile.
+	if !d.records[file].same(current) {
 		for _, img := range archive.Images {
-			d.unsettled = append(d.unsettled, img.Ref)
+			d.pendingRefs = append(d.pendingRefs, img.Ref)
 		}
 		d.updateGate()
 	}
@@ -101,7 +102,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 		return fmt.Errorf("%w: %w", errRuntime, err)
 	}
 
-	r := record{stamp: now, Digests: true}
+	r := record{stamp: current, Digests: true}
 	var refs, digests []string
 	for _, img := range archive.Images {
 		id, _, err := d.cfg.Runtime.Image(ctx, img.Ref)
@@ -145,7 +146,7 @@ func (d *Dir) forget(ctx context.Context, file string) {
 	delete(d.records, file)
 	// Another file may be about to provide these names, so pods wait for the end of this reconcile.
 	for _, img := range before {
-		d.unsettled = append(d.unsettled, img.Ref)
+		d.pendingRefs = append(d.pendingRefs, img.Ref)
 	}
 	d.unpin(ctx, before)
 	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
@@ -212,14 +213,14 @@ func (d *Dir) setProblem(file string, err error, hint string) {
 		}
 		return
 	}
-	f := manifest.Problem{
+	problem := manifest.Problem{
 		File: filepath.Join(filepath.Base(d.cfg.Dir), file), Reason: manifest.ReasonImageArchive, Message: err.Error(), Hint: hint, Since: time.Now(),
 	}
-	if had && manifest.Identity(old) == manifest.Identity(f) {
+	if had && manifest.Identity(old) == manifest.Identity(problem) {
 		return
 	}
-	d.problems[file] = f
-	d.log.Warn("invalid image archive; keeping its earlier images", "problem", f.String())
+	d.problems[file] = problem
+	d.log.Warn("invalid image archive; keeping its earlier images", "problem", problem.String())
 }
 
 // hint returns the remedy for an error.

@@ -40,12 +40,13 @@ type Named struct {
 	// IDs are the digests of the image's configurations for the requested architecture; one of them
 	// becomes the image ID. There are several only if the image has architecture variants.
 	IDs []string
-	// Targets are what the name refers to, followed by the indexes and manifests below that. The
-	// legacy Docker format has none, because it does not retain the registry's manifests.
+	// Targets is the chain of descriptors from the index or manifest that the name refers to, down to the
+	// image's manifest. It is empty in the legacy Docker format, which does not retain the registry's
+	// manifests.
 	Targets []v1.Descriptor
 }
 
-// DigestRefs returns the other names under which a pod can pin the image, as REPOSITORY@DIGEST.
+// DigestRefs returns the other names by which a pod can refer to the image, as REPOSITORY@DIGEST.
 func (n Named) DigestRefs() []string {
 	var refs []string
 	for _, target := range n.Targets {
@@ -55,8 +56,8 @@ func (n Named) DigestRefs() []string {
 }
 
 func (n Named) digestRef(target v1.Descriptor) string {
-	repository, _, pinned := strings.Cut(n.Ref, "@")
-	if !pinned {
+	repository, _, hasDigest := strings.Cut(n.Ref, "@")
+	if !hasDigest {
 		repository = n.Ref[:strings.LastIndexByte(n.Ref, ':')]
 	}
 	return repository + "@" + target.Digest.String()
@@ -74,7 +75,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	}
 	c, err := readCompressed(r)
 	if err != nil {
-		return Archive{}, incomplete(err)
+		return Archive{}, wrapTruncated(err)
 	}
 
 	var tags []tagged
@@ -92,7 +93,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	if err != nil {
 		return Archive{}, err
 	}
-	return named(tags)
+	return archiveOf(tags)
 }
 
 // readCompressed is readContents for a file that may be compressed.
@@ -130,8 +131,8 @@ func decompress(r io.Reader) (_ io.ReadCloser, compressed bool, err error) {
 	}
 }
 
-// incomplete maps an early EOF to ErrIncomplete.
-func incomplete(err error) error {
+// wrapTruncated maps an early EOF to ErrIncomplete.
+func wrapTruncated(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w: it is truncated", ErrIncomplete)
 	}
@@ -148,12 +149,12 @@ const (
 type contents struct {
 	sizes map[string]int64
 	json  map[string][]byte
-	links map[string]string
+	links map[string]string // the targets of symlinks and hard links
 }
 
 func readContents(r io.Reader) (*contents, error) {
 	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}}
-	left := maxAllJSON
+	jsonBudget := maxAllJSON
 	tr := tar.NewReader(r)
 	for {
 		h, err := tr.Next()
@@ -177,7 +178,7 @@ func readContents(r io.Reader) (*contents, error) {
 			c.links[name] = path.Clean(h.Linkname)
 		case tar.TypeReg:
 			c.sizes[name] = h.Size
-			if h.Size > maxJSON || int(h.Size) > left {
+			if h.Size > maxJSON || int(h.Size) > jsonBudget {
 				continue
 			}
 			data, err := readJSON(tr)
@@ -185,7 +186,7 @@ func readContents(r io.Reader) (*contents, error) {
 				return nil, err
 			}
 			if data != nil {
-				left -= len(data)
+				jsonBudget -= len(data)
 				c.json[name] = data
 			}
 		}
@@ -246,8 +247,8 @@ type tagged struct {
 	targets []v1.Descriptor
 }
 
-// named normalizes the image names to those that pods use.
-func named(tags []tagged) (Archive, error) {
+// archiveOf returns the Archive with these images. It normalizes their names to the form that pods use.
+func archiveOf(tags []tagged) (Archive, error) {
 	byRef := map[string]Named{}
 	var a Archive
 	var bare string // a tag without a name, for the message
@@ -294,7 +295,7 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 	}
 
 	var all []tagged
-	var others []string
+	var otherPlatforms []string
 	for _, img := range images {
 		for _, layer := range img.Layers {
 			if !c.has(path.Clean(layer)) {
@@ -306,7 +307,7 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 			return nil, err
 		}
 		if !fits(platform, arch) {
-			others = append(others, platform.String())
+			otherPlatforms = append(otherPlatforms, platform.String())
 			continue
 		}
 		if len(img.RepoTags) == 0 {
@@ -319,19 +320,20 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 			all = append(all, tagged{name: tag, ids: []string{id}})
 		}
 	}
-	return all, checkFound(all, others, arch)
+	return all, checkFound(all, otherPlatforms, arch)
 }
 
-// checkFound returns an error if an archive has no image for arch.
-func checkFound(found []tagged, others []string, arch string) error {
+// checkFound returns an error if an archive has no image for arch. otherPlatforms are the platforms of
+// the images that were skipped.
+func checkFound(found []tagged, otherPlatforms []string, arch string) error {
 	switch {
 	case len(found) > 0:
 		return nil
-	case len(others) == 0:
+	case len(otherPlatforms) == 0:
 		return errors.New("it holds no image")
 	default:
-		slices.Sort(others)
-		return fmt.Errorf("it holds an image for %s, and none for this node, linux/%s", strings.Join(slices.Compact(others), ", "), arch)
+		slices.Sort(otherPlatforms)
+		return fmt.Errorf("it holds an image for %s, and none for this node, linux/%s", strings.Join(slices.Compact(otherPlatforms), ", "), arch)
 	}
 }
 

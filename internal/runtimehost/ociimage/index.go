@@ -57,7 +57,8 @@ func writeImage(tw *tar.Writer, img Image) (v1.Descriptor, error) {
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
-	digest, size, err := v1.SHA256(bytes.NewReader(blobs[1].data))
+	manifest := blobs[1]
+	digest, size, err := v1.SHA256(bytes.NewReader(manifest.data))
 	if err != nil {
 		return v1.Descriptor{}, err
 	}

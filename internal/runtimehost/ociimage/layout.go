@@ -31,44 +31,46 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 	}
 
 	var all []tagged
-	var others []string
-	var absent error
+	var otherPlatforms []string
+	var errAbsent error
 	visits := 0
 	for _, d := range index.Manifests {
 		r := resolver{contents: c, arch: arch, visits: &visits}
 		if err := r.resolve(d, nil); err != nil {
 			return nil, err
 		}
-		others = append(others, r.others...)
-		if absent == nil {
-			absent = r.absent
+		otherPlatforms = append(otherPlatforms, r.otherPlatforms...)
+		if errAbsent == nil {
+			errAbsent = r.errAbsent
 		}
 		switch {
 		case len(r.found) > 0:
 			t := r.choose()
 			t.name = cmp.Or(d.Annotations[nameAnnotations[0]], d.Annotations[nameAnnotations[1]])
 			all = append(all, t)
-		case r.nativeAbsent:
-			return nil, r.absent
+		case r.usualAbsent:
+			return nil, r.errAbsent
 		}
 	}
 
-	if len(all) == 0 && absent != nil {
-		return nil, absent
+	if len(all) == 0 && errAbsent != nil {
+		return nil, errAbsent
 	}
-	return all, checkFound(all, others, arch)
+	return all, checkFound(all, otherPlatforms, arch)
 }
 
 // A resolver collects the images that one entry of a layout leads to.
 type resolver struct {
 	*contents
 	arch   string
-	visits *int
+	visits *int // counts the descriptors of the whole archive
 
-	found        []candidate
-	others       []string // the platforms of images for other architectures
-	absent       error    // for an entry that fits arch and is not in the archive
-	nativeAbsent bool     // containerd would try to read such an entry
+	found          []candidate
+	otherPlatforms []string // the platforms of images for other architectures
+	// errAbsent is set if an entry fits arch, but its content is not in the archive.
+	errAbsent error
+	// usualAbsent is set if such an entry is of the usual variant, so that containerd would try to read it.
+	usualAbsent bool
 }
 
 // A candidate is a complete image for the requested architecture.
@@ -77,9 +79,9 @@ type candidate struct {
 	path []v1.Descriptor // from the layout's entry to the image's manifest
 }
 
-// native reports whether containerd would select an entry of an index that fits its architecture.
+// isUsualVariant reports whether containerd would select an entry of an index that fits its architecture.
 // containerd skips all variants of an architecture other than the usual variant.
-func native(d v1.Descriptor) bool {
+func isUsualVariant(d v1.Descriptor) bool {
 	usual := map[string]string{"amd64": "v1", "arm64": "v8", "arm": "v7"}
 	return d.Platform == nil || d.Platform.Variant == "" || d.Platform.Variant == usual[d.Platform.Architecture]
 }
@@ -91,8 +93,8 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 		return errors.New("its indexes are nested too deeply")
 	}
 	if d.Platform != nil && d.Platform.OS != "" && !fits(d.Platform, r.arch) {
-		if d.Platform.OS != "unknown" { // an attestation, not an image
-			r.others = append(r.others, d.Platform.String())
+		if d.Platform.OS != "unknown" { // "unknown" marks an attestation, which is not an image
+			r.otherPlatforms = append(r.otherPlatforms, d.Platform.String())
 		}
 		return nil
 	}
@@ -108,9 +110,9 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 
 	// Tools save an index without the platforms that they never pulled, so a missing entry is no error yet.
 	if errors.Is(err, ErrIncomplete) {
-		r.absent = err
-		if native(d) {
-			r.nativeAbsent = true
+		r.errAbsent = err
+		if isUsualVariant(d) {
+			r.usualAbsent = true
 		}
 		return nil
 	}
@@ -146,7 +148,7 @@ func (r *resolver) image(path []v1.Descriptor) error {
 		return err
 	}
 	if !fits(platform, r.arch) {
-		r.others = append(r.others, platform.String())
+		r.otherPlatforms = append(r.otherPlatforms, platform.String())
 		return nil
 	}
 
@@ -159,7 +161,7 @@ func (r *resolver) image(path []v1.Descriptor) error {
 	return nil
 }
 
-// choose decides what the name refers to. Usually that is the layout's entry itself, as after a pull. If
+// choose decides what the entry's name refers to. Usually that is the layout's entry itself, as after a pull. If
 // containerd would select an absent image from the entry, or no image, the name refers to the manifest of
 // an image that is present.
 func (r *resolver) choose() tagged {
@@ -167,19 +169,20 @@ func (r *resolver) choose() tagged {
 	best := r.found[0]
 	for _, c := range slices.Backward(r.found) {
 		t.ids = append(t.ids, c.id)
-		if !slices.ContainsFunc(c.path[1:], func(d v1.Descriptor) bool { return !native(d) }) {
+		skippedByContainerd := slices.ContainsFunc(c.path[1:], func(d v1.Descriptor) bool { return !isUsualVariant(d) })
+		if !skippedByContainerd {
 			best = c
 			t.targets = c.path
 		}
 	}
-	if t.targets == nil || r.nativeAbsent {
+	if t.targets == nil || r.usualAbsent {
 		return tagged{ids: []string{best.id}, targets: best.path[len(best.path)-1:]}
 	}
 	return t
 }
 
 // Rewrite copies an archive, and replaces the index of an OCI layout so that an import creates exactly
-// the Ref and the DigestRefs of each of images. These come from ReadArchive.
+// the Ref and the DigestRefs of each of images. images must come from ReadArchive.
 func Rewrite(w io.Writer, archive io.Reader, images []Named) error {
 	index := v1.IndexManifest{SchemaVersion: 2}
 	add := func(name string, d v1.Descriptor) {

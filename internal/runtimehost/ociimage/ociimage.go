@@ -175,7 +175,7 @@ func writeEntry(tw *tar.Writer, name string, f File) error {
 	h := &tar.Header{
 		Typeflag: tar.TypeReg,
 		Name:     name,
-		Mode:     int64(f.Mode.Perm()) | special(f.Mode),
+		Mode:     int64(f.Mode.Perm()) | specialBits(f.Mode),
 		Size:     int64(len(f.Content)),
 		ModTime:  epoch,
 	}
@@ -197,8 +197,8 @@ func writeEntry(tw *tar.Writer, name string, f File) error {
 	return err
 }
 
-// special returns the setuid, setgid and sticky bits of mode in tar's encoding.
-func special(mode fs.FileMode) int64 {
+// specialBits returns the setuid, setgid and sticky bits of mode in tar's encoding.
+func specialBits(mode fs.FileMode) int64 {
 	var bits int64
 	for from, to := range map[fs.FileMode]int64{fs.ModeSetuid: 0o4000, fs.ModeSetgid: 0o2000, fs.ModeSticky: 0o1000} {
 		if mode&from != 0 {
@@ -221,10 +221,12 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 		return "", err
 	}
 
+	configBlob := blobs[0]
+	layerBlob := blobs[2]
 	docker, err := json.Marshal([]map[string]any{{
-		"Config":   blobs[0].path,
+		"Config":   configBlob.path,
 		"RepoTags": refs,
-		"Layers":   []string{blobs[2].path},
+		"Layers":   []string{layerBlob.path},
 	}})
 	if err != nil {
 		return "", err

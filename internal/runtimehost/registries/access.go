@@ -32,12 +32,13 @@ func serverOf(registry string) string {
 
 func sameHost(a, b string) bool { return serverOf(a) == serverOf(b) }
 
-// Access is how the private containerd reaches registries: a Config together with its registries file.
-// The zero value has no mirrors.
+// Access is how the private containerd reaches registries: a Config together with the content of its
+// RegistriesFile. The zero value has no mirrors.
 type Access struct {
 	cfg     Config
 	mirrors []Mirror
-	logins  map[string]login // of the registries file, by server; never forwarded
+	// logins are the credentials in the registries file, by server. Each is sent only to its own server.
+	logins map[string]login
 	// incomplete is set if the registries file is unusable. containerd then continues with the mirrors
 	// of the last start, which are unknown here.
 	incomplete bool
@@ -46,11 +47,11 @@ type Access struct {
 // Access reads the registries file, if there is one. After an error the result is usable, and lacks the
 // file's credentials.
 func (c Config) Access() (Access, error) {
-	var own []Mirror
+	var configured []Mirror
 	for _, m := range c.Mirrors {
-		own = append(own, m.withoutRepeats())
+		configured = append(configured, m.withoutRepeats())
 	}
-	a := Access{cfg: c, mirrors: slices.Clone(own)}
+	a := Access{cfg: c, mirrors: slices.Clone(configured)}
 	if c.RegistriesFile == "" {
 		return a, nil
 	}
@@ -59,7 +60,7 @@ func (c Config) Access() (Access, error) {
 		err = a.add(file)
 	}
 	if err != nil {
-		return Access{cfg: c, mirrors: own, incomplete: true}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
+		return Access{cfg: c, mirrors: configured, incomplete: true}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
 	}
 	return a, nil
 }
@@ -105,13 +106,15 @@ func (a Access) endpoints(registry string) []Endpoint {
 	return append(slices.Clone(all), Endpoint{URL: "https://" + serverOf(registry)})
 }
 
-// ownLogins returns the logins that are filed under an endpoint and cover a repository.
-func (a Access) ownLogins(e Endpoint, repository string, node []scopedLogin) []login {
+// ownLogins returns the logins that are configured for an endpoint's own host and cover a repository. They
+// come from nodeLogins and from the registries file.
+func (a Access) ownLogins(e Endpoint, repository string, nodeLogins []scopedLogin) []login {
 	u, _ := url.Parse(e.URL) // validated
-	below := trimAPIVersion(strings.TrimPrefix(path.Join(u.Path, repository), "/")) + "/"
+	fullPath := strings.TrimPrefix(path.Join(u.Path, repository), "/")
+	imagePath := trimAPIVersion(fullPath) + "/"
 	var own []login
-	for _, l := range node {
-		if l.isFor(u.Host) && strings.HasPrefix(below, l.path) {
+	for _, l := range nodeLogins {
+		if l.isFor(u.Host) && strings.HasPrefix(imagePath, l.path) {
 			own = append(own, l.login)
 		}
 	}
@@ -121,21 +124,23 @@ func (a Access) ownLogins(e Endpoint, repository string, node []scopedLogin) []l
 	return own
 }
 
-// attempts returns the credentials for each attempt to pull an image. given are the kubelet's, for the
-// registry in the image's name, or nil.
+// attempts returns the credentials for each attempt to pull an image. given are the kubelet's credentials
+// for the registry in the image's name, or nil. A nil element of the result is an anonymous attempt.
 //
-// A CRI request carries one set of credentials, which containerd sends to any endpoint that asks unless
-// they name a server. It tries the other endpoints anonymously.
+// A CRI request carries one set of credentials. If they name no server, containerd sends them to any
+// endpoint that requests credentials. If they name a server, containerd tries the other endpoints
+// anonymously.
 func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConfig) []*runtimeapi.AuthConfig {
 	endpoints := a.endpoints(registry)
-	node := a.cfg.logins()
+	nodeLogins := a.cfg.logins()
 	var attempts []*runtimeapi.AuthConfig
-	// unscoped remains set if every endpoint may receive the given credentials, and none has its own.
+	// unscoped remains set if every endpoint may receive the given credentials, and none has its own. One
+	// attempt that names no server is then enough.
 	unscoped := !a.incomplete
 	mayForward := a.cfg.ForwardCredentials == nil || *a.cfg.ForwardCredentials
 	for _, e := range endpoints {
 		isRegistry := sameHost(e.host(), registry)
-		own := a.ownLogins(e, repository, node)
+		own := a.ownLogins(e, repository, nodeLogins)
 		if isRegistry {
 			own = a.ownLogins(e, repository, nil) // the kubelet already provides the node's logins for the registry
 		}
@@ -203,14 +208,14 @@ func (a Access) Problems() []health.Problem {
 		return nil
 	}
 	var problems []health.Problem
-	node := a.cfg.logins()
+	nodeLogins := a.cfg.logins()
 	for _, m := range a.mirrors {
 		for _, e := range m.Endpoints {
 			_, hasOwn := a.logins[serverOf(e.host())]
-			if hasOwn || slices.ContainsFunc(node, func(l scopedLogin) bool { return l.isFor(e.host()) }) {
+			if hasOwn || slices.ContainsFunc(nodeLogins, func(l scopedLogin) bool { return l.isFor(e.host()) }) {
 				continue
 			}
-			i := slices.IndexFunc(node, func(l scopedLogin) bool {
+			i := slices.IndexFunc(nodeLogins, func(l scopedLogin) bool {
 				if l.isFor(m.Registry) {
 					return true
 				}
@@ -225,7 +230,7 @@ func (a Access) Problems() []health.Problem {
 				Severity: health.Warning,
 				Object:   health.Object{Kind: "Mirror", Name: e.host()},
 				Field:    "images.forwardCredentials",
-				Message:  fmt.Sprintf("the credentials for %s are sent both to that registry and to its mirror %s", node[i].hosts, e.host()),
+				Message:  fmt.Sprintf("the credentials for %s are sent both to that registry and to its mirror %s", nodeLogins[i].hosts, e.host()),
 				Hint:     "if they are the mirror's, file them under " + e.host() + "; otherwise set images.forwardCredentials to false, or to true if that is intended",
 			})
 		}

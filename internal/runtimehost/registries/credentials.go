@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
+// check returns all validation errors of c, each prefixed with the field path at.
 func (c Credential) check(at string) error {
 	var errs []error
 	host, _, _ := strings.Cut(c.Registry, "/")
@@ -121,7 +122,9 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 
 	logins := map[string]login{}
 	for registry, a := range config.Auths {
-		if a.Auth == "" && a.Username == "" && a.IdentityToken == "" && a.RegistryToken == "" {
+		hasUser := a.Auth != "" || a.Username != ""
+		hasToken := a.IdentityToken != "" || a.RegistryToken != ""
+		if !hasUser && !hasToken {
 			return nil, fmt.Errorf("%s: auths[%q] is empty", path, registry)
 		}
 		l, err := login{a.Username, a.Password, a.IdentityToken}.withAuth(a.Auth)
@@ -136,10 +139,12 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 // A scopedLogin is a login for the images below a path on some hosts.
 type scopedLogin struct {
 	login
-	hosts, path string
+	hosts string // a host, or a pattern with wildcards
+	path  string // a prefix of repositories; may be empty
 }
 
-// logins reads the node's credentials. It skips unreadable files, which Secrets reports.
+// logins reads the node's credentials, and returns those with the longest path first. It skips unreadable
+// files, which Secrets reports.
 func (c Config) logins() []scopedLogin {
 	var all []scopedLogin
 	add := func(key string, l login) {
@@ -174,7 +179,10 @@ func trimAPIVersion(path string) string {
 
 // isFor reports whether a login is for a host. A wildcard matches within one label.
 func (l scopedLogin) isFor(host string) bool {
-	matches, _ := filepath.Match(strings.ReplaceAll(l.hosts, ".", "/"), strings.ReplaceAll(host, ".", "/")) // an invalid pattern matches nothing
+	// The dots become slashes, which a wildcard does not match.
+	pattern := strings.ReplaceAll(l.hosts, ".", "/")
+	name := strings.ReplaceAll(host, ".", "/")
+	matches, _ := filepath.Match(pattern, name) // an invalid pattern matches nothing
 	return matches || sameHost(l.hosts, host)
 }
 

@@ -18,12 +18,12 @@ type endpointFailures struct {
 	logFile string
 	image   reference.Named
 
-	offset int64    // the log's size before the current attempt
-	hosts  []string // in the order of their first failure
-	causes map[string]string
+	offset int64             // the log's size before the current attempt
+	hosts  []string          // in the order of their first failure
+	causes map[string]string // by host
 }
 
-// begin is called before an attempt.
+// begin records the size of the log before an attempt, so that collect reads only newer lines.
 func (f *endpointFailures) begin() {
 	if info, err := os.Stat(f.logFile); err == nil {
 		f.offset = info.Size()
@@ -32,7 +32,7 @@ func (f *endpointFailures) begin() {
 
 // collect is called after a failed attempt, with the host that its credentials were for. If the log is
 // unreadable, the error of the pull only lacks the details.
-func (f *endpointFailures) collect(authenticated string) {
+func (f *endpointFailures) collect(authenticatedHost string) {
 	log, err := os.Open(f.logFile)
 	if err != nil {
 		return
@@ -50,7 +50,7 @@ func (f *endpointFailures) collect(authenticated string) {
 		}
 		if _, known := f.causes[host]; !known {
 			f.hosts = append(f.hosts, host)
-		} else if host != authenticated {
+		} else if host != authenticatedHost {
 			continue // the failure of an anonymous request says less
 		}
 		f.causes[host] = cause

@@ -63,7 +63,7 @@ func isManaged(path string) bool {
 
 func (m Mirror) write(dir string, noFallback bool) error {
 	path := filepath.Join(dir, m.dirName(), hostsFile)
-	want, err := m.hosts(noFallback)
+	want, err := m.hostsTOML(noFallback)
 	if err != nil {
 		return err
 	}
@@ -84,21 +84,24 @@ func (m Mirror) write(dir string, noFallback bool) error {
 	return atomicfile.Write(path, want, 0o644)
 }
 
-// hosts returns the hosts.toml of one registry. If the last endpoint is the registry itself, it
-// becomes the file's server; otherwise containerd would retry the same host without its TLS
-// settings. Without a server, containerd falls back to the registry.
-func (m Mirror) hosts(noFallback bool) ([]byte, error) {
+// hostsTOML returns the hosts.toml of one registry. containerd tries the file's hosts, and then its server,
+// which defaults to the registry itself.
+//
+// With noFallback, the last endpoint becomes the server, so that the registry is not tried. It also becomes
+// the server if it is the registry itself; otherwise containerd would retry the same host without its TLS
+// settings.
+func (m Mirror) hostsTOML(noFallback bool) ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString(header)
 	endpoints := m.Endpoints
 	if last := endpoints[len(endpoints)-1]; noFallback || sameHost(last.host(), m.Registry) {
 		endpoints = endpoints[:len(endpoints)-1]
-		if err := last.settings(&b, "", "server = "); err != nil {
+		if err := last.writeTOML(&b, "server = ", "", ""); err != nil {
 			return nil, err
 		}
 	}
 	for _, e := range endpoints {
-		if err := e.settings(&b, "  ", "\n[host."); err != nil {
+		if err := e.writeTOML(&b, "\n[host.", "]", "  "); err != nil {
 			return nil, err
 		}
 	}
@@ -113,8 +116,9 @@ func (e Endpoint) host() string {
 	return u.Host
 }
 
-// settings writes an endpoint as TOML. JSON strings and arrays of strings are valid TOML.
-func (e Endpoint) settings(b *bytes.Buffer, indent, before string) error {
+// writeTOML writes an endpoint to a hosts.toml: the quoted URL between before and after, and then the
+// settings, each with indent. It encodes values as JSON, whose strings and arrays of strings are valid TOML.
+func (e Endpoint) writeTOML(b *bytes.Buffer, before, after, indent string) error {
 	var errs []error
 	put := func(key string, value any) {
 		data, err := json.Marshal(value)
@@ -125,11 +129,9 @@ func (e Endpoint) settings(b *bytes.Buffer, indent, before string) error {
 	errs = append(errs, err)
 	b.WriteString(before)
 	b.Write(name)
-	if indent != "" {
-		b.WriteString("]")
-	}
-
+	b.WriteString(after)
 	b.WriteString("\n")
+
 	capabilities := e.Capabilities
 	if len(capabilities) == 0 {
 		capabilities = []string{"pull", "resolve"}

@@ -128,6 +128,7 @@ func (a *Access) add(file registriesFile) error {
 	mirrors := map[string]mirrorEntry{}
 	for _, key := range byPrecedence(file.Mirrors) {
 		registry := hostOfKey(key)
+		// If several keys stand for one registry, the key that is exactly its name wins.
 		if _, hasOwnKey := file.Mirrors[registry]; key == registry || !hasOwnKey {
 			mirrors[registry] = file.Mirrors[key]
 		}
@@ -251,8 +252,8 @@ func (a *Access) addRegistryTLS(server string, tls tlsEntry) error {
 // parseEndpoint interprets an address as k3s does. prefix precedes the repository, except at the
 // registry itself.
 func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
-	guess := !strings.Contains(address, "://")
-	if guess {
+	lacksScheme := !strings.Contains(address, "://")
+	if lacksScheme {
 		address = "https://" + address
 	}
 
@@ -262,7 +263,8 @@ func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
 	}
 
 	local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
-	if guess && local && u.Port() != "" && u.Port() != "443" {
+	hasOtherPort := u.Port() != "" && u.Port() != "443"
+	if lacksScheme && local && hasOtherPort {
 		u.Scheme = "http"
 	}
 
@@ -294,6 +296,7 @@ func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 		}
 	}
 
+	// The errors name the fields of the node's configuration, which the registries file spells differently.
 	keys := strings.NewReplacer("caFile", "tls.ca_file", "clientCertFile", "tls.cert_file", "clientKeyFile", "tls.key_file", "images.credentials", "configs")
 	problems := e.fileProblems()
 	maps.Copy(problems, e.problems())
@@ -304,8 +307,10 @@ func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 }
 
 var (
+	// wholeName matches a rewrite pattern that captures the whole repository, such as ^(.*)$.
 	wholeName = regexp.MustCompile(`^\^?\(\.[*+]\)\$?$`)
-	prefixed  = regexp.MustCompile(`^([\w./-]+)/\$(1|\{1\})$`)
+	// prefixed matches a replacement of the form PREFIX/$1, and captures the prefix.
+	prefixed = regexp.MustCompile(`^([\w./-]+)/\$(1|\{1\})$`)
 )
 
 // rewritePrefix returns the prefix that rewrite rules put before every repository. containerd cannot

@@ -236,10 +236,10 @@ func (e Endpoint) problems() map[string]error {
 	}
 
 	if err == nil && u.Scheme == "http" {
-		for name, is := range map[string]bool{
+		for name, isSet := range map[string]bool{
 			"caFile": e.CAFile != "", "clientCertFile": e.ClientCertFile != "", "clientKeyFile": e.ClientKeyFile != "", "insecureSkipVerify": e.InsecureSkipVerify,
 		} {
-			if is {
+			if isSet {
 				errs[name] = fmt.Errorf("has no meaning for %s, which has no TLS", e.URL)
 			}
 		}

@@ -16,7 +16,7 @@ const spread = 3
 // A pod identifies the pod of a sandbox.
 type pod struct {
 	uid      string
-	workload string // equal for replicas
+	workload string // NAMESPACE/PREFIX, which replicas share; empty if the name has no suffix
 }
 
 // podOf derives the workload from the pod's name, since the CRI does not carry its owner. Every
@@ -43,21 +43,21 @@ func (g *group) size() int { return len(g.running) + len(g.starting) }
 
 // place returns the group that p should join, or nil for a new group. It prefers the fullest group, so that
 // sparse groups empty and their shims exit.
-func place(groups []*group, p pod, size int, now time.Time) *group {
-	occupied := 0
+func place(groups []*group, p pod, maxSize int, now time.Time) *group {
+	groupsWithReplica := 0
 	for _, g := range groups {
 		if g.hasReplica(p) {
-			occupied++
+			groupsWithReplica++
 		}
 	}
 
 	var best *group
 	for _, g := range groups {
-		isOpen := !g.closed && !now.Before(g.avoidUntil) && g.size() < size
+		isOpen := !g.closed && !now.Before(g.avoidUntil) && g.size() < maxSize
 		if !isOpen || slices.Contains(g.failed, p.uid) {
 			continue
 		}
-		if occupied < spread && g.hasReplica(p) {
+		if groupsWithReplica < spread && g.hasReplica(p) {
 			continue
 		}
 		if best == nil || g.size() > best.size() {

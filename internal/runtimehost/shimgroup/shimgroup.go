@@ -33,11 +33,11 @@ import (
 const Annotation = "io.containerd.runc.v2.group"
 
 const (
-	// firstTimeout is how long a sandbox waits for the first of its group, before it starts another
+	// firstTimeout is how long a sandbox waits for its group's first sandbox to start, before it tries another
 	// group. A pod whose network setup hangs must not block other pods.
 	firstTimeout = 10 * time.Second
-	// lastTimeout is how long a group's last sandbox waits for others to start. After that they may
-	// fail, and the kubelet retries them.
+	// lastTimeout is how long the stop of a group's last sandbox waits for the sandboxes that are starting
+	// in the group. After that their starts may fail, and the kubelet retries them.
 	lastTimeout = 10 * time.Second
 	// avoidPeriod is how long new sandboxes avoid a group whose shim did not respond.
 	avoidPeriod = time.Minute
@@ -49,7 +49,7 @@ type Config struct {
 	Size int
 	// Applies reports whether the sandboxes of a runtime handler are grouped.
 	Applies func(handler string) bool
-	// Responds reports whether the shim of some sandboxes responds. It must return within seconds.
+	// Responds reports whether the shim that the sandboxes share responds. It must return within seconds.
 	Responds func(ctx context.Context, sandboxIDs []string) bool
 	// Existing returns the running sandboxes. It is called until it succeeds once.
 	Existing func(context.Context) ([]*runtimeapi.PodSandbox, error)
@@ -105,7 +105,7 @@ func (gs *Groups) restore(ctx context.Context) {
 		}
 		if found[name] == nil {
 			if slices.ContainsFunc(gs.all, func(g *group) bool { return g.name == name }) {
-				continue // started since an earlier attempt
+				continue // this agent created the group after an earlier attempt had failed
 			}
 			g := newGroup(name)
 			g.closed = gs.cfg.Outdated(s.GetId())
@@ -234,7 +234,8 @@ func (gs *Groups) leave(ctx context.Context, id string) {
 	}
 }
 
-// remove returns a channel to wait for if id was the last of a group in which others are starting.
+// remove removes a running sandbox from its group. If it was the last running sandbox and others are
+// starting, remove returns a channel that is closed when their starts have ended. Otherwise it returns nil.
 func (gs *Groups) remove(id string) <-chan struct{} {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
