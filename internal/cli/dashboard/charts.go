@@ -23,6 +23,7 @@ func byteRateUnit() unit {
 	return unit{func(n int64) string { return formatBytes(n) + "/s" }, 1024, 16 << 10}
 }
 
+// basisPointUnit is for values in hundredths of a percent.
 func basisPointUnit() unit {
 	return unit{func(n int64) string { return fmt.Sprintf("%.0f%%", float64(n)/100) }, 1000, 100_00}
 }
@@ -34,7 +35,7 @@ type rule struct {
 	value        int64
 }
 
-// A marker is a vertical line or a column.
+// A marker is a labelled place on the time axis: a vertical line or, with a Width, a column.
 type marker struct {
 	X, Width float64
 	Label    string
@@ -43,13 +44,17 @@ type marker struct {
 // A graph is the history of one quantity. Templates draw it as a chart or as a sparkline.
 type graph struct {
 	Title, Current, Mean, Peak string
-	Of                         string // what Current is a share of
-	Top                        string // the value at the upper edge
-	Line, Area, Peaks          string // SVG paths
-	Rules                      []rule
-	Buckets, Marks             []marker
-	Window                     window
-	Absent                     string // why there is no Line
+	// Of follows Current in the caption, such as "40% of 2 GiB".
+	Of string
+	// Top is the value at the upper edge.
+	Top               string
+	Line, Area, Peaks string // SVG paths
+	Rules             []rule
+	// Buckets are the columns whose tooltips show the values. Marks are the times of failures.
+	Buckets, Marks []marker
+	Window         window
+	// Absent explains why there is no history to draw.
+	Absent string
 }
 
 // A plot is the input of a graph.
@@ -60,9 +65,12 @@ type plot struct {
 	start   time.Time
 	step    time.Duration
 	series  *v1alpha1.Series
-	absent  v1alpha1.Absent
-	rules   []rule // those with the value zero are left out
-	whole   int64  // if set, the upper edge: a capacity
+	// absent has the reasons why values are missing.
+	absent v1alpha1.Absent
+	// rules are drawn unless their value is zero.
+	rules []rule
+	// capacity, if not zero, is the value at the upper edge.
+	capacity int64
 }
 
 // setHistory selects one quantity of a history, which may be nil.
@@ -74,7 +82,7 @@ func (p *plot) setHistory(h *v1alpha1.History, quantity func(*v1alpha1.History) 
 	}
 }
 
-// sparkline returns the graph without what only a large chart shows.
+// sparkline returns the small graph for a table cell, and its scale. [plot.chart] adds the details.
 func (p plot) sparkline() (graph, chart.Scale) {
 	g := graph{Title: p.title, Rules: slices.DeleteFunc(p.rules, func(r rule) bool { return r.value <= 0 })}
 	if p.current != nil {
@@ -92,7 +100,7 @@ func (p plot) sparkline() (graph, chart.Scale) {
 	}
 	scale := chart.NewScale(p.series.Peaks, p.unit.base, p.unit.floor, levels...)
 	scale.Buckets = len(p.series.Means)
-	scale.Max = cmp.Or(p.whole, scale.Max)
+	scale.Max = cmp.Or(p.capacity, scale.Max)
 	for i, r := range g.Rules {
 		g.Rules[i].Y = scale.Y(r.value)
 	}
@@ -108,8 +116,8 @@ func (p plot) sparkline() (graph, chart.Scale) {
 func (p plot) chart(w window, marks []moment) graph {
 	g, scale := p.sparkline()
 	g.Window = w
-	if p.current != nil && p.whole > 0 {
-		g.Of = fmt.Sprintf("%d%% of %s", newBar(*p.current, p.whole).Percent, p.unit.format(p.whole))
+	if p.current != nil && p.capacity > 0 {
+		g.Of = fmt.Sprintf("%d%% of %s", newBar(*p.current, p.capacity).Percent, p.unit.format(p.capacity))
 	}
 	if g.Absent != "" {
 		return g
@@ -117,7 +125,8 @@ func (p plot) chart(w window, marks []moment) graph {
 
 	g.Peaks, _ = scale.Paths(p.series.Peaks)
 	for i, mean := range p.series.Means {
-		if mean != nil && i < len(p.series.Peaks) && p.series.Peaks[i] != nil {
+		hasPeak := i < len(p.series.Peaks) && p.series.Peaks[i] != nil
+		if mean != nil && hasPeak {
 			when := p.start.Add(time.Duration(i) * p.step)
 			label := fmt.Sprintf("%s: mean %s, peak %s", formatClock(when), p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
 			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
+// A claimDetail is the data of a claim's page.
 type claimDetail struct {
 	*v1.PersistentVolumeClaim
 	State    state
@@ -40,12 +41,12 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 	objects := c.workloadObjects(p)
 	object := workloads.Claim(namespace, name)
 	problems, past := c.problems(ctx, p, objects)
-	past = pastAbout(past, object)
+	past = pastProblemsAbout(past, object)
 	d := claimDetail{
 		PersistentVolumeClaim: claim,
 		State:                 phaseState(string(claim.Status.Phase)),
 		Pods:                  podsByClaim(objects.Pods)[cache.MetaObjectToName(claim)],
-		Problems:              about(problems, object),
+		Problems:              problemsAbout(problems, object),
 		Past:                  paginate(p, "past", past, shortPage/2),
 	}
 	if backups := c.backups(ctx, p); backups != nil {
@@ -66,6 +67,6 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 		used.rules = []rule{{Class: "limit", Label: "size", value: ptr.Deref(v.CapacityBytes, 0)}}
 		used.setHistory(v.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	}
-	d.Chart = used.chart(p.Window(), beginnings(d.Problems, past))
+	d.Chart = used.chart(p.Window(), errorMarks(d.Problems, past))
 	return d
 }

@@ -33,12 +33,15 @@ import (
 
 // How long responses are cached, by how fast their content changes.
 const (
-	liveAge   = time.Second
-	usageAge  = 10 * time.Second
-	configAge = time.Minute
+	liveMaxAge   = time.Second
+	usageMaxAge  = 10 * time.Second
+	configMaxAge = time.Minute
+)
 
+const (
 	requestTimeout = 10 * time.Second
-	logTimeout     = time.Second // a page may read several logs, and is useful without them
+	// logTimeout is short, because a page may read several logs and is useful without them.
+	logTimeout = time.Second
 )
 
 // A cluster is the cached state of the API. Secrets and ConfigMaps are never read.
@@ -46,8 +49,9 @@ type cluster struct {
 	client    kubernetes.Interface
 	host      string
 	namespace string // "" for all
-	polled    apicache.Poller
-	watches   []runner // all of those below
+	poller    apicache.Poller
+	// watches lists all the Watch fields below, so that the Server can run them.
+	watches []runner
 
 	nodes          *apicache.Watch[*v1.Node]
 	pods           *apicache.Watch[*v1.Pod]
@@ -67,6 +71,7 @@ type cluster struct {
 	ingresses      *apicache.Watch[*networkingv1.Ingress]
 }
 
+// A runner is an [apicache.Watch] of any type.
 type runner interface {
 	Run(context.Context)
 	Tried() <-chan struct{}
@@ -88,33 +93,34 @@ func newCluster(cfg Config) (*cluster, error) {
 	all := func(group rest.Interface, resource string) *cache.ListWatch {
 		return cache.NewListWatchFromClient(group, resource, c.namespace, fields.Everything())
 	}
-	c.nodes = follow(c, cache.NewListWatchFromClient(core, "nodes", "", fields.Everything()), func(n *v1.Node) { n.Status.Images = nil })
-	c.volumes = follow[*v1.PersistentVolume](c, cache.NewListWatchFromClient(core, "persistentvolumes", "", fields.Everything()), nil)
-	c.pods = follow(c, all(core, "pods"), trimPod)
-	c.claims = follow[*v1.PersistentVolumeClaim](c, all(core, "persistentvolumeclaims"), nil)
-	c.services = follow[*v1.Service](c, all(core, "services"), nil)
-	c.endpointSlices = follow[*discoveryv1.EndpointSlice](c, all(client.DiscoveryV1().RESTClient(), "endpointslices"), nil)
-	c.warnings = follow[*v1.Event](c, cache.NewListWatchFromClient(core, "events", c.namespace, fields.OneTermEqualSelector("type", v1.EventTypeWarning)), nil)
-	c.controllers = follow(c, all(core, "replicationcontrollers"), func(o *v1.ReplicationController) { trimWorkload(&o.ObjectMeta, o.Spec.Template) })
-	c.deployments = follow(c, all(apps, "deployments"), func(o *appsv1.Deployment) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
-	c.replicaSets = follow(c, all(apps, "replicasets"), func(o *appsv1.ReplicaSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
-	c.statefulSets = follow(c, all(apps, "statefulsets"), func(o *appsv1.StatefulSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
-	c.daemonSets = follow(c, all(apps, "daemonsets"), func(o *appsv1.DaemonSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
-	c.jobs = follow(c, all(client.BatchV1().RESTClient(), "jobs"), func(o *batchv1.Job) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
-	c.cronJobs = follow(c, all(client.BatchV1().RESTClient(), "cronjobs"), func(o *batchv1.CronJob) { trimWorkload(&o.ObjectMeta, &o.Spec.JobTemplate.Spec.Template) })
-	c.autoscalers = follow[*autoscalingv2.HorizontalPodAutoscaler](c, all(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers"), nil)
-	c.ingresses = follow(c, all(client.NetworkingV1().RESTClient(), "ingresses"), func(o *networkingv1.Ingress) { o.Annotations = nil })
+	c.nodes = addWatch(c, cache.NewListWatchFromClient(core, "nodes", "", fields.Everything()), func(n *v1.Node) { n.Status.Images = nil })
+	c.volumes = addWatch[*v1.PersistentVolume](c, cache.NewListWatchFromClient(core, "persistentvolumes", "", fields.Everything()), nil)
+	c.pods = addWatch(c, all(core, "pods"), trimPod)
+	c.claims = addWatch[*v1.PersistentVolumeClaim](c, all(core, "persistentvolumeclaims"), nil)
+	c.services = addWatch[*v1.Service](c, all(core, "services"), nil)
+	c.endpointSlices = addWatch[*discoveryv1.EndpointSlice](c, all(client.DiscoveryV1().RESTClient(), "endpointslices"), nil)
+	c.warnings = addWatch[*v1.Event](c, cache.NewListWatchFromClient(core, "events", c.namespace, fields.OneTermEqualSelector("type", v1.EventTypeWarning)), nil)
+	c.controllers = addWatch(c, all(core, "replicationcontrollers"), func(o *v1.ReplicationController) { trimWorkload(&o.ObjectMeta, o.Spec.Template) })
+	c.deployments = addWatch(c, all(apps, "deployments"), func(o *appsv1.Deployment) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.replicaSets = addWatch(c, all(apps, "replicasets"), func(o *appsv1.ReplicaSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.statefulSets = addWatch(c, all(apps, "statefulsets"), func(o *appsv1.StatefulSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.daemonSets = addWatch(c, all(apps, "daemonsets"), func(o *appsv1.DaemonSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.jobs = addWatch(c, all(client.BatchV1().RESTClient(), "jobs"), func(o *batchv1.Job) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.cronJobs = addWatch(c, all(client.BatchV1().RESTClient(), "cronjobs"), func(o *batchv1.CronJob) { trimWorkload(&o.ObjectMeta, &o.Spec.JobTemplate.Spec.Template) })
+	c.autoscalers = addWatch[*autoscalingv2.HorizontalPodAutoscaler](c, all(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers"), nil)
+	c.ingresses = addWatch(c, all(client.NetworkingV1().RESTClient(), "ingresses"), func(o *networkingv1.Ingress) { o.Annotations = nil })
 	return c, nil
 }
 
-func follow[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)) *apicache.Watch[T] {
+// addWatch creates a Watch and adds it to c.watches.
+func addWatch[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)) *apicache.Watch[T] {
 	w := apicache.NewWatch(source, trim)
 	c.watches = append(c.watches, w)
 	return w
 }
 
-// trimPod retains only what the views and the rules need. In particular it drops commands and environment variables,
-// which often contain passwords.
+// trimPod retains only what the views and the problem rules (package rules) need. In particular it drops
+// commands and environment variables, which often contain passwords.
 func trimPod(pod *v1.Pod) {
 	retainAnnotations(&pod.ObjectMeta, staticpod.SourceAnnotation, staticpod.MirrorAnnotation, health.SilenceAnnotation)
 	trimPodSpec(&pod.Spec)
@@ -156,7 +162,7 @@ func trimPodSpec(spec *v1.PodSpec) {
 	}
 }
 
-// list returns a watched resource, and notes on the page why it may be incomplete.
+// list returns the objects of a watched resource. If they may be incomplete, it adds a notice to the page.
 func list[T apicache.Object](p *page, what string, w *apicache.Watch[T]) []T {
 	items, err := w.List()
 	p.note(what, err)
@@ -177,7 +183,8 @@ func (c *cluster) name() string {
 	return name
 }
 
-// refreshPeriod grows with the cluster, as the cost of a page does: 8 s at 30,000 pods.
+// refreshPeriod returns how often an open page is rendered again. The period grows with the cluster, as the
+// cost of a page does. It is 8 s at 30,000 pods.
 func (c *cluster) refreshPeriod() time.Duration {
 	return min(2*time.Second+time.Duration(c.pods.Len())*time.Second/5000, 15*time.Second)
 }
@@ -202,10 +209,10 @@ func (c *cluster) workloadObjects(p *page) *workloads.Objects {
 	}
 }
 
-// get returns the JSON at a URL of the API.
+// get returns the decoded JSON at a path of the API, from the cache if that is newer than maxAge.
 func get[T any](ctx context.Context, c *cluster, maxAge time.Duration, query url.Values, elements ...string) (T, error) {
 	target := path.Join(elements...)
-	return apicache.Get(ctx, &c.polled, apicache.Request[T]{
+	return apicache.Get(ctx, &c.poller, apicache.Request[T]{
 		Key: target + "?" + query.Encode(), MaxAge: maxAge, Timeout: requestTimeout,
 		Fetch: func(ctx context.Context) (value T, err error) {
 			request := c.client.CoreV1().RESTClient().Get().AbsPath(target).SetHeader("Accept", runtime.ContentTypeJSON).MaxRetries(0)
@@ -223,11 +230,11 @@ func get[T any](ctx context.Context, c *cluster, maxAge time.Duration, query url
 	})
 }
 
-// lastContact returns when the API last responded, and an error if it does not now. A watch would
-// not notice a server that hangs.
+// lastContact returns when the API last responded, and an error if it does not respond now. It sends
+// its own request, because a watch would not notice a server that hangs.
 func (c *cluster) lastContact(ctx context.Context) (time.Time, error) {
-	return apicache.Get(ctx, &c.polled, apicache.Request[time.Time]{
-		Key: "contact", MaxAge: liveAge, Timeout: requestTimeout,
+	return apicache.Get(ctx, &c.poller, apicache.Request[time.Time]{
+		Key: "contact", MaxAge: liveMaxAge, Timeout: requestTimeout,
 		Fetch: func(ctx context.Context) (time.Time, error) {
 			err := c.client.CoreV1().RESTClient().Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error()
 			if apierrors.IsForbidden(err) {
@@ -243,7 +250,7 @@ func (c *cluster) standaloneStatus(ctx context.Context, p *page) *statusapi.Stat
 	if c.nodes.Len() > 1 {
 		return nil
 	}
-	status, err := get[*statusapi.Status](ctx, c, liveAge, nil, statusapi.Path)
+	status, err := get[*statusapi.Status](ctx, c, liveMaxAge, nil, statusapi.Path)
 	if !apierrors.IsNotFound(err) {
 		p.note("a standalone node's problems, sources and disks ("+statusapi.Path+")", err)
 	}
@@ -256,8 +263,8 @@ func (c *cluster) events(ctx context.Context, p *page, kind, namespace, name str
 	if name != "" {
 		selector["involvedObject.name"] = name
 	}
-	events, err := apicache.Get(ctx, &c.polled, apicache.Request[*v1.EventList]{
-		Key: path.Join("events", kind, namespace, name), MaxAge: liveAge, Timeout: requestTimeout,
+	events, err := apicache.Get(ctx, &c.poller, apicache.Request[*v1.EventList]{
+		Key: path.Join("events", kind, namespace, name), MaxAge: liveMaxAge, Timeout: requestTimeout,
 		Fetch: func(ctx context.Context) (*v1.EventList, error) {
 			return c.client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: selector.AsSelector().String()})
 		},

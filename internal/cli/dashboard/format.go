@@ -26,13 +26,13 @@ const (
 	bad     level = "bad"
 )
 
-// A state is a word with its level.
+// A state is a status word, such as "Running", with its level.
 type state struct {
 	Level level
 	Text  string
 }
 
-// A bar is a share of a whole.
+// A bar shows how full something is, as a percentage.
 type bar struct {
 	Percent int
 	Level   level
@@ -54,8 +54,8 @@ func barOf(fraction float64) *bar {
 	return b
 }
 
-// share returns a sort key that places a missing bar last.
-func (b *bar) share() int {
+// sortKey returns the percentage, or -1 for a nil bar, which thus sorts last.
+func (b *bar) sortKey() int {
 	if b == nil {
 		return -1
 	}

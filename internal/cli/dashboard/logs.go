@@ -16,27 +16,33 @@ import (
 )
 
 const (
-	logTail    = 200      // lines from before the page was opened
-	resumeTail = 2000     // lines from while it was disconnected: as many as the script retains
-	maxLogLine = 16 << 10 // bytes; the rest of a line is not shown
+	// logTail is the number of lines shown from before the page was opened.
+	logTail = 200
+	// resumeTail is the number of lines sent after a reconnection, or of a previous run. The page's script
+	// retains as many.
+	resumeTail = 2000
+	// maxLogLine is the number of bytes shown of each line.
+	maxLogLine = 16 << 10
 	// maxDownloadLine bounds the memory for a container that writes no line breaks.
 	maxDownloadLine = 1 << 20
-	// maxFollowed bounds the streams of one page.
+	// maxFollowed is the number of pods whose logs a workload's page follows.
 	maxFollowed = 20
 
 	// allContainers takes the place of a container's name. No container can have this name.
 	allContainers = "_all"
-	// logTime sorts as text.
+	// logTime is a time layout of fixed width, so that timestamps sort as text.
 	logTime = "2006-01-02T15:04:05.000000000Z"
 )
 
 // A logPanel is the log that a page shows.
 type logPanel struct {
-	Title   string
-	Stream  string // its URL
+	Title string
+	// Stream is the URL of the log's event stream.
+	Stream  string
 	Choices []logChoice
 }
 
+// A logChoice is a link that switches the panel to another container or run.
 type logChoice struct {
 	link
 	Current bool
@@ -54,19 +60,19 @@ func (l logPanel) Download() string {
 	return u.String()
 }
 
-// podLog returns the log that the query selects: that of a container or of all, now or in their
-// previous run.
+// podLog returns the log panel of a pod's page. The page's query selects one container or all containers,
+// and the current or the previous run.
 func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	selected := logContainer(pod, rows, p.Param("container"))
 	previous := p.Param("run") == "previous"
 	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected)}
-	choose := func(text string, current bool, pairs ...string) {
+	addChoice := func(text string, current bool, pairs ...string) {
 		l.Choices = append(l.Choices, logChoice{link{text, p.With(pairs...) + "#logs"}, current})
 	}
 	restarted := false
 	for _, row := range rows {
 		if len(rows) > 1 {
-			choose(row.Name, row.Name == selected, "container", row.Name, "run", "")
+			addChoice(row.Name, row.Name == selected, "container", row.Name, "run", "")
 		}
 		isShown := selected == row.Name || selected == allContainers
 		if isShown && row.HasPrevious {
@@ -75,7 +81,7 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	}
 
 	if len(rows) > 1 {
-		choose("All containers", selected == allContainers, "container", allContainers, "run", "")
+		addChoice("All containers", selected == allContainers, "container", allContainers, "run", "")
 	}
 	if selected == allContainers {
 		l.Title = "all containers"
@@ -85,20 +91,22 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	case previous:
 		l.Title += ", previous run"
 		l.Stream += "?run=previous"
-		choose("Previous run", true, "run", "")
+		addChoice("Previous run", true, "run", "")
 	case restarted:
-		choose("Previous run", false, "run", "previous")
+		addChoice("Previous run", false, "run", "previous")
 	}
 	return l
 }
 
 // A logEvent is a line of a log, or the reason why there are no more.
 type logEvent struct {
-	Time   string `json:"time,omitempty"`
-	Source string `json:"source,omitempty"` // set if there may be several
+	Time string `json:"time,omitempty"`
+	// Source names the line's container, if the log may combine several containers.
+	Source string `json:"source,omitempty"`
 	Text   string `json:"text,omitempty"`
 	Error  string `json:"error,omitempty"`
-	End    bool   `json:"end,omitempty"` // the browser must not reconnect
+	// End tells the browser not to reconnect.
+	End bool `json:"end,omitempty"`
 }
 
 func (s *Server) servePodLog(w http.ResponseWriter, r *http.Request) {
@@ -130,7 +138,7 @@ func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveLog sends the log of the pods in cfg, as a file or as events. A browser that reconnects
-// presents the time of its last line.
+// presents the time of its last line. source returns the name that precedes a line, or "".
 func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
 	cfg.Client = s.cluster.client.CoreV1()
 	cfg.Previous = r.FormValue("run") == "previous"

@@ -18,8 +18,8 @@ import (
 
 var errNoMetricsServer = errors.New("it needs Holdfast's metrics server and the APIService " + v1alpha1.Version + "." + v1alpha1.Group)
 
-// listMetrics lists a resource of the metrics server. Lists that select one name are preferred to
-// gets, because "not found" then always means that the server is missing.
+// listMetrics lists a resource of the metrics server. Even a single object is requested as a list that
+// selects its name, because "not found" then always means that the server is missing.
 func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, resource string, query url.Values) []T {
 	scope := ""
 	if namespace != "" {
@@ -30,7 +30,7 @@ func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, res
 	if p.metricsTimedOut {
 		cancel() // Only the cache is used from now on, so that a hung server costs a page one timeout.
 	}
-	all, err := get[v1alpha1.List[T]](ctx, c, max(usageAge, 3*c.refreshPeriod()), query, v1alpha1.Path, scope, resource)
+	all, err := get[v1alpha1.List[T]](ctx, c, max(usageMaxAge, 3*c.refreshPeriod()), query, v1alpha1.Path, scope, resource)
 	p.metricsTimedOut = p.metricsTimedOut || errors.Is(err, context.DeadlineExceeded)
 	if apierrors.IsNotFound(err) {
 		err = errNoMetricsServer
@@ -81,7 +81,8 @@ func (c *cluster) nodeUsages(ctx context.Context, p *page) []v1alpha1.NodeUsage 
 	return listMetrics[v1alpha1.NodeUsage](ctx, c, p, "", v1alpha1.NodeUsages, url.Values{v1alpha1.ParamDetails: {"true"}})
 }
 
-// diskUsage returns what the metrics server knows of a node's filesystem, which may be nil.
+// diskUsage converts the metrics server's stats of a node's filesystem to the input of the problem rules.
+// fs may be nil.
 func diskUsage(node string, fs *v1alpha1.Filesystem) rules.NodeUsage {
 	u := rules.NodeUsage{Summary: &statsapi.Summary{Node: statsapi.NodeStats{NodeName: node}}}
 	if fs != nil {
@@ -100,14 +101,14 @@ func (c *cluster) kubeletUsage(ctx context.Context, p *page, node string, fs *v1
 	u := diskUsage(node, fs)
 	configz, err := get[struct {
 		Config kubeletv1beta1.KubeletConfiguration `json:"kubeletconfig"`
-	}](ctx, c, configAge, nil, "/api/v1/nodes", node, "proxy/configz")
+	}](ctx, c, configMaxAge, nil, "/api/v1/nodes", node, "proxy/configz")
 	u.Hard = configz.Config.EvictionHard
 	u.Soft = configz.Config.EvictionSoft
 	if err != nil {
 		p.note(what, err)
 		return u
 	}
-	summary, err := get[*statsapi.Summary](ctx, c, usageAge, nil, "/api/v1/nodes", node, "proxy/stats/summary")
+	summary, err := get[*statsapi.Summary](ctx, c, usageMaxAge, nil, "/api/v1/nodes", node, "proxy/stats/summary")
 	p.note(what, err)
 	if summary != nil && summary.Node.Fs != nil {
 		u.Summary = summary
@@ -115,11 +116,11 @@ func (c *cluster) kubeletUsage(ctx context.Context, p *page, node string, fs *v1
 	return u
 }
 
-// kubeletVolumes returns the volumes of one node as its kubelet reports them: also ephemeral ones,
-// and with the method of measurement.
+// kubeletVolumes returns the volumes of one node as its kubelet reports them. Unlike the metrics server,
+// the kubelet also reports ephemeral volumes, and how each volume was measured.
 func (c *cluster) kubeletVolumes(ctx context.Context, p *page, node string) []top.Volume {
-	volumes, err := apicache.Get(ctx, &c.polled, apicache.Request[[]top.Volume]{
-		Key: "volumes/" + node, MaxAge: usageAge, Timeout: requestTimeout,
+	volumes, err := apicache.Get(ctx, &c.poller, apicache.Request[[]top.Volume]{
+		Key: "volumes/" + node, MaxAge: usageMaxAge, Timeout: requestTimeout,
 		Fetch: func(ctx context.Context) ([]top.Volume, error) {
 			report, err := top.New(c.client.CoreV1()).Report(ctx, top.Scope{Node: node, Namespace: c.namespace, Volumes: true})
 			if err != nil {

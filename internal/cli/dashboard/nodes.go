@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
+// A nodeRow is a row of the table of nodes. Scrape is the state of the metrics server's scrapes of the node.
 type nodeRow struct {
 	*v1.Node
 	Status, Scrape    state
@@ -43,9 +44,9 @@ func (c *cluster) nodeRows(ctx context.Context, p *page, nodes []*v1.Node) []nod
 		"status": func(r nodeRow) int { return r.Status.Level.severity() },
 		"scrape": func(r nodeRow) int { return r.Scrape.Level.severity() },
 		"pods":   func(r nodeRow) int { return r.Pods },
-		"cpu":    func(r nodeRow) int { return r.CPU.share() },
-		"memory": func(r nodeRow) int { return r.Memory.share() },
-		"disk":   func(r nodeRow) int { return r.Disk.share() },
+		"cpu":    func(r nodeRow) int { return r.CPU.sortKey() },
+		"memory": func(r nodeRow) int { return r.Memory.sortKey() },
+		"disk":   func(r nodeRow) int { return r.Disk.sortKey() },
 	}
 	if key := sortKeys[p.Param("sort")]; key != nil {
 		sortDescending(rows, key)
@@ -95,43 +96,44 @@ func nodeState(node *v1.Node) state {
 	return s
 }
 
-// nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds. The disk has a
-// forecast unless one of the problems has it.
+// nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds. The disk's caption
+// forecasts the time until eviction, unless one of the problems already reports that time.
 func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks []moment, problems []health.Problem) []graph {
 	s := c.nodeUsage(ctx, p, node.Name)
 	usage := c.kubeletUsage(ctx, p, node.Name, s.Filesystem)
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
-	cpu.whole = cpuCapacity(node)
-	memory.whole = node.Status.Capacity.Memory().Value()
-	memory.rules = evictionRules(usage, memory.whole, "memory.available")
+	cpu.capacity = cpuCapacity(node)
+	memory.capacity = node.Status.Capacity.Memory().Value()
+	memory.rules = evictionRules(usage, memory.capacity, "memory.available")
 
 	disk := plot{title: "Disk", unit: byteUnit(), absent: s.Absent}
 	if fs := s.Filesystem; fs != nil {
 		// Reserved blocks count neither in df's percentage nor in the thresholds of Holdfast's kubelet.
 		disk.current = &fs.UsedBytes
-		disk.whole = fs.UsedBytes + fs.AvailableBytes
-		disk.rules = evictionRules(usage, disk.whole, usage.DiskSignals("available")...)
+		disk.capacity = fs.UsedBytes + fs.AvailableBytes
+		disk.rules = evictionRules(usage, disk.capacity, usage.DiskSignals("available")...)
 	}
 
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	diskChart := disk.chart(p.Window(), marks)
-	isReported := health.Has(about(problems, health.Node(node.Name)), health.NodeDiskFilling)
+	isReported := health.Has(problemsAbout(problems, health.Node(node.Name)), health.NodeDiskFilling)
 	if left, ok := usage.UntilEviction(); ok && !isReported {
 		diskChart.Of += ", eviction in " + formatSpan(left)
 	}
 	return []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks), diskChart}
 }
 
-// evictionRules returns the usage at which the first of the signals makes the node evict pods.
+// evictionRules returns the chart's lines for soft and hard eviction. Each line is at the usage at which
+// the first of the eviction signals, such as "memory.available", makes the node evict pods.
 func evictionRules(u rules.NodeUsage, capacity int64, signals ...string) []rule {
-	level := func(thresholds map[string]string) int64 {
+	evictionUsage := func(thresholds map[string]string) int64 {
 		if reserve := rules.Reserve(thresholds, capacity, signals...); reserve > 0 {
 			return max(capacity-reserve, 1)
 		}
 		return 0
 	}
 	return []rule{
-		{Class: "request", Label: "soft eviction at", value: level(u.Soft)},
-		{Class: "limit", Label: "eviction at", value: level(u.Hard)},
+		{Class: "request", Label: "soft eviction at", value: evictionUsage(u.Soft)},
+		{Class: "limit", Label: "eviction at", value: evictionUsage(u.Hard)},
 	}
 }

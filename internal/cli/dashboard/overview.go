@@ -15,6 +15,7 @@ import (
 // shortPage is the page size of the overview's tables, of which there are several.
 const shortPage = 10
 
+// An overview is the data of the start page.
 type overview struct {
 	Problems         table[health.Problem]
 	Errors, Warnings int
@@ -23,12 +24,14 @@ type overview struct {
 	ReadyPods, ActivePods int
 	ReadyWorkloads        int
 	ReadyNodes            int
-	FillsNext             *volumeRow // nil if there is no volume
-	Node                  string     // the one in Charts
-	Charts                []graph
-	Nodes                 table[nodeRow]
-	Workloads             table[workloadRow]
-	Services              table[serviceRow]
+	// FillsNext is the most urgent volume, or nil if there is no volume.
+	FillsNext *volumeRow
+	// Node is the name of the node that Charts show.
+	Node      string
+	Charts    []graph
+	Nodes     table[nodeRow]
+	Workloads table[workloadRow]
+	Services  table[serviceRow]
 }
 
 type workloadRow struct {
@@ -66,9 +69,9 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if i := slices.IndexFunc(rows, func(r nodeRow) bool { return r.Name == p.Param("node") }); i >= 0 {
 			shown = rows[i]
 		}
-		marks := beginnings(problems, past)
+		marks := errorMarks(problems, past)
 		if len(nodes) > 1 {
-			marks = beginnings(about(problems, health.Node(shown.Name)), nil)
+			marks = errorMarks(problemsAbout(problems, health.Node(shown.Name)), nil)
 		}
 		o.Node = shown.Name
 		o.Charts = c.nodeCharts(ctx, p, shown.Node, marks, problems)
@@ -128,6 +131,7 @@ func workloadRows(all []workloads.Workload, problems []health.Problem) []workloa
 	return rows
 }
 
+// severity returns a sort key: 1 for bad, 0 for warning, and -1 for the other levels.
 func (l level) severity() int { return slices.Index([]level{warning, bad}, l) }
 
 func workloadLevel(s control.WorkloadState) level {

@@ -20,12 +20,14 @@ import (
 type view struct {
 	template string
 	tab      string
-	build    func(context.Context, *page) any
+	// build returns the data for the template.
+	build func(context.Context, *page) any
 }
 
 // A page is one rendering of a view. Templates receive it.
 type page struct {
-	Root     string // of all links
+	// Root is the path to which all links are relative.
+	Root     string
 	Tab      string
 	Title    string
 	Cluster  string
@@ -42,6 +44,7 @@ type page struct {
 	query   url.Values
 	now     time.Time
 
+	// metricsTimedOut is set once a request to the metrics server has timed out during this rendering.
 	metricsTimedOut bool
 }
 
@@ -62,7 +65,8 @@ func (p *page) With(pairs ...string) string {
 	return strings.TrimSuffix(p.Path()+"?"+query.Encode(), "?")
 }
 
-// note adds a notice for an error in reading what.
+// note adds a notice to the page if err is not nil. what names the data that could not be read, such
+// as "pods".
 func (p *page) note(what string, err error) {
 	var notice string
 	switch {
@@ -144,7 +148,7 @@ func (s *Server) streamView(w http.ResponseWriter, r *http.Request, v view) {
 
 const eventStream = "text/event-stream"
 
-// A stream sends server-sent events whose data is JSON, which has no line breaks to frame.
+// A stream sends server-sent events. Their data is JSON, which always fits on one line of the protocol.
 type stream struct{ w http.ResponseWriter }
 
 func startStream(w http.ResponseWriter) stream {

@@ -14,9 +14,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
+// A podDetail is the data of a pod's page.
 type podDetail struct {
 	podRow
-	Workload   *link // nil if the pod is its own
+	// Workload links to the pod's owner. It is nil if the pod belongs to no workload.
+	Workload   *link
 	Problems   []health.Problem
 	Past       table[control.PastProblem]
 	Window     window
@@ -34,7 +36,8 @@ type containerRow struct {
 	Init        bool
 	State       state
 	Restarts    int32
-	HasPrevious bool // a previous run
+	// HasPrevious is set if the container has a previous run.
+	HasPrevious bool
 	CPU, Memory string
 }
 
@@ -52,16 +55,18 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	owner := objects.Owners().OfPod(pod)
 	problems, past := c.problems(ctx, p, objects)
 	places := manifestPlaces(c.standaloneStatus(ctx, p))
-	related := about(problems, owner, health.Pod(pod.Namespace, pod.Name))
+	related := problemsAbout(problems, owner, health.Pod(pod.Namespace, pod.Name))
 	d := podDetail{
 		podRow:   newPodRow(pod, places[owner]),
-		Problems: c.withLogs(ctx, ofPod(related, pod)),
-		Window:   hourWindow(), // beyond it, history is by workload
+		Problems: c.withLogs(ctx, problemsOfPod(related, pod)),
+		// History beyond an hour is stored by workload. Only a pod that belongs to no workload gets a
+		// longer window, below.
+		Window: hourWindow(),
 	}
 	switch {
 	case owner.Kind == "Pod":
 		d.Window = p.Window()
-		d.Past = paginate(p, "past", pastAbout(past, owner), shortPage/2)
+		d.Past = paginate(p, "past", pastProblemsAbout(past, owner), shortPage/2)
 	case isWorkload(owner.Kind):
 		d.Workload = &link{owner.Kind + " " + owner.Name, workloadURL(owner.Kind, owner.Namespace, owner.Name)}
 	default:

@@ -18,9 +18,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
+// A podList is the data of the page that lists pods.
 type podList struct {
 	podTable
 	Namespaces []string
+	// Unfiltered is the number of pods before any filter is applied.
 	Unfiltered int
 }
 
@@ -102,10 +104,11 @@ func withProblems(pods []*v1.Pod, owners workloads.Owners, problems []health.Pro
 	for _, p := range problems {
 		byObject[p.Object] = append(byObject[p.Object], p)
 	}
-	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return len(ofPod(byObject[owners.OfPod(pod)], pod)) == 0 })
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return len(problemsOfPod(byObject[owners.OfPod(pod)], pod)) == 0 })
 }
 
-// sortPods puts pods, which are sorted by name, in the requested order.
+// sortPods puts pods, which are sorted by name, in the requested order. unfiltered means that pods has
+// all pods, so that the metrics server need only rank the pods up to the current page.
 func (c *cluster) sortPods(ctx context.Context, p *page, pods []*v1.Pod, unfiltered bool) {
 	switch key := p.Param("sort"); key {
 	case "status":

@@ -45,7 +45,7 @@ func (c *cluster) allProblems(ctx context.Context, p *page, objects *workloads.O
 }
 
 func (c *cluster) rulesInput(ctx context.Context, p *page, objects *workloads.Objects) rules.Input {
-	// In a cluster, an ingress controller need not have an IngressClass.
+	// Ingresses are not evaluated, because in a cluster an ingress controller need not have an IngressClass.
 	evaluated := *objects
 	evaluated.Ingresses = nil
 	in := rules.Input{
@@ -76,8 +76,8 @@ func (c *cluster) withLogs(ctx context.Context, problems []health.Problem) []hea
 		if p.Log.Container == "" {
 			continue
 		}
-		problems[i].Log.Tail, _ = apicache.Get(ctx, &c.polled, apicache.Request[string]{
-			Key: fmt.Sprint("log/", p.Object.Namespace, "/", p.Pod, "/", p.Log), MaxAge: usageAge, Timeout: logTimeout,
+		problems[i].Log.Tail, _ = apicache.Get(ctx, &c.poller, apicache.Request[string]{
+			Key: fmt.Sprint("log/", p.Object.Namespace, "/", p.Pod, "/", p.Log), MaxAge: usageMaxAge, Timeout: logTimeout,
 			Fetch: func(ctx context.Context) (string, error) {
 				lines := strings.Split(workloads.LogTail(ctx, c.client.CoreV1(), p), "\n")
 				for i := range lines {
@@ -90,18 +90,18 @@ func (c *cluster) withLogs(ctx context.Context, problems []health.Problem) []hea
 	return problems
 }
 
-// about returns the problems of some objects.
-func about(problems []health.Problem, objects ...health.Object) []health.Problem {
+// problemsAbout returns the problems of some objects.
+func problemsAbout(problems []health.Problem, objects ...health.Object) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(problems), func(p health.Problem) bool { return !slices.Contains(objects, p.Object) })
 }
 
-func pastAbout(past []control.PastProblem, objects ...health.Object) []control.PastProblem {
+func pastProblemsAbout(past []control.PastProblem, objects ...health.Object) []control.PastProblem {
 	return slices.DeleteFunc(slices.Clone(past), func(p control.PastProblem) bool { return !slices.Contains(objects, p.Object) })
 }
 
-// ofPod returns those problems of a pod's workload that concern the pod. A problem names only one of
-// the pods that have it, so a pod that is not ready shares them all.
-func ofPod(ofWorkload []health.Problem, pod *v1.Pod) []health.Problem {
+// problemsOfPod returns the problems of a pod's workload that concern the pod. A problem names only one of
+// the pods that have it. An unhealthy pod therefore gets every problem that names any pod.
+func problemsOfPod(ofWorkload []health.Problem, pod *v1.Pod) []health.Problem {
 	unhealthy := podState(pod).Level.severity() > neutral.severity()
 	return slices.DeleteFunc(slices.Clone(ofWorkload), func(p health.Problem) bool {
 		isNamed := p.Pod == pod.Name || p.Object.Kind == "Pod"
@@ -110,8 +110,8 @@ func ofPod(ofWorkload []health.Problem, pod *v1.Pod) []health.Problem {
 	})
 }
 
-// beginnings returns the moments at which errors began, as marks for a chart.
-func beginnings(current []health.Problem, past []control.PastProblem) []moment {
+// errorMarks returns the moments at which errors began, as marks for a chart.
+func errorMarks(current []health.Problem, past []control.PastProblem) []moment {
 	all := slices.Clone(current)
 	for _, p := range past {
 		all = append(all, p.Problem)
@@ -143,6 +143,7 @@ func problemSubject(p health.Problem) string {
 // problemURL returns the page that says more about a problem, or "".
 func problemURL(p health.Problem) string {
 	switch o := p.Object; {
+	// Only the problems of manifests have a Reason.
 	case p.Reason != "", o == health.Object{Kind: "Repository"}:
 		return "sources"
 	case o.Kind == "Node":

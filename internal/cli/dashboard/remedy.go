@@ -8,20 +8,22 @@ type remedyPart struct {
 	IsCommand bool
 }
 
-const programs = `(?:holdfast|kubectl|journalctl|systemctl|sudo|git|mount|sysctl|modprobe) `
+// commandStart matches the first word of a command, and the space after it.
+const commandStart = `(?:holdfast|kubectl|journalctl|systemctl|sudo|git|mount|sysctl|modprobe) `
 
-// command matches a command in quotes, or an unquoted command that ends the remedy because it contains quotes.
-var command = regexp.MustCompile(`"(` + programs + `[^"]*)"|(?:: )(` + programs + `.*)$`)
+// commandPattern matches a command in quotes (group 1), or an unquoted command that ends the remedy
+// (group 2). A remedy has the second form if the command itself contains quotes.
+var commandPattern = regexp.MustCompile(`"(` + commandStart + `[^"]*)"|(?:: )(` + commandStart + `.*)$`)
 
 // splitRemedy separates the commands in a remedy from the text around them.
 func splitRemedy(hint string) []remedyPart {
 	var parts []remedyPart
 	done := 0
-	for _, match := range command.FindAllStringSubmatchIndex(hint, -1) {
+	for _, match := range commandPattern.FindAllStringSubmatchIndex(hint, -1) {
 		textEnd := match[0]
 		start := match[2]
 		end := match[3]
-		if start < 0 {
+		if start < 0 { // The command is unquoted.
 			textEnd = match[4]
 			start = match[4]
 			end = match[5]

@@ -99,8 +99,9 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		Handler: s.guard(s.routes()), ReadHeaderTimeout: 10 * time.Second,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
-	// Streams never end by themselves, and no request changes anything.
-	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	// The server is closed rather than shut down: streams never end by themselves, and no request changes anything.
+	stopClosing := context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer stopClosing()
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve the dashboard: %w", err)
 	}
@@ -136,13 +137,13 @@ func (s *Server) guard(next http.Handler) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		token, _, slash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		token, _, hasSlash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		switch {
 		case !isLoopback(r.Host):
 			http.Error(w, "The dashboard responds only to the names localhost and 127.0.0.1.", http.StatusForbidden)
 		case subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) != 1:
 			http.Error(w, `Open the address that "holdfast dashboard" printed. It changes at each start.`, http.StatusForbidden)
-		case !slash:
+		case !hasSlash:
 			http.Redirect(w, r, s.root(), http.StatusFound)
 		default:
 			next.ServeHTTP(w, r)

@@ -14,8 +14,8 @@ import (
 // unknownNode stands for the address of a node port if no node can be read.
 const unknownNode = "NODE"
 
-// otherProtocols are the usual ports of SSH, mail, DNS, MQTT and databases.
-var otherProtocols = []string{"22", "25", "53", "465", "587", "993", "1883", "3306", "5432", "5672", "6379", "8883", "27017"}
+// nonHTTPPorts are the usual ports of SSH, mail, DNS, MQTT and databases.
+var nonHTTPPorts = []string{"22", "25", "53", "465", "587", "993", "1883", "3306", "5432", "5672", "6379", "8883", "27017"}
 
 type serviceRow struct {
 	control.Service
@@ -39,13 +39,13 @@ func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
 	return rows
 }
 
-// browserURL returns "" if a browser outside the cluster cannot open an address. Whether the other ports
-// speak HTTP is not known.
+// browserURL returns the URL for an address, or "" if a browser outside the cluster cannot open it. Any TCP
+// port that is not in nonHTTPPorts is assumed to serve HTTP.
 func browserURL(address string, unreachable sets.Set[string]) string {
 	host, port, err := net.SplitHostPort(address)
 	isTCP := err == nil && !strings.Contains(port, "/")
 	switch {
-	case !isTCP, unreachable.Has(host), slices.Contains(otherProtocols, port):
+	case !isTCP, unreachable.Has(host), slices.Contains(nonHTTPPorts, port):
 		return ""
 	case port == "443", port == "8443":
 		return "https://" + address

@@ -14,11 +14,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
 
+// A sourceView shows one source of objects, such as the manifest directory.
 type sourceView struct {
 	control.Source
 	Title  string
 	Status state
-	Files  []*manifestFile // those with problems first
+	// Files lists the files with problems first.
+	Files []*manifestFile
 }
 
 // A manifestFile is a file, what is applied from it, and its errors.
@@ -69,23 +71,25 @@ func sourceViews(status *statusapi.Status) []sourceView {
 	return views
 }
 
-// problemsOf returns a source's problems. Those of the manifest directory and repository include what the API has
-// rejected, which the source itself does not know.
+// problemsOf returns a source's problems. The manifest directory and the repository also get the problems
+// of their objects that the API has rejected, which a source does not list itself.
 func problemsOf(source control.Source, status *statusapi.Status) []health.Problem {
 	listedBy := func(p health.Problem, s control.Source) bool {
 		return slices.ContainsFunc(s.Problems, func(q health.Problem) bool { return q.File == p.File && q.Message == p.Message })
 	}
 	return slices.DeleteFunc(slices.Clone(status.Problems), func(p health.Problem) bool {
-		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
+		isListedByOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
 		owner := staticpod.SourceFile
 		if strings.HasPrefix(p.File, control.SourceGit+":") {
 			owner = control.SourceGit
 		}
-		ofItsFiles := source.Name == owner && !ofOther && p.Reason != "" && p.Reason != manifest.ReasonImageArchive
-		return !ofItsFiles && !listedBy(p, source)
+		isManifestProblem := p.Reason != "" && p.Reason != manifest.ReasonImageArchive
+		isInItsFiles := source.Name == owner && !isListedByOther && isManifestProblem
+		return !isInItsFiles && !listedBy(p, source)
 	})
 }
 
+// manifestFiles groups a source's objects and problems by file. The files with problems come first.
 func manifestFiles(source control.Source, problems []health.Problem) []*manifestFile {
 	byName := map[string]*manifestFile{}
 	file := func(name string) *manifestFile {
@@ -96,6 +100,7 @@ func manifestFiles(source control.Source, problems []health.Problem) []*manifest
 		return byName[name]
 	}
 	for _, o := range source.Objects {
+		// A place has the form FILE:LINE.
 		colon := strings.LastIndex(o.Place, ":")
 		f := file(o.Place[:max(colon, 0)])
 		f.Objects = append(f.Objects, manifestObject{o, o.Place[colon+1:]})

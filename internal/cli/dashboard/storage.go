@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
+// A storage is the data of the storage page.
 type storage struct {
 	Volumes   table[volumeRow]
 	Chains    table[chain]
@@ -27,7 +28,8 @@ type storage struct {
 	Backups   *control.Backups // nil unless the node schedules backups
 }
 
-// A chain leads from a disk to the pods that use it. Any of its links may be missing.
+// A chain leads from a disk to the pods that use it. It passes through a PersistentVolume and a claim.
+// Any of the four may be missing.
 type chain struct {
 	Disk   *disk
 	Volume *v1.PersistentVolume
@@ -87,8 +89,8 @@ func (c *cluster) backups(ctx context.Context, p *page) *control.Backups {
 	return &backups
 }
 
-// volumeRows returns the volumes of a node, or of all if it is "", the most urgent first. Ephemeral
-// volumes are included if that selects one node.
+// volumeRows returns the volumes of a node, or of all nodes if node is "". The most urgent volume is
+// first. Ephemeral volumes are included only if the result is about a single node.
 func (c *cluster) volumeRows(ctx context.Context, p *page, nodes []*v1.Node, node string) []volumeRow {
 	rows := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
 	rows = slices.DeleteFunc(rows, func(r volumeRow) bool { return node != "" && r.Node != node })
@@ -99,8 +101,9 @@ func (c *cluster) volumeRows(ctx context.Context, p *page, nodes []*v1.Node, nod
 	return rows
 }
 
-// joinChains connects disks, volumes, claims and pods. A standalone node's provisioner reports its
-// entries; in a cluster, a disk is known by its PersistentVolume and that volume's events.
+// joinChains connects disks, volumes, claims and pods. A standalone node's provisioner reports
+// entries, which are its disks and directory volumes. In a cluster there are no entries, and a disk is
+// known by its PersistentVolume and that volume's events.
 func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.PersistentVolume, claims []*v1.PersistentVolumeClaim, pods []*v1.Pod) []chain {
 	unjoined := make(map[cache.ObjectName]*v1.PersistentVolumeClaim, len(claims))
 	for _, claim := range claims {
@@ -128,7 +131,8 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 			continue
 		}
 		// A directory volume that is not provisioned yet, or cannot be, is known by its claim.
-		name, _ := cache.ParseObjectName(e.Claim) // no claim has the zero name
+		// After an error the name is empty, and matches no claim.
+		name, _ := cache.ParseObjectName(e.Claim)
 		chains = append(chains, chain{Disk: diskOfEntry(e), Claim: unjoined[name]})
 		delete(unjoined, name)
 	}

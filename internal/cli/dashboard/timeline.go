@@ -16,7 +16,8 @@ type moment struct {
 	Time   time.Time
 	State  state
 	Detail string
-	Count  int32 // of a repeated event; Time is the last
+	// Count is how often an event has occurred. Time is then its last occurrence.
+	Count int32
 }
 
 // timeline returns what happened to a pod, newest first. Its status has the last two runs of each
@@ -63,7 +64,8 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 	return moments
 }
 
-// runMoments returns the start and end of a container's run after that many restarts.
+// runMoments returns the start and the end of one run of a container. restarts is the number of restarts
+// before that run.
 func runMoments(container string, restarts int32, s v1.ContainerState) []moment {
 	start := moment{State: state{good, "Started"}, Detail: container}
 	if restarts > 0 {
@@ -92,7 +94,8 @@ func runMoments(container string, restarts int32, s v1.ContainerState) []moment 
 // eventMoments returns events, newest first.
 func eventMoments(events []v1.Event) []moment {
 	moments := make([]moment, 0, len(events))
-	for _, e := range slices.Backward(events) { // listed by name, which ends with the time of creation
+	// The API lists events by name, and a name ends with the time of the event's creation.
+	for _, e := range slices.Backward(events) {
 		m := moment{Time: cmp.Or(e.LastTimestamp.Time, e.EventTime.Time), State: state{neutral, e.Reason}, Detail: e.Message, Count: e.Count}
 		if e.Series != nil {
 			m.Time = e.Series.LastObservedTime.Time

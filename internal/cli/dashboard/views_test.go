@@ -180,7 +180,7 @@ status: {phase: Released}`)
 	if len(chains) != 2 || chains[0].Claim != nil || chains[1].Claim != claim {
 		t.Fatalf("got %+v, want the volume and the new claim apart", chains)
 	}
-	if d := chains[0].Disk; d.State.Text != "cleaning" || d.Progress.share() != 40 || d.LastWipe.Method != "zero" {
+	if d := chains[0].Disk; d.State.Text != "cleaning" || d.Progress.sortKey() != 40 || d.LastWipe.Method != "zero" {
 		t.Errorf("disk: %+v", d)
 	}
 }

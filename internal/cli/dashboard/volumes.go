@@ -20,17 +20,20 @@ const never = time.Duration(math.MaxInt64)
 // A volumeRow is the usage of a claim or of a pod's ephemeral volume.
 type volumeRow struct {
 	Namespace, Name string
-	Kind            string // of an ephemeral volume; empty for a claim
-	Pod, Node       string
-	Used, Size      string
-	Fill            *bar
-	Growth, FullIn  string
-	Method          string
-	Stale           bool
-	Measured        time.Time
+	// Kind is the source of an ephemeral volume, such as emptyDir. It is empty for a claim.
+	Kind           string
+	Pod, Node      string
+	Used, Size     string
+	Fill           *bar
+	Growth, FullIn string
+	// Method is how the volume was measured. Stale is set if the last measurement failed or is hanging.
+	Method   string
+	Stale    bool
+	Measured time.Time
 
-	untilFull     time.Duration
-	fillsWithNode bool // its space is that of the node's disk
+	untilFull time.Duration
+	// fillsWithNode is set if the free space of the node's disk limits the volume.
+	fillsWithNode bool
 }
 
 // setUsage fills in what is known, as "holdfast top volumes" shows it.
@@ -119,16 +122,16 @@ func withKubeletVolumes(rows []volumeRow, volumes []top.Volume) []volumeRow {
 	return rows
 }
 
-// sortByUrgency puts full volumes first, then those that fill soonest, then the fullest.
+// sortByUrgency puts full volumes first, then the volumes that fill soonest, then the fullest volumes.
 func sortByUrgency(rows []volumeRow) {
 	left := func(r volumeRow) time.Duration {
-		if r.Fill.share() >= 100 {
+		if r.Fill.sortKey() >= 100 {
 			return 0
 		}
 		return r.untilFull
 	}
 	slices.SortFunc(rows, func(a, b volumeRow) int {
-		return cmp.Or(cmp.Compare(left(a), left(b)), b.Fill.share()-a.Fill.share(),
+		return cmp.Or(cmp.Compare(left(a), left(b)), b.Fill.sortKey()-a.Fill.sortKey(),
 			cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pod, b.Pod))
 	})
 }

@@ -22,6 +22,7 @@ import (
 // revisionAnnotation counts a Deployment's rollouts.
 const revisionAnnotation = "deployment.kubernetes.io/revision"
 
+// A workloadDetail is the data of a workload's page.
 type workloadDetail struct {
 	workloadRow
 	Created         time.Time
@@ -49,7 +50,8 @@ type schedule struct {
 }
 
 type autoscalerRow struct {
-	Name                 string
+	Name string
+	// These are numbers of replicas. Now is the current number, and Wants is the desired number.
 	Min, Max, Now, Wants int32
 	Metrics              []string
 }
@@ -67,10 +69,10 @@ func isWorkload(kind string) bool {
 }
 
 // findWorkload returns the workload that a request's path names, and its pods.
-func findWorkload(objects *workloads.Objects, path func(string) string) (w workloads.Workload, pods []*v1.Pod, found bool) {
+func findWorkload(objects *workloads.Objects, pathValue func(string) string) (w workloads.Workload, pods []*v1.Pod, found bool) {
 	all := objects.Workloads()
 	i := slices.IndexFunc(all, func(w workloads.Workload) bool {
-		return strings.EqualFold(w.Object.Kind, path("kind")) && w.Object.Namespace == path("namespace") && w.Object.Name == path("name")
+		return strings.EqualFold(w.Object.Kind, pathValue("kind")) && w.Object.Namespace == pathValue("namespace") && w.Object.Name == pathValue("name")
 	})
 	if i < 0 {
 		return w, nil, false
@@ -115,10 +117,10 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	}
 
 	related := d.addRelated(objects, w, nodeAddress(list(p, "nodes", c.nodes)))
-	d.Problems = c.withLogs(ctx, about(problems, related...))
-	past = pastAbout(past, related...)
+	d.Problems = c.withLogs(ctx, problemsAbout(problems, related...))
+	past = pastProblemsAbout(past, related...)
 	d.Past = paginate(p, "past", past, shortPage/2)
-	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, beginnings(d.Problems, past))
+	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, errorMarks(d.Problems, past))
 	return d
 }
 
@@ -213,7 +215,8 @@ func newAutoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler) autoscalerRow {
 			row.Metrics = append(row.Metrics, fmt.Sprintf("%s %s, target %d%%", m.Resource.Name, now, *target.AverageUtilization))
 		case target.AverageValue != nil:
 			if current.AverageValue != nil {
-				now = new(current.AverageValue.DeepCopy()).String() // String writes to its receiver
+				// The quantity is copied, because String writes to its receiver and the cached object is shared.
+				now = new(current.AverageValue.DeepCopy()).String()
 			}
 			row.Metrics = append(row.Metrics, fmt.Sprintf("%s %s, target %s", m.Resource.Name, now, new(target.AverageValue.DeepCopy())))
 		}
@@ -223,7 +226,7 @@ func newAutoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler) autoscalerRow {
 
 // ingressLinks returns the addresses at which an Ingress leads to one of the Services.
 func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link {
-	leadsThere := func(b *networkingv1.IngressBackend) bool {
+	leadsToServices := func(b *networkingv1.IngressBackend) bool {
 		return b != nil && b.Service != nil && slices.ContainsFunc(services, func(s *v1.Service) bool {
 			return s.Namespace == ingress.Namespace && s.Name == b.Service.Name
 		})
@@ -248,13 +251,13 @@ func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link 
 		}
 		links = append(links, l)
 	}
-	if leadsThere(ingress.Spec.DefaultBackend) {
+	if leadsToServices(ingress.Spec.DefaultBackend) {
 		add("", "")
 	}
 
 	for _, rule := range ingress.Spec.Rules {
 		for _, path := range ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
-			if leadsThere(&path.Backend) {
+			if leadsToServices(&path.Backend) {
 				add(rule.Host, path.Path)
 			}
 		}

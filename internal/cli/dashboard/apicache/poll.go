@@ -19,19 +19,21 @@ type Poller struct {
 	entries map[string]*entry
 }
 
+// An entry is the cached result of the requests with one key.
 type entry struct {
-	used time.Time // guarded by Poller.mu
+	lastUsed time.Time // guarded by Poller.mu
 
-	mu      sync.Mutex // held during a request; guards the fields below
+	mu      sync.Mutex // locked during a request; guards the fields below
 	fetched time.Time
 	value   any
 	err     error
 }
 
-// A Request describes how to get a value. Requests with one key have one type.
+// A Request describes how to get a value. All requests with the same Key must have the same type T.
 type Request[T any] struct {
-	Key     string
-	MaxAge  time.Duration // of a cached value or error
+	Key string
+	// MaxAge is how long a value or an error is cached.
+	MaxAge  time.Duration
 	Timeout time.Duration
 	Fetch   func(context.Context) (T, error)
 }
@@ -50,7 +52,8 @@ func Get[T any](ctx context.Context, p *Poller, r Request[T]) (T, error) {
 			e.fetched = time.Now()
 			e.err = err
 		}
-		if err == nil || apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
+		isRejected := apierrors.IsForbidden(err) || apierrors.IsNotFound(err)
+		if err == nil || isRejected {
 			e.value = value
 		}
 	}
@@ -58,6 +61,7 @@ func Get[T any](ctx context.Context, p *Poller, r Request[T]) (T, error) {
 	return value, e.err
 }
 
+// entry returns the entry for key. When it has to create the entry, it also evicts the unused entries.
 func (p *Poller) entry(key string) *entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,10 +71,10 @@ func (p *Poller) entry(key string) *entry {
 		if p.entries == nil {
 			p.entries = map[string]*entry{}
 		}
-		maps.DeleteFunc(p.entries, func(_ string, e *entry) bool { return now.Sub(e.used) > retention })
+		maps.DeleteFunc(p.entries, func(_ string, e *entry) bool { return now.Sub(e.lastUsed) > retention })
 		e = &entry{}
 		p.entries[key] = e
 	}
-	e.used = now
+	e.lastUsed = now
 	return e
 }

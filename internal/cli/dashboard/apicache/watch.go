@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// retryDelay is constant: a user is waiting for the API to return.
+	// retryDelay does not grow with failed attempts, because a user is waiting for the API to return.
 	retryDelay = 2 * time.Second
 	// forbiddenDelay prevents a limited user from filling the audit log.
 	forbiddenDelay = 30 * time.Second
@@ -32,7 +32,7 @@ type Object interface {
 	runtime.Object
 }
 
-// A Watch holds the objects of one resource, sorted by namespace and name. It is safe for
+// A Watch caches the objects of one resource, sorted by namespace and name. It is safe for
 // concurrent use.
 type Watch[T Object] struct {
 	source cache.ListerWatcherWithContext
@@ -81,7 +81,7 @@ func (c client) Watch(ctx context.Context, options metav1.ListOptions) (watch.In
 // Tried is closed once the first list has succeeded or failed.
 func (w *Watch[T]) Tried() <-chan struct{} { return w.tried }
 
-// List returns the objects, which must not be modified. With an error they are the last known.
+// List returns the objects, which must not be modified. With an error, it returns the last known objects.
 func (w *Watch[T]) List() ([]T, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

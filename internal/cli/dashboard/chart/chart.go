@@ -19,12 +19,15 @@ const headroom = 1.1
 
 // A Scale maps buckets and values to coordinates. The value axis starts at zero.
 type Scale struct {
+	// Buckets is the number of values in the series. Each value covers one interval of time.
 	Buckets int
-	Max     int64 // at the upper edge
+	// Max is the value at the upper edge.
+	Max int64
 }
 
-// NewScale returns a scale for a series that also shows the given levels. Its Max is a round number
-// of the units base (1000 or 1024) to some power, and at least floor.
+// NewScale returns a scale that fits the values of a series and the levels, such as limits, that are
+// drawn with it. base is the ratio between successive units, 1000 or 1024. The scale's Max is a round
+// number of such a unit, and at least floor.
 func NewScale(values []*int64, base, floor int64, levels ...int64) Scale {
 	var highest int64
 	for _, v := range values {
