@@ -21,7 +21,7 @@ import (
 // standardStream is the name of a backup that is written to standard output or read from standard input.
 const standardStream = "-"
 
-// claimFlags select claims.
+// claimFlags are the values of --claim (only) and --exclude-claim (except).
 type claimFlags struct{ only, except []string }
 
 func (f *claimFlags) selection() (backup.Selection, error) {
@@ -36,12 +36,14 @@ func (f *claimFlags) selection() (backup.Selection, error) {
 	return backup.Selection{Only: only, Except: except}, nil
 }
 
+// backupFlags are the flags of "holdfast backup".
 type backupFlags struct {
 	volumes bool
 	claims  claimFlags
 
-	now       bool
-	check     bool
+	now   bool
+	check bool
+	// scheduled is set when the agent runs the command for a scheduled backup.
 	scheduled bool
 }
 
@@ -109,8 +111,8 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
-	selects := len(claims.Only)+len(claims.Except) > 0
-	cfg := backup.CreateConfig{Instance: in, Volumes: f.volumes || selects, Claims: claims}
+	selectsClaims := len(claims.Only)+len(claims.Except) > 0
+	cfg := backup.CreateConfig{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims}
 
 	out := newMeter(cmd.OutOrStdout())
 	if len(args) == 1 && args[0] == standardStream {
@@ -127,7 +129,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	}
 	defer out.endLine()
 	cfg.Progress = out
-	cfg.Images = ownImages(cmd, g)
+	cfg.Images = importedImages(cmd, g)
 
 	ctx, stop := interruptible(cmd)
 	defer stop()

@@ -20,6 +20,7 @@ type backupFileFlags struct {
 	keyFile string
 }
 
+// source returns the backup that an argument names. Without the flag, the key file is the node's.
 func (f *backupFileFlags) source(cmd *cobra.Command, name string) (backup.Source, error) {
 	return backupSource(cmd, name, cmp.Or(f.keyFile, backup.KeyFileOf(f.global.rootDir)))
 }

@@ -54,7 +54,7 @@ could not be read.`,
   holdfast check --skip-unknown-kinds manifests/
   helm template chart | holdfast check -
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,
-		Args: usage(cobra.MinimumNArgs(1)),
+		Args: withUsageExit(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg.Paths = args
 			if fromNode {
@@ -69,6 +69,7 @@ could not be read.`,
 				if err != nil {
 					return &exitError{exitUsage, err}
 				}
+				// Stdin must not be nil even if the input is empty, because nil means that there is no such input.
 				cfg.Stdin = append([]byte{}, text...)
 				cfg.Paths = slices.DeleteFunc(slices.Clone(args), func(path string) bool { return path == "-" })
 			}
@@ -120,8 +121,8 @@ func installedCRDs(ctx context.Context, g *global) ([]apiextensionsv1.CustomReso
 	return list.Items, nil
 }
 
-// usage makes the errors of an argument validator exit with exitUsage.
-func usage(check cobra.PositionalArgs) cobra.PositionalArgs {
+// withUsageExit makes the errors of an argument validator exit with exitUsage.
+func withUsageExit(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := check(cmd, args); err != nil {
 			return &exitError{exitUsage, errors.New(err.Error() + " (see \"" + cmd.CommandPath() + " --help\")")}

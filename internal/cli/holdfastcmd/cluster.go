@@ -19,7 +19,8 @@ import (
 // clusterFlags select the API that a command queries.
 type clusterFlags struct {
 	kubeconfig, context string
-	namespace           string // bound only by commands about pods
+	// namespace is not set by addTo. Only the commands about pods define its flag.
+	namespace string
 }
 
 func (f *clusterFlags) addTo(cmd *cobra.Command) {
@@ -34,7 +35,7 @@ func (f *clusterFlags) source(g *global) (_ *top.Source, namespace string, err e
 	if err != nil {
 		return nil, "", err
 	}
-	config.QPS = -1 // each node is queried only once or twice
+	config.QPS = -1 // No rate limit is needed: each node is queried only once or twice.
 	api, err := corev1.NewForConfig(config)
 	if err != nil {
 		return nil, "", fmt.Errorf("create the API client: %w", err)
@@ -77,7 +78,7 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 	return config, namespace, nil
 }
 
-// checkAPI returns why this user cannot use the API of this host's node.
+// checkAPI returns an error if this user cannot use the API of this host's node.
 func checkAPI(in *instance.Instance) error {
 	if err := in.CheckAccess(); err != nil {
 		if unix.Access(in.Kubeconfig(), unix.R_OK) == nil {

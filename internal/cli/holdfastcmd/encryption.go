@@ -76,6 +76,7 @@ Backups are not listed, because the node does not know where they are.`,
 			status := encryptionStatus{Enabled: settings.Encrypts(), KeyFile: settings.KeyFile, Copies: copies}
 			if keys, err := keyring.Load(settings.KeyFile); err == nil {
 				status.ActiveKey = keys.Active()
+				// The first ID is that of the active key.
 				status.OldKeys = keys.IDs()[1:]
 			} else if settings.KeyFile != "" {
 				status.KeyError = err.Error()

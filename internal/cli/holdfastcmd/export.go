@@ -72,6 +72,7 @@ DIR has mode 0700, because it contains the Secrets unencrypted.`,
 	return cmd
 }
 
+// complete fills in the default node name and the directory, and validates both.
 func (o *exportOptions) complete(args []string) (err error) {
 	if o.nodeName == "" {
 		host, err := os.Hostname()

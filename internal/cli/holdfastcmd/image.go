@@ -39,9 +39,10 @@ func newImage(g *global) *cobra.Command {
 // An imageStore is the private containerd of a running node.
 type imageStore struct {
 	*runtimehost.Host
-	node     *control.Client
-	in       *instance.Instance
-	archives map[string]string // the paths of the archives, by the names of their images
+	node *control.Client
+	in   *instance.Instance
+	// archives maps an image's name to the path of its archive in the node's images directory.
+	archives map[string]string
 }
 
 func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
@@ -53,11 +54,11 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 		return nil, err
 	}
 
-	last, err := nodeconfig.LoadSaved(in)
+	saved, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err
 	}
-	if external := last.ContainerRuntimeEndpoint; external != "" {
+	if external := saved.ContainerRuntimeEndpoint; external != "" {
 		return nil, fmt.Errorf("this node uses the external runtime at %s: manage its images with crictl or that runtime's own client", external)
 	}
 	report, err := fetchReport(cmd.Context(), in)
@@ -87,9 +88,9 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 	return s, nil
 }
 
-// ownImages returns the names of the images that were loaded or come from an archive. It returns
-// none if the node is stopped, its runtime is external or does not respond.
-func ownImages(cmd *cobra.Command, g *global) []string {
+// importedImages returns the names of the images that were loaded or come from an archive. It returns
+// none if the node is stopped, or if its runtime is external or does not respond.
+func importedImages(cmd *cobra.Command, g *global) []string {
 	s, err := openImageStore(cmd, g)
 	if err != nil {
 		return nil

@@ -168,7 +168,8 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 		return nil
 	}
 
-	if f.server == "auto" && len(report.APIOutside) > 0 && container.Detect() == container.Application {
+	listensOutside := len(report.APIOutside) > 0
+	if f.server == "auto" && listensOutside && container.Detect() == container.Application {
 		fmt.Fprintln(cmd.ErrOrStderr(), `Note: the kubeconfig expects the API's port on the same port of the engine's host; for another, add --server "$(docker port NAME 6443)".`)
 		f.server = "127.0.0.1"
 	}
@@ -177,18 +178,18 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 		return err
 	}
 
-	// The new kubeconfig gets the CA and, unless it is for an account, the credentials of the administrator's file.
+	// The CA is copied from the administrator's kubeconfig. So are the credentials, unless the user named an account.
 	admin, err := clientcmd.LoadFromFile(in.Kubeconfig())
 	if err != nil {
 		return fmt.Errorf("the administrator's kubeconfig: %w", err)
 	}
 	current := admin.Contexts[admin.CurrentContext]
 	cluster.CertificateAuthorityData = admin.Clusters[current.Cluster].CertificateAuthorityData
-	who, auth, err := f.credentials(ctx, cmd.ErrOrStderr(), manager, admin.AuthInfos[current.AuthInfo])
+	userName, auth, err := f.credentials(ctx, cmd.ErrOrStderr(), manager, admin.AuthInfos[current.AuthInfo])
 	if err != nil {
 		return err
 	}
-	return f.write(cmd.OutOrStdout(), kubeconfig(report.Node, who, f.namespace, cluster, auth))
+	return f.write(cmd.OutOrStdout(), kubeconfig(report.Node, userName, f.namespace, cluster, auth))
 }
 
 // credentials returns the kubeconfig's user name and credentials.
@@ -202,7 +203,7 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, mana
 	}
 	var token accounts.Token
 	var err error
-	who := f.user
+	userName := f.user
 	if f.user != "" {
 		token, err = manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace}, f.expires)
 	} else {
@@ -210,14 +211,14 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, mana
 		if !ok || namespace == "" || name == "" {
 			return "", nil, fmt.Errorf("--service-account %q: want NAMESPACE/NAME", f.serviceAccount)
 		}
-		who = namespace + "-" + name
+		userName = namespace + "-" + name
 		token, err = manager.Token(ctx, namespace, name, f.expires)
 	}
 	if err != nil {
 		return "", nil, err
 	}
-	fmt.Fprintf(notes, "Note: the token of %s expires on %s.\n", who, token.Expires.UTC().Format(time.DateTime+" UTC"))
-	return who, &clientcmdapi.AuthInfo{Token: token.Secret}, nil
+	fmt.Fprintf(notes, "Note: the token of %s expires on %s.\n", userName, token.Expires.UTC().Format(time.DateTime+" UTC"))
+	return userName, &clientcmdapi.AuthInfo{Token: token.Secret}, nil
 }
 
 // clusterEntry returns the kubeconfig's cluster for the value of --server.
@@ -242,14 +243,15 @@ func clusterEntry(server string, report *control.Report, notes io.Writer) (*clie
 		port = p
 	}
 	host = strings.Trim(host, "[]")
-	if ip := net.ParseIP(host); ip.IsUnspecified() { // a port that an engine publishes on all addresses
+	// "docker port" prints an unspecified address for a port that is published on all addresses.
+	if ip := net.ParseIP(host); ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	if host == "" || strings.ContainsAny(host, "/ @") {
 		return nil, fmt.Errorf("--server %q: want an address or a name, with or without a port", server)
 	}
 	cluster := &clientcmdapi.Cluster{Server: "https://" + net.JoinHostPort(host, port)}
-	if !certified(host, report.Certificates) {
+	if !certificateNamesHost(host, report.Certificates) {
 		// Verifying the node's name instead is equally safe, because the CA is private to the node.
 		cluster.TLSServerName = report.Node
 		fmt.Fprintf(notes, "Note: the API's certificate does not name %s: the kubeconfig expects the name %s in it instead. For other clients name it with --api-name of \"holdfast up\".\n", host, report.Node)
@@ -257,8 +259,8 @@ func clusterEntry(server string, report *control.Report, notes io.Writer) (*clie
 	return cluster, nil
 }
 
-// certified reports whether the API's certificate names a host.
-func certified(host string, certificates []control.Certificate) bool {
+// certificateNamesHost reports whether the API's certificate names a host.
+func certificateNamesHost(host string, certificates []control.Certificate) bool {
 	for _, c := range certificates {
 		if c.Name != "apiserver" {
 			continue
@@ -272,11 +274,11 @@ func certified(host string, certificates []control.Certificate) bool {
 	return false
 }
 
-// kubeconfig builds a kubeconfig whose entry names stay distinct when those of several nodes are
-// merged.
-func kubeconfig(node, who, namespace string, cluster *clientcmdapi.Cluster, auth *clientcmdapi.AuthInfo) *clientcmdapi.Config {
+// kubeconfig builds a kubeconfig with one context. Its entries are named after the node, so that
+// the kubeconfigs of several nodes can be merged.
+func kubeconfig(node, userName, namespace string, cluster *clientcmdapi.Cluster, auth *clientcmdapi.AuthInfo) *clientcmdapi.Config {
 	c := clientcmdapi.NewConfig()
-	user := who + "@" + node
+	user := userName + "@" + node
 	c.Clusters[node] = cluster
 	c.AuthInfos[user] = auth
 	c.Contexts[user] = &clientcmdapi.Context{Cluster: node, AuthInfo: user, Namespace: namespace}

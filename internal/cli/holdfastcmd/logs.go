@@ -71,7 +71,7 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
-	config.QPS = -1 // it opens one stream for each container
+	config.QPS = -1 // The rate limit is off, because the command opens one stream for each container.
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return fmt.Errorf("create the API client: %w", err)
@@ -129,7 +129,7 @@ func (f *logFlags) readConfig(cmd *cobra.Command) podlogs.Config {
 	return cfg
 }
 
-// check rejects flags that select nothing of the pods.
+// check returns an error if --container or --previous selects no log of the pods.
 func (f *logFlags) check(name string, pods []*v1.Pod) error {
 	var containers []string
 	restarted := false

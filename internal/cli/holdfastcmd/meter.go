@@ -29,8 +29,10 @@ type meter struct {
 
 	label       string
 	done, total int64
-	due         time.Time // of the next report
-	lineOpen    bool
+	// due is the time of the next report.
+	due time.Time
+	// lineOpen is set while a report is on the terminal, without a line break after it.
+	lineOpen bool
 }
 
 func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTerminal(out)} }
@@ -45,11 +47,13 @@ func isTerminal(stream any) bool {
 	return err == nil
 }
 
+// Step prints a line of text.
 func (m *meter) Step(text string) {
 	m.endLine()
 	fmt.Fprintln(m.out, cli.Visible(text))
 }
 
+// Begin starts to report on a copy of about total bytes.
 func (m *meter) Begin(label string, total int64) {
 	m.label = label
 	m.done = 0
@@ -60,6 +64,7 @@ func (m *meter) Begin(label string, total int64) {
 	}
 }
 
+// Add counts copied bytes, and prints a report if one is due.
 func (m *meter) Add(bytes int64) {
 	m.done += bytes
 	if time.Now().Before(m.due) {
@@ -98,7 +103,7 @@ func (m *meter) endLine() {
 }
 
 // interruptible returns the context of a command that cleans up when it is interrupted. A second
-// signal ends it at once, as is needed if it is blocked on a pipe.
+// signal ends the process at once, because a command that is blocked on a pipe ignores its context.
 func interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	context.AfterFunc(ctx, stop)

@@ -91,6 +91,7 @@ func reportUpload(out *meter, done backup.Uploaded, mustCheck bool) error {
 	if f := status.Check.Failure; f != (offsite.Failure{}) {
 		failures = append(failures, "the check of the repository has failed: "+withHint(f))
 	}
+	// If this run has attempted the check, the attempt has the same time as the run's success.
 	if mustCheck && !status.Check.Attempted.Equal(status.Succeeded) {
 		failures = append(failures, "the repository was not checked, because it is locked or unreachable: try again later")
 	}
@@ -110,8 +111,9 @@ type repositoryFlags struct {
 	at              string
 	latest          bool
 
-	// again has the flags that select the same backup, once it is known.
-	again string
+	// selectedFlags is the part of a command line that selects the same backup again, for use in hints.
+	// It is set once the backup has been found.
+	selectedFlags string
 }
 
 func (f *repositoryFlags) add(cmd *cobra.Command) {
@@ -145,7 +147,8 @@ func (f *repositoryFlags) settings(g *global) (_ nodeconfig.Backups, err error) 
 	}
 
 	settings := nodeconfig.Backups{Repository: f.address}
-	if !strings.Contains(f.address, ":") {
+	isLocalPath := !strings.Contains(f.address, ":")
+	if isLocalPath {
 		settings.Repository, err = filepath.Abs(f.address)
 		if err != nil {
 			return settings, err
@@ -182,11 +185,11 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	defer stop()
 	return backup.WithRepository(ctx, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
 		node, at := source.Selected()
-		flags.again = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
+		flags.selectedFlags = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
 		if settings.EnvironmentFile != "" {
-			flags.again += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
+			flags.selectedFlags += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
 		}
-		flags.again += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
+		flags.selectedFlags += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
 		source.KeyFile = f.keyFile
 		return f.restore(cmd, g, source, claims)
 	})

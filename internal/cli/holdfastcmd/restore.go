@@ -186,8 +186,9 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
-		if f.repository.isSet() { // --latest would select what the restored node backs up meanwhile
-			out.Step(fmt.Sprintf("  To restore it later: %s restore%s --claim %s", in.Command(), f.repository.again, shellword.Quote(claim)))
+		// The hint names this exact backup, because --latest would select a newer backup of the restored node.
+		if f.repository.isSet() {
+			out.Step(fmt.Sprintf("  To restore it later: %s restore%s --claim %s", in.Command(), f.repository.selectedFlags, shellword.Quote(claim)))
 		}
 	}
 	for _, left := range done.LeftHostPaths {
@@ -198,14 +199,14 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 		out.Step(dryRunEnd)
 		return nil
 	}
-	var again string
+	var restoreCommand string
 	switch {
 	case f.repository.isSet():
-		again = in.Command() + " restore" + f.repository.again
+		restoreCommand = in.Command() + " restore" + f.repository.selectedFlags
 	case source.File != "":
-		again = backup.RestoreCommand(in, source.File)
+		restoreCommand = backup.RestoreCommand(in, source.File)
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), in, again, done)
+	printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil
 }
 
@@ -248,12 +249,13 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
-	last, _ := nodeconfig.LoadSaved(in) // the start reports damaged settings
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, startHint(in, backup.Start{Unit: last.Invocation.Unit}))
+	saved, _ := nodeconfig.LoadSaved(in) // If the settings are damaged, the next start reports it.
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, startHint(in, backup.Start{Unit: saved.Invocation.Unit}))
 	return nil
 }
 
-// stopIfStoreDamaged stops an agent that runs without its store. The operator must stop any other agent.
+// stopIfStoreDamaged stops the agent if it reports that its store is damaged. An agent whose store works
+// is left running: the operator must stop it.
 func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	in, err := g.open()
 	if err != nil {
@@ -277,22 +279,22 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	return supervisor.AwaitExit(cmd.Context(), in, func(string) {})
 }
 
-// printRestored reports the restore of a node. again is the command that reads the same backup, or ""
-// for a stream.
-func printRestored(out io.Writer, in *instance.Instance, again string, done backup.Restored) {
-	i := done.Index
-	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format(time.DateTime))
+// printRestored reports the restore of a node. restoreCommand is the command that reads the same
+// backup again. It is "" if the backup was a stream.
+func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done backup.Restored) {
+	index := done.Index
+	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", index.Node, index.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
 
 	start := done.Start
-	original := &instance.Instance{Root: i.RootDir}
+	original := &instance.Instance{Root: index.RootDir}
 	switch {
 	case start.ManifestDir != start.RestoredManifests:
 		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
-	case i.ManifestDir != original.ManifestDir():
-		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", i.ManifestDir, in.ManifestDir())
+	case index.ManifestDir != original.ManifestDir():
+		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", index.ManifestDir, in.ManifestDir())
 	}
 	for _, pool := range done.Inherited {
 		fmt.Fprintf(out, "The volumes in %s have survived, and are this node's now.\n", pool)
@@ -306,11 +308,11 @@ func printRestored(out io.Writer, in *instance.Instance, again string, done back
 			continue
 		}
 		when := "Once the node runs"
-		if again == "" { // a raw device is written only from a backup that was verified first
+		if restoreCommand == "" { // a raw device is written only from a backup that was verified first
 			when = "Save the backup to a FILE. " + when
 		}
 		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s --claim %s\n",
-			claim, when, cmp.Or(again, backup.RestoreCommand(in, "FILE")), shellword.Quote(claim))
+			claim, when, cmp.Or(restoreCommand, backup.RestoreCommand(in, "FILE")), shellword.Quote(claim))
 	}
 	if done.IsCopy {
 		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine). It takes no scheduled backups, and sends no heartbeat.")
@@ -332,7 +334,7 @@ func startHint(in *instance.Instance, start backup.Start) string {
 		return fmt.Sprintf("%ssystemctl start %s\n", lead, start.Unit)
 	case start.Config != "":
 		return lead + "holdfast up --detach" + in.RootDirFlag() + " --config " + shellword.Quote(start.Config) + "\n"
-	default: // without flags, those of the last start apply
+	default: // Without flags, the node uses the flags of its last start.
 		return lead + "holdfast up --detach" + in.RootDirFlag() + "\n"
 	}
 }

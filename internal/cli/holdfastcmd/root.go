@@ -20,10 +20,13 @@ import (
 
 // Exit codes.
 const (
-	exitFailed     = 1
-	exitUsage      = 2 // check and diff could not run; their 1 is a result
-	exitNotRunning = 3 // status and sources: as systemctl's code for an inactive unit
-	exitProblems   = 4 // status, sources and doctor found problems
+	exitFailed = 1
+	// exitUsage means that check or diff could not run. For these commands, 1 reports a finding.
+	exitUsage = 2
+	// exitNotRunning means that the node is not running. systemctl has the same code for an inactive unit.
+	exitNotRunning = 3
+	// exitProblems means that a command such as status or doctor has found problems.
+	exitProblems = 4
 )
 
 // exitError is an error with a specific exit code.
@@ -39,7 +42,7 @@ func (e *exitError) Error() string {
 	return e.err.Error()
 }
 
-// Run runs the command that args, as in os.Args, select, and returns its exit code.
+// Run runs a command line and returns its exit code. args begins with the binary's name, as os.Args does.
 func Run(ctx context.Context, args []string) int {
 	switch name := filepath.Base(args[0]); name {
 	case "kubectl", "kubelet", "metrics-server": // invoked through a link of that name
@@ -50,8 +53,9 @@ func Run(ctx context.Context, args []string) int {
 		args = append([]string{args[0], "provisioner"}, args[1:]...)
 	}
 	cmd := newCommand()
+	// These commands replace upstream binaries whose long flags have one dash.
 	if len(args) > 1 && (args[1] == "provisioner" || args[1] == "node-cleanup") {
-		sub, _, _ := cmd.Find(args[1:2]) // both exist
+		sub, _, _ := cmd.Find(args[1:2]) // Both commands exist, so Find cannot fail.
 		args = goflags.Normalize(args, sub.LocalFlags())
 	}
 	cmd.SetArgs(args[1:])

@@ -134,11 +134,12 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	if err := f.validate(); err != nil {
 		return &exitError{exitRunError, err}
 	}
+	// As a container's main process, this process acts as init, and runs the command again as its child.
 	if container.IsMainProcess() && !supervisor.HasInit() {
 		process := supervisor.Init{Root: g.rootDir, Err: cmd.ErrOrStderr()}
 		code, err := process.RunCommand()
 		if err != nil {
-			return withCode(err)
+			return withExitCode(err)
 		}
 		return exitWith(code, nil)
 	}
@@ -157,12 +158,12 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	}}
 	if f.stdin {
 		run.Stdin = cmd.InOrStdin()
-		// client-go logs an error if the container exits before the input ends.
+		// This call silences client-go, which logs an error if the container exits before the input ends.
 		logging.New(io.Discard, slog.LevelError)
 	}
 
 	if err := run.Validate(); err != nil {
-		return withCode(err)
+		return withExitCode(err)
 	}
 	if err := cli.NeedRoot(cmd); err != nil {
 		return &exitError{exitRunError, err}
@@ -175,23 +176,24 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 		return &exitError{exitRunError, err}
 	}
 
-	var left atomic.Pointer[string] // the command that cleans up after an immediate exit
+	// cleanupCommand is what the user must run if a second signal ends the process before it has cleaned up.
+	var cleanupCommand atomic.Pointer[string]
 	run.OnCreated = func(workload manifest.Key) {
 		kind := strings.ToLower(workload.Kind)
 		run.Progress(fmt.Sprintf("%s %s/%s created", kind, workload.Namespace, workload.Name))
-		hint := deletion(run.Node.RootDir, workload)
+		hint := deleteCommand(run.Node.RootDir, workload)
 		if run.Detach {
 			run.Progress(fmt.Sprintf("follow it with: holdfast --root-dir %s kubectl logs -f -n %s %s/%s", shellword.Quote(run.Node.RootDir), workload.Namespace, kind, workload.Name))
 			for _, d := range docs {
-				run.Progress("remove it with: " + deletion(run.Node.RootDir, d.Key))
+				run.Progress("remove it with: " + deleteCommand(run.Node.RootDir, d.Key))
 			}
 		}
 		if !run.Temporary {
-			left.Store(&hint)
+			cleanupCommand.Store(&hint)
 		}
 	}
 	if run.Temporary {
-		left.Store(new("holdfast uninstall --yes --root-dir " + shellword.Quote(run.Node.RootDir)))
+		cleanupCommand.Store(new("holdfast uninstall --yes --root-dir " + shellword.Quote(run.Node.RootDir)))
 	}
 
 	ctx, secondSignal, stop := f.interruptible(cmd)
@@ -200,18 +202,18 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	go func() { ended <- oneshot.Run(ctx, run) }()
 	select {
 	case err := <-ended:
-		return withCode(err)
+		return withExitCode(err)
 	case code := <-secondSignal: // exit without waiting for oneshot.Run
 		err := errors.New("exited without cleaning up")
-		if hint := left.Load(); hint != nil {
+		if hint := cleanupCommand.Load(); hint != nil {
 			err = fmt.Errorf("%w: remove what is left with: %s", err, *hint)
 		}
 		return &exitError{code, err}
 	}
 }
 
-// deletion returns the command that deletes an object of a node.
-func deletion(root string, key manifest.Key) string {
+// deleteCommand returns the command that deletes an object of a node.
+func deleteCommand(root string, key manifest.Key) string {
 	line := fmt.Sprintf("holdfast --root-dir %s kubectl delete %s %s", shellword.Quote(root), strings.ToLower(key.Kind), key.Name)
 	if key.Namespace != "" {
 		line += " -n " + key.Namespace
@@ -219,8 +221,8 @@ func deletion(root string, key manifest.Key) string {
 	return line
 }
 
-// withCode gives err the exit code that it carries, or exitRunError.
-func withCode(err error) error {
+// withExitCode gives err the exit code that it carries, or exitRunError.
+func withExitCode(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -310,8 +312,8 @@ func (f *runFlags) settings() (nodeconfig.Config, error) {
 	return cfg, nil
 }
 
-// chooseRootDir selects the root directory of the run: that of the running node, the
-// one that the user named, or a temporary one.
+// chooseRootDir sets the root directory of the run. It is the running node's directory, the directory
+// that the user named, or a new temporary directory.
 func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Config) error {
 	named := cmd.Flags().Changed("root-dir") || os.Getenv("HOLDFAST_ROOT_DIR") != ""
 	running := false
@@ -331,7 +333,8 @@ func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Con
 	if parent == "" {
 		parent = "/var/tmp" // images are large, and /tmp is often a tmpfs
 		if _, err := os.Stat(g.rootDir); err == nil && container.Detect() == container.Application {
-			parent = g.rootDir // the volume; a container's own filesystem cannot store images
+			// In a container the root directory is a volume. The container's own filesystem cannot store images.
+			parent = g.rootDir
 		}
 	}
 	root, err := os.MkdirTemp(parent, "holdfast-run-")
@@ -340,9 +343,9 @@ func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Con
 	return err
 }
 
-// interruptible returns a context that is cancelled at the first signal or the
-// timeout, with the exit code in its cause, and a channel that receives the exit
-// code of a second signal.
+// interruptible returns a context that is cancelled at the first signal or at the
+// timeout. The context's cause carries the exit code. secondSignal receives the exit code
+// for a second signal.
 func (f *runFlags) interruptible(cmd *cobra.Command) (ctx context.Context, secondSignal <-chan int, stop func()) {
 	ctx, cancel := context.WithCancelCause(cmd.Context())
 	cancelTimeout := func() {}
@@ -353,8 +356,8 @@ func (f *runFlags) interruptible(cmd *cobra.Command) (ctx context.Context, secon
 	signals := make(chan os.Signal, 2) // buffers both signals
 	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
 	// Turn SIGPIPE into a write error, so that a closed pipe does not skip the cleanup.
-	broken := make(chan os.Signal, 1)
-	signal.Notify(broken, unix.SIGPIPE)
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, unix.SIGPIPE)
 
 	second := make(chan int, 1)
 	done := make(chan struct{})
@@ -377,7 +380,7 @@ func (f *runFlags) interruptible(cmd *cobra.Command) (ctx context.Context, secon
 	})
 	return ctx, second, func() {
 		signal.Stop(signals)
-		signal.Stop(broken)
+		signal.Stop(brokenPipe)
 		close(done)
 		listener.Wait()
 		cancelTimeout()

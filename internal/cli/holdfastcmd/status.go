@@ -55,10 +55,10 @@ or has errors, and 3 if it is not running.`,
 				return err
 			}
 
-			forReader := format == cli.Table || format == cli.Wide
+			isTabular := format == cli.Table || format == cli.Wide
 			flag := in.RootDirFlag()
 			needsFlag := flag != "" && cmd.Flags().Changed("root-dir")
-			if forReader && needsFlag && omitsRootDir(report) {
+			if isTabular && needsFlag && omitsRootDir(report) {
 				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
 			}
 			switch {
@@ -93,11 +93,14 @@ func checkReadiness(r *control.Report) error {
 // omitsRootDir reports whether a remedy has a command that would act on the default root directory.
 func omitsRootDir(r *control.Report) bool {
 	return slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), func(p health.Problem) bool {
-		return strings.Count(p.Hint, `"holdfast `) > strings.Count(p.Hint, " --root-dir ")
+		commands := strings.Count(p.Hint, `"holdfast `)
+		commandsWithRootDir := strings.Count(p.Hint, " --root-dir ")
+		return commands > commandsWithRootDir
 	})
 }
 
-// fetchReport fetches the node's report, or builds it from disk if the node is not running.
+// fetchReport fetches the node's report, or builds it from disk if the node is not running. The PID
+// of a report from disk is 0.
 func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -19,18 +19,21 @@ import (
 // topFlags are the flags of the `holdfast top` subcommands.
 type topFlags struct {
 	clusterFlags
-	node     string
-	all      bool
-	sortBy   string
-	watch    bool
-	interval time.Duration
-	format   cli.Format
-	window   top.Window
+	node          string
+	allNamespaces bool
+	sortBy        string
+	watch         bool
+	interval      time.Duration
+	format        cli.Format
+	window        top.Window
 
-	nodes   bool // the argument names a node
+	// These three are not flags. One of them is set, and identifies the subcommand.
+	nodes   bool
 	pods    bool
-	volumes bool // also query how volumes were measured
-	claims  bool // query the metrics server
+	volumes bool
+
+	// claims takes the volumes from the metrics server instead of the kubelets.
+	claims bool
 
 	containers bool
 	by         string // the grouping of totals; empty for pods
@@ -226,7 +229,7 @@ func (f *topFlags) check(orders, args []string) error {
 // addNamespace adds the namespace flags.
 func (f *topFlags) addNamespace(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "namespace of the pods (default the kubeconfig's)")
-	cmd.Flags().BoolVarP(&f.all, "all-namespaces", "A", false, "pods of all namespaces")
+	cmd.Flags().BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "pods of all namespaces")
 	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
 }
 
@@ -241,7 +244,7 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 		Details: f.containers || f.format == cli.Wide,
 		Window:  time.Duration(f.window),
 	}
-	if !f.all && !f.nodes {
+	if !f.allNamespaces && !f.nodes {
 		scope.Namespace = namespace
 	}
 	switch {
@@ -260,7 +263,8 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 			return err
 		}
 		err = show(w, report)
-		if err == nil && len(report.Pods)+len(report.Volumes) == 0 && f.tabular() {
+		isEmpty := len(report.Pods)+len(report.Volumes) == 0
+		if err == nil && isEmpty && f.tabular() {
 			_, err = io.WriteString(w, whyNone(scope))
 		}
 		return errors.Join(append([]error{err}, report.Failed...)...)
@@ -313,7 +317,8 @@ func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scop
 	switch {
 	case err != nil && scope.Window > 0:
 		return nil, fmt.Errorf("--window: %w", err)
-	case err != nil && f.tabular() && !apierrors.IsNotFound(err): // most clusters have another metrics server
+	// "Not found" is not reported, because most clusters have another metrics server.
+	case err != nil && f.tabular() && !apierrors.IsNotFound(err):
 		fmt.Fprintf(cmd.ErrOrStderr(), "Omitting the columns from the metrics server: %s\n", cli.Visible(err.Error()))
 	}
 	for _, why := range report.NoHistory {

@@ -60,11 +60,13 @@ with its last good settings; this command exits with 1.`,
 	return cmd
 }
 
-// up runs the command. flagError is the error of its command line. An unattended start survives that
-// error, with the last good settings.
+// up runs the command. flagError is the error of its command line, if any. A start is unattended if a service
+// manager or a container's init has started it, so that no operator would see an error. Such a start
+// continues despite flagError, with the last good settings.
 func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err error) {
 	ctx := cmd.Context()
 	g.applyTo(f, cmd)
+	// Detach is the flag --detach. Detached is set in the background process that --detach starts.
 	isChild := f.Detached || supervisor.HasInit()
 	if flagError == nil && !isChild && endsContainer(f) {
 		return upInContainer(cmd, f)

@@ -51,7 +51,8 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 				return err
 			}
 			cfg := backup.ClaimConfig{Instance: in, Progress: progress}
-			// A signal ends the process, which may be blocked on the pipe. The agent cleans up.
+			// Signals are not caught, because the export may be blocked on the pipe. A signal thus ends the
+			// process, and the agent cleans up.
 			if err := backup.Export(cmd.Context(), cfg, claim, cmd.OutOrStdout()); err != nil {
 				return fmt.Errorf("export claim %s: %w", claim, err)
 			}
