@@ -141,6 +141,7 @@ func fill(ctx context.Context, w io.Writer, size int64) (int64, error) {
 	return written, nil
 }
 
+// optionalDuration parses the first argument. Without an argument, the duration is unlimited.
 func optionalDuration(args []string) (time.Duration, error) {
 	if len(args) == 0 {
 		return math.MaxInt64, nil

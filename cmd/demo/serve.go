@@ -87,14 +87,14 @@ func handler() http.Handler {
 		fmt.Fprintln(w, "ok")
 	})
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, "hello from %s\nyou are %s and asked for %s\n", self(), r.RemoteAddr, r.URL.Path)
+		fmt.Fprintf(w, "hello from %s\nyou are %s and asked for %s\n", podName(), r.RemoteAddr, r.URL.Path)
 	})
 	return mux
 }
 
-// self returns $POD_NAME, or else the host name, which is the pod's name unless the pod overrides
+// podName returns $POD_NAME, or else the host name, which is the pod's name unless the pod overrides
 // it.
-func self() string {
+func podName() string {
 	if name := os.Getenv("POD_NAME"); name != "" {
 		return name
 	}

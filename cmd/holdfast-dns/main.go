@@ -53,7 +53,7 @@ func run(cfg nameserver.Config) error {
 	if err := dropPrivileges(cfg.ResolvConf); err != nil {
 		cfg.Log.Warn("cannot drop privileges; running as root", "err", err)
 	}
-	// The agent waits for the end of standard output.
+	// Closing standard output signals readiness: the agent waits for the end of that stream.
 	if err := os.Stdout.Close(); err != nil {
 		return err
 	}

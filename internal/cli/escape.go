@@ -44,7 +44,8 @@ func escape(s, allowed string) string {
 		r, size := utf8.DecodeRuneInString(s)
 		text := s[:size]
 		s = s[size:]
-		invalid := r == utf8.RuneError && size == 1 // 0x9b starts a sequence on an 8-bit terminal
+		// Invalid UTF-8 is escaped too, because the byte 0x9b starts a control sequence on an 8-bit terminal.
+		invalid := r == utf8.RuneError && size == 1
 		isControl := unicode.In(r, unicode.Cc, unicode.Bidi_Control) && !strings.ContainsRune(allowed, r)
 		if invalid || isControl {
 			text = strings.Trim(strconv.Quote(text), `"`)
@@ -54,8 +55,8 @@ func escape(s, allowed string) string {
 	return b.String()
 }
 
-// LogText returns a line of a container's output as plain text: without its colours, with other
-// control characters made visible, and with each tab replaced by tab.
+// LogText returns a line of a container's output as plain text. It removes the colours, makes other
+// control characters visible, and replaces each tab character by the string tab.
 func LogText(line, tab string) string {
 	cells := strings.Split(colourSequence.ReplaceAllString(line, ""), "\t")
 	for i := range cells {

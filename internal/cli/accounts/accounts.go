@@ -30,7 +30,8 @@ const (
 	// Namespace contains the service accounts.
 	Namespace = wellknown.AccountsNamespace
 
-	label = "holdfast.dev/account"
+	// accountLabel is on the service account and on its binding. Its value is the name of the account.
+	accountLabel = "holdfast.dev/account"
 	// expiresKey is the annotation with the latest token expiry, in RFC 3339.
 	expiresKey = "holdfast.dev/expires"
 	// bindingPrefix precedes the account's name in the name of its binding.
@@ -45,11 +46,14 @@ var ErrNone = errors.New("no such account")
 
 // An Account is one account and its permissions.
 type Account struct {
-	Name      string    `json:"name"`
-	Role      string    `json:"role"`                // a cluster role
-	Namespace string    `json:"namespace,omitempty"` // the scope of the role; empty for all namespaces
+	Name string `json:"name"`
+	// Role is the name of a cluster role.
+	Role string `json:"role"`
+	// Namespace is where the role applies. It is empty for all namespaces.
+	Namespace string    `json:"namespace,omitempty"`
 	Created   time.Time `json:"created,omitzero"`
-	Expires   time.Time `json:"expires,omitzero"` // the latest token expiry
+	// Expires is when the account's longest-lived token expires.
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // A Token is a credential.
@@ -83,7 +87,7 @@ func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) 
 	if _, err := m.api.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return Token{}, fmt.Errorf("create namespace %s: %w", Namespace, err)
 	}
-	meta := metav1.ObjectMeta{Name: a.Name, Labels: map[string]string{label: a.Name}}
+	meta := metav1.ObjectMeta{Name: a.Name, Labels: map[string]string{accountLabel: a.Name}}
 	_, err := m.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return Token{}, fmt.Errorf("create account %q: %w", a.Name, err)
@@ -125,21 +129,22 @@ func (m *Manager) check(ctx context.Context, a Account) error {
 		isBound := old.Name == a.Name && old.Role != ""
 		hasOtherPermissions := old.Role != a.Role || old.Namespace != a.Namespace
 		if isBound && hasOtherPermissions {
-			return fmt.Errorf("account %q has role %s %s: revoke it first, or choose another name", a.Name, old.Role, scope(old))
+			return fmt.Errorf("account %q has role %s %s: revoke it first, or choose another name", a.Name, old.Role, describeScope(old))
 		}
 	}
 	return nil
 }
 
-func scope(a Account) string {
+func describeScope(a Account) string {
 	if a.Namespace == "" {
 		return "in all namespaces"
 	}
 	return "in namespace " + a.Namespace
 }
 
+// bind gives an account its role, with a RoleBinding or, for all namespaces, a ClusterRoleBinding.
 func (m *Manager) bind(ctx context.Context, a Account) (err error) {
-	meta := metav1.ObjectMeta{Name: bindingPrefix + a.Name, Labels: map[string]string{label: a.Name}}
+	meta := metav1.ObjectMeta{Name: bindingPrefix + a.Name, Labels: map[string]string{accountLabel: a.Name}}
 	role := rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: a.Role}
 	subjects := []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: Namespace, Name: a.Name}}
 	if a.Namespace == "" {
@@ -197,7 +202,7 @@ func (m *Manager) recordExpiry(ctx context.Context, name string, expires time.Ti
 
 // List returns all accounts, sorted by name. Role is empty if the binding was deleted.
 func (m *Manager) List(ctx context.Context) ([]Account, error) {
-	opts := metav1.ListOptions{LabelSelector: label}
+	opts := metav1.ListOptions{LabelSelector: accountLabel}
 	list, err := m.api.CoreV1().ServiceAccounts(Namespace).List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list accounts: %w", err)
@@ -216,13 +221,13 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 		a := Account{Name: item.Name, Created: item.CreationTimestamp.Time}
 		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero if unknown
 		for _, b := range roles.Items {
-			if b.Labels[label] == a.Name {
+			if b.Labels[accountLabel] == a.Name {
 				a.Role = b.RoleRef.Name
 				a.Namespace = b.Namespace
 			}
 		}
 		for _, b := range clusterRoles.Items {
-			if b.Labels[label] == a.Name {
+			if b.Labels[accountLabel] == a.Name {
 				a.Role = b.RoleRef.Name
 				a.Namespace = ""
 			}
@@ -233,8 +238,8 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 	return found, nil
 }
 
-// Revoke deletes an account's binding, and then the account and with it all its tokens. The API's
-// cache authenticates them for ten more seconds, without permissions.
+// Revoke deletes an account's binding and then the account, which invalidates all its tokens. The API's
+// cache still authenticates the tokens for ten seconds, but they have no permissions.
 func (m *Manager) Revoke(ctx context.Context, name string) error {
 	all, err := m.List(ctx)
 	if err != nil {

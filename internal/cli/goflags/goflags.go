@@ -27,7 +27,8 @@ func Normalize(args []string, flags *pflag.FlagSet) []string {
 		if isKnown && !strings.HasPrefix(args[i], "--") {
 			args[i] = "-" + args[i]
 		}
-		if flag != nil && !hasValue && flag.NoOptDefVal == "" {
+		needsValue := flag != nil && flag.NoOptDefVal == ""
+		if needsValue && !hasValue {
 			i++ // The next argument is the flag's value.
 		}
 	}
@@ -38,11 +39,12 @@ func Normalize(args []string, flags *pflag.FlagSet) []string {
 // stream, in one format.
 type Logging struct {
 	verbosity int
-	inert     *pflag.FlagSet
+	// inert has the flags that are accepted but have no effect.
+	inert *pflag.FlagSet
 }
 
-// debugFrom is the verbosity at which Kubernetes components log for debugging.
-const debugFrom = 4
+// debugVerbosity is the verbosity at which Kubernetes components log for debugging.
+const debugVerbosity = 4
 
 // AddLogging adds klog's flags to flags.
 func AddLogging(flags *pflag.FlagSet) *Logging {
@@ -63,7 +65,7 @@ func AddLogging(flags *pflag.FlagSet) *Logging {
 // was given and has no effect. Call it after the flags are parsed.
 func (l *Logging) Logger(w io.Writer) *slog.Logger {
 	level := slog.LevelInfo
-	if l.verbosity >= debugFrom {
+	if l.verbosity >= debugVerbosity {
 		level = slog.LevelDebug
 	}
 	log := logging.New(w, level)

@@ -10,22 +10,22 @@ import (
 )
 
 // newConfig returns the config subcommands. opts are the kubelet's persistent flags.
-func newConfig(typed string, opts *options) *cobra.Command {
+func newConfig(invocation string, opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
 		Short: "Validate or print a kubelet's configuration",
 		Long: `Loads a kubelet's configuration as the kubelet would: the file, the drop-in
 directory and the flags. It needs neither a node nor root, and changes nothing.`,
-		Example: "  " + typed + ` validate /var/lib/kubelet/config.yaml
-  ` + typed + ` print --config /var/lib/kubelet/config.yaml --max-pods 50`,
+		Example: "  " + invocation + ` validate /var/lib/kubelet/config.yaml
+  ` + invocation + ` print --config /var/lib/kubelet/config.yaml --max-pods 50`,
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newPrint(typed+" print", &opts.Flags), newValidate(typed+" validate", opts))
+	cmd.AddCommand(newPrint(invocation+" print", &opts.Flags), newValidate(invocation+" validate", opts))
 	return cmd
 }
 
-func newPrint(typed string, flags *kubeletconfig.Flags) *cobra.Command {
+func newPrint(invocation string, flags *kubeletconfig.Flags) *cobra.Command {
 	format := cli.YAML
 	cmd := &cobra.Command{
 		Use:   "print",
@@ -33,8 +33,8 @@ func newPrint(typed string, flags *kubeletconfig.Flags) *cobra.Command {
 		Long: `Prints the configuration that results from the file, the drop-ins and the flags,
 with every default. The output is a valid file for --config. The headers in
 staticPodURLHeader are not masked.`,
-		Example: "  " + typed + ` --config /var/lib/kubelet/config.yaml
-  ` + typed + ` --config-dir /etc/kubernetes/kubelet.conf.d -o json`,
+		Example: "  " + invocation + ` --config /var/lib/kubelet/config.yaml
+  ` + invocation + ` --config-dir /etc/kubernetes/kubelet.conf.d -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			loaded, err := kubeletconfig.Load(flags.Sources())

@@ -31,20 +31,20 @@ import (
 // ErrReported is returned by a command that has already printed its errors.
 var ErrReported = errors.New("errors were already reported")
 
-// New returns the command. typed is how a user invokes it, such as "holdfast kubelet"; the last
+// New returns the command. invocation is how a user invokes it, such as "holdfast kubelet"; the last
 // word is its name.
-func New(typed string) *cobra.Command {
+func New(invocation string) *cobra.Command {
 	opts := new(options)
 	var printVersion string
 	cmd := &cobra.Command{
-		Use:   typed[strings.LastIndex(typed, " ")+1:],
+		Use:   invocation[strings.LastIndex(invocation, " ")+1:],
 		Short: "Run this host as a node of a Kubernetes cluster",
 		Long: `Runs the node agent of a Kubernetes cluster as a replacement for the upstream
 kubelet, with the same configuration file, flags and ports, on this host's
 container runtime. It stays in the foreground; SIGTERM leaves the pods running.
 Without --kubeconfig it runs only static pods.`,
-		Example: "  " + typed + ` --config /var/lib/kubelet/config.yaml --kubeconfig /etc/kubernetes/kubelet.conf
-  ` + typed + ` config validate /var/lib/kubelet/config.yaml`,
+		Example: "  " + invocation + ` --config /var/lib/kubelet/config.yaml --kubeconfig /etc/kubernetes/kubelet.conf
+  ` + invocation + ` config validate /var/lib/kubelet/config.yaml`,
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := handleVersion(cmd, printVersion); done {
@@ -68,7 +68,7 @@ Without --kubeconfig it runs only static pods.`,
 	// every exported method of every type.
 	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail")
 	cmd.Flags().Lookup("version").NoOptDefVal = "true"
-	cmd.AddCommand(newConfig(typed+" config", opts))
+	cmd.AddCommand(newConfig(invocation+" config", opts))
 	return cmd
 }
 
@@ -105,14 +105,14 @@ func runKubelet(cmd *cobra.Command, cfg clusternode.Config) (err error) {
 	defer stop()
 	k := cfg.Kubelet
 	var logLevel slog.LevelVar
-	logLevel.Set(level(int(k.Logging.Verbosity)))
+	logLevel.Set(levelOf(int(k.Logging.Verbosity)))
 	newLog := logging.New
 	if k.Logging.Format == "json" {
 		newLog = logging.NewJSON
 	}
 	cfg.Log = newLog(cmd.ErrOrStderr(), &logLevel)
 	cfg.Flags = flagValues(cmd)
-	cfg.SetVerbosity = verbosity(&logLevel)
+	cfg.SetVerbosity = verbositySetter(&logLevel)
 	cfg.Notify, err = sdnotify.FromEnvironment()
 	if err != nil {
 		return fmt.Errorf("read the service manager's variables: %w", err)
@@ -147,22 +147,22 @@ func prepareHost(k *v1beta1.KubeletConfiguration, log *slog.Logger) error {
 	return nil
 }
 
-// level maps a klog verbosity to a log level.
-func level(verbosity int) slog.Level {
+// levelOf maps a klog verbosity to a log level.
+func levelOf(verbosity int) slog.Level {
 	if verbosity >= 4 {
 		return slog.LevelDebug
 	}
 	return slog.LevelInfo
 }
 
-// verbosity returns a function that sets logLevel from a klog verbosity in decimal.
-func verbosity(logLevel *slog.LevelVar) func(string) error {
+// verbositySetter returns a function that sets logLevel from a klog verbosity in decimal.
+func verbositySetter(logLevel *slog.LevelVar) func(string) error {
 	return func(text string) error {
 		v, err := strconv.ParseUint(text, 10, 31)
 		if err != nil {
 			return fmt.Errorf("verbosity %q is not a number, such as 4", text)
 		}
-		logLevel.Set(level(int(v)))
+		logLevel.Set(levelOf(int(v)))
 		return nil
 	}
 }

@@ -30,7 +30,7 @@ func TestNodeName(t *testing.T) {
 // time.
 func TestVerbosity(t *testing.T) {
 	var shown slog.LevelVar
-	change := verbosity(&shown)
+	change := verbositySetter(&shown)
 	for _, test := range []struct {
 		text string
 		want slog.Level

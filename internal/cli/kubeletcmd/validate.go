@@ -34,7 +34,7 @@ var kubeadmFlags = kubeletconfig.Variable{
 // operatorEnvironments are the operator's environment files, from the deb and the rpm package.
 var operatorEnvironments = []string{"/etc/default/kubelet", "/etc/sysconfig/kubelet"}
 
-func newValidate(typed string, opts *options) *cobra.Command {
+func newValidate(invocation string, opts *options) *cobra.Command {
 	var inPlace bool
 	cmd := &cobra.Command{
 		Use:   "validate [FILE ...]",
@@ -56,10 +56,10 @@ replacing that kubelet would disturb. With --in-place these warnings, and those
 about the host, are errors.
 
 The exit code is 0 if the configuration is valid, and 1 if it is not.`,
-		Example: "  " + typed + `
-  ` + typed + ` --in-place
-  ` + typed + ` config.yaml kubeadm-flags.env
-  ` + typed + ` --config config.yaml --config-dir conf.d --max-pods 50`,
+		Example: "  " + invocation + `
+  ` + invocation + ` --in-place
+  ` + invocation + ` config.yaml kubeadm-flags.env
+  ` + invocation + ` --config config.yaml --config-dir conf.d --max-pods 50`,
 		RunE: func(cmd *cobra.Command, files []string) error {
 			warnings, err := validate(cmd.Context(), cmd.Flags(), opts, files, inPlace)
 			printWarnings(cmd, unique(warnings))
@@ -81,7 +81,8 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []string, inPlace bool) (warnings []string, err error) {
 	configs, environments := classify(files)
 	var variables []kubeletconfig.Variable
-	if len(environments) == 0 && len(configs) <= 1 && !anyKubeletFlag(flags) {
+	hasFlags := len(environments) > 0 || anyKubeletFlag(flags)
+	if !hasFlags && len(configs) <= 1 {
 		configs, environments = kubeadmFiles(configs)
 		if len(environments) > 0 {
 			variables = append(variables, kubeadmFlags)
@@ -116,7 +117,7 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 			for _, finding := range checkNode(ctx, &cfg, true) {
 				errs = append(errs, errors.New(finding))
 			}
-		case cfg.Kubeconfig != "": // otherwise this is not a node's whole command line
+		case cfg.Kubeconfig != "": // Without --kubeconfig, this is not a node's whole command line.
 			warnings = append(warnings, checkNode(ctx, &cfg, false)...)
 		}
 	}
@@ -137,7 +138,8 @@ func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) 
 // configuration, whose loader reports it.
 func classify(files []string) (configs, environments []string) {
 	for _, file := range files {
-		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+		// Only a regular file is inspected, because a pipe can be read only once.
+		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
 			data, _ := os.ReadFile(file)
 			if slices.Contains(operatorEnvironments, file) || kubeletconfig.IsEnvironmentFile(file, data) {
 				environments = append(environments, file)
@@ -149,6 +151,7 @@ func classify(files []string) (configs, environments []string) {
 	return configs, environments
 }
 
+// anyKubeletFlag reports whether the command line sets one of the kubelet's own flags.
 func anyKubeletFlag(flags *pflag.FlagSet) bool {
 	own := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(options).AddTo(own)
@@ -171,15 +174,15 @@ func kubeadmFiles(given []string) (configs, environments []string) {
 		}
 		configs = []string{kubeadmConfig}
 	}
-	written := filepath.Join(filepath.Dir(configs[0]), kubeadmEnvironment)
-	if missing(written) && configs[0] != kubeadmConfig {
+	kubeadmEnvFile := filepath.Join(filepath.Dir(configs[0]), kubeadmEnvironment)
+	if missing(kubeadmEnvFile) && configs[0] != kubeadmConfig {
 		return configs, nil
 	}
-	return configs, slices.DeleteFunc(append([]string{written}, operatorEnvironments...), missing)
+	return configs, slices.DeleteFunc(append([]string{kubeadmEnvFile}, operatorEnvironments...), missing)
 }
 
-// applyEnvironments sets the flags in variables and in the variables of files, unless the command
-// line has set them.
+// applyEnvironments sets the kubelet flags that environment variables contain. The variables are the given
+// ones and those that files assign. A flag that the command line has set is left unchanged.
 func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletconfig.Variable, files []string) error {
 	var errs []error
 	for _, file := range files {
@@ -210,7 +213,8 @@ func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletc
 	return errors.Join(errs...)
 }
 
-// setFlags sets the flags in args that are not given. Unlike pflag it continues after an error.
+// setFlags sets the flags in args, except those named in given. place says where args come from, for
+// errors. Unlike pflag, setFlags continues after an error.
 func setFlags(flags *pflag.FlagSet, given map[string]bool, place string, args []string) error {
 	var errs []error
 	for i := 0; i < len(args); i++ {

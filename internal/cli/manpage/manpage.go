@@ -79,7 +79,8 @@ func options(flags *pflag.FlagSet) string {
 			names = "-" + f.Shorthand + ", " + names
 		}
 		value, usage := pflag.UnquoteUsage(f)
-		if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "[]" {
+		isZeroDefault := f.DefValue == "" || f.DefValue == "false" || f.DefValue == "[]"
+		if !isZeroDefault {
 			usage += " (default " + f.DefValue + ")"
 		}
 		fmt.Fprintf(&b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n%s\n", escape(names), escape(value), escape(usage))

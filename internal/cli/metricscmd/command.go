@@ -30,20 +30,20 @@ import (
 // costs little CPU.
 const gcPercent = 50
 
-// New returns the command. typed is how a user invokes it, such as "holdfast metrics-server"; the
+// New returns the command. invocation is how a user invokes it, such as "holdfast metrics-server"; the
 // last word is its name.
-func New(typed string) *cobra.Command {
+func New(invocation string) *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
-		Use:   typed[strings.LastIndex(typed, " ")+1:],
+		Use:   invocation[strings.LastIndex(invocation, " ")+1:],
 		Short: "Serve the metrics API of a Kubernetes cluster",
 		Long: `Scrapes the kubelet of every node and serves metrics.k8s.io, for "kubectl top" and
 autoscalers, and the usage of volumes. It replaces the upstream
 metrics-server, with the same flags. "holdfast up" has it built in.
 
 "holdfast metrics status" shows the scrape status of each node.`,
-		Example: "  " + typed + ` --secure-port 10250 --cert-dir /tmp --metric-resolution 15s
-  ` + typed + ` --kubeconfig ~/.kube/config --secure-port 4443 --kubelet-pin-dir ./pins`,
+		Example: "  " + invocation + ` --secure-port 10250 --cert-dir /tmp --metric-resolution 15s
+  ` + invocation + ` --kubeconfig ~/.kube/config --secure-port 4443 --kubelet-pin-dir ./pins`,
 		Args:              cobra.ArbitraryArgs, // ignored, as upstream
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE:              func(cmd *cobra.Command, args []string) error { return run(cmd, &f, args) },
@@ -108,8 +108,8 @@ func (f *flags) loadKubeconfigs(cfg *metricsserver.Config) (err error) {
 		return fmt.Errorf("--kubeconfig: %w", err)
 	}
 
-	// As upstream, reviews go to the pod's own cluster unless their flags say otherwise. Outside a
-	// pod, where upstream fails, they go to --kubeconfig.
+	// As upstream, TokenReviews and SubjectAccessReviews go to the pod's own cluster unless their flags say
+	// otherwise. Outside a pod, upstream fails. Here the error is ignored, and the reviews go to --kubeconfig.
 	cfg.AuthenticationAPI, err = loadKubeconfig(f.authenticationKubeconfig)
 	if err != nil && f.authenticationKubeconfig != "" {
 		return fmt.Errorf("--authentication-kubeconfig: %w", err)

@@ -25,20 +25,20 @@ import (
 // name.
 const UpstreamName = "local-volume-node-cleanup"
 
-// New returns the command. typed is how a user invokes it, such as "holdfast node-cleanup"; the
+// New returns the command. invocation is how a user invokes it, such as "holdfast node-cleanup"; the
 // last word is its name. Its arguments must go through [goflags.Normalize].
-func New(typed string) *cobra.Command {
+func New(invocation string) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use:   typed[strings.LastIndex(typed, " ")+1:],
+		Use:   invocation[strings.LastIndex(invocation, " ")+1:],
 		Short: "Delete the local volumes and claims of deleted nodes",
 		Long: `Deletes the local PersistentVolumes of nodes that were deleted from a cluster, and
 the claims bound to them, so that their pods can start on other nodes. Name only
 storage classes whose data is lost with the node. No disk is touched.
 
 It replaces upstream's local-volume-node-cleanup, with the same flags.`,
-		Example: "  " + typed + " --kubeconfig ~/.kube/config --storageclass-names nvme --dry-run --pvc-deletion-delay 0s\n" +
-			"  " + typed + " --storageclass-names nvme,scratch --pvc-deletion-delay 5m   # in a pod",
+		Example: "  " + invocation + " --kubeconfig ~/.kube/config --storageclass-names nvme --dry-run --pvc-deletion-delay 0s\n" +
+			"  " + invocation + " --storageclass-names nvme,scratch --pvc-deletion-delay 5m   # in a pod",
 		Args: cobra.NoArgs,
 		RunE: o.run,
 	}
@@ -110,8 +110,8 @@ func (o *options) validate() error {
 	return errors.Join(problems...)
 }
 
-// findCluster reads neither $KUBECONFIG nor ~/.kube/config: a controller that deletes claims must
-// not guess the cluster.
+// findCluster sets the client configuration and the namespace of the Lease. It reads neither $KUBECONFIG
+// nor ~/.kube/config: a controller that deletes claims must not guess the cluster.
 func (o *options) findCluster() (err error) {
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
 		&clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig},

@@ -24,19 +24,19 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	for _, i := range c.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
-	sum := fmt.Sprintf("%s in %s", count(c.Documents, "document"), count(c.Files, "file"))
+	summary := fmt.Sprintf("%s in %s", count(c.Documents, "document"), count(c.Files, "file"))
 	if c.Documents == 1 {
-		sum += " is valid"
+		summary += " is valid"
 	} else {
-		sum += " are valid"
+		summary += " are valid"
 	}
 	if c.Skipped > 0 {
-		sum += ", " + count(c.Skipped, "custom resource") + " skipped"
+		summary += ", " + count(c.Skipped, "custom resource") + " skipped"
 	}
 	if len(c.Problems) > 0 {
-		sum += ", " + count(len(c.Problems), "problem")
+		summary += ", " + count(len(c.Problems), "problem")
 	}
-	_, err := fmt.Fprintln(w, sum)
+	_, err := fmt.Fprintln(w, summary)
 	return err
 }
 

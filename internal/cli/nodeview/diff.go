@@ -62,18 +62,23 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	return err
 }
 
-const indent = "             "
+// fieldIndent precedes the name of a changed field, and lineIndent precedes each line of its diff.
+const (
+	fieldIndent = "           "
+	lineIndent  = fieldIndent + "  "
+)
 
 // printField writes the change of one field, as a line diff if a value has several lines.
 func printField(w io.Writer, f manifestdiff.Field) {
-	before := lines(f.Before)
-	after := lines(f.After)
+	before := valueLines(f.Before)
+	after := valueLines(f.After)
 	if len(before) <= 1 && len(after) <= 1 {
-		fmt.Fprintf(w, "%s%s: %s -> %s\n", indent[2:], cli.Visible(f.Path), value(f.Before), value(f.After))
+		fmt.Fprintf(w, "%s%s: %s -> %s\n", fieldIndent, cli.Visible(f.Path), formatValue(f.Before), formatValue(f.After))
 		return
 	}
-	fmt.Fprintf(w, "%s%s:\n", indent[2:], cli.Visible(f.Path))
-	same := 0 // length of the common prefix
+	fmt.Fprintf(w, "%s%s:\n", fieldIndent, cli.Visible(f.Path))
+	// The lines that both values have at their start and at their end are omitted.
+	same := 0
 	for same < min(len(before), len(after)) && before[same] == after[same] {
 		same++
 	}
@@ -84,27 +89,27 @@ func printField(w io.Writer, f manifestdiff.Field) {
 		after = after[:len(after)-1]
 	}
 	for _, line := range before {
-		fmt.Fprintf(w, "%s- %s\n", indent, cli.Visible(line))
+		fmt.Fprintf(w, "%s- %s\n", lineIndent, cli.Visible(line))
 	}
 	for _, line := range after {
-		fmt.Fprintf(w, "%s+ %s\n", indent, cli.Visible(line))
+		fmt.Fprintf(w, "%s+ %s\n", lineIndent, cli.Visible(line))
 	}
 }
 
-// lines splits a string value into lines. Any other value is one line, and nil is none.
-func lines(v any) []string {
+// valueLines splits a string value into lines. Any other value is one line, and nil is none.
+func valueLines(v any) []string {
 	if v == nil {
 		return nil
 	}
 	text, ok := v.(string)
 	if !ok {
-		return []string{value(v)}
+		return []string{formatValue(v)}
 	}
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 }
 
-// value formats v as JSON, or "(none)" if it is nil.
-func value(v any) string {
+// formatValue formats v as JSON, or "(none)" if it is nil.
+func formatValue(v any) string {
 	if v == nil {
 		return "(none)"
 	}

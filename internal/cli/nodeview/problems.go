@@ -71,7 +71,8 @@ func printProblem(w io.Writer, p health.Problem, width int, now time.Time) {
 
 // wrapHint wraps a remedy, but never inside quotes, so that a command in it can be copied.
 func wrapHint(hint string, width int) string {
-	const glue = "\x00" // Visible leaves none in the text
+	// glue stands in for the spaces inside quotes. It cannot occur in the text, because Visible escapes it.
+	const glue = "\x00"
 	parts := strings.Split(cli.Visible(hint), `"`)
 	for i := 1; i < len(parts); i += 2 {
 		parts[i] = strings.ReplaceAll(parts[i], " ", glue)

@@ -69,7 +69,8 @@ func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
 		if t.IsZero() {
 			return "never"
 		}
-		if t.After(now.Add(time.Second)) { // the clock was wrong then, or is now
+		// A time in the future means that the clock was wrong then, or is wrong now.
+		if t.After(now.Add(time.Second)) {
 			return t.Local().Format(time.DateTime) + " (in the future)"
 		}
 		return cli.Age(t, now) + " ago"

@@ -23,7 +23,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// pollInterval is how often new pods, new runs and broken streams are looked for.
+// pollInterval is how often Read checks for new pods, new runs and broken streams. A run is one execution
+// of a container, from a start or restart until its exit.
 const pollInterval = 2 * time.Second
 
 // A Line is one line of a container's output.
@@ -39,12 +40,17 @@ type Config struct {
 	// Pods returns the current pods. final means that there will be no further pod or run.
 	Pods func(context.Context) (pods []*v1.Pod, final bool, err error)
 
-	Container string    // empty for all
-	Previous  bool      // read the run before the current one; excludes Follow
-	Follow    bool      // go on until the pods are final, across restarts, rollouts and outages
-	Tail      *int64    // lines of each container that exists at the start; nil for all
-	Since     time.Time // skip the lines up to this time
-	MaxLine   int       // bytes; the rest of a line is dropped
+	Container string // empty for all
+	// Previous selects the run before the current run. It cannot be combined with Follow.
+	Previous bool
+	// Follow continues across restarts, rollouts and outages, until the pods are final.
+	Follow bool
+	// Tail is the number of earlier lines to read of each container that exists at the start; nil means all.
+	Tail *int64
+	// Since skips the lines up to this time.
+	Since time.Time
+	// MaxLine is the length in bytes at which a line is cut.
+	MaxLine int
 
 	// Emit receives each line, and an error from it ends Read. Warn receives the errors that do not end Read.
 	// Their calls do not overlap.
@@ -69,10 +75,14 @@ type sourceKey struct {
 
 // A source is the log of one container, across its runs.
 type source struct {
-	last    time.Time // of the last line
-	tail    *int64    // for the first successful request
-	open    bool
-	drained string // the ID of an ended run that was read to its end
+	// last is the time of the last line that was read.
+	last time.Time
+	// tail limits the earlier lines of a request. It is nil once a request has succeeded.
+	tail *int64
+	// open is set while the log is being read.
+	open bool
+	// drained is the ID of an ended run that was read to its end.
+	drained string
 }
 
 // Read emits the selected lines, in order for each container. It returns nil when ctx is done.
@@ -113,7 +123,8 @@ func Read(ctx context.Context, cfg Config) error {
 	return context.Cause(running)
 }
 
-// openAll passes to start a function for each log that has something new and is not being read.
+// openAll reads each log that may have new lines and is not being read. It calls start with the function
+// that reads one log, and start decides whether that function runs in a goroutine.
 func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start func(func())) {
 	current := map[sourceKey]bool{}
 	for _, pod := range pods {
@@ -152,7 +163,8 @@ func runOf(s *v1.ContainerStatus, previous bool) (id string, ended bool) {
 	}
 }
 
-// acquire marks a source as being read. It returns nil if it already is, or has nothing new.
+// acquire marks a source as being read. It returns nil if the source is being read already, or if
+// the run was read to its end.
 func (r *reader) acquire(key sourceKey, run string, tail *int64) *source {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -204,10 +216,12 @@ func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerSt
 	for text := range Lines(log, r.cfg.MaxLine) {
 		stamp, rest, _ := strings.Cut(text, " ")
 		at, err := time.Parse(time.RFC3339Nano, stamp)
-		if err != nil { // a message of the kubelet
+		// A line without a timestamp is an error message of the kubelet.
+		if err != nil {
 			return fmt.Errorf("read the log of %s/%s: %s", pod.Name, status.Name, text)
 		}
-		if at.After(seen) { // SinceTime has whole seconds
+		// SinceTime has whole seconds, so the response may repeat lines that were emitted before.
+		if at.After(seen) {
 			s.last = at
 			r.emit(ctx, Line{pod.Name, status.Name, at, rest})
 		}

@@ -16,12 +16,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// A Selection names the retained logs that a user has asked for.
+// A Selection names the retained logs that a user has requested. A retained log is the copy that a node
+// stores of a failed container's log, which outlives the pod.
 type Selection struct {
 	Namespace string
-	Name      string    // NAME or KIND/NAME, of a pod or workload
-	Container string    // empty for all
-	Pods      []*v1.Pod // those that Name has now
+	// Name names a pod or a workload, as NAME or KIND/NAME.
+	Name      string
+	Container string // empty for all
+	// Pods are the current pods of Name.
+	Pods []*v1.Pod
 }
 
 // LastFailure returns the retained runs of the selected pod that failed last. runs must be sorted, oldest

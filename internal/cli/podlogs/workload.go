@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// A Workload finds the pods of what a user has named. It needs only the permission to list pods,
+// A Workload finds the pods of the workload or pod that a user has named. It needs only the permission to list pods,
 // and Jobs for a CronJob.
 type Workload struct {
 	client kubernetes.Interface

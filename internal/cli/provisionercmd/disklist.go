@@ -27,15 +27,16 @@ type DiskRow struct {
 	lifecycle.Status
 	Device string `json:"device,omitempty"` // its path in /dev
 	Model  string `json:"model,omitempty"`
-	// Managed indicates that the row is an entry of the provisioner.
+	// Managed indicates that the row is an entry of the provisioner: a disk in a discovery directory, or a
+	// directory that the provisioner manages.
 	Managed bool `json:"managed"`
 	// UsedAtLeast indicates that Used is a lower bound, because the volume has too many files to count.
 	UsedAtLeast bool `json:"usedAtLeast,omitempty"`
 }
 
 // joinDisks joins the host's block devices, the provisioner's entries and manually created
-// PersistentVolumes, so that nothing appears unused that any of the three uses. Devices come first,
-// in order. inspect identifies the volume at the path of a PersistentVolume.
+// PersistentVolumes into one table. A disk thus appears unused only if none of the three lists uses it.
+// Devices come first, in order. inspect identifies the volume at the path of a PersistentVolume.
 func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Identity) []DiskRow {
 	var volumes []DiskRow
 	for _, e := range entries {
@@ -49,7 +50,7 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 	}
 
 	var rows []DiskRow
-	rest := slices.Clone(volumes)
+	unmatched := slices.Clone(volumes)
 	for _, d := range disks {
 		row := DiskRow{Status: lifecycle.Status{
 			Path:     d.Path,
@@ -58,14 +59,14 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 			State:    stateOf(d.State),
 			Reason:   d.Reason,
 		}}
-		is := func(r DiskRow) bool {
+		isSameDevice := func(r DiskRow) bool {
 			return r.Identity.Kind == diskprobe.Block && r.Identity.Device == d.Identity.Device
 		}
-		shares := func(r DiskRow) bool { return r.Identity.Kind != "" && r.Identity.Overlaps(d.Identity) }
-		if i := slices.IndexFunc(rest, is); i >= 0 {
-			row = rest[i]
-			rest = slices.Delete(rest, i, i+1)
-		} else if i := slices.IndexFunc(volumes, shares); i >= 0 && row.unused() {
+		sharesStorage := func(r DiskRow) bool { return r.Identity.Kind != "" && r.Identity.Overlaps(d.Identity) }
+		if i := slices.IndexFunc(unmatched, isSameDevice); i >= 0 {
+			row = unmatched[i]
+			unmatched = slices.Delete(unmatched, i, i+1)
+		} else if i := slices.IndexFunc(volumes, sharesStorage); i >= 0 && row.unused() {
 			row.State = lifecycle.StateInUse
 			row.Reason = "it shares its storage with " + volumes[i].Path
 		}
@@ -75,13 +76,13 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 		rows = append(rows, row)
 	}
 
-	rows = append(rows, rest...)
+	rows = append(rows, unmatched...)
 	// A leftover directory may have been given a new PersistentVolume manually.
 	for i, row := range rows {
-		within := func(r DiskRow) bool {
+		isVolumeInside := func(r DiskRow) bool {
 			return r.PV != "" && r.PV != row.PV && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/")
 		}
-		if j := slices.IndexFunc(volumes, within); j >= 0 && row.State == lifecycle.StateHeld {
+		if j := slices.IndexFunc(volumes, isVolumeInside); j >= 0 && row.State == lifecycle.StateHeld {
 			rows[i].State = lifecycle.StateInUse
 			rows[i].Reason = "PersistentVolume " + volumes[j].PV + " uses it"
 		}
@@ -94,8 +95,8 @@ func (r DiskRow) unused() bool {
 	return r.State == lifecycle.StateHeld || r.State == lifecycle.StateFree
 }
 
-// CheckWipe returns the reason why a row must not be wiped, if any. The provisioner checks its
-// entries again, and the cleaner every device.
+// CheckWipe returns the reason why a row must not be wiped, if any. It is not the only check: the
+// provisioner checks its entries again, and the cleaner checks every device.
 func (r DiskRow) CheckWipe() error {
 	switch {
 	case r.Code == health.VolumeStale:
@@ -103,9 +104,9 @@ func (r DiskRow) CheckWipe() error {
 	case erasable(r.State):
 		return nil
 	case r.State == lifecycle.StateFree && !r.Managed:
-		return nil // Only the ends of the device are known to be blank.
+		return nil // A free device may still contain data: only its ends are known to be blank.
 	case r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "":
-		return nil // The volume may be released and unidentified.
+		return nil // This may be a released volume that the provisioner cannot identify.
 	case r.State == lifecycle.StateBound:
 		return fmt.Errorf("%q is not wiped: claim %s has it", r.Name, r.Claim)
 	case r.Reason != "":
@@ -126,6 +127,7 @@ func pathOf(pv *corev1.PersistentVolume) string {
 	}
 }
 
+// statusOf describes a PersistentVolume that the provisioner does not manage.
 func statusOf(pv *corev1.PersistentVolume, id diskprobe.Identity) lifecycle.Status {
 	s := lifecycle.Status{
 		Class:    pv.Spec.StorageClassName,

@@ -21,21 +21,24 @@ import (
 
 var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)
 
-// A GateOpener returns the gate to a node's data, with the settings of its last start. Reading the
-// node's configuration here would link the whole node into holdfast-provisioner.
+// A GateOpener returns the [claimdata.Gate] that guards the data of a node's claims, with the settings of
+// the node's last start. The caller supplies it, because reading the node's configuration here would
+// link the whole node into holdfast-provisioner.
 type GateOpener func(*instance.Instance) (*claimdata.Gate, error)
 
 // A host is what "holdfast disks" inspects: the block devices and the running node.
 type host struct {
+	// open returns the node that the command acts on.
 	open      func() (*instance.Instance, error)
-	gate      GateOpener
+	openGate  GateOpener
 	inventory *diskprobe.Inventory
-	node      controlsocket.Client // set by rows
+	// node reaches the running node's provisioner. The methods rows and connect set its socket.
+	node controlsocket.Client
 }
 
 // NewDisks returns the command "holdfast disks" for the node that open returns.
 func NewDisks(open func() (*instance.Instance, error), gate GateOpener) *cobra.Command {
-	m := &host{open: open, gate: gate, inventory: diskprobe.New()}
+	h := &host{open: open, openGate: gate, inventory: diskprobe.New()}
 	var format cli.Format
 	var selector selectorFlag
 	cmd := &cobra.Command{
@@ -63,13 +66,13 @@ and directory volumes. Without a running node it shows the disks alone.
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
-			rows, err := m.rows(cmd.Context())
+			rows, err := h.rows(cmd.Context())
 			if errors.Is(err, errNodeDown) {
 				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Note:", err)
 			} else if err != nil {
 				return err
 			}
-			rows, err = selector.filter(rows, m.inventory)
+			rows, err = selector.filter(rows, h.inventory)
 			if err != nil {
 				return err
 			}
@@ -79,11 +82,11 @@ and directory volumes. Without a running node it shows the disks alone.
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().Var(&selector, "selector", "show only the disks that this deviceSelector matches")
-	cmd.AddCommand(newDisksWipe(m), newDisksUndelete(m), newDisksUnbind(m), newDisksTakeover(m), newDisksMove(m))
+	cmd.AddCommand(newDisksWipe(h), newDisksUndelete(h), newDisksUnbind(h), newDisksTakeover(h), newDisksMove(h))
 	return cmd
 }
 
-func newDisksWipe(m *host) *cobra.Command {
+func newDisksWipe(h *host) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "wipe NAME",
@@ -98,7 +101,7 @@ is zeroed and verified by this command.`,
 		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe --yes /mnt/disks/ssd1",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-			if rows, err := m.rows(cmd.Context()); err == nil && len(args) == 0 {
+			if rows, err := h.rows(cmd.Context()); err == nil && len(args) == 0 {
 				for _, row := range slices.DeleteFunc(rows, func(r DiskRow) bool { return !erasable(r.State) }) {
 					names = append(names, row.Name)
 				}
@@ -109,43 +112,43 @@ is zeroed and verified by this command.`,
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
-			row, err := m.wipeable(cmd.Context(), args[0])
+			row, err := h.wipeable(cmd.Context(), args[0])
 			if err == nil && !yes {
-				err = m.confirm(cmd, args[0], row)
+				err = h.confirm(cmd, args[0], row)
 			}
 			if err != nil {
 				return err
 			}
 			if !row.Managed {
-				return m.wipeDevice(cmd, row)
+				return h.wipeDevice(cmd, row)
 			}
-			if err := m.node.Wipe(cmd.Context(), row.Path); err != nil {
+			if err := h.node.Wipe(cmd.Context(), row.Path); err != nil {
 				return err
 			}
-			return follow(cmd, &m.node, row.Path)
+			return followWipe(cmd, &h.node, row.Path)
 		},
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
 	return cmd
 }
 
-// rows returns the table. With errNodeDown it returns only the devices.
-func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
+// rows returns the table of "holdfast disks". With errNodeDown it returns only the devices.
+func (h *host) rows(ctx context.Context) ([]DiskRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	disks, err := m.inventory.Disks(ctx)
+	disks, err := h.inventory.Disks(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list the host's disks: %w", err)
 	}
 
 	var running bool
-	in, err := m.open()
+	in, err := h.open()
 	if err == nil {
 		err = in.CheckAccess()
 	}
 	if err == nil {
 		_, running = in.Running()
-		m.inventory = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: in.PodsDir()})
+		h.inventory = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: in.PodsDir()})
 	} else if !errors.Is(err, instance.ErrNone) {
 		return nil, err
 	}
@@ -153,8 +156,8 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if !running {
 		return joinDisks(disks, nil, nil, nil), errNodeDown
 	}
-	m.node.Socket = in.ControlSocket()
-	entries, err := m.node.Entries(ctx)
+	h.node.Socket = in.ControlSocket()
+	entries, err := h.node.Entries(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +170,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
-	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return m.inventory.Inspect(ctx, path).Identity })
+	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return h.inventory.Inspect(ctx, path).Identity })
 	return rows, ctx.Err()
 }
 
@@ -180,8 +183,8 @@ func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {
 }
 
 // wipeable returns the row of that name, or the reason why it must not be wiped.
-func (m *host) wipeable(ctx context.Context, name string) (DiskRow, error) {
-	rows, err := m.rows(ctx)
+func (h *host) wipeable(ctx context.Context, name string) (DiskRow, error) {
+	rows, err := h.rows(ctx)
 	if err != nil {
 		return DiskRow{}, err
 	}
@@ -193,11 +196,11 @@ func (m *host) wipeable(ctx context.Context, name string) (DiskRow, error) {
 }
 
 // confirm prompts the user and then checks again, because the prompt can take arbitrarily long.
-func (m *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
+func (h *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
 	if err := prompt(cmd, shown.Status); err != nil {
 		return err
 	}
-	now, err := m.wipeable(cmd.Context(), name)
+	now, err := h.wipeable(cmd.Context(), name)
 	if err != nil {
 		return err
 	}
@@ -208,8 +211,8 @@ func (m *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
 }
 
 // wipeDevice wipes a device that is in no class.
-func (m *host) wipeDevice(cmd *cobra.Command, row DiskRow) error {
-	wiper := cleaner.New(cleaner.Config{Inventory: m.inventory})
+func (h *host) wipeDevice(cmd *cobra.Command, row DiskRow) error {
+	wiper := cleaner.New(cleaner.Config{Inventory: h.inventory})
 	report, err := wiper.Clean(cmd.Context(), cleaner.Request{
 		Path:     row.Device,
 		Identity: row.Identity,

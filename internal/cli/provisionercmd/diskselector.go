@@ -44,7 +44,8 @@ func (f *selectorFlag) filter(rows []DiskRow, inventory *diskprobe.Inventory) ([
 	for _, d := range f.selector.Select(devices) {
 		i := slices.IndexFunc(rows, func(r DiskRow) bool { return r.Device == d.Path })
 		if i < 0 {
-			continue // attached after the rows were listed
+			// The device was attached after the rows were listed.
+			continue
 		}
 		row := rows[i]
 		if _, err := identify(d); err != nil && !row.Managed && row.unused() {

@@ -40,10 +40,11 @@ func reportTakeover(cmd *cobra.Command, dir string, err error) error {
 	return err
 }
 
-// newDisksTakeover returns a takeover command that also works on a stopped node, whose pool a
-// restore may need, and on the directory of a volume that is in no pool.
-func newDisksTakeover(m *host) *cobra.Command {
-	cmd := newTakeover("holdfast disks", &m.node)
+// newDisksTakeover extends the provisioner's takeover command in two ways. It works on a stopped node,
+// because a restore may need a pool, the directory that contains the volumes of a directory class. It
+// also works on the directory of a volume that is in no pool.
+func newDisksTakeover(h *host) *cobra.Command {
+	cmd := newTakeover("holdfast disks", &h.node)
 	cmd.Short = "Let this node use a directory of volumes or backups as it is now"
 	cmd.Long += `
 
@@ -58,37 +59,37 @@ or that of a raw device which a restore or an import has left partly written.`
 		if err != nil {
 			return err
 		}
-		return reportTakeover(cmd, dir, m.takeover(cmd.Context(), dir))
+		return reportTakeover(cmd, dir, h.takeover(cmd.Context(), dir))
 	}
 	return cmd
 }
 
-func (m *host) takeover(ctx context.Context, dir string) error {
-	err := m.connect()
+func (h *host) takeover(ctx context.Context, dir string) error {
+	err := h.connect()
 	if errors.Is(err, errNodeDown) {
-		return m.whileStopped(func(gate *claimdata.Gate) error { return gate.Takeover(dir) })
+		return h.whileStopped(func(gate *claimdata.Gate) error { return gate.Takeover(dir) })
 	}
 	if err != nil {
 		return err
 	}
 
-	in, err := m.open()
+	in, err := h.open()
 	if err != nil {
 		return err
 	}
-	gate, err := m.gate(in)
+	gate, err := h.openGate(in)
 	if err != nil {
 		return err
 	}
 	if gate.IsPool(dir) {
-		return m.node.Takeover(ctx, dir)
+		return h.node.Takeover(ctx, dir)
 	}
 	return gate.Takeover(dir)
 }
 
 // whileStopped calls do with the gate to the node's data. The node cannot start meanwhile.
-func (m *host) whileStopped(do func(*claimdata.Gate) error) error {
-	in, err := m.open()
+func (h *host) whileStopped(do func(*claimdata.Gate) error) error {
+	in, err := h.open()
 	if err != nil {
 		return err
 	}
@@ -99,14 +100,14 @@ func (m *host) whileStopped(do func(*claimdata.Gate) error) error {
 	if err != nil {
 		return err
 	}
-	gate, err := m.gate(in)
+	gate, err := h.openGate(in)
 	if err == nil {
 		err = do(gate)
 	}
 	return errors.Join(err, release())
 }
 
-func newDisksMove(m *host) *cobra.Command {
+func newDisksMove(h *host) *cobra.Command {
 	return &cobra.Command{
 		Use:   "move DIR NEWDIR",
 		Short: "Copy a directory of volumes to another disk",
@@ -130,7 +131,7 @@ an interrupted move, or run "holdfast disks takeover DIR" to abandon it.`,
 			if err != nil {
 				return err
 			}
-			return m.whileStopped(func(gate *claimdata.Gate) error {
+			return h.whileStopped(func(gate *claimdata.Gate) error {
 				name, err := gate.MovePool(cmd.Context(), from, to, func(volume, claim string) {
 					fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "copying %s of claim %s\n", volume, claim)
 				})

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-func newDisksUnbind(m *host) *cobra.Command {
+func newDisksUnbind(h *host) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unbind VOLUME",
 		Short: "Delete a stale PersistentVolume and replace its claim, without erasing anything",
@@ -29,10 +29,10 @@ or else an empty volume. The claim's pods are deleted if a controller will recre
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
-			if err := m.connect(); err != nil {
+			if err := h.connect(); err != nil {
 				return err
 			}
-			in, err := m.open()
+			in, err := h.open()
 			if err != nil {
 				return err
 			}
@@ -43,7 +43,7 @@ or else an empty volume. The claim's pods are deleted if a controller will recre
 			ctx, stop := uninterruptible(cmd.Context())
 			defer stop()
 			name := path.Base(args[0]) // kubectl prints pv/NAME
-			return claimdata.Unbind(ctx, api, name, m.node.Entries, cli.Escape(cmd.OutOrStdout()))
+			return claimdata.Unbind(ctx, api, name, h.node.Entries, cli.Escape(cmd.OutOrStdout()))
 		},
 	}
 }
@@ -51,8 +51,9 @@ or else an empty volume. The claim's pods are deleted if a controller will recre
 // unbindTimeout limits the time for which the command ignores Ctrl-C.
 const unbindTimeout = time.Minute
 
-// uninterruptible keeps Ctrl-C, a lost terminal and a closed pipe from terminating the process until
-// stop is called. Between the deletion of a claim and its creation, the process has the only copy.
+// uninterruptible prevents Ctrl-C, a lost terminal and a closed pipe from terminating the process until
+// stop is called. Between the deletion of a claim and its creation, the process has the only copy
+// of the claim's object.
 func uninterruptible(parent context.Context) (_ context.Context, stop func()) {
 	ignored := make(chan os.Signal, 1)
 	signal.Notify(ignored, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)

@@ -14,32 +14,32 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-func newDisksUndelete(m *host) *cobra.Command {
-	cmd := newUndelete("holdfast disks", &m.node)
+func newDisksUndelete(h *host) *cobra.Command {
+	cmd := newUndelete("holdfast disks", &h.node)
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		if err := cli.NeedRoot(cmd); err != nil {
 			return err
 		}
-		return m.connect()
+		return h.connect()
 	}
 	complete := cmd.ValidArgsFunction
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		_ = m.connect() // no suggestions without a node
+		_ = h.connect() // no suggestions without a node
 		return complete(cmd, args, prefix)
 	}
 	return cmd
 }
 
-// connect points m.node at the running node.
-func (m *host) connect() error {
-	in, err := m.open()
+// connect points h.node at the running node.
+func (h *host) connect() error {
+	in, err := h.open()
 	if err != nil {
 		return err
 	}
 	if _, running := in.Running(); !running {
 		return errNodeDown
 	}
-	m.node.Socket = in.ControlSocket()
+	h.node.Socket = in.ControlSocket()
 	return nil
 }
 
@@ -56,14 +56,14 @@ stopped. Otherwise the data waits for the claim to be created.`,
 		Example: fmt.Sprintf("  %[1]s undelete default/db\n  %[1]s undelete default/db --claim default/db-yesterday", name),
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-			deleted, _ := trash(cmd.Context(), client) // no suggestions without a provisioner
+			deleted, _ := listTrash(cmd.Context(), client) // no suggestions without a provisioner
 			for _, e := range deleted {
 				names = append(names, claimdata.VolumeAt(e.Path)+"\t"+e.Owner)
 			}
 			return names, cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			deleted, err := trash(cmd.Context(), client)
+			deleted, err := listTrash(cmd.Context(), client)
 			if err != nil {
 				return err
 			}
@@ -83,7 +83,8 @@ stopped. Otherwise the data waits for the claim to be created.`,
 	return cmd
 }
 
-func trash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Status, error) {
+// listTrash returns the deleted volumes that can be undeleted.
+func listTrash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Status, error) {
 	entries, err := client.Entries(ctx)
 	if err != nil {
 		return nil, err

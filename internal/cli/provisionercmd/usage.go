@@ -21,20 +21,20 @@ const measureTimeout = 1500 * time.Millisecond
 func measureUsage(ctx context.Context, rows []DiskRow) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	points := map[uint64]string{}
+	mountPoints := map[uint64]string{}
 	mounts, _ := diskprobe.Mounts() // without them, devices show no usage
 	for _, m := range mounts {
-		points[unix.Mkdev(uint32(m.Major), uint32(m.Minor))] = m.Mountpoint
+		mountPoints[unix.Mkdev(uint32(m.Major), uint32(m.Minor))] = m.Mountpoint
 	}
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for i := range rows {
 		switch r := &rows[i]; {
-		case r.Used > 0 || !r.holdsData():
+		case r.Used > 0 || !r.hasData():
 			continue
 		case r.Identity.Kind == diskprobe.Block:
-			r.Used = filesystemUsage(points[r.Identity.Device])
+			r.Used = filesystemUsage(mountPoints[r.Identity.Device])
 		case r.Identity.Kind == diskprobe.Filesystem && r.Identity.Root == "/":
 			r.Used = filesystemUsage(r.Path)
 		default:
@@ -47,8 +47,8 @@ func measureUsage(ctx context.Context, rows []DiskRow) {
 	}
 }
 
-// holdsData reports whether a row is a volume of the provisioner that is present and was used.
-func (r DiskRow) holdsData() bool {
+// hasData reports whether a row is a volume of the provisioner that is present and was used.
+func (r DiskRow) hasData() bool {
 	return r.Managed && (erasable(r.State) || r.State == lifecycle.StateBound || r.State == lifecycle.StateReleased)
 }
 

@@ -45,7 +45,7 @@ that cannot be identified, is wiped. The wipe continues if this command is inter
 			if err := client.Wipe(cmd.Context(), path); err != nil {
 				return err
 			}
-			return follow(cmd, client, path)
+			return followWipe(cmd, client, path)
 		},
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
@@ -55,6 +55,8 @@ that cannot be identified, is wiped. The wipe continues if this command is inter
 // erasable reports whether a volume in that state has data that waits for an operator's decision.
 func erasable(s lifecycle.State) bool { return s == lifecycle.StateHeld || s == lifecycle.StateTrash }
 
+// confirm prompts the user before the entry at path is wiped. It then checks that the entry is still the
+// same, because the prompt can take arbitrarily long.
 func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	shown, err := entryAt(cmd.Context(), client, path)
 	if err != nil {
@@ -93,8 +95,8 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	return nil
 }
 
-// follow shows the progress of a wipe until it has ended.
-func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error {
+// followWipe shows the progress of a wipe until it has ended.
+func followWipe(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	var shown string
 	for polls := 1; retry.Sleep(cmd.Context(), retry.Backoff(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
 		e, err := entryAt(cmd.Context(), client, path)
@@ -104,7 +106,8 @@ func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error
 			return nil
 		case err != nil:
 			return err
-		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a pending claim binds it immediately
+		// A bound entry counts as wiped, because a pending claim binds the volume right after the wipe.
+		case e.LastWipe != nil || e.State == lifecycle.StateBound:
 			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is wiped\n", path)
 			return nil
 		case e.State != lifecycle.StateCleaning:

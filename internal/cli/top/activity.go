@@ -18,22 +18,22 @@ func activityCells(a v1alpha1.Activity, h *v1alpha1.History) [][]cell {
 	}
 }
 
-// activityKey returns the value by which one of activityOrders sorts: that of the window if there
-// is a history, and otherwise the current one.
+// activityKey returns the sort key for one of activityOrders. The key is the total or mean over the window
+// if there is a history, and otherwise the current value.
 func activityKey(by string, a v1alpha1.Activity, h *v1alpha1.History) value {
 	switch {
 	case by == "read" && h == nil:
-		return of(unsigned(a.DiskRead))
+		return valueOf(unsigned(a.DiskRead))
 	case by == "read":
-		return of(totalOf(h.DiskRead))
+		return valueOf(totalOf(h.DiskRead))
 	case by == "written" && h == nil:
-		return of(unsigned(a.DiskWritten))
+		return valueOf(unsigned(a.DiskWritten))
 	case by == "written":
-		return of(totalOf(h.DiskWritten))
+		return valueOf(totalOf(h.DiskWritten))
 	case h == nil:
-		return of(unsigned(a.Throttled))
+		return valueOf(unsigned(a.Throttled))
 	default:
-		return of(unsigned(meanOf(h.Throttled)))
+		return valueOf(unsigned(meanOf(h.Throttled)))
 	}
 }
 

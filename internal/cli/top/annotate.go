@@ -53,11 +53,11 @@ func (scope Scope) params(field, value string) url.Values {
 func (s *Source) AnnotateNodes(ctx context.Context, r *Report, scope Scope) error {
 	params := scope.params("metadata.name", scope.Node)
 	params.Set(v1alpha1.ParamDetails, "true")
-	byName, err := index(ctx, s, "", v1alpha1.NodeUsages, params, func(n *v1alpha1.NodeUsage) *metav1.ObjectMeta { return &n.ObjectMeta })
+	byName, err := listByName(ctx, s, "", v1alpha1.NodeUsages, params, func(n *v1alpha1.NodeUsage) *metav1.ObjectMeta { return &n.ObjectMeta })
 	for i := range r.Nodes {
 		if n := byName[objectKey{name: r.Nodes[i].NodeName}]; n != nil {
 			r.Nodes[i].Metrics = &n.NodeStats
-			r.note(n.Absent)
+			r.noteMissingHistory(n.Absent)
 		}
 	}
 	return err
@@ -70,12 +70,12 @@ func (s *Source) AnnotatePods(ctx context.Context, r *Report, scope Scope) error
 		params = scope.params("metadata.name", scope.Pod)
 	}
 	params.Set(v1alpha1.ParamDetails, strconv.FormatBool(scope.Details))
-	byName, err := index(ctx, s, scope.Namespace, v1alpha1.PodUsages, params, func(p *v1alpha1.PodUsage) *metav1.ObjectMeta { return &p.ObjectMeta })
+	byName, err := listByName(ctx, s, scope.Namespace, v1alpha1.PodUsages, params, func(p *v1alpha1.PodUsage) *metav1.ObjectMeta { return &p.ObjectMeta })
 	for i := range r.Pods {
 		pod := &r.Pods[i]
 		if p := byName[objectKey{pod.PodRef.Namespace, pod.PodRef.Name}]; p != nil && p.NodeName == pod.NodeName {
 			pod.Metrics = &p.PodStats
-			r.note(p.Absent)
+			r.noteMissingHistory(p.Absent)
 		}
 	}
 	return err
@@ -87,21 +87,21 @@ func (s *Source) AnnotateVolumes(ctx context.Context, r *Report, scope Scope) er
 		return nil
 	}
 	params := scope.params("spec.nodeName", scope.Node)
-	byName, err := index(ctx, s, scope.Namespace, v1alpha1.Volumes, params, func(v *v1alpha1.VolumeMetrics) *metav1.ObjectMeta { return &v.ObjectMeta })
+	byName, err := listByName(ctx, s, scope.Namespace, v1alpha1.Volumes, params, func(v *v1alpha1.VolumeMetrics) *metav1.ObjectMeta { return &v.ObjectMeta })
 	for i := range r.Volumes {
 		if claim := r.Volumes[i].PVCRef; claim != nil {
 			if v := byName[objectKey{claim.Namespace, claim.Name}]; v != nil {
 				r.Volumes[i].Growth = v.Growth
 				r.Volumes[i].History = v.History
-				r.note(v.Absent)
+				r.noteMissingHistory(v.Absent)
 			}
 		}
 	}
 	return err
 }
 
-// note records why an object has no history.
-func (r *Report) note(absent v1alpha1.Absent) {
+// noteMissingHistory records why an object has no history.
+func (r *Report) noteMissingHistory(absent v1alpha1.Absent) {
 	if why := absent["history"]; why != "" && !slices.Contains(r.NoHistory, why) {
 		r.NoHistory = append(r.NoHistory, why)
 	}
@@ -109,9 +109,9 @@ func (r *Report) note(absent v1alpha1.Absent) {
 
 type objectKey struct{ namespace, name string }
 
-// index lists a resource by namespace and name. The request has a timeout, so that what the kubelets
+// listByName lists a resource, keyed by namespace and name. The request has a timeout, so that what the kubelets
 // have reported is still printed if the metrics server hangs.
-func index[T any](ctx context.Context, s *Source, namespace, resource string, params url.Values, meta func(*T) *metav1.ObjectMeta) (map[objectKey]*T, error) {
+func listByName[T any](ctx context.Context, s *Source, namespace, resource string, params url.Values, meta func(*T) *metav1.ObjectMeta) (map[objectKey]*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	items, err := list[T](ctx, s, v1alpha1.Path, namespace, resource, params)

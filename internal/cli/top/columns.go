@@ -93,7 +93,7 @@ func networkCells(n *v1alpha1.Network, format cli.Format) []cell {
 }
 
 func usageHistoryCells(h *v1alpha1.History) []cell {
-	return slices.Concat(seriesCells("cpu", orZero(h).CPU, milli), seriesCells("mem", orZero(h).Memory, size))
+	return slices.Concat(seriesCells("cpu", orZero(h).CPU, millicores), seriesCells("mem", orZero(h).Memory, size))
 }
 
 func seriesCells(name string, s *v1alpha1.Series, format func(*uint64) string) []cell {

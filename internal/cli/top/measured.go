@@ -13,15 +13,15 @@ const measuredSeries = "holdfast_volume_stale"
 
 type volumeKey struct{ namespace, pod, volume string }
 
-// measured describes how a volume was measured.
-type measured struct {
+// A measurement describes how a volume was measured.
+type measurement struct {
 	kind, method string
 	stale        bool
 }
 
 // parseMeasured extracts measuredSeries from a kubelet's /metrics, without parsing the other lines.
 // Malformed input yields no entries.
-func parseMeasured(metrics []byte) map[volumeKey]measured {
+func parseMeasured(metrics []byte) map[volumeKey]measurement {
 	var own bytes.Buffer
 	for line := range bytes.Lines(metrics) {
 		if bytes.HasPrefix(line, []byte(measuredSeries+"{")) {
@@ -35,13 +35,13 @@ func parseMeasured(metrics []byte) map[volumeKey]measured {
 		return nil
 	}
 
-	all := map[volumeKey]measured{}
+	all := map[volumeKey]measurement{}
 	for _, m := range families[measuredSeries].GetMetric() {
 		labels := map[string]string{}
 		for _, l := range m.GetLabel() {
 			labels[l.GetName()] = l.GetValue()
 		}
-		all[volumeKey{labels["namespace"], labels["pod"], labels["volume"]}] = measured{
+		all[volumeKey{labels["namespace"], labels["pod"], labels["volume"]}] = measurement{
 			kind: labels["source"], method: labels["method"], stale: m.GetUntyped().GetValue() != 0,
 		}
 	}

@@ -41,7 +41,8 @@ func list[T any](ctx context.Context, s *Source, path, namespace, resource strin
 func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.ScrapeStatus, error) {
 	params := url.Values{"labelSelector": {selector}}
 	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, params)
-	if apierrors.IsNotFound(err) { // upstream's manifests route one version of one group
+	// A server that was deployed with upstream's manifests is reached only through metrics.k8s.io/v1beta1.
+	if apierrors.IsNotFound(err) {
 		items, err = list[v1alpha1.NodeScrape](ctx, s, "/apis/metrics.k8s.io/v1beta1", "", v1alpha1.NodeScrapes, params)
 	}
 	nodes := make([]v1alpha1.ScrapeStatus, len(items))
@@ -63,7 +64,7 @@ func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 		for _, m := range items[i].Mounts {
 			if scope.includesNode(m.NodeName) && scope.includesPod(m.PodName) {
 				r.Volumes = append(r.Volumes, claimVolume(&items[i], m))
-				r.note(items[i].Absent)
+				r.noteMissingHistory(items[i].Absent)
 			}
 		}
 	}

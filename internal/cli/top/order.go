@@ -39,7 +39,7 @@ func descending(a, b value) int {
 	return cmp.Compare(b.n, a.n)
 }
 
-func of(n *uint64) value {
+func valueOf(n *uint64) value {
 	if n == nil {
 		return value{}
 	}
@@ -59,11 +59,11 @@ func SortNodes(all []Node, by string) {
 	key := func(n *Node) value {
 		switch by {
 		case "cpu":
-			return of(cores(n.CPU))
+			return valueOf(nanocores(n.CPU))
 		case "memory":
-			return of(workingSet(n.Memory))
+			return valueOf(workingSet(n.Memory))
 		case "disk":
-			return full(n.Fs)
+			return fullness(n.Fs)
 		default:
 			return value{}
 		}
@@ -78,11 +78,11 @@ func SortPods(all []Pod, by string) {
 	key := func(p *Pod) value {
 		switch by {
 		case "cpu":
-			return of(cores(p.CPU))
+			return valueOf(nanocores(p.CPU))
 		case "memory":
-			return of(workingSet(p.Memory))
+			return valueOf(workingSet(p.Memory))
 		case "storage":
-			return of(usedBytes(p.EphemeralStorage))
+			return valueOf(usedBytes(p.EphemeralStorage))
 		case "read", "written", "throttled":
 			m := orZero(p.Metrics)
 			return activityKey(by, m.Activity, m.History)
@@ -91,7 +91,7 @@ func SortPods(all []Pod, by string) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Pod) int {
-		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef))
+		return cmp.Or(descending(key(&a), key(&b)), comparePods(a.PodRef, b.PodRef))
 	})
 }
 
@@ -100,17 +100,17 @@ func SortContainers(all []Container, by string) {
 	key := func(c *Container) value {
 		switch by {
 		case "cpu":
-			return of(cores(c.CPU))
+			return valueOf(nanocores(c.CPU))
 		case "memory":
-			return of(workingSet(c.Memory))
+			return valueOf(workingSet(c.Memory))
 		case "storage":
-			return of(c.storage())
+			return valueOf(c.storage())
 		default:
 			return value{}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Container) int {
-		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
+		return cmp.Or(descending(key(&a), key(&b)), comparePods(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
 	})
 }
 
@@ -119,13 +119,14 @@ func SortVolumes(all []Volume, by string) {
 	key := func(v *Volume) value {
 		switch by {
 		case "used":
-			return of(v.UsedBytes)
+			return valueOf(v.UsedBytes)
 		case "size":
-			return of(v.CapacityBytes)
+			return valueOf(v.CapacityBytes)
 		case "full":
-			return full(&v.FsStats)
+			return fullness(&v.FsStats)
 		case "inodes":
-			return of(v.InodesUsed)
+			return valueOf(v.InodesUsed)
+		// The time is negated, so that the oldest measurement sorts first.
 		case "age":
 			return value{-float64(v.Time.UnixNano()), !v.Time.IsZero()}
 		case "full-in": // soonest first
@@ -136,7 +137,7 @@ func SortVolumes(all []Volume, by string) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Volume) int {
-		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
+		return cmp.Or(descending(key(&a), key(&b)), comparePods(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
 	})
 }
 
@@ -150,12 +151,12 @@ func (c *Container) storage() *uint64 {
 	return new(*layer + *logs)
 }
 
-func byPod(a, b statsapi.PodReference) int {
+func comparePods(a, b statsapi.PodReference) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
 
-// full returns the used fraction of a volume or filesystem.
-func full(f *statsapi.FsStats) value {
+// fullness returns the used fraction of a volume or filesystem.
+func fullness(f *statsapi.FsStats) value {
 	if f == nil || f.UsedBytes == nil || f.AvailableBytes == nil {
 		return value{}
 	}
@@ -163,7 +164,7 @@ func full(f *statsapi.FsStats) value {
 	return value{fraction, ok}
 }
 
-func cores(c *statsapi.CPUStats) *uint64 {
+func nanocores(c *statsapi.CPUStats) *uint64 {
 	if c == nil {
 		return nil
 	}

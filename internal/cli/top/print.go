@@ -21,7 +21,7 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 		return err
 	}
 	if len(all) == 0 {
-		return none(w, "nodes")
+		return printNoStats(w, "nodes")
 	}
 
 	headers := []string{"node", "cpu", "cpu%", "memory", "memory%", "disk", "size", "full"}
@@ -34,9 +34,9 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 		disk := orZero(n.Fs)
 		row := []any{
 			n.NodeName,
-			milli(cores(n.CPU)), share(cores(n.CPU), float64(n.Allocatable.Cpu().MilliValue())*1e6),
+			millicores(nanocores(n.CPU)), share(nanocores(n.CPU), float64(n.Allocatable.Cpu().MilliValue())*1e6),
 			size(workingSet(n.Memory)), share(workingSet(n.Memory), float64(n.Allocatable.Memory().Value())),
-			size(disk.UsedBytes), size(disk.CapacityBytes), bar(full(disk)),
+			size(disk.UsedBytes), size(disk.CapacityBytes), bar(fullness(disk)),
 		}
 		if format == cli.Wide {
 			var images *statsapi.FsStats
@@ -61,7 +61,7 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 		return err
 	}
 	if len(all) == 0 {
-		return none(w, "pods")
+		return printNoStats(w, "pods")
 	}
 
 	headers := []string{"namespace", "pod", "cpu", "memory", "storage"}
@@ -72,7 +72,7 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 	for i := range all {
 		p := &all[i]
 		storage := orZero(p.EphemeralStorage)
-		row := []any{p.PodRef.Namespace, p.PodRef.Name, milli(cores(p.CPU)), size(workingSet(p.Memory)), size(storage.UsedBytes)}
+		row := []any{p.PodRef.Namespace, p.PodRef.Name, millicores(nanocores(p.CPU)), size(workingSet(p.Memory)), size(storage.UsedBytes)}
 		if format == cli.Wide {
 			processes := ""
 			if p.ProcessStats != nil {
@@ -86,7 +86,7 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 		}
 		m := orZero(p.Metrics)
 		groups := [][]cell{
-			shareCells(cores(p.CPU), workingSet(p.Memory), m.Requests, m.Limits),
+			shareCells(nanocores(p.CPU), workingSet(p.Memory), m.Requests, m.Limits),
 			detailCells(m.Details, format),
 			networkCells(m.Network, format),
 			usageHistoryCells(m.History),
@@ -103,7 +103,7 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 		return err
 	}
 	if len(all) == 0 {
-		return none(w, "containers")
+		return printNoStats(w, "containers")
 	}
 
 	headers := []string{"namespace", "pod", "container", "cpu", "memory", "storage"}
@@ -113,12 +113,12 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	t := table{headers: headers}
 	for i := range all {
 		c := &all[i]
-		row := []any{c.PodRef.Namespace, c.PodRef.Name, c.Name, milli(cores(c.CPU)), size(workingSet(c.Memory)), size(c.storage())}
+		row := []any{c.PodRef.Namespace, c.PodRef.Name, c.Name, millicores(nanocores(c.CPU)), size(workingSet(c.Memory)), size(c.storage())}
 		if format == cli.Wide {
 			row = append(row, size(swap(c.Swap)), c.NodeName)
 		}
 		m := orZero(c.Metrics)
-		t.add(row, shareCells(cores(c.CPU), workingSet(c.Memory), m.Requests, m.Limits), detailCells(m.Details, format), usageHistoryCells(m.History))
+		t.add(row, shareCells(nanocores(c.CPU), workingSet(c.Memory), m.Requests, m.Limits), detailCells(m.Details, format), usageHistoryCells(m.History))
 	}
 	return t.write(w)
 }
@@ -133,7 +133,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 		all = slices.DeleteFunc(slices.Clone(all), Volume.PresentsObjects)
 	}
 	if len(all) == 0 {
-		return none(w, "volumes")
+		return printNoStats(w, "volumes")
 	}
 
 	t := table{headers: []string{"namespace", "pod", "volume", "used", "size", "full"}}
@@ -143,7 +143,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 	for i := range all {
 		v := &all[i]
 		var stale []cell
-		row := []any{v.PodRef.Namespace, v.PodRef.Name, v.label(), size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats))}
+		row := []any{v.PodRef.Namespace, v.PodRef.Name, v.label(), size(v.UsedBytes), size(v.CapacityBytes), bar(fullness(&v.FsStats))}
 		if format == cli.Wide {
 			row = v.wideRow(now)
 		} else {
@@ -184,12 +184,12 @@ func (v Volume) wideRow(now time.Time) []any {
 		age += " stale"
 	}
 	return []any{
-		v.PodRef.Namespace, v.PodRef.Name, v.Name, v.Kind, size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats)),
+		v.PodRef.Namespace, v.PodRef.Name, v.Name, v.Kind, size(v.UsedBytes), size(v.CapacityBytes), bar(fullness(&v.FsStats)),
 		count(v.InodesUsed), v.Method, age, size(v.AvailableBytes), count(v.InodesFree), orZero(v.PVCRef).Name, v.NodeName,
 	}
 }
 
-func none(w io.Writer, what string) error {
+func printNoStats(w io.Writer, what string) error {
 	_, err := fmt.Fprintf(cli.Escape(w), "No stats for %s.\n", what)
 	return err
 }
@@ -201,8 +201,8 @@ func swap(s *statsapi.SwapStats) *uint64 {
 	return s.SwapUsageBytes
 }
 
-// milli formats nanocores as millicores.
-func milli(n *uint64) string {
+// millicores formats nanocores as millicores.
+func millicores(n *uint64) string {
 	if n == nil {
 		return ""
 	}

@@ -20,7 +20,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 		return err
 	}
 	if len(nodes) == 0 {
-		return none(w, "nodes")
+		return printNoStats(w, "nodes")
 	}
 
 	headers := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
@@ -49,11 +49,14 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 	return err
 }
 
+// scrapeProblems describes each kind of problem once, with its remedy.
 func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 	type problem struct {
-		*v1alpha1.Failure        // of the first node that has it
-		node              string // the name of that node
-		more              int
+		// Failure is the failure of the first node that has the problem, and node is that node's name.
+		*v1alpha1.Failure
+		node string
+		// more is the number of other nodes that have the problem.
+		more int
 	}
 	problems := map[string]*problem{}
 	note := func(node, about string, f *v1alpha1.Failure) {

@@ -89,9 +89,10 @@ type Volume struct {
 
 // A Report combines the stats of several nodes, each sampled at its own time.
 type Report struct {
-	Nodes   []Node
-	Pods    []Pod
-	Volumes []Volume // of the pods above
+	Nodes []Node
+	Pods  []Pod
+	// Volumes are the volumes of Pods.
+	Volumes []Volume
 	// Failed has an error for each node that did not respond.
 	Failed []error
 	// ClaimsOnly is set if the report is from the metrics server and has only persistent volumes.
@@ -103,8 +104,8 @@ type Report struct {
 const (
 	// nodeTimeout bounds the requests to one node. A kubelet responds from memory.
 	nodeTimeout = 15 * time.Second
-	// parallel is the number of nodes queried concurrently.
-	parallel = 16
+	// parallelNodes is the number of nodes queried concurrently.
+	parallelNodes = 16
 )
 
 // A Source queries one cluster. It is safe for concurrent use.
@@ -122,10 +123,10 @@ type Scope struct {
 	Namespace string // empty for all namespaces
 	Pod       string // empty for all pods
 	Volumes   bool   // also query how volumes were measured
-	// Details and Window select more from the metrics server: the details and containers of pods,
-	// and the history of that long.
+	// Details requests the details and the containers of pods from the metrics server.
 	Details bool
-	Window  time.Duration
+	// Window, if not zero, requests a history of that length from the metrics server.
+	Window time.Duration
 }
 
 func (scope Scope) includesNode(name string) bool { return scope.Node == "" || scope.Node == name }
@@ -144,7 +145,7 @@ func (s *Source) Report(ctx context.Context, scope Scope) (*Report, error) {
 		return nil, err
 	}
 	responses := make([]response, len(nodes))
-	slots := make(chan struct{}, parallel)
+	slots := make(chan struct{}, parallelNodes)
 	var wg sync.WaitGroup
 	for i := range nodes {
 		wg.Go(func() {
@@ -186,18 +187,18 @@ func (s *Source) nodes(ctx context.Context, name string) ([]v1.Node, error) {
 
 // response is the result of querying one node.
 type response struct {
-	summary statsapi.Summary
-	how     map[volumeKey]measured
-	err     error
+	summary      statsapi.Summary
+	measurements map[volumeKey]measurement
+	err          error
 }
 
 func (s *Source) query(ctx context.Context, node string, volumes bool) response {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	var a response
+	var resp response
 	data, err := s.get(ctx, node, "stats/summary")
 	if err == nil {
-		err = json.Unmarshal(data, &a.summary)
+		err = json.Unmarshal(data, &resp.summary)
 	}
 	if err != nil {
 		return response{err: fmt.Errorf("node %s: %w", node, err)}
@@ -205,10 +206,10 @@ func (s *Source) query(ctx context.Context, node string, volumes bool) response 
 	if volumes {
 		// Other kubelets lack the metric or deny access to it, which is not an error.
 		if data, err := s.get(ctx, node, "metrics"); err == nil {
-			a.how = parseMeasured(data)
+			resp.measurements = parseMeasured(data)
 		}
 	}
-	return a
+	return resp
 }
 
 func (s *Source) get(ctx context.Context, node, path string) ([]byte, error) {
@@ -220,20 +221,20 @@ func (s *Source) get(ctx context.Context, node, path string) ([]byte, error) {
 }
 
 // add merges one node's response into the report.
-func (r *Report) add(node *v1.Node, a *response, scope Scope) {
-	if a.err != nil {
-		r.Failed = append(r.Failed, a.err)
+func (r *Report) add(node *v1.Node, resp *response, scope Scope) {
+	if resp.err != nil {
+		r.Failed = append(r.Failed, resp.err)
 		return
 	}
-	r.Nodes = append(r.Nodes, Node{NodeStats: a.summary.Node, Allocatable: node.Status.Allocatable})
-	for i := range a.summary.Pods {
-		p := &a.summary.Pods[i]
+	r.Nodes = append(r.Nodes, Node{NodeStats: resp.summary.Node, Allocatable: node.Status.Allocatable})
+	for i := range resp.summary.Pods {
+		p := &resp.summary.Pods[i]
 		if !scope.includesNamespace(p.PodRef.Namespace) || !scope.includesPod(p.PodRef.Name) {
 			continue
 		}
 		r.Pods = append(r.Pods, Pod{NodeName: node.Name, PodStats: *p})
 		for _, v := range p.VolumeStats {
-			how := a.how[volumeKey{p.PodRef.Namespace, p.PodRef.Name, v.Name}]
+			how := resp.measurements[volumeKey{p.PodRef.Namespace, p.PodRef.Name, v.Name}]
 			if how.kind == "" && v.PVCRef != nil {
 				how.kind = "persistentVolumeClaim"
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// The values of --by, and those of --sort-by with it.
+// Groupings are the values of --by. TotalOrders are the values of --sort-by together with --by.
 var (
 	Groupings   = []string{"namespace", "workload"}
 	TotalOrders = slices.Concat([]string{"name", "cpu", "memory"}, activityOrders)
@@ -33,7 +33,8 @@ func (s *Source) Totals(ctx context.Context, scope Scope, by, order string) ([]T
 	if order == "cpu" || order == "memory" {
 		params.Set(v1alpha1.ParamSortBy, order)
 	}
-	items, err := list[v1alpha1.WorkloadUsage](ctx, s, v1alpha1.Path, scope.Namespace, resource, params) // both kinds have these fields
+	// A NamespaceUsage is decoded as a WorkloadUsage too, because both kinds have the fields that are used.
+	items, err := list[v1alpha1.WorkloadUsage](ctx, s, v1alpha1.Path, scope.Namespace, resource, params)
 	totals := make([]Total, len(items))
 	for i := range items {
 		totals[i] = Total{items[i].Namespace, items[i].Totals}
@@ -52,7 +53,7 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 		return err
 	}
 	if len(all) == 0 {
-		return none(w, "pods")
+		return printNoStats(w, "pods")
 	}
 
 	t := table{headers: []string{"namespace"}}
@@ -69,7 +70,7 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 		}
 		groups := [][]cell{
 			{{"workload", workload}},
-			{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", milli(cpu)}, {"memory", size(memory)}},
+			{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", millicores(cpu)}, {"memory", size(memory)}},
 			shareCells(cpu, memory, total.Requests, total.Limits),
 			usageHistoryCells(total.History),
 		}

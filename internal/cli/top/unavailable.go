@@ -8,8 +8,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// whyUnavailable explains a 503 from the aggregator. A metrics server that rejects the aggregator is
-// ready, yet cannot be queried. Only the APIService shows this, in the status of the aggregator's probes.
+// whyUnavailable explains a 503 from the aggregator, the part of the API server that forwards requests
+// to the metrics server. A metrics server that rejects the aggregator is ready,
+// yet cannot be queried. Only the APIService shows this, in the status of the aggregator's probes.
 func (s *Source) whyUnavailable(ctx context.Context) string {
 	const name = "v1beta1.metrics.k8s.io"
 	var service struct {
