@@ -25,6 +25,7 @@ func (r *Runtime) RemoveContainer(ctx context.Context, id string) error {
 	}
 	err := remove()
 	if status.Code(err) == codes.FailedPrecondition {
+		// A leftover containerd task may be blocking the removal; see deleteTask.
 		errTask := r.deleteTask(ctx, id)
 		switch {
 		case errTask == nil:
@@ -47,27 +48,35 @@ const (
 )
 
 // deleteTask deletes the task of a container that containerd's CRI plugin considers not running. A
-// start that is canceled at the wrong moment, as when the agent dies, leaves a created but
-// unstarted task. That task blocks the removal of the container and its sandbox, and no CRI call
-// deletes it.
+// task is containerd's object for the processes of a container. A start that is canceled at the wrong
+// moment, as when the agent dies, leaves a created but unstarted task. That task blocks the removal
+// of the container and its sandbox, and no CRI call deletes it.
 //
 // The error is a gRPC status, Unimplemented if the runtime is not containerd.
 func (r *Runtime) deleteTask(ctx context.Context, id string) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", taskNamespace)
-	task := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), id)
-	kill := protowire.AppendVarint(protowire.AppendTag(slices.Clone(task), 3, protowire.VarintType), uint64(syscall.SIGKILL))
+	// Both requests are encoded by hand. They begin with the container's ID, and Kill adds the signal.
+	const (
+		containerIDField = 1
+		signalField      = 3
+	)
+	deleteRequest := protowire.AppendTag(nil, containerIDField, protowire.BytesType)
+	deleteRequest = protowire.AppendString(deleteRequest, id)
+	killRequest := protowire.AppendTag(slices.Clone(deleteRequest), signalField, protowire.VarintType)
+	killRequest = protowire.AppendVarint(killRequest, uint64(syscall.SIGKILL))
+
 	call := func(ctx context.Context, method string, request []byte) error {
-		err := r.conn.Invoke(ctx, method, request, nil, grpc.ForceCodec(encoded{}))
+		err := r.conn.Invoke(ctx, method, request, nil, grpc.ForceCodec(rawCodec{}))
 		if status.Code(err) == codes.NotFound { // already deleted
 			return nil
 		}
 		return err
 	}
-	if err := call(ctx, methodKill, kill); err != nil {
+	if err := call(ctx, methodKill, killRequest); err != nil {
 		return err
 	}
-	return settle(ctx, func(ctx context.Context) (bool, error) {
-		err := call(ctx, methodDelete, task)
+	return waitUntilStopped(ctx, func(ctx context.Context) (bool, error) {
+		err := call(ctx, methodDelete, deleteRequest)
 		if status.Code(err) == codes.FailedPrecondition { // the process has not exited yet
 			return true, nil
 		}
@@ -75,11 +84,11 @@ func (r *Runtime) deleteTask(ctx context.Context, id string) error {
 	})
 }
 
-// encoded is a gRPC codec for pre-encoded requests that discards responses. It avoids depending on
+// rawCodec is a gRPC codec for pre-encoded requests that discards responses. It avoids depending on
 // containerd's API module for two small messages.
-type encoded struct{}
+type rawCodec struct{}
 
-func (encoded) Marshal(v any) ([]byte, error) {
+func (rawCodec) Marshal(v any) ([]byte, error) {
 	data, ok := v.([]byte)
 	if !ok {
 		return nil, fmt.Errorf("message of type %T is not encoded", v)
@@ -87,6 +96,6 @@ func (encoded) Marshal(v any) ([]byte, error) {
 	return data, nil
 }
 
-func (encoded) Unmarshal([]byte, any) error { return nil }
+func (rawCodec) Unmarshal([]byte, any) error { return nil }
 
-func (encoded) Name() string { return "proto" }
+func (rawCodec) Name() string { return "proto" }

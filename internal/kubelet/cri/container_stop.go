@@ -19,7 +19,7 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace time.Durat
 	if err := ignoreNotFound(translate(err)); err != nil {
 		return fmt.Errorf("stop container %q: %w", id, err)
 	}
-	if err := settle(ctx, func(ctx context.Context) (bool, error) { return r.containerRuns(ctx, id) }); err != nil {
+	if err := waitUntilStopped(ctx, func(ctx context.Context) (bool, error) { return r.containerRuns(ctx, id) }); err != nil {
 		return fmt.Errorf("wait for container %q to stop: %w", id, err)
 	}
 	return nil

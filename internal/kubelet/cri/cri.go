@@ -40,9 +40,9 @@ var (
 	ErrSignatureValidation = observed.ErrSignatureValidation
 )
 
-// maxMessage is the largest accepted response in bytes, as upstream. It fits a list of several
+// maxResponseBytes is the largest accepted response in bytes, as upstream. It fits a list of several
 // thousand pods.
-const maxMessage = 16 << 20
+const maxResponseBytes = 16 << 20
 
 // Config configures a Runtime.
 type Config struct {
@@ -74,14 +74,15 @@ func (c Config) withDefaults() Config {
 
 // A Runtime is a container runtime and its image service.
 type Runtime struct {
-	name atomic.Pointer[string] // nil until runtimeName has succeeded
+	// name caches the result of runtimeName. It is nil until that call has succeeded.
+	name atomic.Pointer[string]
 
-	log     *slog.Logger
-	timeout time.Duration
-	pull    time.Duration
-	conn    *grpc.ClientConn
-	runtime runtimeapi.RuntimeServiceClient
-	images  runtimeapi.ImageServiceClient
+	log         *slog.Logger
+	timeout     time.Duration
+	pullTimeout time.Duration
+	conn        *grpc.ClientConn
+	runtime     runtimeapi.RuntimeServiceClient
+	images      runtimeapi.ImageServiceClient
 }
 
 // New returns a Runtime that uses conn. It makes no calls.
@@ -92,12 +93,12 @@ func New(conn *grpc.ClientConn, cfg Config) *Runtime {
 		images = conn
 	}
 	return &Runtime{
-		log:     cfg.Log,
-		timeout: cfg.Timeout,
-		pull:    cfg.ImageTimeout,
-		conn:    conn,
-		runtime: runtimeapi.NewRuntimeServiceClient(conn),
-		images:  runtimeapi.NewImageServiceClient(images),
+		log:         cfg.Log,
+		timeout:     cfg.Timeout,
+		pullTimeout: cfg.ImageTimeout,
+		conn:        conn,
+		runtime:     runtimeapi.NewRuntimeServiceClient(conn),
+		images:      runtimeapi.NewImageServiceClient(images),
 	}
 }
 
@@ -117,8 +118,8 @@ func Dial(endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}),
 		// Static window sizes stop gRPC from pinging after each response to estimate them.
-		grpc.WithStaticStreamWindowSize(maxMessage), grpc.WithStaticConnWindowSize(maxMessage),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
+		grpc.WithStaticStreamWindowSize(maxResponseBytes), grpc.WithStaticConnWindowSize(maxResponseBytes),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 	}, more...)...)
 	if err != nil {
 		return nil, fmt.Errorf("container runtime endpoint %q: %w", endpoint, err)

@@ -37,7 +37,7 @@ func translate(err error) error {
 	case codes.Canceled:
 		e.kind = context.Canceled
 	default:
-		e.kind = pullErrors(e.text)
+		e.kind = pullSentinel(e.text)
 	}
 	if e.text == "" {
 		e.text = s.Code().String()
@@ -45,9 +45,9 @@ func translate(err error) error {
 	return e
 }
 
-// pullErrors returns the sentinel for a pull error, which CRI identifies by the prefix of its
+// pullSentinel returns the sentinel for a pull error, which CRI identifies by the prefix of its
 // message.
-func pullErrors(text string) error {
+func pullSentinel(text string) error {
 	switch {
 	case strings.HasPrefix(text, crierrors.ErrRegistryUnavailable.Error()):
 		return ErrRegistryUnavailable

@@ -45,7 +45,7 @@ func (r *Runtime) Inspect(ctx context.Context, uid types.UID) (*observed.Status,
 
 func (r *Runtime) inspectSandboxes(ctx context.Context, to *observed.Status) error {
 	list, err := r.runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{
-		Filter: &runtimeapi.PodSandboxFilter{LabelSelector: ofPod(to.UID)},
+		Filter: &runtimeapi.PodSandboxFilter{LabelSelector: podSelector(to.UID)},
 	})
 	if err != nil {
 		return fmt.Errorf("list sandboxes: %w", translate(err))
@@ -73,7 +73,7 @@ func (r *Runtime) inspectSandboxes(ctx context.Context, to *observed.Status) err
 
 func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) error {
 	list, err := r.runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{
-		Filter: &runtimeapi.ContainerFilter{LabelSelector: ofPod(to.UID)},
+		Filter: &runtimeapi.ContainerFilter{LabelSelector: podSelector(to.UID)},
 	})
 	if err != nil {
 		return fmt.Errorf("list containers: %w", translate(err))
@@ -133,7 +133,8 @@ func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.Contai
 	}
 }
 
-// preStop returns the annotated preStop hook and the ports that it may name, or nil.
+// preStop returns the preStop hook that is stored in a container's annotations, or nil. It also returns
+// the container's ports, because an HTTP hook may refer to a port by name.
 func (r *Runtime) preStop(c *runtimeapi.ContainerStatus) (hook *v1.LifecycleHandler, ports []v1.ContainerPort) {
 	annotation, ok := c.GetAnnotations()[runtimelabels.PreStopHandler]
 	if !ok {
@@ -155,7 +156,8 @@ func (r *Runtime) preStop(c *runtimeapi.ContainerStatus) (hook *v1.LifecycleHand
 // container, or one that must not be restarted, would never run.
 func inspectedState(c *runtimeapi.ContainerStatus) observed.State {
 	state := containerState(c.GetState())
-	if state == observed.Exited && c.GetStartedAt() == 0 && strings.Contains(c.GetMessage(), context.Canceled.Error()) {
+	neverRan := state == observed.Exited && c.GetStartedAt() == 0
+	if neverRan && strings.Contains(c.GetMessage(), context.Canceled.Error()) {
 		return observed.Created
 	}
 	return state
@@ -212,6 +214,7 @@ func podIPs(s *runtimeapi.PodSandboxStatus) []string {
 	return ips
 }
 
-func ofPod(uid types.UID) map[string]string {
+// podSelector returns the labels that select the sandboxes and containers of a pod.
+func podSelector(uid types.UID) map[string]string {
 	return map[string]string{runtimelabels.PodUID: string(uid)}
 }

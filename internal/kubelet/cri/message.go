@@ -17,27 +17,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// Upstream's limits, in bytes and lines.
+// Upstream's limits on a termination message.
 const (
-	maxMessageFile = 4096
-	maxMessageLog  = 2048
-	maxLogLines    = 80
+	maxMessageFile = 4096 // bytes from the termination message file
+	maxMessageLog  = 2048 // bytes from the log
+	maxLogLines    = 80   // lines from the log
 )
 
 // message returns a container's termination message: the runtime's message, followed by the content
 // of the termination message file or, if the policy allows, the tail of the log.
 func message(c *runtimeapi.ContainerStatus) string {
-	own := ""
+	fromContainer := ""
 	if c.GetState() == runtimeapi.ContainerState_CONTAINER_EXITED {
-		own = ownMessage(c)
+		fromContainer = containerMessage(c)
 	}
-	if c.GetMessage() != "" && own != "" {
-		own = ": " + own
+	if c.GetMessage() != "" && fromContainer != "" {
+		fromContainer = ": " + fromContainer
 	}
-	return strings.ToValidUTF8(c.GetMessage()+own, "\uFFFD") // the API requires valid UTF-8
+	return strings.ToValidUTF8(c.GetMessage()+fromContainer, "\uFFFD") // the API requires valid UTF-8
 }
 
-func ownMessage(c *runtimeapi.ContainerStatus) string {
+// containerMessage returns the part of the termination message that the container itself wrote.
+func containerMessage(c *runtimeapi.ContainerStatus) string {
 	text, err := readMessageFile(c)
 	if err != nil {
 		return fmt.Sprintf("cannot read termination message: %v", err)
@@ -109,7 +110,12 @@ func parseLogTail(data []byte) string {
 // has no trailing newline. ok is false for a malformed or truncated line.
 func logText(line []byte) (text []byte, ok bool) {
 	fields := bytes.SplitN(line, []byte(" "), 4)
-	if len(fields) < 4 || len(fields[0]) < len("2006-01-02T15:04:05Z") || fields[0][4] != '-' {
+	if len(fields) < 4 {
+		return nil, false
+	}
+	stamp := fields[0]
+	startsWithYear := len(stamp) >= len("2006-01-02T15:04:05Z") && stamp[4] == '-'
+	if !startsWithYear {
 		return nil, false
 	}
 	if stream := string(fields[1]); stream != "stdout" && stream != "stderr" {

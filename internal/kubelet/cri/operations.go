@@ -73,7 +73,8 @@ func (o *Operations) count(ctx context.Context, method string, req, reply any, c
 	return err
 }
 
-// operation returns upstream's name for a CRI method, or false for a method of another service.
+// operation returns upstream's name for a CRI method, or false for a method of another service. For
+// example, /runtime.v1.RuntimeService/RunPodSandbox becomes run_podsandbox.
 func operation(method string) (string, bool) {
 	method, ok := strings.CutPrefix(method, "/runtime.v1.")
 	_, method, named := strings.Cut(method, "/")

@@ -30,10 +30,11 @@ func (r *Runtime) Pods(ctx context.Context) ([]observed.Pod, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", translate(err))
 	}
-	return join(sandboxes.GetItems(), containers.GetContainers()), nil
+	return groupByPod(sandboxes.GetItems(), containers.GetContainers()), nil
 }
 
-func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container) []observed.Pod {
+// groupByPod returns the pods that the sandboxes and containers belong to, sorted by UID.
+func groupByPod(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container) []observed.Pod {
 	pods := make(map[types.UID]*observed.Pod, len(sandboxes))
 	owner := func(labels map[string]string) *observed.Pod {
 		uid := types.UID(labels[runtimelabels.PodUID])

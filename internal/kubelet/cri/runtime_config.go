@@ -48,7 +48,11 @@ func usesSystemdCgroups(config string) bool {
 			Runtimes           map[string]struct{ Options struct{ SystemdCgroup bool } }
 		}
 	}
-	return json.Unmarshal([]byte(config), &c) == nil && c.Containerd.Runtimes[c.Containerd.DefaultRuntimeName].Options.SystemdCgroup
+	if err := json.Unmarshal([]byte(config), &c); err != nil {
+		return false
+	}
+	defaultRuntime := c.Containerd.Runtimes[c.Containerd.DefaultRuntimeName]
+	return defaultRuntime.Options.SystemdCgroup
 }
 
 // SetPodCIDR passes the node's comma-separated pod CIDRs to the runtime. It succeeds if the runtime

@@ -16,7 +16,7 @@ func (r *Runtime) StopSandbox(ctx context.Context, id string) error {
 	if err := ignoreNotFound(translate(err)); err != nil {
 		return fmt.Errorf("stop sandbox %q: %w", id, err)
 	}
-	if err := settle(ctx, func(ctx context.Context) (bool, error) { return r.sandboxRuns(ctx, id) }); err != nil {
+	if err := waitUntilStopped(ctx, func(ctx context.Context) (bool, error) { return r.sandboxRuns(ctx, id) }); err != nil {
 		return fmt.Errorf("wait for sandbox %q to stop: %w", id, err)
 	}
 	return nil

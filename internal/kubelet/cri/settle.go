@@ -10,17 +10,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// settle polls until runs returns false.
+// waitUntilStopped polls until runs returns false.
 //
 // CRI does not guarantee that a completed stop is visible immediately. containerd returns without
-// waiting if a container's task is already gone but its exit is not yet recorded, which happens
-// when the process exits by itself at that moment or the grace period expires while the exit is
-// being handled. Its sandbox list also lags behind a stop. Callers inspect the pod next, and would
-// conclude that it cannot be stopped.
-func settle(ctx context.Context, runs func(context.Context) (bool, error)) error {
+// waiting if a container's process is already gone but its exit is not yet recorded. That happens
+// when the process exits by itself at that moment, or when the grace period expires while the exit
+// is being handled. containerd's sandbox list also lags behind a stop. Callers inspect the pod next,
+// and without the wait they would conclude that the pod cannot be stopped.
+func waitUntilStopped(ctx context.Context, runs func(context.Context) (bool, error)) error {
 	for attempt := 1; ; attempt++ {
-		still, err := runs(ctx)
-		if err != nil || !still {
+		running, err := runs(ctx)
+		if err != nil || !running {
 			return err
 		}
 		if !retry.Sleep(ctx, retry.Backoff(attempt, 5*time.Millisecond, 500*time.Millisecond)) {

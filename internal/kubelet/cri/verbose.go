@@ -32,11 +32,13 @@ func parseVerbose(info map[string]string) (v verboseInfo) {
 	return v
 }
 
+// layout returns the container's process ID and its writable bind mounts.
 func (v *verboseInfo) layout() ephemeral.Layout {
 	l := ephemeral.Layout{PID: v.PID}
 	for _, m := range v.RuntimeSpec.Mounts {
 		has := func(option string) bool { return slices.Contains(m.Options, option) }
-		if (m.Type == "bind" || has("bind") || has("rbind")) && !has("ro") {
+		isBind := m.Type == "bind" || has("bind") || has("rbind")
+		if isBind && !has("ro") {
 			l.Binds = append(l.Binds, ephemeral.Bind{HostPath: m.Source, ContainerPath: m.Destination})
 		}
 	}

@@ -77,7 +77,9 @@ func (f *Fake) Containers(namespace, pod, name string) []string {
 	var ids []string
 	for _, c := range f.containersLocked(func(c *container) bool {
 		m := f.sandboxes[c.sandboxID].config.GetMetadata()
-		return m.GetNamespace() == namespace && m.GetName() == pod && (name == "" || c.config.GetMetadata().GetName() == name)
+		inPod := m.GetNamespace() == namespace && m.GetName() == pod
+		nameMatches := name == "" || c.config.GetMetadata().GetName() == name
+		return inPod && nameMatches
 	}) {
 		ids = append(ids, c.id)
 	}
@@ -149,6 +151,7 @@ func (f *Fake) containersOfLocked(sandboxID string) []*container {
 	return f.containersLocked(func(c *container) bool { return c.sandboxID == sandboxID })
 }
 
+// endLocked makes a container exit, if it is running.
 func (f *Fake) endLocked(c *container, exit Exit) {
 	if c.state() != runtimeapi.ContainerState_CONTAINER_RUNNING {
 		return

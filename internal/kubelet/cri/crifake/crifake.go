@@ -48,12 +48,12 @@ type Fake struct {
 		lis    *bufconn.Listener // nil while stopped
 		server *grpc.Server
 	}
-	wg sync.WaitGroup // the servers
+	wg sync.WaitGroup // counts the servers' goroutines
 
-	mu           sync.Mutex // guards the fields below
-	serial       int
+	mu           sync.Mutex    // guards the fields below
+	serial       int           // number of IDs generated
 	last         time.Time     // the last result of nowLocked
-	clock        time.Duration // offset from the real time
+	clockOffset  time.Duration // see StepClock
 	sandboxes    map[string]*sandbox
 	containers   map[string]*container
 	images       map[string]*runtimeapi.Image // by ID
@@ -201,14 +201,14 @@ func (f *Fake) newIDLocked(kind string) string {
 func (f *Fake) StepClock(d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.clock += d
+	f.clockOffset += d
 	f.last = f.last.Add(d)
 }
 
 // nowLocked returns a strictly increasing time, so that objects sort in creation order unless
 // StepClock went backward.
 func (f *Fake) nowLocked() time.Time {
-	now := time.Now().Add(f.clock)
+	now := time.Now().Add(f.clockOffset)
 	if !now.After(f.last) {
 		now = f.last.Add(1)
 	}

@@ -301,7 +301,7 @@ func TestFollowDrainsOldFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := logFile(t, sample)
 		var out strings.Builder
-		r := &reader{Options: Options{Open: opener(path), Stdout: &out}, left: -1, open: map[Stream]bool{}}
+		r := &reader{Options: Options{Open: opener(path), Stdout: &out}, bytesLeft: -1, midLine: map[Stream]bool{}}
 		if err := r.start(); err != nil {
 			t.Fatal(err)
 		}

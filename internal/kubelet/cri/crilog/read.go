@@ -19,7 +19,7 @@ import (
 const stampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
 // checkPeriod is how often a follower polls without a file event, to notice a container that exited
-// silently.
+// silently. A follower is a Read that waits for new entries; see Options.Running.
 const checkPeriod = time.Second
 
 // settleTime is how long a follower continues to read a file after it was replaced. A runtime creates
@@ -54,9 +54,9 @@ type Options struct {
 // Read copies a log as opts describes. It returns at the end of the log, at the limit, or with
 // ctx's error.
 func Read(ctx context.Context, opts Options) error {
-	r := &reader{Options: opts, left: -1, open: map[Stream]bool{}}
+	r := &reader{Options: opts, bytesLeft: -1, midLine: map[Stream]bool{}}
 	if opts.Limit != nil {
-		r.left = *opts.Limit
+		r.bytesLeft = *opts.Limit
 	}
 	if err := r.start(); err != nil {
 		return err
@@ -75,16 +75,17 @@ func Read(ctx context.Context, opts Options) error {
 // errLimit stops a read that has reached Options.Limit.
 var errLimit = errors.New("limit reached")
 
+// A reader is the state of one call of Read.
 type reader struct {
 	Options
-	file   *os.File
-	offset int64 // read position in file
-	buf    *bufio.Reader
-	rest   []byte          // an entry that is not completely written yet
-	left   int64           // remaining byte budget; negative means unlimited
-	open   map[Stream]bool // streams in the middle of a line
+	file       *os.File
+	offset     int64 // read position in file
+	buf        *bufio.Reader
+	unfinished []byte          // an entry that is not completely written yet
+	bytesLeft  int64           // remaining byte budget; negative means unlimited
+	midLine    map[Stream]bool // streams in the middle of a line
 
-	replaced time.Time // when file was first seen to be replaced; zero if it was not
+	replacedAt time.Time // when file was first seen to be replaced; zero if it was not
 }
 
 // start opens the file and seeks to the first requested line.
@@ -110,6 +111,7 @@ func (r *reader) start() error {
 	return nil
 }
 
+// run copies the log to its end and, if Options.Running is set, follows it until the container exits.
 func (r *reader) run(ctx context.Context) error {
 	if r.Limit != nil && *r.Limit <= 0 {
 		return nil
@@ -118,7 +120,7 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.drain(ctx); err != nil {
 			return err
 		}
-		return r.emit(r.rest) // a last line that the runtime was still writing
+		return r.emit(r.unfinished) // a last line that the runtime was still writing
 	}
 
 	// inotify instances are scarce (fs.inotify.max_user_instances is often 128). Without a watch,
@@ -150,14 +152,14 @@ func (r *reader) run(ctx context.Context) error {
 			}
 		}
 		if !running {
-			return r.emit(r.rest)
+			return r.emit(r.unfinished)
 		}
 		if r.Flush != nil {
 			r.Flush()
 		}
 		var settled <-chan time.Time
-		if !r.replaced.IsZero() {
-			settled = time.After(time.Until(r.replaced.Add(settleTime)))
+		if !r.replacedAt.IsZero() {
+			settled = time.After(time.Until(r.replacedAt.Add(settleTime)))
 		}
 		select {
 		case <-ctx.Done():
@@ -182,21 +184,22 @@ func (r *reader) drain(ctx context.Context) error {
 	for ctx.Err() == nil {
 		part, err := r.buf.ReadSlice('\n')
 		r.offset += int64(len(part))
-		if err == nil && len(r.rest) == 0 {
+		if err == nil && len(r.unfinished) == 0 {
 			if err := r.emit(part); err != nil {
 				return err
 			}
 			continue
 		}
-		r.rest = append(r.rest, part...)
+		r.unfinished = append(r.unfinished, part...)
 		switch {
 		case err == nil:
-			line := r.rest
-			r.rest = nil
+			line := r.unfinished
+			r.unfinished = nil
 			if err := r.emit(line); err != nil {
 				return err
 			}
 		case errors.Is(err, bufio.ErrBufferFull):
+			// The entry is longer than the buffer, and the next read continues it.
 		case errors.Is(err, io.EOF):
 			return nil
 		default:
@@ -226,29 +229,29 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 		return false, errors.Join(err, next.Close())
 	}
 	if os.SameFile(current, latest) {
-		r.replaced = time.Time{} // a failed rotation was rolled back
+		r.replacedAt = time.Time{} // a failed rotation was rolled back
 		truncated := current.Size() < r.offset
 		if truncated {
 			if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 				return false, errors.Join(err, next.Close())
 			}
 			r.offset = 0
-			r.rest = nil
+			r.unfinished = nil
 			r.buf.Reset(r.file)
 		}
 		return truncated, next.Close()
 	}
 
-	if r.replaced.IsZero() {
-		r.replaced = time.Now()
+	if r.replacedAt.IsZero() {
+		r.replacedAt = time.Now()
 	}
-	if running && time.Since(r.replaced) < settleTime {
+	if running && time.Since(r.replacedAt) < settleTime {
 		return false, next.Close()
 	}
 	if err := r.drain(ctx); err != nil {
 		return false, errors.Join(err, next.Close())
 	}
-	if err := r.emit(r.rest); err != nil {
+	if err := r.emit(r.unfinished); err != nil {
 		return false, errors.Join(err, next.Close()) // Read closes r.file
 	}
 
@@ -257,8 +260,8 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	}
 	r.file = next
 	r.offset = 0
-	r.rest = nil
-	r.replaced = time.Time{}
+	r.unfinished = nil
+	r.replacedAt = time.Time{}
 	r.buf.Reset(next)
 	return true, nil
 }
@@ -276,8 +279,8 @@ func (r *reader) emit(line []byte) error {
 		return nil
 	}
 
-	begins := !r.open[entry.Stream]
-	r.open[entry.Stream] = entry.Partial
+	startsLine := !r.midLine[entry.Stream]
+	r.midLine[entry.Stream] = entry.Partial
 	out := r.Stdout
 	if entry.Stream == Stderr {
 		out = r.Stderr
@@ -285,7 +288,7 @@ func (r *reader) emit(line []byte) error {
 	if out == nil || entry.Time.Before(r.Since) {
 		return nil
 	}
-	if r.Timestamps && begins {
+	if r.Timestamps && startsLine {
 		if err := r.write(out, entry.Time.AppendFormat(nil, stampFormat+" ")); err != nil {
 			return err
 		}
@@ -300,17 +303,18 @@ func (r *reader) emit(line []byte) error {
 	return nil
 }
 
+// write writes as much of text as Options.Limit allows, and returns errLimit once the limit is reached.
 func (r *reader) write(out io.Writer, text []byte) error {
-	if r.left >= 0 && int64(len(text)) > r.left {
-		text = text[:r.left]
+	if r.bytesLeft >= 0 && int64(len(text)) > r.bytesLeft {
+		text = text[:r.bytesLeft]
 	}
 	n, err := out.Write(text)
 	if err != nil {
 		return err
 	}
-	if r.left >= 0 {
-		r.left -= int64(n)
-		if r.left == 0 {
+	if r.bytesLeft >= 0 {
+		r.bytesLeft -= int64(n)
+		if r.bytesLeft == 0 {
 			return errLimit
 		}
 	}

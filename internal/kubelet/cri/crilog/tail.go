@@ -6,11 +6,11 @@ import (
 	"io"
 )
 
-// header exceeds the length of any entry's prefix.
-const header = 96
+// maxPrefix exceeds the length in bytes of any entry's prefix: its time, stream and tags.
+const maxPrefix = 96
 
-// block is the size of each backward read.
-const block = 32 << 10
+// blockSize is the size of each backward read.
+const blockSize = 32 << 10
 
 // tailStart returns the offset of the last n lines in a file of the given size. A line split over
 // several entries counts once, and an unterminated last line counts too.
@@ -19,10 +19,10 @@ func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 		return size, nil
 	}
 	var lines int64
-	buf := make([]byte, block)
+	buf := make([]byte, blockSize)
 	next := size // start of the entry after the current one
 	for right := size; right > 0; {
-		left := max(right-block, 0)
+		left := max(right-blockSize, 0)
 		chunk := buf[:right-left]
 		if _, err := f.ReadAt(chunk, left); err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
@@ -36,11 +36,11 @@ func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 			if start >= next {
 				continue // the newline of the last entry
 			}
-			done, err := endsLine(f, start, next == size)
+			isLineEnd, err := endsLine(f, start, next == size)
 			if err != nil {
 				return 0, err
 			}
-			if done {
+			if isLineEnd {
 				lines++
 				if lines > n {
 					return next, nil
@@ -52,11 +52,11 @@ func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 	}
 
 	if next > 0 { // the first entry of the file
-		done, err := endsLine(f, 0, next == size)
+		isLineEnd, err := endsLine(f, 0, next == size)
 		if err != nil {
 			return 0, err
 		}
-		if done && lines+1 > n {
+		if isLineEnd && lines+1 > n {
 			return next, nil
 		}
 	}
@@ -69,7 +69,7 @@ func endsLine(f io.ReaderAt, start int64, last bool) (bool, error) {
 	if last {
 		return true, nil
 	}
-	buf := make([]byte, header)
+	buf := make([]byte, maxPrefix)
 	n, err := f.ReadAt(buf, start)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return false, err

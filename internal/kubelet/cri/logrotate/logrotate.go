@@ -97,7 +97,8 @@ func (r *Rotator) checkAll(ctx context.Context) {
 	for range min(r.cfg.Policy.Workers, len(containers)) {
 		workers.Go(func() {
 			for c := range next {
-				r.logResult(ctx, c, r.checkLog(ctx, c.ID, c.LogPath))
+				err := r.checkLog(ctx, c.ID, c.LogPath)
+				r.logResult(ctx, c, err)
 			}
 		})
 	}
@@ -151,8 +152,8 @@ func (r *Rotator) rotate(ctx context.Context, id, path string) error {
 	if err := r.cfg.Runtime.ReopenLog(ctx, id); err != nil {
 		// Restore the name so that readers find the log while the runtime is unavailable. If the
 		// runtime did create a new file, leave that one in place.
-		if back := r.cfg.Writer.RenameLog(name, path); !errors.Is(back, fs.ErrExist) {
-			err = errors.Join(err, back)
+		if restoreErr := r.cfg.Writer.RenameLog(name, path); !errors.Is(restoreErr, fs.ErrExist) {
+			err = errors.Join(err, restoreErr)
 		}
 		return err
 	}
@@ -167,12 +168,12 @@ func (r *Rotator) logResult(ctx context.Context, c observed.ContainerStatus, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	was, failing := r.failed[c.ID]
+	lastErr, failing := r.failed[c.ID]
 	switch {
 	case err == nil && failing:
 		delete(r.failed, c.ID)
 		r.log.Info("log rotation recovered", "container", c.ID, "path", c.LogPath)
-	case err != nil && err.Error() != was:
+	case err != nil && err.Error() != lastErr:
 		r.failed[c.ID] = err.Error()
 		r.log.Warn("cannot rotate log; will retry", "container", c.ID, "path", c.LogPath, "err", err)
 	}

@@ -29,31 +29,31 @@ func DefaultPolicy() Policy {
 // Rotated logs have upstream's names, which log shippers recognize: 0.log.20260102-150405, with .gz
 // once compressed. A .tmp file is incomplete.
 const (
-	stampFormat = "20060102-150405"
-	compressed  = ".gz"
-	unfinished  = ".tmp"
+	stampFormat      = "20060102-150405"
+	compressedSuffix = ".gz"
+	unfinishedSuffix = ".tmp"
 )
 
 // planCleanup returns the rotated files to remove and then to compress before the next rotation. It
-// retains the newest, so that maxFiles exist afterwards. Each has been uncompressed for one full
-// rotation, which gives readers time to finish it.
+// retains the newest files, so that at most maxFiles exist afterwards. A file is compressed only one
+// full rotation after it was renamed, which gives readers time to finish it.
 func planCleanup(rotated []string, maxFiles int) (remove, compress []string) {
-	var parts []string // oldest first: names sort by time
+	var complete []string // oldest first: names sort by time
 	for _, name := range slices.Sorted(slices.Values(rotated)) {
 		switch {
-		case strings.HasSuffix(name, unfinished): // left by an interrupted compression
+		case strings.HasSuffix(name, unfinishedSuffix): // left by an interrupted compression
 			remove = append(remove, name)
-		case !strings.HasSuffix(name, compressed) && slices.Contains(rotated, name+compressed): // compressed, but not yet removed
+		case !strings.HasSuffix(name, compressedSuffix) && slices.Contains(rotated, name+compressedSuffix): // compressed, but not yet removed
 			remove = append(remove, name)
 		default:
-			parts = append(parts, name)
+			complete = append(complete, name)
 		}
 	}
 	// The active log and the file that it is about to become count too.
-	excess := max(0, len(parts)-max(0, maxFiles-2))
-	remove = append(remove, parts[:excess]...)
-	for _, name := range parts[excess:] {
-		if !strings.HasSuffix(name, compressed) {
+	excess := max(0, len(complete)-max(0, maxFiles-2))
+	remove = append(remove, complete[:excess]...)
+	for _, name := range complete[excess:] {
+		if !strings.HasSuffix(name, compressedSuffix) {
 			compress = append(compress, name)
 		}
 	}
@@ -65,7 +65,9 @@ func planCleanup(rotated []string, maxFiles int) (remove, compress []string) {
 func nextName(log string, rotated []string, now time.Time) string {
 	name := log + "." + now.Format(stampFormat)
 	for _, other := range rotated {
-		stamp := strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(other, log+"."), unfinished), compressed)
+		stamp := strings.TrimPrefix(other, log+".")
+		stamp = strings.TrimSuffix(stamp, unfinishedSuffix)
+		stamp = strings.TrimSuffix(stamp, compressedSuffix)
 		last, err := time.ParseInLocation(stampFormat, stamp, now.Location())
 		if err == nil && !last.Before(now.Truncate(time.Second)) {
 			now = last.Add(time.Second)
