@@ -71,8 +71,8 @@ func (c *cache) get(repository, account string) (map[string]credentialproviderap
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, kind := range []credentialproviderapi.PluginCacheKeyType{byImage, byRegistry, global} {
-		if k, ok := c.entries[keyOf(kind, repository, account)]; ok && time.Now().Before(k.expires) {
-			return k.auth, true
+		if cached, ok := c.entries[keyOf(kind, repository, account)]; ok && time.Now().Before(cached.expires) {
+			return cached.auth, true
 		}
 	}
 	return nil, false
@@ -83,8 +83,8 @@ func (c *cache) put(kind credentialproviderapi.PluginCacheKeyType, repository, a
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	for key, k := range c.entries {
-		if !now.Before(k.expires) {
+	for key, cached := range c.entries {
+		if !now.Before(cached.expires) {
 			delete(c.entries, key)
 		}
 	}

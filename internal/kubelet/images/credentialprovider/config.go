@@ -23,9 +23,9 @@ import (
 // accepts all of them; they have the same shape.
 var (
 	fileVersions = []string{"kubelet.config.k8s.io/v1", "kubelet.config.k8s.io/v1beta1", "kubelet.config.k8s.io/v1alpha1"}
-	// latest is the only protocol version that supports service account tokens.
-	latest           = "credentialprovider.kubelet.k8s.io/v1"
-	protocolVersions = []string{latest, "credentialprovider.kubelet.k8s.io/v1beta1", "credentialprovider.kubelet.k8s.io/v1alpha1"}
+	// latestProtocol is the only protocol version that supports service account tokens.
+	latestProtocol   = "credentialprovider.kubelet.k8s.io/v1"
+	protocolVersions = []string{latestProtocol, "credentialprovider.kubelet.k8s.io/v1beta1", "credentialprovider.kubelet.k8s.io/v1alpha1"}
 )
 
 const fileKind = "CredentialProviderConfig"
@@ -44,7 +44,7 @@ type ProviderConfig struct {
 // LoadConfig reads the file at path or, if path is a directory, its *.json, *.yaml and *.yml files
 // in name order. The plugin binaries must be in binDir. The error lists every problem found.
 func LoadConfig(path, binDir string) (*ProviderConfig, error) {
-	files, err := list(path)
+	files, err := configFiles(path)
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +87,8 @@ func LoadConfig(path, binDir string) (*ProviderConfig, error) {
 	return c, errors.Join(errs...)
 }
 
-// list returns the files to read, sorted.
-func list(path string) ([]string, error) {
+// configFiles returns the files to read, sorted.
+func configFiles(path string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -189,19 +189,20 @@ func cause(err error) error {
 // checkBinDir validates the plugin directory.
 func checkBinDir(dir string) error {
 	info, err := os.Stat(dir)
-	const sticky = os.ModeSticky | 0o002
+	const worldWritable = 0o002
 	switch {
 	case err != nil:
 		return fmt.Errorf("plugin directory: %w", err)
 	case !info.IsDir():
 		return fmt.Errorf("%s is not a directory", dir)
-	case info.Mode()&sticky == 0o002:
+	case info.Mode()&worldWritable != 0 && info.Mode()&os.ModeSticky == 0:
 		return fmt.Errorf("plugin directory %s is world-writable (mode %04o), but plugins run with the node's privileges: run chmod o-w %s", dir, info.Mode().Perm(), dir)
 	}
 	return nil
 }
 
-// checkBinary validates a provider's plugin binary.
+// checkBinary validates a provider's plugin binary. at is the provider's location in the configuration,
+// for the error.
 func checkBinary(at, name, binDir string) error {
 	if checkName(name) != nil {
 		return nil // reported by check

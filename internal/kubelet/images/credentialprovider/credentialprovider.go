@@ -48,7 +48,7 @@ type Config struct {
 	Log       *slog.Logger
 
 	Environ []string      // base environment of plugins; default os.Environ()
-	Timeout time.Duration // for one execution; default 1m, as upstream
+	Timeout time.Duration // limit of one execution; default 1m, as upstream
 }
 
 // Plugins runs the node's credential provider plugins.
@@ -108,6 +108,7 @@ type entry struct {
 // choose returns the credentials that match an image: more specific patterns first and, for equal
 // patterns, in provider order.
 func choose(all []entry, repository string) []criconfig.Credential {
+	// In reverse order, a pattern precedes its prefixes, which are less specific.
 	slices.SortStableFunc(all, func(a, b entry) int { return strings.Compare(b.pattern, a.pattern) })
 	var out []criconfig.Credential
 	for _, e := range all {
@@ -192,13 +193,13 @@ func normalizePattern(pattern string) string {
 // identify returns the identity to pass to the plugin, or nil if the plugin must be skipped for
 // this pod.
 func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error) {
-	want := p.TokenAttributes
+	attributes := p.TokenAttributes
 	name := pod.Spec.ServiceAccountName
 	switch {
-	case want == nil, name == "" && !*want.RequireServiceAccount:
-		return &identity{}, nil
+	case attributes == nil, name == "" && !*attributes.RequireServiceAccount:
+		return &identity{}, nil // the plugin runs without a token
 	case name == "":
-		return nil, nil
+		return nil, nil // the plugin requires a service account, and the pod has none
 	}
 
 	account, err := p.plugins.cfg.Accounts.GetServiceAccount(ctx, pod.Namespace, name)
@@ -209,7 +210,7 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 		account:     &records.ImagePullServiceAccount{UID: string(account.UID), Namespace: pod.Namespace, Name: name},
 		annotations: map[string]string{},
 	}
-	for _, key := range want.RequiredServiceAccountAnnotationKeys {
+	for _, key := range attributes.RequiredServiceAccountAnnotationKeys {
 		value, ok := account.Annotations[key]
 		if !ok {
 			// A service account opts in to the provider through these annotations.
@@ -219,20 +220,20 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 		id.annotations[key] = value
 	}
 
-	for _, key := range want.OptionalServiceAccountAnnotationKeys {
+	for _, key := range attributes.OptionalServiceAccountAnnotationKeys {
 		if value, ok := account.Annotations[key]; ok {
 			id.annotations[key] = value
 		}
 	}
 
-	request := podvolumes.TokenRequest(pod, &v1.ServiceAccountTokenProjection{Audience: want.ServiceAccountTokenAudience})
+	request := podvolumes.TokenRequest(pod, &v1.ServiceAccountTokenProjection{Audience: attributes.ServiceAccountTokenAudience})
 	request.UID = account.UID
 	token, err := p.plugins.cfg.Accounts.Token(ctx, pod.Namespace, name, request)
 	if err != nil {
 		return nil, fmt.Errorf("token of service account %s/%s: %w", pod.Namespace, name, err)
 	}
 	id.token = token.Status.Token
-	id.key = accountKey(id, want.CacheType)
+	id.key = accountKey(id, attributes.CacheType)
 	return id, nil
 }
 
@@ -268,8 +269,8 @@ func (p *provider) store(resp *credentialproviderapi.CredentialProviderResponse,
 func (p *provider) acquire(ctx context.Context, key cacheKey) (release func(), err error) {
 	for {
 		p.cache.mu.Lock()
-		before := p.inFlight[key]
-		if before == nil {
+		earlier := p.inFlight[key]
+		if earlier == nil {
 			done := make(chan struct{})
 			p.inFlight[key] = done
 			p.cache.mu.Unlock()
@@ -282,7 +283,7 @@ func (p *provider) acquire(ctx context.Context, key cacheKey) (release func(), e
 		}
 		p.cache.mu.Unlock()
 		select {
-		case <-before:
+		case <-earlier:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

@@ -31,17 +31,17 @@ func parsePattern(pattern string) (*url.URL, error) {
 // of labels and each matches the pattern's glob, the ports are equal, and the pattern's path is a
 // prefix of the image's.
 func Matches(pattern, image string) bool {
-	p, err := parsePattern(pattern)
+	patternURL, err := parsePattern(pattern)
 	if err != nil {
 		return false
 	}
-	i, err := parsePattern(image)
+	imageURL, err := parsePattern(image)
 	if err != nil {
 		return false
 	}
-	want := hostParts(p.Host)
-	got := hostParts(i.Host)
-	if p.Port() != i.Port() || len(want) != len(got) || !strings.HasPrefix(i.Path, p.Path) {
+	want := hostParts(patternURL.Host)
+	got := hostParts(imageURL.Host)
+	if patternURL.Port() != imageURL.Port() || len(want) != len(got) || !strings.HasPrefix(imageURL.Path, patternURL.Path) {
 		return false
 	}
 	for n := range want {

@@ -65,7 +65,8 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	start := time.Now()
 	err := cmd.Run()
 	p.plugins.metrics.duration.WithLabelValues(p.Name).Observe(time.Since(start).Seconds())
-	if errors.Is(err, exec.ErrWaitDelay) { // the plugin itself succeeded
+	if errors.Is(err, exec.ErrWaitDelay) {
+		// The plugin itself succeeded, but a child still has its output open. Kill the process group.
 		err = cmd.Cancel()
 	}
 

@@ -47,8 +47,8 @@ func check(at string, p *kubeletconfig.CredentialProvider) error {
 	}
 
 	if p.TokenAttributes != nil {
-		if p.APIVersion != latest {
-			report("tokenAttributes", "requires apiVersion %s", latest)
+		if p.APIVersion != latestProtocol {
+			report("tokenAttributes", "requires apiVersion %s", latestProtocol)
 		}
 		checkToken(p.TokenAttributes, func(field, format string, args ...any) { report("tokenAttributes."+field, format, args...) })
 	}

@@ -63,10 +63,13 @@ type Config struct {
 
 // A Collector garbage collects images.
 type Collector struct {
-	cfg       Config
-	sem       chan struct{} // contains one token while no collection runs; guards the fields below
-	records   map[string]history
-	firstScan time.Time // time of the first scan
+	cfg Config
+
+	// sem is a lock whose wait can be canceled. It contains one token while no collection runs, and
+	// guards records and firstScan.
+	sem       chan struct{}
+	records   map[string]history // by image ID
+	firstScan time.Time          // time of the first scan
 	removed   *prometheus.CounterVec
 
 	mu struct {
@@ -174,6 +177,7 @@ func (c *Collector) DeleteUnused(ctx context.Context) error {
 	return err
 }
 
+// acquire waits until no other collection runs.
 func (c *Collector) acquire(ctx context.Context) (release func(), err error) {
 	select {
 	case <-c.sem:
@@ -231,7 +235,7 @@ func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now t
 	return nil
 }
 
-// scan updates the records and returns the unused images. The caller must hold sem.
+// scan updates the records and returns the unused images. The caller must have called acquire.
 func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error) {
 	desired, known := c.cfg.DesiredImages()
 	if !known {

@@ -29,14 +29,14 @@ type view struct {
 	at       time.Time
 }
 
-// survey returns the updated records, without those of deleted images, and the unused images in
-// upstream's order: least recently used first. first marks the first scan, whose images are of
-// unknown age.
-func survey(old map[string]history, v view, first bool) (records map[string]history, candidates []candidate) {
+// survey returns the updated history of each image by ID, and drops the history of deleted images. It
+// also returns the unused images in upstream's order: least recently used first. firstScan marks the
+// first scan, whose images are of unknown age.
+func survey(old map[string]history, v view, firstScan bool) (records map[string]history, candidates []candidate) {
 	records = make(map[string]history, len(v.images))
 	for _, image := range v.images {
 		r, known := old[image.GetId()]
-		if !known && !first {
+		if !known && !firstScan {
 			r.detected = v.at
 		}
 		retained := v.retains(image)
@@ -54,6 +54,7 @@ func survey(old map[string]history, v view, first bool) (records map[string]hist
 	return records, candidates
 }
 
+// retains reports whether an image is in use or desired under any of its names.
 func (v view) retains(image *runtimeapi.Image) bool {
 	return v.retained.Has(image.GetId()) || v.retained.HasAny(image.GetRepoTags()...) || v.retained.HasAny(image.GetRepoDigests()...)
 }

@@ -144,15 +144,16 @@ func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials
 }
 
 // matchSecret looks for a known secret with the same credentials or the same identity. A secret
-// remains authorized after its credentials are rotated.
+// remains authorized after its credentials are rotated. If only one of the two matches, the secret
+// is returned as learned, so that the caller adds it to the record.
 func matchSecret(known []kubeletconfig.ImagePullSecret, secret kubeletconfig.ImagePullSecret) (allowed bool, learned *kubeletconfig.ImagePullSecret) {
 	for _, k := range known {
-		hash := k.CredentialHash != "" && k.CredentialHash == secret.CredentialHash
-		same := sameSecret(k, secret)
+		sameCredentials := k.CredentialHash != "" && k.CredentialHash == secret.CredentialHash
+		sameIdentity := sameSecret(k, secret)
 		switch {
-		case hash && same:
+		case sameCredentials && sameIdentity:
 			return true, nil
-		case !hash && !same:
+		case !sameCredentials && !sameIdentity:
 			continue
 		case len(known) < maxLearned:
 			return true, &secret
@@ -180,8 +181,8 @@ func AccessFor(c *criconfig.Credential) kubeletconfig.ImagePullCredentials {
 	}
 }
 
-// Add merges more into known and reports whether the result differs. An image accessible to all
-// pods remains so.
+// Add merges the credentials in more into those in known, and reports whether the result differs from
+// known. An image accessible to all pods remains so.
 func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.ImagePullCredentials, changed bool) {
 	if known.NodePodsAccessible {
 		return known, false

@@ -24,7 +24,7 @@ import (
 const (
 	intentKind = "ImagePullIntent"
 	recordKind = "ImagePulledRecord"
-	prefix     = "sha256-"
+	filePrefix = "sha256-"
 )
 
 // A Store persists which images the node pulled and with which credentials, in the upstream
@@ -37,23 +37,24 @@ const (
 // up a file that is corrupt or of another version is an error, and every pod must then pull the
 // image again. A Store is safe for concurrent use.
 type Store struct {
-	pulling, pulled string // directories
+	intentDir, recordDir string
 
 	mu       sync.Mutex     // guards the files and the fields below
 	inFlight map[string]int // number of running pulls, by image
-	// unsure contains the images of pulls with an unknown outcome. Their intents are retained until
-	// Prune has checked whether the image exists.
-	unsure  map[string]bool
-	intents prometheus.Gauge
-	records prometheus.Gauge
+	// unknownOutcome contains the images whose pull may or may not have succeeded. Their intents are
+	// retained until Prune has checked whether the image exists.
+	unknownOutcome map[string]bool
+	intents        prometheus.Gauge
+	records        prometheus.Gauge
 }
 
 // NewStore opens the store in dir, the kubelet's root directory, creating its subdirectories if
 // needed. metrics may be nil.
 func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 	s := &Store{
-		pulling: filepath.Join(dir, "image_manager", "pulling"), pulled: filepath.Join(dir, "image_manager", "pulled"),
-		inFlight: map[string]int{}, unsure: map[string]bool{},
+		intentDir: filepath.Join(dir, "image_manager", "pulling"),
+		recordDir: filepath.Join(dir, "image_manager", "pulled"),
+		inFlight:  map[string]int{}, unknownOutcome: map[string]bool{},
 		intents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "kubelet_imagemanager_ondisk_pullintents", Help: "Number of image pull intents stored on disk.",
 		}),
@@ -61,7 +62,7 @@ func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 			Name: "kubelet_imagemanager_ondisk_pulledrecords", Help: "Number of pulled image records stored on disk.",
 		}),
 	}
-	for subdir, gauge := range map[string]prometheus.Gauge{s.pulling: s.intents, s.pulled: s.records} {
+	for subdir, gauge := range map[string]prometheus.Gauge{s.intentDir: s.intents, s.recordDir: s.records} {
 		if err := os.MkdirAll(subdir, 0o700); err != nil {
 			return nil, fmt.Errorf("open image pull records: %w", err)
 		}
@@ -82,11 +83,11 @@ func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 func (s *Store) Begin(image string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, err := os.Lstat(path(s.pulling, image)); err == nil && s.inFlight[image] == 0 {
-		s.unsure[image] = true // left by an earlier pull, perhaps before a crash
+	if _, err := os.Lstat(path(s.intentDir, image)); err == nil && s.inFlight[image] == 0 {
+		s.unknownOutcome[image] = true // left by an earlier pull, perhaps before a crash
 	}
 	intent := &kubeletconfig.ImagePullIntent{TypeMeta: typeMeta(intentKind), Image: image}
-	if err := s.writeLocked(s.pulling, image, intent); err != nil {
+	if err := s.writeLocked(s.intentDir, image, intent); err != nil {
 		return err
 	}
 	s.inFlight[image]++
@@ -99,17 +100,17 @@ func (s *Store) End(image string, known bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !known {
-		s.unsure[image] = true
+		s.unknownOutcome[image] = true
 	}
 	s.inFlight[image]--
 	if s.inFlight[image] > 0 {
 		return nil
 	}
 	delete(s.inFlight, image)
-	if s.unsure[image] {
+	if s.unknownOutcome[image] {
 		return nil
 	}
-	return s.removeLocked(s.pulling, image)
+	return s.removeLocked(s.intentDir, image)
 }
 
 // Lookup returns the record of the image with the given ID, or nil if there is none. pulled reports
@@ -134,7 +135,7 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 	case err != nil:
 		return nil, true, err
 	case finished:
-		return nil, true, s.writeLocked(s.pulled, id, newRecord(id))
+		return nil, true, s.writeLocked(s.recordDir, id, newRecord(id))
 	}
 	return nil, found, nil
 }
@@ -153,7 +154,7 @@ func (s *Store) adoptLocked(id string, names []string) (*kubeletconfig.ImagePull
 		}
 		if record != nil {
 			record.ImageRef = id
-			return record, s.writeLocked(s.pulled, id, record)
+			return record, s.writeLocked(s.recordDir, id, record)
 		}
 	}
 	return nil, nil
@@ -166,17 +167,17 @@ func (s *Store) findIntentLocked(image string, names []string) (found, finished 
 	for _, name := range names {
 		aliases[Normalize(name)] = true
 	}
-	files, err := list(s.pulling)
+	files, err := list(s.intentDir)
 	if err != nil {
 		return false, false, err
 	}
 
-	own := path(s.pulling, image)
+	ownFile := path(s.intentDir, image)
 	finished = true
 	for _, file := range files {
 		var intent kubeletconfig.ImagePullIntent
 		err := read(file, intentKind, &intent)
-		if file == own { // counts even if it is corrupt
+		if file == ownFile { // counts even if it is corrupt
 			intent.Image = image
 		} else if err != nil || !aliases[Normalize(intent.Image)] {
 			continue
@@ -203,7 +204,7 @@ func (s *Store) Add(id, name string, access kubeletconfig.ImagePullCredentials) 
 	}
 	record.LastUpdatedTime = metav1.Now()
 	record.CredentialMapping[name] = sum
-	return s.writeLocked(s.pulled, id, record)
+	return s.writeLocked(s.recordDir, id, record)
 }
 
 // Prune removes the records of deleted images and the intents of finished pulls. images is the
@@ -212,26 +213,28 @@ func (s *Store) Add(id, name string, access kubeletconfig.ImagePullCredentials) 
 func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ids := map[string]bool{}
-	named := map[string]string{}
+	liveRefs := map[string]bool{}
+	idByName := map[string]string{}
 	for _, image := range images {
-		ids[image.GetId()] = true
+		liveRefs[image.GetId()] = true
 		for _, names := range [][]string{image.GetRepoTags(), image.GetRepoDigests()} {
 			for _, name := range names {
-				named[name] = image.GetId()
-				ids[name] = true // see adoptLocked
+				idByName[name] = image.GetId()
+				liveRefs[name] = true // see adoptLocked
 			}
 		}
 	}
 
 	// Intents and records are pruned independently of each other.
-	intentsErr := s.pruneIntentsLocked(named, at)
-	recordsErr := s.pruneRecordsLocked(ids, at)
+	intentsErr := s.pruneIntentsLocked(idByName, at)
+	recordsErr := s.pruneRecordsLocked(liveRefs, at)
 	return errors.Join(intentsErr, recordsErr)
 }
 
-func (s *Store) pruneIntentsLocked(named map[string]string, at time.Time) error {
-	files, err := list(s.pulling)
+// pruneIntentsLocked removes the intents of the pulls that had finished at the given time. idByName
+// contains the images that existed then.
+func (s *Store) pruneIntentsLocked(idByName map[string]string, at time.Time) error {
+	files, err := list(s.intentDir)
 	errs := []error{err}
 	for _, file := range files {
 		info, err := os.Lstat(file)
@@ -249,23 +252,25 @@ func (s *Store) pruneIntentsLocked(named map[string]string, at time.Time) error 
 		if s.inFlight[intent.Image] > 0 {
 			continue
 		}
-		if id, ok := named[Normalize(intent.Image)]; ok {
+		if id, ok := idByName[Normalize(intent.Image)]; ok {
 			record, err := s.recordLocked(id)
 			if err == nil && record == nil {
-				err = s.writeLocked(s.pulled, id, newRecord(id))
+				err = s.writeLocked(s.recordDir, id, newRecord(id))
 			}
 			if err != nil {
 				errs = append(errs, err)
 				continue
 			}
 		}
-		errs = append(errs, s.removeLocked(s.pulling, intent.Image))
+		errs = append(errs, s.removeLocked(s.intentDir, intent.Image))
 	}
 	return errors.Join(errs...)
 }
 
-func (s *Store) pruneRecordsLocked(ids map[string]bool, at time.Time) error {
-	files, err := list(s.pulled)
+// pruneRecordsLocked removes the records that predate the given time and whose image is not in
+// liveRefs, the IDs and names of the images that existed then.
+func (s *Store) pruneRecordsLocked(liveRefs map[string]bool, at time.Time) error {
+	files, err := list(s.recordDir)
 	errs := []error{err}
 	at = at.Truncate(time.Second) // the precision of timestamps in records
 	for _, file := range files {
@@ -273,8 +278,8 @@ func (s *Store) pruneRecordsLocked(ids map[string]bool, at time.Time) error {
 		if err := read(file, recordKind, &record); err != nil {
 			continue // Lookup reports the error
 		}
-		if !ids[record.ImageRef] && record.LastUpdatedTime.Time.Before(at) {
-			errs = append(errs, s.removeLocked(s.pulled, record.ImageRef))
+		if !liveRefs[record.ImageRef] && record.LastUpdatedTime.Time.Before(at) {
+			errs = append(errs, s.removeLocked(s.recordDir, record.ImageRef))
 		}
 	}
 	return errors.Join(errs...)
@@ -290,14 +295,14 @@ func newRecord(id string) *kubeletconfig.ImagePulledRecord {
 // recordLocked returns the record of an image, or nil if there is none.
 func (s *Store) recordLocked(id string) (*kubeletconfig.ImagePulledRecord, error) {
 	var record kubeletconfig.ImagePulledRecord
-	err := read(path(s.pulled, id), recordKind, &record)
+	err := read(path(s.recordDir, id), recordKind, &record)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	case err != nil:
 		return nil, err
 	case record.ImageRef != id:
-		return nil, fmt.Errorf("%s is the record of another image, %s", path(s.pulled, id), record.ImageRef)
+		return nil, fmt.Errorf("%s is the record of another image, %s", path(s.recordDir, id), record.ImageRef)
 	}
 	if record.CredentialMapping == nil {
 		record.CredentialMapping = map[string]kubeletconfig.ImagePullCredentials{}
@@ -323,8 +328,8 @@ func (s *Store) writeLocked(dir, key string, object any) error {
 }
 
 func (s *Store) removeLocked(dir, key string) error {
-	if dir == s.pulling {
-		delete(s.unsure, key)
+	if dir == s.intentDir {
+		delete(s.unknownOutcome, key)
 	}
 	err := os.Remove(path(dir, key))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -337,7 +342,7 @@ func (s *Store) removeLocked(dir, key string) error {
 }
 
 func (s *Store) gauge(dir string) prometheus.Gauge {
-	if dir == s.pulling {
+	if dir == s.intentDir {
 		return s.intents
 	}
 	return s.records
@@ -347,8 +352,9 @@ func typeMeta(kind string) metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: kubeletconfig.SchemeGroupVersion.String(), Kind: kind}
 }
 
+// path returns the file in dir that stores the intent or record with the given key.
 func path(dir, key string) string {
-	return filepath.Join(dir, fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(key))))
+	return filepath.Join(dir, fmt.Sprintf("%s%x", filePrefix, sha256.Sum256([]byte(key))))
 }
 
 // list returns the paths of the record files in dir.
@@ -356,7 +362,7 @@ func list(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	var files []string
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), prefix) && e.Type().IsRegular() {
+		if strings.HasPrefix(e.Name(), filePrefix) && e.Type().IsRegular() {
 			files = append(files, filepath.Join(dir, e.Name()))
 		}
 	}

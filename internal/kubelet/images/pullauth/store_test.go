@@ -208,7 +208,7 @@ func TestCorruptFiles(t *testing.T) {
 		"another image":   `{"apiVersion":"kubelet.config.k8s.io/v1beta1","kind":"ImagePulledRecord","imageRef":"sha256:2"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			must(t, os.WriteFile(path(s.pulled, id), []byte(text), 0o600))
+			must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
 			if _, pulled, err := s.Lookup(image, id, nil); err == nil || !pulled {
 				t.Errorf("got pulled %v and error %v, want both", pulled, err)
 			}
@@ -243,7 +243,7 @@ func TestUpstreamsFile(t *testing.T) {
 		t.Errorf("files: got -, want +:\n%s", diff)
 	}
 	text := `{"kind":"ImagePulledRecord","apiVersion":"kubelet.config.k8s.io/v1beta1","lastUpdatedTime":"2025-01-02T03:04:05Z","imageRef":"sha256:1","credentialMapping":{"reg.example/a":{"nodePodsAccessible":true}}}`
-	must(t, os.WriteFile(path(s.pulled, id), []byte(text), 0o600))
+	must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
 	want(t, s, true, &kubeletconfig.ImagePullCredentials{NodePodsAccessible: true})
 }
 
