@@ -19,13 +19,15 @@ import (
 
 // host describes the host's resources.
 type host interface {
+	// Machine returns the capacity and the description of the host.
 	Machine() (v1.ResourceList, v1.NodeSystemInfo, error)
+	// Free returns the current usage, which includes the limit on process IDs.
 	Free() (statsapi.NodeStats, error)
 }
 
 // Bounds returns the limits of all pods together. Without a reservation there are none, and only
-// the CPU weight is set. It fails if the reservation and the eviction thresholds, which
-// evictionReserve computes from the capacity, exceed the host's capacity.
+// the CPU weight is set. evictionReserve computes the amounts that the eviction thresholds set aside
+// from a capacity. Bounds fails if those amounts plus the reservation exceed the host's capacity.
 func Bounds(h host, r *podcgroup.Reservation, evictionReserve func(v1.ResourceList) v1.ResourceList) (podcgroup.Bounds, error) {
 	if r == nil {
 		return podcgroup.Bounds{MilliCPU: int64(goruntime.NumCPU()) * 1000}, nil
@@ -119,7 +121,8 @@ func (e *Enforcer) limitPods(ctx context.Context) (ok bool) {
 	return true
 }
 
-// limitReserved also logs a failure, because the upstream kubelet would exit.
+// limitReserved applies the limits of one reserved cgroup. Unlike limitPods it also logs a failure,
+// because the upstream kubelet would exit on it.
 func (e *Enforcer) limitReserved(ctx context.Context, r podcgroup.Reserved) (ok bool) {
 	if err := e.Cgroups.EnforceReserved(ctx, r); err != nil {
 		e.Log.Warn("cannot limit a reserved cgroup; will retry", "path", r.Cgroup, "err", err)

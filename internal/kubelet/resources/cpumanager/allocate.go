@@ -33,7 +33,9 @@ func (a assignment) within(cpus cpuset.CPUSet) assignment {
 type request struct {
 	container string
 	count     int
-	exits     bool // a regular init container, whose CPUs the later containers reuse
+	// exits is true for an init container that is not a sidecar. It exits before the later containers
+	// start, so they reuse its CPUs.
+	exits bool
 }
 
 // requestsOf returns a pod's requests in start order. As upstream, a container gets exclusive CPUs
@@ -74,9 +76,13 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 	}
 	// Containers that continue to run go first, so that no other container is given their CPUs.
 	out := assignment{}
-	var busy cpuset.CPUSet
+	var busy cpuset.CPUSet // the CPUs given to containers that do not exit
 	for _, r := range requests {
-		if cpus := previous[r.container]; !r.exits && cpus.Size() == r.count && cpus.IsSubsetOf(free.Difference(busy)) {
+		if r.exits {
+			continue
+		}
+		cpus := previous[r.container]
+		if cpus.Size() == r.count && cpus.IsSubsetOf(free.Difference(busy)) {
 			out[r.container] = cpus
 			busy = busy.Union(cpus)
 		}
@@ -84,25 +90,28 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 
 	// The pod's CPUs are chosen together and then divided, so the pod gets no more than its peak.
 	pool := busy
-	pool = pool.Union(t.take(previous.cpus().Intersection(free).Difference(pool), need-pool.Size()))
+	// Prefer the pod's previous CPUs, and take the rest from any that are free.
+	reusable := previous.cpus().Intersection(free).Difference(pool)
+	pool = pool.Union(t.take(reusable, need-pool.Size()))
 	pool = pool.Union(t.take(free.Difference(pool), need-pool.Size()))
 
-	var sidecars cpuset.CPUSet // of the containers that have started and continue to run
+	// running contains the CPUs of the containers that start before r and continue to run.
+	var running cpuset.CPUSet
 	for _, r := range requests {
 		cpus, retained := out[r.container]
 		switch {
 		case r.exits:
-			usable := pool.Difference(sidecars)
+			usable := pool.Difference(running)
 			cpus = previous[r.container]
 			if cpus.Size() != r.count || !cpus.IsSubsetOf(usable) {
 				cpus = t.take(usable, r.count)
 			}
 		case retained:
-			sidecars = sidecars.Union(cpus)
+			running = running.Union(cpus)
 		default:
 			cpus = t.take(pool.Difference(busy), r.count)
 			busy = busy.Union(cpus)
-			sidecars = sidecars.Union(cpus)
+			running = running.Union(cpus)
 		}
 		out[r.container] = cpus
 	}
@@ -110,7 +119,8 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 }
 
 // take returns count CPUs of free, or all if there are fewer. Like upstream, it takes whole NUMA
-// nodes and sockets, then whole cores, then single threads, each from where the fewest are free.
+// nodes and sockets, then whole cores, then single threads. At each step it prefers the part of the
+// host that has the fewest free CPUs.
 func (t topology) take(free cpuset.CPUSet, count int) cpuset.CPUSet {
 	var taken cpuset.CPUSet
 	levels := t.levels()
@@ -133,7 +143,8 @@ func (t topology) take(free cpuset.CPUSet, count int) cpuset.CPUSet {
 	return taken
 }
 
-// levels returns the groups of CPUs from the largest kind to the cores.
+// levels returns the NUMA nodes, the sockets and the cores, each as a list of groups of CPUs. The level
+// with the largest groups is first: a socket may contain several nodes, or a node several sockets.
 func (t topology) levels() [][]cpuset.CPUSet {
 	nodes := slices.DeleteFunc(slices.Collect(maps.Values(t.numa)), cpuset.CPUSet.IsEmpty)
 	if len(t.sockets) < len(nodes) {
@@ -142,8 +153,9 @@ func (t topology) levels() [][]cpuset.CPUSet {
 	return [][]cpuset.CPUSet{nodes, t.sockets, t.cores}
 }
 
-// fullestFirst orders the groups of the last level by the free CPUs of the groups that contain
-// them, outermost first, and then by their own. The lowest CPU breaks ties.
+// fullestFirst sorts the groups of the last level, those with the fewest free CPUs first. It compares
+// the enclosing groups first, from the outermost inward: a core in a fuller socket precedes every core
+// in an emptier socket. The lowest CPU breaks ties.
 func fullestFirst(levels [][]cpuset.CPUSet, free cpuset.CPUSet) []cpuset.CPUSet {
 	rank := map[int][]int{} // by CPU
 	for _, groups := range levels {

@@ -55,7 +55,12 @@ func encodeCheckpoint(shared cpuset.CPUSet, assigned map[types.UID]assignment) (
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(checkpoint{content, content.legacyChecksum(), string(data), checksum.Of(string(data))})
+	return json.Marshal(checkpoint{
+		checkpointData: content,
+		Checksum:       content.legacyChecksum(),
+		Data:           string(data),
+		DataChecksum:   checksum.Of(string(data)),
+	})
 }
 
 var errChecksum = errors.New("the checksum does not match")
@@ -93,7 +98,7 @@ func verify(file []byte) (content checkpointData, err error) {
 		return content, err
 	}
 	switch {
-	case c.Data == "" && c.Checksum == c.legacyChecksum():
+	case c.Data == "" && c.Checksum == c.legacyChecksum(): // version 2
 		return c.checkpointData, nil
 	case c.DataChecksum != checksum.Of(c.Data):
 		return content, errChecksum

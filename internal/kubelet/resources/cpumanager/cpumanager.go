@@ -89,10 +89,10 @@ type Manager struct {
 		reserved cpuset.CPUSet
 		assigned map[types.UID]assignment // includes the checkpoint's pods that are not in pods yet
 		pods     map[types.UID]*podState
-		// unpublished contains the admitted pods that Users may not list yet.
+		// unpublished contains the admitted pods that Config.Users may not list yet; see PodsPublished.
 		unpublished sets.Set[types.UID]
-		adopted     bool  // every container that ran at startup has been seen
-		err         error // of the last reconciliation
+		adopted     bool  // adoptLocked has seen every container that ran at startup
+		err         error // the result of the last reconciliation
 	}
 }
 
@@ -160,9 +160,10 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) error {
 		return nil // a resize, which CheckResize has allowed
 	}
 
-	_, known := m.cfg.Users()
-	if known {
-		// The scheduler no longer counts a removed pod, so that one terminates on the shared pool.
+	_, allPodsKnown := m.cfg.Users()
+	if allPodsKnown {
+		// Release the CPUs of removed pods now, because the scheduler no longer counts those pods. They
+		// finish terminating on the shared pool.
 		active := sets.New(pod.UID)
 		for _, other := range others {
 			active.Insert(other.UID)
@@ -176,9 +177,10 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) error {
 	}
 
 	m.trackLocked(pod)
-	// Until all pods are known, the CPUs may be assigned to pods that no longer exist.
+	// Reject the pod only once all pods are known. Until then, the CPUs that it lacks may be assigned to
+	// pods that no longer exist.
 	isNew := len(pod.Status.ContainerStatuses) == 0
-	if err := m.mu.pods[pod.UID].err; err != nil && known && isNew {
+	if err := m.mu.pods[pod.UID].err; err != nil && allPodsKnown && isNew {
 		delete(m.mu.pods, pod.UID)
 		return err
 	}
@@ -254,12 +256,14 @@ func (m *Manager) trackLocked(pod *v1.Pod) {
 func (m *Manager) assignLocked(s *podState) {
 	previous := m.mu.assigned[s.pod.UID]
 	var containers assignment
-	containers, s.err = m.mu.topology.assign(s.requests, m.freeLocked().Union(previous.cpus()), previous)
+	available := m.freeLocked().Union(previous.cpus())
+	containers, s.err = m.mu.topology.assign(s.requests, available, previous)
 	m.setLocked(s.pod.UID, containers)
 }
 
 // adoptLocked corrects the checkpoint's assignments by the CPUs on which containers are found
-// running at startup. A container on the shared pool is recognized by its reserved CPUs.
+// running at startup. complete means that running lists all of them. A container on the shared pool is
+// skipped, because its CPUs include the reserved ones.
 func (m *Manager) adoptLocked(running []Container, complete bool) {
 	if m.mu.adopted {
 		return
@@ -272,9 +276,14 @@ func (m *Manager) adoptLocked(running []Container, complete bool) {
 
 	for _, c := range running {
 		cpus, err := cpuset.Parse(c.CPUs)
-		if err != nil || cpus.IsEmpty() || !cpus.IsSubsetOf(unclaimed) || m.mu.pods[c.Pod] != nil {
+		if err != nil || cpus.IsEmpty() {
+			continue // the container is not pinned
+		}
+		alreadyTracked := m.mu.pods[c.Pod] != nil
+		if alreadyTracked || !cpus.IsSubsetOf(unclaimed) {
 			continue
 		}
+		// The container is using these CPUs, so no other pod retains them.
 		for uid, containers := range m.mu.assigned {
 			if uid != c.Pod {
 				m.setLocked(uid, containers.within(m.mu.topology.cpus.Difference(cpus)))
@@ -287,6 +296,7 @@ func (m *Manager) adoptLocked(running []Container, complete bool) {
 	}
 }
 
+// setLocked stores a pod's assignment, or removes it if it is empty.
 func (m *Manager) setLocked(uid types.UID, containers assignment) {
 	if len(containers) == 0 {
 		delete(m.mu.assigned, uid)

@@ -34,7 +34,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// repeat calls step until it is done or ctx is.
+// repeat calls step after each change and once per period, until step reports done or ctx is done.
 func (m *Manager) repeat(ctx context.Context, step func(context.Context) (done bool, err error)) {
 	ticker := notify.NewTicker(m.cfg.Policy.Period)
 	defer ticker.Stop()
@@ -66,8 +66,8 @@ func (m *Manager) report(err error) {
 	m.mu.err = err
 }
 
-// reconcile updates the assignments, applies them to the running containers and saves them. It is
-// never done.
+// reconcile updates the assignments, applies them to the running containers and saves them. It is a
+// step for repeat, and always returns false for done.
 func (m *Manager) reconcile(ctx context.Context) (done bool, err error) {
 	errTopology := m.refreshTopology()
 	running, complete := m.cfg.Running()

@@ -17,10 +17,10 @@ import (
 
 // A job is a pending allocation for a pod or for one of its containers.
 type job struct {
-	pod    *v1.Pod
-	only   string              // container name; empty means all containers
-	others sets.Set[types.UID] // other pods that use resources; nil if unknown
-	done   chan<- error        // buffered; set only for a single container's job
+	pod       *v1.Pod
+	container string              // empty means all containers
+	others    sets.Set[types.UID] // other pods that use resources; nil if unknown
+	done      chan<- error        // buffered; set only for a single container's job
 }
 
 // Admit allocates devices to pod. others are the other pods that use resources. known is false
@@ -54,7 +54,8 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error) {
 func (m *Manager) needsAllocationLocked(pod *v1.Pod) bool {
 	for _, c := range criconfig.Containers(pod) {
 		for resource, count := range m.requestsLocked(c) {
-			if satisfied, err := m.needLocked(pod.UID, c.Name, resource, count).satisfied(); !satisfied || err != nil {
+			n := m.needLocked(pod.UID, c.Name, resource, count)
+			if satisfied, err := n.satisfied(); !satisfied || err != nil {
 				return true
 			}
 		}
@@ -86,7 +87,8 @@ func (m *Manager) allocate(ctx context.Context) {
 			if j == nil {
 				break
 			}
-			m.finish(j, m.allocatePod(ctx, j))
+			err := m.allocatePod(ctx, j)
+			m.finish(j, err)
 		}
 	}
 }
@@ -124,7 +126,7 @@ func (m *Manager) allocatePod(ctx context.Context, j *job) error {
 	m.reclaim(j)
 	reusable := map[string]sets.Set[string]{}
 	for i, c := range criconfig.Containers(j.pod) {
-		if j.only != "" && j.only != c.Name {
+		if j.container != "" && j.container != c.Name {
 			continue
 		}
 		allocated, err := m.allocateContainer(ctx, j.pod.UID, c, reusable)
@@ -161,7 +163,8 @@ func (m *Manager) reclaim(j *job) {
 	maps.DeleteFunc(m.mu.results, func(uid types.UID, _ error) bool { return !active(uid) })
 }
 
-// allocateContainer allocates devices to one container and returns all that it has.
+// allocateContainer allocates devices to one container. It returns the IDs of all of the container's
+// devices by resource, including those that it already had.
 func (m *Manager) allocateContainer(ctx context.Context, uid types.UID, c *v1.Container, reusable map[string]sets.Set[string]) (map[string]sets.Set[string], error) {
 	m.mu.Lock()
 	requested := m.requestsLocked(c)

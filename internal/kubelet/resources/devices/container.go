@@ -26,7 +26,7 @@ func (m *Manager) Container(ctx context.Context, pod *v1.Pod, c *v1.Container) (
 			return criconfig.DeviceAllocation{}, err
 		}
 	}
-	var allocated merged
+	var allocated mergedAllocation
 	for _, resource := range requested {
 		m.mu.Lock()
 		g, ok := m.mu.allocated.get(pod.UID, c.Name, resource)
@@ -60,7 +60,7 @@ func (m *Manager) requested(uid types.UID, c *v1.Container) (resources []string,
 func (m *Manager) allocateLate(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
 	done := make(chan error, 1)
 	m.mu.Lock()
-	m.mu.jobs = append(m.mu.jobs, &job{pod: pod, only: c.Name, done: done})
+	m.mu.jobs = append(m.mu.jobs, &job{pod: pod, container: c.Name, done: done})
 	m.mu.Unlock()
 	m.work.Notify()
 	select {
@@ -90,14 +90,14 @@ func (m *Manager) preStart(ctx context.Context, resource string, ids []string) e
 	return err
 }
 
-// merged combines the Allocate responses for a container. For duplicate names, the first wins.
-type merged struct {
+// mergedAllocation combines the Allocate responses for a container. For duplicate names, the first wins.
+type mergedAllocation struct {
 	criconfig.DeviceAllocation
 	seen map[string]bool
 }
 
-// first reports whether this is the first occurrence of a name of the given kind.
-func (g *merged) first(kind, name string) bool {
+// markSeen records a name of the given kind, and reports whether this is its first occurrence.
+func (g *mergedAllocation) markSeen(kind, name string) bool {
 	if g.seen == nil {
 		g.seen = map[string]bool{}
 	}
@@ -109,33 +109,33 @@ func (g *merged) first(kind, name string) bool {
 	return true
 }
 
-func (g *merged) add(response *pluginapi.ContainerAllocateResponse) {
+func (g *mergedAllocation) add(response *pluginapi.ContainerAllocateResponse) {
 	for _, name := range slices.Sorted(maps.Keys(response.GetEnvs())) {
-		if g.first("env", name) {
+		if g.markSeen("env", name) {
 			g.Env = append(g.Env, criconfig.Var{Name: name, Value: response.GetEnvs()[name]})
 		}
 	}
 
 	for _, d := range response.GetDevices() {
-		if g.first("device", d.GetContainerPath()) {
+		if g.markSeen("device", d.GetContainerPath()) {
 			g.Devices = append(g.Devices, &runtimeapi.Device{ContainerPath: d.GetContainerPath(), HostPath: d.GetHostPath(), Permissions: d.GetPermissions()})
 		}
 	}
 
 	for _, mount := range response.GetMounts() {
-		if g.first("mount", mount.GetContainerPath()) {
+		if g.markSeen("mount", mount.GetContainerPath()) {
 			g.Mounts = append(g.Mounts, &runtimeapi.Mount{ContainerPath: mount.GetContainerPath(), HostPath: mount.GetHostPath(), Readonly: mount.GetReadOnly()})
 		}
 	}
 
 	for _, d := range response.GetCdiDevices() {
-		if g.first("CDI", d.GetName()) {
+		if g.markSeen("CDI", d.GetName()) {
 			g.CDIDevices = append(g.CDIDevices, &runtimeapi.CDIDevice{Name: d.GetName()})
 		}
 	}
 
 	for name, value := range response.GetAnnotations() {
-		if g.first("annotation", name) {
+		if g.markSeen("annotation", name) {
 			if g.Annotations == nil {
 				g.Annotations = map[string]string{}
 			}

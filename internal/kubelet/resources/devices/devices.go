@@ -104,10 +104,10 @@ type Manager struct {
 
 // resourceState is the state of one extended resource.
 type resourceState struct {
-	plugins []*plugin                    // connected plugins, newest last; the newest gets all calls
-	listed  bool                         // a connected plugin has listed its devices
-	devices map[string]*pluginapi.Device // as last listed
-	stopped time.Time                    // when the last plugin disconnected
+	plugins        []*plugin                    // connected plugins, newest last; the newest gets all calls
+	listed         bool                         // a connected plugin has listed its devices
+	devices        map[string]*pluginapi.Device // by ID, from the plugin's last list
+	disconnectedAt time.Time                    // when the last plugin disconnected
 	// preStartRequired is the option of that name from the most recent plugin.
 	preStartRequired bool
 }
@@ -148,7 +148,7 @@ func New(cfg Config) (*Manager, error) {
 	}
 	m.mu.allocated = restored.assignments()
 	for _, name := range restored.Resources {
-		m.mu.resources[name] = &resourceState{stopped: time.Now()} // its plugin must register again
+		m.mu.resources[name] = &resourceState{disconnectedAt: time.Now()} // its plugin must register again
 	}
 	return m, nil
 }
@@ -177,8 +177,8 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// requestsLocked returns the number of devices that a container requests, by resource. For extended
-// resources, requests equal limits.
+// requestsLocked returns the number of devices that a container requests, by resource. It reads the
+// limits, which for extended resources equal the requests.
 func (m *Manager) requestsLocked(c *v1.Container) map[string]int {
 	requested := map[string]int{}
 	for name, quantity := range c.Resources.Limits {

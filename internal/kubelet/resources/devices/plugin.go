@@ -50,7 +50,8 @@ func (m *Manager) Register(ctx context.Context, resource, socket string, version
 }
 
 func (m *Manager) register(ctx context.Context, resource, socket string, versions []string) error {
-	if !slices.ContainsFunc(versions, func(v string) bool { return slices.Contains(pluginapi.SupportedVersions[:], v) }) {
+	isSupported := func(v string) bool { return slices.Contains(pluginapi.SupportedVersions[:], v) }
+	if !slices.ContainsFunc(versions, isSupported) {
 		return fmt.Errorf("the versions %q of the device plugin API are not supported: serve one of %q", versions, pluginapi.SupportedVersions)
 	}
 	if !helper.IsExtendedResourceName(v1.ResourceName(resource)) {
@@ -101,6 +102,7 @@ func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 		return nil, err
 	}
 	defer dir.Close()
+	// The directory's descriptor provides a short path to the same socket.
 	return dialer.DialContext(ctx, "unix", fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)))
 }
 
@@ -109,12 +111,12 @@ func (m *Manager) Deregister(resource, socket string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.mu.resources[resource]; s != nil {
-		closeAt(s, socket)
+		closePluginAt(s, socket)
 	}
 }
 
-// closeAt closes the connection of the plugin on socket. Its watch goroutine then removes it.
-func closeAt(s *resourceState, socket string) {
+// closePluginAt closes the connection of the plugin on socket. Its watch goroutine then removes it.
+func closePluginAt(s *resourceState, socket string) {
 	for _, p := range s.plugins {
 		if p.socket == socket {
 			_ = p.close() // there is no pending data
@@ -122,6 +124,7 @@ func closeAt(s *resourceState, socket string) {
 	}
 }
 
+// connect adds a plugin as the newest of its resource, and closes an older plugin on the same socket.
 func (m *Manager) connect(p *plugin) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,9 +133,9 @@ func (m *Manager) connect(p *plugin) {
 		s = &resourceState{}
 		m.mu.resources[p.resource] = s
 	}
-	closeAt(s, p.socket)
+	closePluginAt(s, p.socket)
 	s.plugins = append(s.plugins, p)
-	s.stopped = time.Time{}
+	s.disconnectedAt = time.Time{}
 	s.preStartRequired = p.options.GetPreStartRequired()
 }
 
@@ -146,7 +149,7 @@ func (m *Manager) disconnect(p *plugin) {
 	}
 	s.plugins = slices.DeleteFunc(s.plugins, func(other *plugin) bool { return other == p })
 	if len(s.plugins) == 0 {
-		s.stopped = time.Now()
+		s.disconnectedAt = time.Now()
 		s.listed = false
 	}
 	m.mu.Unlock()
@@ -155,7 +158,7 @@ func (m *Manager) disconnect(p *plugin) {
 
 // watch applies a plugin's device lists until its stream ends.
 func (m *Manager) watch(ctx context.Context, p *plugin) {
-	err := m.listen(ctx, p)
+	err := m.receiveDevices(ctx, p)
 	if ctx.Err() == nil {
 		m.cfg.Log.Warn("device plugin disconnected", "resource", p.resource, "path", p.socket, "err", err)
 		m.disconnect(p)
@@ -163,7 +166,8 @@ func (m *Manager) watch(ctx context.Context, p *plugin) {
 	_ = p.close() // there is no pending data
 }
 
-func (m *Manager) listen(ctx context.Context, p *plugin) error {
+// receiveDevices calls ListAndWatch and applies each list. It returns the error that ends the stream.
+func (m *Manager) receiveDevices(ctx context.Context, p *plugin) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := p.client.ListAndWatch(ctx, &pluginapi.Empty{})

@@ -50,8 +50,8 @@ func (a assignments) get(uid types.UID, container, resource string) (grant, bool
 	return g, ok
 }
 
-// all calls f with every grant of a resource.
-func (a assignments) all(resource string, f func(uid types.UID, g grant)) {
+// eachGrant calls f with every grant of a resource.
+func (a assignments) eachGrant(resource string, f func(uid types.UID, g grant)) {
 	for uid, containers := range a {
 		for _, resources := range containers {
 			if g, ok := resources[resource]; ok {
@@ -63,21 +63,21 @@ func (a assignments) all(resource string, f func(uid types.UID, g grant)) {
 
 // has reports whether any device of a resource is allocated.
 func (a assignments) has(resource string) (found bool) {
-	a.all(resource, func(types.UID, grant) { found = true })
+	a.eachGrant(resource, func(types.UID, grant) { found = true })
 	return found
 }
 
 // used returns the allocated devices of a resource.
 func (a assignments) used(resource string) sets.Set[string] {
 	used := sets.New[string]()
-	a.all(resource, func(_ types.UID, g grant) { used.Insert(g.ids()...) })
+	a.eachGrant(resource, func(_ types.UID, g grant) { used.Insert(g.ids()...) })
 	return used
 }
 
 // users returns the pods to which a device is allocated.
 func (a assignments) users(resource, id string) []types.UID {
 	var pods []types.UID
-	a.all(resource, func(uid types.UID, g grant) {
+	a.eachGrant(resource, func(uid types.UID, g grant) {
 		if _, ok := g.devices[id]; ok {
 			pods = append(pods, uid)
 		}
@@ -88,9 +88,10 @@ func (a assignments) users(resource, id string) []types.UID {
 // maxRecord limits the size of the checkpoint, in bytes.
 const maxRecord = 64 << 20
 
-// A record is the content of the checkpoint. Its JSON keys are those of 0.1.0 and 0.2.0.
+// A record is the content of the checkpoint. Its JSON keys are those of the format that Holdfast 0.1.0
+// and 0.2.0 wrote, which decode still reads.
 type record struct {
-	Resources []string      `json:"resources"` // ever served by a plugin
+	Resources []string      `json:"resources"` // every resource that a plugin has served
 	Given     []grantRecord `json:"given"`
 }
 
@@ -244,7 +245,7 @@ func load(path string, log *slog.Logger) (record, error) {
 func (m *Manager) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
-	content, err := m.content()
+	content, err := m.encodeState()
 	if err != nil {
 		return err
 	}
@@ -255,7 +256,8 @@ func (m *Manager) save() error {
 	return atomicfile.Write(path, content, 0o600)
 }
 
-func (m *Manager) content() ([]byte, error) {
+// encodeState returns the checkpoint for the current allocations and resources.
+func (m *Manager) encodeState() ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := record{Resources: slices.Sorted(maps.Keys(m.mu.resources))}

@@ -30,7 +30,7 @@ func (m *Manager) socketDirs(ctx context.Context) []string {
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName))
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED):
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED): // no other kubelet listens there
 		return []string{dir, extra}
 	case err == nil:
 		_ = conn.Close() // nothing was sent
@@ -115,7 +115,7 @@ func listen(dir string) (net.Listener, error) {
 // A socket is a listener whose path another kubelet may take over.
 type socket struct {
 	*net.UnixListener
-	file fs.FileInfo
+	file fs.FileInfo // identifies the socket file that this listener created
 }
 
 // Close removes the path only if it still names this socket.

@@ -20,7 +20,7 @@ func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []
 	capacity = v1.ResourceList{}
 	allocatable = v1.ResourceList{}
 	for name, s := range m.mu.resources {
-		if len(s.plugins) == 0 && time.Since(s.stopped) > m.cfg.Grace {
+		if len(s.plugins) == 0 && time.Since(s.disconnectedAt) > m.cfg.Grace {
 			removed = append(removed, name)
 			continue
 		}
@@ -44,7 +44,7 @@ func (m *Manager) AdjustAllocatable(uid types.UID, allocatable v1.ResourceList) 
 	for _, resources := range m.mu.allocated[uid] {
 		for name := range resources {
 			allocated := int64(m.mu.allocated.used(name).Len())
-			if now := out[v1.ResourceName(name)]; now.Value() < allocated {
+			if current := out[v1.ResourceName(name)]; current.Value() < allocated {
 				out[v1.ResourceName(name)] = *resource.NewQuantity(allocated, resource.DecimalSI)
 			}
 		}

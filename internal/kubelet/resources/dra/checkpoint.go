@@ -30,6 +30,7 @@ const (
 	checkpointVersion = "checkpoint.dra.kubelet.k8s.io/v1"
 )
 
+// An envelope is the top level of the file.
 type envelope struct {
 	Data     string // a payload, as JSON
 	Checksum uint32 // CRC-32 of Data
@@ -75,7 +76,10 @@ func encode(records []record) ([]byte, error) {
 	slices.SortFunc(records, func(a, b record) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.ClaimName, b.ClaimName))
 	})
-	data, err := json.Marshal(payload{metav1.TypeMeta{Kind: checkpointKind, APIVersion: checkpointVersion}, records})
+	data, err := json.Marshal(payload{
+		TypeMeta:           metav1.TypeMeta{Kind: checkpointKind, APIVersion: checkpointVersion},
+		ClaimInfoStateList: records,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +101,8 @@ func decode(content []byte) ([]record, error) {
 	if p.APIVersion != checkpointVersion {
 		return nil, fmt.Errorf("unknown apiVersion %q", p.APIVersion)
 	}
-	// Upstream records no claim without a pod, and no pod's termination would release one.
+	// Drop claims without a pod. Upstream does not record such a claim, and no pod's termination would
+	// release it.
 	return slices.DeleteFunc(p.ClaimInfoStateList, func(r record) bool { return len(r.PodUIDs) == 0 }), nil
 }
 
@@ -138,8 +143,8 @@ func (c *checkpoint) save(current func() []record) error {
 	defer c.mu.Unlock()
 	content, err := encode(current())
 	switch {
-	case err != nil:
-	case bytes.Equal(content, c.saved):
+	case err != nil: // returned below
+	case bytes.Equal(content, c.saved): // the file is up to date
 	case content == nil:
 		if err = os.Remove(c.path); errors.Is(err, fs.ErrNotExist) {
 			err = nil

@@ -31,6 +31,7 @@ func newClaim(object *resourcev1.ResourceClaim) (*claim, error) {
 	for _, result := range object.Status.Allocation.Devices.Results {
 		skipped := result.SkipNodeOperations
 		if earlier, ok := drivers[result.Driver]; ok && !slices.Contains(earlier.SkipNodeOperations, resourcev1.SkipNodeOperationAll) {
+			// Intersect the calls that this device skips with those that the driver's earlier devices skip.
 			skipped = slices.DeleteFunc(slices.Clone(earlier.SkipNodeOperations), func(op resourcev1.SkipNodeOperation) bool {
 				return !skips(result.SkipNodeOperations, op)
 			})
@@ -42,6 +43,7 @@ func newClaim(object *resourcev1.ResourceClaim) (*claim, error) {
 	}}, nil
 }
 
+// skips reports whether a list of skipped calls covers op.
 func skips(skipped []resourcev1.SkipNodeOperation, op resourcev1.SkipNodeOperation) bool {
 	return slices.Contains(skipped, op) || slices.Contains(skipped, resourcev1.SkipNodeOperationAll)
 }
@@ -59,7 +61,7 @@ func byDriver(claims []*claim, op resourcev1.SkipNodeOperation) map[string][]*cl
 	return batches
 }
 
-// references returns claims as a request to a plugin names them.
+// references converts claims to the form that they have in a request to a plugin.
 func references(claims []*claim) []*drav1.Claim {
 	refs := make([]*drav1.Claim, len(claims))
 	for i, c := range claims {

@@ -51,6 +51,8 @@ func (m *Manager) hasDevices(pod *v1.Pod, uses []podclaims.Use) bool {
 			return false
 		}
 		for _, state := range c.DriverState {
+			// A claim is recorded before its drivers are called. Unless this process has prepared the claim, a
+			// driver without devices may therefore never have responded.
 			if !c.prepared && len(state.Devices) == 0 {
 				return false
 			}
@@ -67,7 +69,7 @@ func (m *Manager) Health(pod *v1.Pod, c *v1.Container) []v1.ResourceStatus {
 	var statuses []v1.ResourceStatus
 	for _, use := range podclaims.OfContainer(pod, c) {
 		if use.Alias == "" {
-			continue
+			continue // requested as an extended resource
 		}
 		status := v1.ResourceStatus{Name: v1.ResourceName("claim:" + path.Join(use.Alias, use.Request))}
 		for driver, d := range m.devicesLocked(pod, use) {

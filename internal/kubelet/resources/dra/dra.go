@@ -70,9 +70,11 @@ type Manager struct {
 		claims map[types.NamespacedName]*claim
 		// busy contains the claims that are being prepared or unprepared. The channel is closed afterwards.
 		busy    map[types.NamespacedName]chan struct{}
-		plugins map[string][]*plugin     // by driver, oldest first
-		wipes   map[string]chan struct{} // pending, by driver; closed when the driver returns
-		waiting sets.Set[types.UID]      // pods that found no connected plugin
+		plugins map[string][]*plugin // by driver, oldest first
+		// wipes contains, by driver, the pending deletions of an absent driver's ResourceSlices. Closing the
+		// channel cancels the deletion.
+		wipes   map[string]chan struct{}
+		waiting sets.Set[types.UID] // pods that found no connected plugin
 	}
 }
 
@@ -98,8 +100,8 @@ func New(cfg Config) (*Manager, error) {
 }
 
 // Run calls registry, which runs the plugin registry and so is the only caller of Register and
-// Deregister. When that returns, Run closes the plugins' connections and returns its error. Claims
-// remain prepared.
+// Deregister. When registry returns, Run closes the plugins' connections and returns registry's error.
+// Claims remain prepared.
 func (m *Manager) Run(ctx context.Context, registry func(context.Context) error) error {
 	var background sync.WaitGroup
 	defer background.Wait()

@@ -70,7 +70,8 @@ func (m *Manager) receiveHealth(ctx context.Context, p *plugin, client healthv1.
 		if err != nil {
 			return err
 		}
-		m.notify(m.setHealth(p, response.GetDevices(), time.Now()))
+		changed := m.setHealth(p, response.GetDevices(), time.Now())
+		m.notify(changed)
 	}
 }
 

@@ -74,7 +74,7 @@ func (m *Manager) Deregister(driver, endpoint string) {
 	if i < 0 {
 		return
 	}
-	_ = plugins[i].conn.Close() // ends serve; fails only if that has closed it
+	_ = plugins[i].conn.Close() // ends serve; fails only if serve has closed the connection
 	m.mu.plugins[driver] = slices.Delete(plugins, i, i+1)
 	if len(m.mu.plugins[driver]) == 0 {
 		delete(m.mu.plugins, driver)

@@ -49,8 +49,8 @@ func (m *Manager) Prepare(ctx context.Context, pod *v1.Pod) (err error) {
 		}
 	}
 
-	// Find every plugin before recording anything. A pod whose driver was never there can then be
-	// deleted without it.
+	// Find every plugin before recording anything. If a driver is missing, the pod then has no record, and
+	// can be deleted without a call to that driver.
 	batches := byDriver(pending, resourcev1.SkipNodeOperationNodePrepareResources)
 	drivers := slices.Sorted(maps.Keys(batches))
 	plugins := make([]*plugin, len(drivers))
@@ -86,9 +86,9 @@ func (m *Manager) Prepare(ctx context.Context, pod *v1.Pod) (err error) {
 // resolve returns the state of a claim that the pod is entitled to use. The API is queried only the
 // first time, because an allocation cannot change while it is reserved for a pod.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, ref podclaims.Claim) (*claim, error) {
-	known := m.lookup(types.NamespacedName{Namespace: pod.Namespace, Name: ref.Name})
-	if known != nil && known.PodUIDs.Has(pod.UID) {
-		return known, nil
+	recorded := m.lookup(types.NamespacedName{Namespace: pod.Namespace, Name: ref.Name})
+	if recorded != nil && recorded.PodUIDs.Has(pod.UID) {
+		return recorded, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.CallTimeout)
 	defer cancel()
@@ -107,12 +107,12 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, ref podclaims.Claim)
 	switch {
 	case !resourceclaim.IsReservedForPod(pod, object, acceptPodGroups):
 		return nil, errors.New("not reserved for this pod; if the pod sets spec.nodeName, which bypasses the scheduler, use a nodeSelector instead")
-	case known == nil:
+	case recorded == nil:
 		return newClaim(object)
-	case known.ClaimUID != object.UID:
-		return nil, fmt.Errorf("waiting until the deleted claim of that name (UID %s) is unprepared", known.ClaimUID)
+	case recorded.ClaimUID != object.UID:
+		return nil, fmt.Errorf("waiting until the deleted claim of that name (UID %s) is unprepared", recorded.ClaimUID)
 	default:
-		return known, nil
+		return recorded, nil
 	}
 }
 

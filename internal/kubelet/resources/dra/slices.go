@@ -21,7 +21,7 @@ import (
 // driver's devices schedulable, and writes nothing on a node without drivers.
 func (m *Manager) findAbsentDrivers(ctx context.Context) {
 	selector := fields.Set{resourcev1.ResourceSliceSelectorNodeName: m.cfg.Node}
-	m.untilDone(ctx, "list", func(ctx context.Context) error {
+	m.retryRequest(ctx, "list", func(ctx context.Context) error {
 		list, err := m.cfg.Slices.List(ctx, metav1.ListOptions{FieldSelector: selector.String()})
 		if err != nil {
 			return err
@@ -39,39 +39,39 @@ func (m *Manager) findAbsentDrivers(ctx context.Context) {
 // connected, and cancels it otherwise.
 func (m *Manager) syncWipeLocked(driver string) {
 	connected := slices.ContainsFunc(m.mu.plugins[driver], func(p *plugin) bool { return p.connected })
-	returned, scheduled := m.mu.wipes[driver]
+	canceled, scheduled := m.mu.wipes[driver]
 	switch {
 	case connected && scheduled:
-		close(returned)
+		close(canceled)
 		delete(m.mu.wipes, driver)
 	case !connected && !scheduled:
-		returned = make(chan struct{})
-		m.mu.wipes[driver] = returned
-		m.spawn(func(ctx context.Context) { m.wipe(ctx, driver, returned) })
+		canceled = make(chan struct{})
+		m.mu.wipes[driver] = canceled
+		m.spawn(func(ctx context.Context) { m.wipe(ctx, driver, canceled) })
 	}
 }
 
-// wipe deletes a driver's ResourceSlices after the wipe delay, unless returned is closed first.
-func (m *Manager) wipe(ctx context.Context, driver string, returned <-chan struct{}) {
+// wipe deletes a driver's ResourceSlices after the wipe delay, unless canceled is closed first.
+func (m *Manager) wipe(ctx context.Context, driver string, canceled <-chan struct{}) {
 	defer func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.mu.wipes[driver] == returned {
+		if m.mu.wipes[driver] == canceled {
 			delete(m.mu.wipes, driver)
 		}
 	}()
 	select {
 	case <-time.After(m.cfg.WipeDelay):
-	case <-returned:
+	case <-canceled:
 		return
 	case <-ctx.Done():
 		return
 	}
 
 	selector := fields.Set{resourcev1.ResourceSliceSelectorNodeName: m.cfg.Node, resourcev1.ResourceSliceSelectorDriver: driver}
-	m.untilDone(ctx, "delete", func(ctx context.Context) error {
+	m.retryRequest(ctx, "delete", func(ctx context.Context) error {
 		select {
-		case <-returned:
+		case <-canceled:
 			return nil
 		default:
 		}
@@ -83,9 +83,9 @@ func (m *Manager) wipe(ctx context.Context, driver string, returned <-chan struc
 	})
 }
 
-// untilDone repeats a request for ResourceSlices until it succeeds, the API turns out not to serve
-// them, or ctx is done.
-func (m *Manager) untilDone(ctx context.Context, verb string, request func(context.Context) error) {
+// retryRequest waits until the Node exists. It then repeats a request for ResourceSlices until the request
+// succeeds, the API turns out not to serve ResourceSlices, or ctx is done.
+func (m *Manager) retryRequest(ctx context.Context, verb string, request func(context.Context) error) {
 	select {
 	case <-m.cfg.Registered:
 	case <-ctx.Done():

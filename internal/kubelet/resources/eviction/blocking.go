@@ -14,9 +14,9 @@ const (
 
 // Blocking returns the conditions that block new pods. The caller must not modify the result.
 //
-// In a cluster these are all of Conditions, because the pods can run elsewhere. With Config.SingleNode they
-// cannot, so DiskPressure blocks them only after a pod was evicted for it, or while there is too little space
-// to run a pod.
+// In a cluster every pressure condition blocks new pods, because they can run elsewhere. With
+// Config.SingleNode they cannot. DiskPressure then blocks new pods only after a pod was evicted for that
+// pressure, or while there is too little space to run a pod.
 func (m *Manager) Blocking() []v1.NodeConditionType {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -122,8 +122,8 @@ type Config struct {
 	Images, Containers func(ctx context.Context) error
 	// Changed is called after Conditions or Blocking changes. It must not block.
 	Changed func()
-	// Known is closed once all running pods are known. Run only observes until then, but waits at
-	// most one Period, since a pod source may be down for long. Optional.
+	// Known is closed once all running pods are known. Until then Run publishes conditions but evicts no
+	// pod. It waits at most one Period, since a pod source may be down for long. Optional.
 	Known <-chan struct{}
 
 	Recorder record.EventRecorder
@@ -132,7 +132,7 @@ type Config struct {
 	Log      *slog.Logger
 
 	Period              time.Duration // interval between observations; default 10s, as upstream
-	Timeout             time.Duration // for each runtime call; default 5s
+	Timeout             time.Duration // limit of each runtime call; default 5s
 	CleanupTimeout      time.Duration // how long to wait, beyond the grace period, for an evicted pod to terminate; default 30s, as upstream
 	CleanupPollInterval time.Duration // polling interval during that wait; default 1s, as upstream
 }
@@ -152,9 +152,9 @@ type Manager struct {
 
 	// Owned by Run, without a lock.
 	history    history
-	lastSeen   observations      // in the previous round
+	lastSeen   observations      // the previous round's readings
 	mountsAt   time.Time         // when the runtime last reported mounts
-	mounts     mounts            // as last reported by the runtime
+	mounts     mounts            // the runtime's last report
 	lastErrors map[string]string // last error of each failing source
 
 	evictedForDisk bool // a pod was evicted for the current disk pressure, and that can relieve it
@@ -164,7 +164,7 @@ type Manager struct {
 		sync.Mutex
 		conditions []v1.NodeConditionType
 		blocking   []v1.NodeConditionType
-		low        []crossing
+		crossings  []crossing
 		unrelieved map[Signal]string // why eviction cannot relieve a signal
 	}
 }

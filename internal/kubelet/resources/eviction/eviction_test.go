@@ -84,7 +84,7 @@ func (h *host) sum(s Signal, l layout) int64 {
 	var n int64
 	for _, p := range h.pods {
 		if p.state < lifecycle.Finished && p.usage != nil {
-			n += uses(s, l, p.usage)
+			n += usageOf(s, l, p.usage)
 		}
 	}
 	return n
@@ -164,7 +164,7 @@ func (h *host) Usage(uid types.UID) (workingSet, tasks uint64, err error) {
 	if p.usage == nil {
 		return 0, 0, errors.New("no such group")
 	}
-	return uint64(uses(MemoryAvailable, layout{}, p.usage)), uint64(uses(PIDAvailable, layout{}, p.usage)), nil
+	return uint64(usageOf(MemoryAvailable, layout{}, p.usage)), uint64(usageOf(PIDAvailable, layout{}, p.usage)), nil
 }
 
 func (h *host) LogUsage(_ context.Context, pod *v1.Pod) (map[string]stats.FsStats, error) {

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// limitLayerTimeout is how long a round waits for the layers of pods with a limit. The next round
-	// uses the result of a longer walk.
+	// limitLayerTimeout is how long a round waits for the measurement of the writable layers of pods that
+	// have a storage limit. If a measurement takes longer, a later round uses its result.
 	limitLayerTimeout = time.Second
-	// lookaheadRounds is how many rounds before a filling disk would cross a threshold all layers are
-	// measured, so that the pods can be ranked at once when it does.
+	// lookaheadRounds is how far ahead a filling disk is extrapolated. If the disk would cross a threshold
+	// within that many rounds, all layers are measured, so that the pods can be ranked as soon as it does.
 	lookaheadRounds = 6
 )
 
@@ -29,8 +29,8 @@ type layers interface {
 	MeasuringSince(container string) time.Time
 }
 
-// nearsDiskThreshold reports whether a disk that continues to fill as it has between two observations
-// crosses a threshold within lookaheadRounds.
+// nearsDiskThreshold reports whether a disk will cross a threshold within lookaheadRounds. It assumes
+// that each round consumes as much as was consumed between before and now.
 func (p *Policy) nearsDiskThreshold(before, now observations) bool {
 	expected := maps.Clone(now)
 	for signal, o := range now {
@@ -47,9 +47,10 @@ func (p *Policy) nearsDiskThreshold(before, now observations) bool {
 	})
 }
 
-// refreshLayers measures the writable layers of pods, if the runtime needs to be asked, and waits for at
-// most timeout. It reports whether the pods can be ranked: false means that a layer's usage is unknown
-// but about to be known. A walk that takes too long for a fresh result is not waited for.
+// refreshLayers measures the writable layers of pods, if Config.Layers is set, and waits for at most
+// timeout. It reports whether the pods can be ranked: false means that a layer's usage is unknown but
+// about to be known. A measurement that began more than staleAfter ago does not delay the ranking,
+// because its result would be stale.
 func (m *Manager) refreshLayers(ctx context.Context, pods []*v1.Pod, timeout time.Duration) (complete bool) {
 	if m.cfg.Layers == nil {
 		return true

@@ -41,7 +41,8 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 
 	var victims []evicted
 	for _, pod := range limited {
-		usage, err := m.measureDisk(ctx, pod, containers[pod.UID]) // without layer stats, the rest is a lower bound
+		// Without the stats of layers the usage is a lower bound, which can still exceed a limit.
+		usage, err := m.measureDisk(ctx, pod, containers[pod.UID])
 		if err != nil || ctx.Err() != nil {
 			continue
 		}
@@ -60,17 +61,18 @@ func hasStorageLimit(pod *v1.Pod) bool {
 			return true
 		}
 	}
-	_, limited := limitOf(pod)
+	_, limited := podStorageLimit(pod)
 	return limited
 }
 
 // limitsOnlyVolumes reports whether none of a pod's limits counts its writable layers.
 func limitsOnlyVolumes(pod *v1.Pod) bool {
-	_, limited := limitOf(pod)
+	_, limited := podStorageLimit(pod)
 	return !limited
 }
 
-func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
+// podStorageLimit returns the ephemeral storage limit of a pod as a whole, and whether it has one.
+func podStorageLimit(pod *v1.Pod) (resource.Quantity, bool) {
 	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
 	limit, ok := limits[v1.ResourceEphemeralStorage]
 	return limit, ok
@@ -81,22 +83,23 @@ func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
 func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if limit := podvolumes.DiskLimit(v); limit != nil && volumeUses(u, v.Name) > limit.Value() {
+		if limit := podvolumes.DiskLimit(v); limit != nil && volumeUsage(u, v.Name) > limit.Value() {
 			return emptyDirLimit, fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, limit)
 		}
 	}
 
-	uses := map[string]int64{}
+	usedByContainer := map[string]int64{}
 	for i := range u.Containers {
 		c := &u.Containers[i]
-		uses[c.Name] += usedBytes(c.Logs)
+		usedByContainer[c.Name] += usedBytes(c.Logs)
 		if l.layersWithVolumes {
-			uses[c.Name] += usedBytes(c.Rootfs)
+			usedByContainer[c.Name] += usedBytes(c.Rootfs)
 		}
 	}
 
-	all := u.items(v1.ResourceEphemeralStorage, true, true)
-	if limit, ok := limitOf(pod); ok && sum(all) > limit.Value() {
+	const local, layers = true, true // the total counts the usage on both filesystems
+	all := u.items(v1.ResourceEphemeralStorage, local, layers)
+	if limit, ok := podStorageLimit(pod); ok && sum(all) > limit.Value() {
 		largest := describeItems(v1.ResourceEphemeralStorage, all)
 		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, largest)
 	}
@@ -104,7 +107,7 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {
 			limit := list[i].Resources.Limits.StorageEphemeral()
-			if !limit.IsZero() && uses[list[i].Name] > limit.Value() {
+			if !limit.IsZero() && usedByContainer[list[i].Name] > limit.Value() {
 				return containerLimit, fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", list[i].Name, limit)
 			}
 		}
@@ -112,7 +115,7 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 	return "", ""
 }
 
-func volumeUses(u *podUsage, name string) int64 {
+func volumeUsage(u *podUsage, name string) int64 {
 	for i := range u.VolumeStats {
 		if u.VolumeStats[i].Name == name {
 			return value(u.VolumeStats[i].UsedBytes)

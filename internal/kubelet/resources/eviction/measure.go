@@ -38,7 +38,7 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 	_, containsLayers := l.contains(s)
 	needsLayers := s.isDisk() && containsLayers
 	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
-		return all // without a layer that is being measured, the wrong pod might rank first
+		return all // a layer is still being measured, and without it the wrong pod might rank first
 	}
 
 	containers, err := m.containers(ctx)
@@ -114,18 +114,18 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		isDiskEmptyDir := v.Ephemeral && v.Source == emptyDir
 		return !isDiskEmptyDir || v.Stale
 	})
-	other := current(m.cfg.Files.Usage(pod.UID), containers, volumes)
+	extra := stillValid(m.cfg.Files.Usage(pod.UID), containers, volumes)
 
-	usage := podUsage{files: other.Files}
+	usage := podUsage{files: extra.Files}
 	for _, c := range containers {
 		if c.Rootfs != nil {
-			c.Rootfs = new(other.Layer(c.id, *c.Rootfs))
+			c.Rootfs = new(extra.Layer(c.id, *c.Rootfs))
 		}
 		usage.Containers = append(usage.Containers, c.ContainerStats)
 	}
 
 	for _, v := range volumes {
-		v = other.Volume(v)
+		v = extra.Volume(v)
 		usage.VolumeStats = append(usage.VolumeStats, stats.VolumeStats{Name: v.Name, FsStats: stats.FsStats{
 			Time: metav1.NewTime(v.Time), UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed,
 		}})
@@ -146,19 +146,20 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 	return usage, nil
 }
 
-// current returns the part of a measurement that may be added to a pod's layers and volumes. A slow
-// measurement is not repeated in every round. If a layer or volume was measured after it, a deleted
-// file may have been closed since, and its space reused.
-func current(other ephemeral.Usage, containers []container, volumes []podvolumes.Measurement) ephemeral.Usage {
-	if time.Since(other.Time) >= staleAfter {
+// stillValid returns the part of extra that may be added to a pod's layers and volumes. extra is the
+// storage that their stats miss, such as deleted files that are still open. It may be older than those
+// stats, because a slow measurement is not repeated in every round. Its deleted files are then dropped:
+// they may have been closed since, and their space reused.
+func stillValid(extra ephemeral.Usage, containers []container, volumes []podvolumes.Measurement) ephemeral.Usage {
+	if time.Since(extra.Time) >= staleAfter {
 		return ephemeral.Usage{}
 	}
-	newerLayer := slices.ContainsFunc(containers, func(c container) bool { return c.Rootfs != nil && c.Rootfs.Time.After(other.Time) })
-	newerVolume := slices.ContainsFunc(volumes, func(v podvolumes.Measurement) bool { return v.Time.After(other.Time) })
+	newerLayer := slices.ContainsFunc(containers, func(c container) bool { return c.Rootfs != nil && c.Rootfs.Time.After(extra.Time) })
+	newerVolume := slices.ContainsFunc(volumes, func(v podvolumes.Measurement) bool { return v.Time.After(extra.Time) })
 	if newerLayer || newerVolume {
-		other.Deleted = nil
+		extra.Deleted = nil
 	}
-	return other
+	return extra
 }
 
 // containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a

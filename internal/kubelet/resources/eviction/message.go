@@ -20,8 +20,8 @@ const (
 )
 
 // message returns upstream's eviction message and annotations: which resource is low, and which
-// containers exceed their requests. For a disk it adds what was large, which need not belong to a
-// container.
+// containers exceed their requests. For a disk it adds the largest parts of the pod's usage, which need
+// not belong to a container.
 func message(t threshold, o observation, l layout, c candidate) (text string, annotations map[string]string) {
 	name := t.signal.resource()
 	var b strings.Builder
@@ -42,7 +42,7 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 	var names, usages []string
 	for i := range c.usage.Containers {
 		u := &c.usage.Containers[i]
-		used, known := containerUses(name, u)
+		used, known := containerUsage(name, u)
 		request, hasSpec := requestOf(c.pod, u.Name, name)
 		overRequest := known && used > request.Value()
 		if !hasSpec || !overRequest {
@@ -79,9 +79,9 @@ func formatOf(name v1.ResourceName) resource.Format {
 	return resource.BinarySI
 }
 
-// containerUses returns a container's memory or disk usage in bytes. Other resources are never
+// containerUsage returns a container's memory or disk usage in bytes. Other resources are never
 // known per container.
-func containerUses(name v1.ResourceName, u *stats.ContainerStats) (used int64, known bool) {
+func containerUsage(name v1.ResourceName, u *stats.ContainerStats) (used int64, known bool) {
 	hasMemory := u.Memory != nil && u.Memory.WorkingSetBytes != nil
 	hasRootfs := u.Rootfs != nil && u.Rootfs.UsedBytes != nil
 	hasLogs := u.Logs != nil && u.Logs.UsedBytes != nil

@@ -74,6 +74,8 @@ func (m *Manager) observeDisks(ctx context.Context, seen observations, now time.
 	}
 }
 
+// observeDisk stores the free bytes and inodes of the filesystem of path under the two given signals. It
+// returns the device number, which shows whether two paths are on the same filesystem.
 func (m *Manager) observeDisk(seen observations, path string, bytes, inodesFree Signal, now time.Time) (device uint64, ok bool) {
 	if path == "" {
 		return 0, false

@@ -119,10 +119,10 @@ func Parse(s Settings) (Policy, error) {
 }
 
 // thresholds parses amounts by signal. As upstream, 0% and 100% disable a threshold.
-func thresholds(field string, by map[string]string, errs *[]error) []threshold {
+func thresholds(field string, amountBySignal map[string]string, errs *[]error) []threshold {
 	var all []threshold
-	for _, name := range slices.Sorted(maps.Keys(by)) {
-		value, err := parseThreshold(name, by[name])
+	for _, name := range slices.Sorted(maps.Keys(amountBySignal)) {
+		value, err := parseThreshold(name, amountBySignal[name])
 		if err != nil {
 			*errs = append(*errs, fmt.Errorf("%s: %w", field, err))
 		} else if value != nil {
@@ -132,6 +132,7 @@ func thresholds(field string, by map[string]string, errs *[]error) []threshold {
 	return all
 }
 
+// setGrace marks thresholds as soft and sets their grace periods. It appends any problems to errs.
 func setGrace(soft []threshold, s Settings, errs *[]error) {
 	const field = "evictionSoftGracePeriod"
 	for _, name := range slices.Sorted(maps.Keys(s.SoftGracePeriod)) {
@@ -158,10 +159,11 @@ func setGrace(soft []threshold, s Settings, errs *[]error) {
 	}
 }
 
-func setReclaim(all []threshold, by map[string]string, errs *[]error) {
+// setReclaim sets the minimum reclaim of thresholds. It appends any problems to errs.
+func setReclaim(all []threshold, amountBySignal map[string]string, errs *[]error) {
 	const field = "evictionMinimumReclaim"
-	for _, name := range slices.Sorted(maps.Keys(by)) {
-		value, err := parseReclaim(name, by[name])
+	for _, name := range slices.Sorted(maps.Keys(amountBySignal)) {
+		value, err := parseReclaim(name, amountBySignal[name])
 		if err != nil {
 			*errs = append(*errs, fmt.Errorf("%s: %w", field, err))
 			continue

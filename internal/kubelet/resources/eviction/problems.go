@@ -24,7 +24,7 @@ func (m *Manager) Problems() []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var problems []health.Problem
-	for _, c := range m.mu.low {
+	for _, c := range m.mu.crossings {
 		p := health.Problem{Code: health.ResourcePressure, Severity: health.Warning, Field: string(c.signal), Message: c.text, Hint: c.hint}
 		if slices.Contains(m.mu.blocking, c.signal.condition()) {
 			p.Severity = health.Error
@@ -41,7 +41,7 @@ func (m *Manager) Problems() []health.Problem {
 func (m *Manager) crossings(seen observations) []crossing {
 	var all []crossing
 	for i, t := range m.cfg.Policy.thresholds {
-		if _, crossed := m.history.since[i]; crossed {
+		if _, crossed := m.history.crossedSince[i]; crossed {
 			all = append(all, crossing{t.signal, describeCrossed(t, seen), m.remedy(t.signal)})
 		}
 	}

@@ -31,7 +31,7 @@ func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (podUsage, boo
 		if !known {
 			continue
 		}
-		if used := uses(s, l, &u); used > 0 {
+		if used := usageOf(s, l, &u); used > 0 {
 			all = append(all, candidate{pod: pod, used: used, usage: u})
 		}
 	}
@@ -41,13 +41,14 @@ func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (podUsage, boo
 		if s == PIDAvailable {
 			return cmp.Or(priority, cmp.Compare(b.used, a.used))
 		}
-		overA := a.over(s.resource())
-		overB := b.over(s.resource())
+		overA := a.overRequest(s.resource())
+		overB := b.overRequest(s.resource())
 		return cmp.Or(positiveFirst(overA, overB), priority, cmp.Compare(overB, overA))
 	})
 	return all
 }
 
+// positiveFirst orders a positive number before one that is not. Other pairs are equal.
 func positiveFirst(a, b int64) int {
 	switch {
 	case (a > 0) == (b > 0):
@@ -59,15 +60,15 @@ func positiveFirst(a, b int64) int {
 	}
 }
 
-// over returns the pod's usage above its request. Inodes have no requests.
-func (c candidate) over(name v1.ResourceName) int64 {
+// overRequest returns the pod's usage above its request. Inodes have no requests.
+func (c candidate) overRequest(name v1.ResourceName) int64 {
 	requests := resourcehelper.PodRequests(c.pod, resourcehelper.PodResourcesOptions{})
 	request := requests[name]
 	return c.used - request.Value()
 }
 
-// uses returns a pod's usage of a signal's resource, or 0 if it is unknown.
-func uses(s Signal, l layout, u *podUsage) int64 {
+// usageOf returns a pod's usage of a signal's resource, or 0 if it is unknown.
+func usageOf(s Signal, l layout, u *podUsage) int64 {
 	switch s.resource() {
 	case v1.ResourceMemory:
 		if u.Memory == nil {
@@ -90,6 +91,7 @@ func onDisk(s Signal, l layout, u *podUsage) []item {
 	return u.items(s.resource(), local, layers)
 }
 
+// value returns an optional stat as an int64, or 0 if it is absent.
 func value(n *uint64) int64 {
 	if n == nil {
 		return 0

@@ -268,7 +268,7 @@ func TestMessage(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := candidate{pod: test.subject.pod, used: uses(test.threshold.signal, oneDisk, test.subject.usage), usage: *test.subject.usage}
+			c := candidate{pod: test.subject.pod, used: usageOf(test.threshold.signal, oneDisk, test.subject.usage), usage: *test.subject.usage}
 			got, annotations := message(test.threshold, test.seen, oneDisk, c)
 			if got != test.want {
 				t.Errorf("got  %q\nwant %q", got, test.want)

@@ -33,7 +33,7 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	}
 
 	if m.cfg.Policy.nearsDiskThreshold(m.lastSeen, seen) {
-		m.refreshLayers(ctx, m.running(), 0)
+		m.refreshLayers(ctx, m.running(), 0) // start measuring, but do not wait
 	}
 	m.lastSeen = seen
 
@@ -41,7 +41,7 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	if len(victims) > 0 || ctx.Err() != nil {
 		return victims
 	}
-	if e := m.act(ctx, act, seen, l); e != nil {
+	if e := m.relievePressure(ctx, act, seen, l); e != nil {
 		return []evicted{*e}
 	}
 	return nil
@@ -59,10 +59,10 @@ func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l
 	return v.act, seen, l
 }
 
-// act handles the most urgent threshold that can be relieved and returns the evicted pod, if any.
-// Like upstream, it evicts one pod at a time, but a threshold that cannot be relieved does not
-// block the next.
-func (m *Manager) act(ctx context.Context, act []int, seen observations, l layout) *evicted {
+// relievePressure handles the most urgent threshold that can be relieved and returns the evicted pod, if
+// any. act lists the thresholds by their index in the policy. Like upstream, it evicts one pod at a time,
+// but a threshold that cannot be relieved does not block the next.
+func (m *Manager) relievePressure(ctx context.Context, act []int, seen observations, l layout) *evicted {
 	unrelieved := map[Signal]string{}
 	diskUnrelieved := false
 	reported := map[v1.ResourceName]bool{}
@@ -135,7 +135,8 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		return nil, why
 	}
 	if t.signal.isDisk() {
-		m.setEvictedForDisk(true) // first, so that the pod's replacement waits
+		// This precedes the eviction, so that the pod's replacement waits.
+		m.setEvictedForDisk(true)
 	}
 
 	statsAge := time.Since(seen[t.signal].at)
@@ -166,7 +167,7 @@ type eviction struct {
 	signal      string // the metric's eviction_signal label
 	grace       int64  // seconds
 	message     string
-	annotations map[string]string // of the event
+	annotations map[string]string // the event's annotations
 	disrupted   bool              // caused by node pressure rather than by the pod's own limits
 }
 
@@ -187,13 +188,13 @@ func whyNotEvict(t threshold, seen observations, order []candidate) string {
 	if !t.signal.isDisk() {
 		return ""
 	}
-	var all int64
+	var evictable int64
 	for _, c := range order {
-		all += c.used
+		evictable += c.used
 	}
-	if missing := t.missing(seen, true); all < missing {
+	if missing := t.missing(seen, true); evictable < missing {
 		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it",
-			t.signal.format(all))
+			t.signal.format(evictable))
 	}
 	return ""
 }
@@ -240,6 +241,7 @@ func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 	}
 }
 
+// isGone reports whether a pod's worker has finished or no longer exists.
 func (m *Manager) isGone(uid types.UID) bool {
 	return !slices.ContainsFunc(m.cfg.Workers.Snapshot(), func(info lifecycle.Info) bool {
 		return info.UID == uid && info.State < lifecycle.Finished
@@ -247,26 +249,26 @@ func (m *Manager) isGone(uid types.UID) bool {
 }
 
 // publish stores the node's conditions and reports any change.
-func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
-	low := m.crossings(seen)
+func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations) {
+	crossings := m.crossings(seen)
 	var why []string
-	for _, c := range low {
+	for _, c := range crossings {
 		why = append(why, c.text)
 	}
 
 	m.mu.Lock()
 	before := m.mu.conditions
-	m.mu.conditions = now
-	m.mu.low = low
+	m.mu.conditions = conditions
+	m.mu.crossings = crossings
 	m.mu.Unlock()
 
-	changed := !slices.Equal(before, now)
+	changed := !slices.Equal(before, conditions)
 	if changed {
-		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "detail", strings.Join(why, "; "))
+		m.cfg.Log.Warn("node pressure conditions changed", "conditions", conditions, "detail", strings.Join(why, "; "))
 	}
 
 	m.diskExhausted = m.cfg.Policy.exhaustsDisk(seen)
-	if !slices.Contains(now, v1.NodeDiskPressure) {
+	if !slices.Contains(conditions, v1.NodeDiskPressure) {
 		m.evictedForDisk = false
 	}
 

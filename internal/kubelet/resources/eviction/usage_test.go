@@ -72,7 +72,7 @@ func TestDeletedFileOfAnEarlierMeasurement(t *testing.T) {
 // A file is ranked under pressure of the filesystem that holds it.
 func TestFilesOnSeparateFilesystems(t *testing.T) {
 	u := &podUsage{files: []ephemeral.File{{Amount: ephemeral.Amount{Bytes: 1}}, {Runtime: true, Amount: ephemeral.Amount{Bytes: 20}}}}
-	got := [3]int64{uses(NodeFSAvailable, ownImages, u), uses(ImageFSAvailable, ownImages, u), uses(NodeFSAvailable, oneDisk, u)}
+	got := [3]int64{usageOf(NodeFSAvailable, ownImages, u), usageOf(ImageFSAvailable, ownImages, u), usageOf(NodeFSAvailable, oneDisk, u)}
 	if want := [3]int64{1, 20, 21}; got != want {
 		t.Errorf("usage of nodefs, imagefs and a common disk = %v, want %v", got, want)
 	}

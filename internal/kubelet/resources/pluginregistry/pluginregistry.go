@@ -36,7 +36,7 @@ import (
 // A Plugin is a plugin's response to GetInfo.
 type Plugin struct {
 	Name     string
-	Endpoint string   // of its service; defaults to the registration socket
+	Endpoint string   // the socket of the plugin's service; defaults to the registration socket
 	Versions []string // supported protocol versions
 }
 
@@ -87,15 +87,15 @@ type Registry struct {
 // socket is the state of one socket path. Registry.mu guards it.
 type socket struct {
 	path      string
-	current   identity // of the socket on disk; zero if it was removed
-	attempted identity // of the socket at the last attempt
+	current   identity // the socket that is on disk; zero if it was removed
+	attempted identity // the socket that was on disk at the last attempt
 
-	registered *registered // nil if no plugin is registered
-	busy       bool        // a goroutine is reconciling it
-	due        time.Time
-	failures   int
-	err        error
-	failing    time.Time // start of the current series of failures
+	registered   *registered // nil if no plugin is registered
+	busy         bool        // a goroutine is reconciling it
+	due          time.Time   // when to reconcile it next; zero if there is nothing to do
+	failures     int         // consecutive failed attempts
+	err          error       // the result of the last attempt
+	failingSince time.Time   // start of the current series of failures
 }
 
 // registered is a plugin with the Handler that accepted it.
@@ -175,6 +175,7 @@ func (r *Registry) list(watcher *fsnotify.Watcher) {
 	}
 }
 
+// observeLocked records which socket is on disk. A socket that has changed is due at once.
 func (r *Registry) observeLocked(s *socket, current identity) {
 	if s.current != current {
 		s.current = current
@@ -193,10 +194,10 @@ func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Dura
 		wait := s.due.Sub(now)
 		removed := s.current == identity{}
 		switch {
-		case s.busy:
+		case s.busy: // reconcile wakes Run when it has finished
 		case removed && s.registered == nil:
 			delete(r.mu.sockets, path)
-		case s.due.IsZero():
+		case s.due.IsZero(): // up to date
 		case wait > 0:
 			next = min(next, wait)
 		default:
@@ -213,35 +214,35 @@ func (r *Registry) reconcile(ctx context.Context, s *socket) {
 	r.mu.Lock()
 	current := s.current
 	attempted := s.attempted
-	old := s.registered
+	active := s.registered
 	s.attempted = current
 	r.mu.Unlock()
 	log := r.cfg.Log.With("path", s.path)
-	if old != nil && current != attempted {
-		old.handler.Deregister(old.plugin)
-		log.Info("deregistered plugin", "object", old.plugin.Name)
-		old = nil
+	if active != nil && current != attempted {
+		active.handler.Deregister(active.plugin)
+		log.Info("deregistered plugin", "object", active.plugin.Name)
+		active = nil
 	}
 
 	var err error
 	exists := current != identity{}
-	if exists && old == nil {
-		old, err = r.register(ctx, s.path)
+	if exists && active == nil {
+		active, err = r.register(ctx, s.path)
 		if err == nil {
-			log.Info("registered plugin", "object", old.plugin.Name)
+			log.Info("registered plugin", "object", active.plugin.Name)
 		}
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.busy = false
-	s.registered = old
-	r.settleLocked(ctx, s, current, err)
+	s.registered = active
+	r.recordAttemptLocked(ctx, s, current, err)
 	r.wake.Notify()
 }
 
-// settleLocked records the result of an attempt and schedules the next.
-func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity, err error) {
+// recordAttemptLocked records the result of an attempt and schedules the next.
+func (r *Registry) recordAttemptLocked(ctx context.Context, s *socket, current identity, err error) {
 	if err != nil && ctx.Err() == nil {
 		repeated := s.err != nil && s.err.Error() == err.Error()
 		if !repeated {
@@ -249,7 +250,7 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity
 		}
 	}
 	if s.err == nil {
-		s.failing = time.Now()
+		s.failingSince = time.Now()
 	}
 	s.err = err
 	switch {
@@ -277,7 +278,7 @@ func (r *Registry) Problems() []health.Problem {
 				Object:   health.Object{Kind: "plugin", Name: path},
 				Message:  s.err.Error(),
 				Hint:     "see the plugin's log",
-				Since:    s.failing,
+				Since:    s.failingSince,
 			})
 		}
 	}

@@ -31,13 +31,16 @@ func (m *Manager) EnforceReserved(ctx context.Context, r Reserved) error {
 	}
 	group := path.Join("/", r.Cgroup)
 	systemd := m.layout.Load().Systemd
-	if slice := sliceOf(group); systemd && (m.tree.has(slice) || !m.tree.has(group)) {
-		group = slice
+	if systemd {
+		// The name stands for a slice, unless only a cgroup with the literal name exists.
+		if slice := sliceOf(group); m.tree.has(slice) || !m.tree.has(group) {
+			group = slice
+		}
 	}
 	if !m.tree.has(group) {
 		return fmt.Errorf("cgroup %s does not exist: create it, or remove its entry from enforceNodeAllocatable", group)
 	}
-	// systemd would overwrite the files of a unit's cgroup.
+	// Set the limits of a unit through systemd too, which would otherwise overwrite the cgroup's files.
 	if systemd && slices.Contains([]string{sliceSuffix, ".service", ".scope"}, path.Ext(group)) {
 		if err := setProperties(ctx, path.Base(group), reservedProperties(m.V2(), r)); err != nil {
 			return fmt.Errorf("set the limits of %s: %w", path.Base(group), err)
@@ -59,6 +62,7 @@ func sliceOf(name string) string {
 	return group
 }
 
+// reservedProperties returns the systemd properties for the amounts of r that are not zero.
 func reservedProperties(unified bool, r Reserved) properties {
 	p := boundProperties(unified, r.Memory, r.PIDs)
 	maps.DeleteFunc(p, func(_ string, limit uint64) bool { return limit == orInfinity(0) })
@@ -70,13 +74,13 @@ func reservedProperties(unified bool, r Reserved) properties {
 
 // reserve writes the amounts of r that are not zero.
 func (t tree) reserve(group string, r Reserved) error {
-	memory := "memory"
+	memoryController := "memory"
 	memoryFile := "memory.limit_in_bytes"
-	pids := "pids"
+	pidsController := "pids"
 	if t.unified {
-		memory = ""
+		memoryController = ""
 		memoryFile = "memory.max"
-		pids = ""
+		pidsController = ""
 		// Without the parent's controllers the files would be missing, and the limits skipped.
 		if err := t.createLeaf(group); err != nil {
 			return err
@@ -88,10 +92,10 @@ func (t tree) reserve(group string, r Reserved) error {
 		errs = append(errs, t.setShares(group, cpuShares(r.MilliCPU)))
 	}
 	if r.Memory > 0 {
-		errs = append(errs, t.write(memory, group, memoryFile, number(r.Memory)))
+		errs = append(errs, t.write(memoryController, group, memoryFile, number(r.Memory)))
 	}
 	if r.PIDs > 0 {
-		errs = append(errs, t.write(pids, group, "pids.max", number(r.PIDs)))
+		errs = append(errs, t.write(pidsController, group, "pids.max", number(r.PIDs)))
 	}
 	return errors.Join(errs...)
 }

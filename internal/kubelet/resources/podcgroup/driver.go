@@ -39,7 +39,9 @@ func (d Driver) podOf(name string) (types.UID, bool) {
 		if !ok {
 			return "", false
 		}
-		name = strings.ReplaceAll(slice[strings.LastIndex(slice, "-")+1:], "_", "-")
+		// Undo what below did: drop the names of the ancestors and restore the dashes.
+		name = slice[strings.LastIndex(slice, "-")+1:]
+		name = strings.ReplaceAll(name, "_", "-")
 	}
 	uid, ok := strings.CutPrefix(name, podPrefix)
 	return types.UID(uid), ok && validUID(types.UID(uid)) == nil
@@ -64,7 +66,9 @@ func (d Driver) container(id string) string {
 // A layout contains the paths of the cgroups that all pods share, for one driver.
 type layout struct {
 	Driver
-	parent, pods, burstable, bestEffort string
+	parent                string // Config.Parent in the driver's form
+	pods                  string // kubepods, which contains all pods
+	burstable, bestEffort string // the cgroups of those QoS classes
 }
 
 // newLayout returns the layout below parent, a path in cgroupfs form.

@@ -18,11 +18,15 @@ import (
 
 // A freezer is the interface of one cgroup version for suspending processes.
 type freezer struct {
-	mount                 string
-	control, freeze, thaw string // a file and its two values
-	state, frozen         string // a file and what it contains once all processes are suspended
+	mount string
+
+	// control is the file to which the value freeze or thaw is written.
+	control, freeze, thaw string
+	// state is the file that contains the text frozen once all processes are suspended.
+	state, frozen string
 }
 
+// freezer returns the host's freezer, or false if that controller is not mounted.
 func (t tree) freezer() (freezer, bool) {
 	if t.unified {
 		return freezer{mount: t.dirs[""], control: "cgroup.freeze", freeze: "1", thaw: "0", state: "cgroup.events", frozen: "frozen 1"}, true

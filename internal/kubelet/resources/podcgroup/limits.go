@@ -40,14 +40,14 @@ func limitsOf(pod *v1.Pod, cfg *Config) limits {
 		pids: max(cfg.PidsLimit, 0), hugePages: map[string]int64{},
 	}
 	requests := componentresource.PodRequests(pod, componentresource.PodResourcesOptions{})
-	bound := componentresource.PodLimits(pod, componentresource.PodResourcesOptions{})
+	podLimits := componentresource.PodLimits(pod, componentresource.PodResourcesOptions{})
 	if l.class != v1.PodQOSBestEffort {
 		l.milliCPU = requests.Cpu().MilliValue()
 		if !cfg.NoCPUQuota && everyContainerLimits(pod, v1.ResourceCPU) {
-			l.quota = cpuQuota(bound.Cpu().MilliValue(), l.period)
+			l.quota = cpuQuota(podLimits.Cpu().MilliValue(), l.period)
 		}
 		if everyContainerLimits(pod, v1.ResourceMemory) {
-			l.memory = bound.Memory().Value()
+			l.memory = podLimits.Memory().Value()
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(requests)) {
@@ -59,6 +59,8 @@ func limitsOf(pod *v1.Pod, cfg *Config) limits {
 	return l
 }
 
+// everyContainerLimits reports whether a resource is limited for every container of a pod, by a pod-level
+// limit or by a limit of each container.
 func everyContainerLimits(pod *v1.Pod, name v1.ResourceName) bool {
 	has := func(list v1.ResourceList) bool {
 		quantity, ok := list[name]

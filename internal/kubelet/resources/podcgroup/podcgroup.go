@@ -86,18 +86,20 @@ type Config struct {
 
 // A Manager creates and removes pod cgroups.
 type Manager struct {
-	cfg    Config
-	tree   tree
-	took   durations
-	layout atomic.Pointer[layout] // for the zero Driver until resolved
+	cfg       Config
+	tree      tree
+	durations durations
 
-	mu         sync.Mutex          // guards the fields below and serializes the creation of shared parents
-	burstable  map[types.UID]int64 // CPU request of each Burstable pod, in millicores
-	units      units
-	present    map[types.UID]bool // pods that may have a cgroup
-	listed     time.Time          // when present was last updated from the filesystem
-	resolved   bool
-	topIsReady bool
+	// layout is that of the zero Driver until Resolve has succeeded.
+	layout atomic.Pointer[layout]
+
+	mu                sync.Mutex          // guards the fields below and serializes the creation of shared parents
+	burstable         map[types.UID]int64 // CPU request of each Burstable pod, in millicores
+	units             units
+	present           map[types.UID]bool // pods that may have a cgroup
+	listed            time.Time          // when present was last updated from the filesystem
+	resolved          bool               // the cgroup driver is known
+	sharedGroupsReady bool               // ensureSharedGroupsLocked has succeeded
 }
 
 // New detects the host's cgroup hierarchies and returns a Manager. It creates no cgroups.
@@ -120,7 +122,7 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	m := &Manager{
 		cfg:       cfg,
 		tree:      t,
-		took:      newDurations(cfg.Metrics),
+		durations: newDurations(cfg.Metrics),
 		burstable: map[types.UID]int64{},
 		present:   map[types.UID]bool{},
 		units:     units{applied: map[string]properties{}},
@@ -157,11 +159,13 @@ func (m *Manager) V2() bool { return m.tree.unified }
 // LimitsSwap reports whether cgroups can have a swap limit, which takes v2 and swap accounting.
 func (m *Manager) LimitsSwap() bool { return m.V2() && accountsSwap(os.DirFS(m.tree.dirs[""])) }
 
-// HasSwapLimits is like LimitsSwap, but reports false if no cgroup shows it yet.
+// HasSwapLimits is like LimitsSwap, but does not guess. While no cgroup has the memory controller,
+// LimitsSwap assumes swap accounting and HasSwapLimits reports false.
 func (m *Manager) HasSwapLimits() bool { return m.V2() && hasSwapLimits(os.DirFS(m.tree.dirs[""])) }
 
-// accountsSwap inspects the root's children, because the root has no limit files. If none has the
-// memory controller yet, as after a boot without systemd, it assumes the kernel's default.
+// accountsSwap reports whether the kernel accounts for swap. It inspects the root's children, because the
+// root has no limit files. If no child has the memory controller yet, as after a boot without systemd,
+// it assumes the kernel's default and returns true.
 func accountsSwap(hierarchy fs.FS) bool {
 	memory, _ := fs.Glob(hierarchy, "*/memory.max") // the pattern is valid
 	return len(memory) == 0 || hasSwapLimits(hierarchy)
@@ -181,7 +185,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ensureTopLocked(ctx); err != nil {
+	if err := m.ensureSharedGroupsLocked(ctx); err != nil {
 		return "", err
 	}
 
@@ -189,7 +193,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if m.present[pod.UID] {
 		operation = "update"
 	}
-	defer m.took.observe(operation, time.Now())
+	defer m.durations.observe(operation, time.Now())
 	m.present[pod.UID] = true
 	want := limitsOf(pod, &m.cfg)
 	want.noSwap = m.cfg.NoSwap
@@ -235,10 +239,11 @@ func (m *Manager) AllocatableMemory() int64 { return m.cfg.AllocatableMemory }
 func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ensureTopLocked(ctx); err != nil {
+	if err := m.ensureSharedGroupsLocked(ctx); err != nil {
 		return err
 	}
-	if err := m.createLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)); err != nil {
+	bounds := boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)
+	if err := m.createLocked(ctx, m.AllPods(), bounds); err != nil {
 		return err
 	}
 	if err := m.tree.bound(m.AllPods(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs); err != nil {
@@ -252,7 +257,7 @@ func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 // the runtime does not know. A pod without cgroups is not an error. If processes remain when ctx is
 // done, Destroy removes what it can and returns ErrBusy.
 func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
-	defer m.took.observe("destroy", time.Now())
+	defer m.durations.observe("destroy", time.Now())
 	logged := false
 	for {
 		err := m.remove(ctx, uid)
@@ -353,7 +358,7 @@ func (m *Manager) List() ([]types.UID, error) {
 // Sweep removes the cgroups of all pods that are not known. A cgroup that still has processes,
 // because its containers are being stopped, is left for the next sweep.
 func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
-	uids, err := m.withGroups(ctx)
+	uids, err := m.podsWithCgroups(ctx)
 	if err != nil {
 		return err
 	}
@@ -377,9 +382,9 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 // relistPeriod is how long Sweep may miss a cgroup that another process created.
 const relistPeriod = 30 * time.Second
 
-// withGroups returns the pods that may have a cgroup. It caches the listing, which would otherwise
+// podsWithCgroups returns the pods that may have a cgroup. It caches the listing, which would otherwise
 // be a seventh of an idle kubelet's work.
-func (m *Manager) withGroups(ctx context.Context) ([]types.UID, error) {
+func (m *Manager) podsWithCgroups(ctx context.Context) ([]types.UID, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.resolveLocked(ctx); err != nil {
@@ -410,7 +415,7 @@ func (m *Manager) RemoveAll(ctx context.Context) error {
 	if top == "/" {
 		top = m.AllPods()
 	}
-	m.topIsReady = false
+	m.sharedGroupsReady = false
 	clear(m.burstable)
 	clear(m.units.applied)
 	if err := m.removeLocked(ctx, top); err != nil {
@@ -419,10 +424,10 @@ func (m *Manager) RemoveAll(ctx context.Context) error {
 	return nil
 }
 
-// ensureTopLocked creates the cgroups that all pods share. It sets their weights once per process,
+// ensureSharedGroupsLocked creates the cgroups that all pods share. It sets their weights once per process,
 // so later manual changes are respected.
-func (m *Manager) ensureTopLocked(ctx context.Context) error {
-	if m.topIsReady {
+func (m *Manager) ensureSharedGroupsLocked(ctx context.Context) error {
+	if m.sharedGroupsReady {
 		return nil
 	}
 	if err := m.resolveLocked(ctx); err != nil {
@@ -452,7 +457,7 @@ func (m *Manager) ensureTopLocked(ctx context.Context) error {
 	}
 	// The Burstable cgroup's weight is set with the first Burstable pod instead: after a restart it
 	// contains running pods that Ensure has not seen yet.
-	m.topIsReady = true
+	m.sharedGroupsReady = true
 	return nil
 }
 

@@ -19,7 +19,8 @@ const pids v1.ResourceName = "pid"
 // kubeReserved, systemReserved, reservedSystemCPUs and enforceNodeAllocatable.
 type Reservation struct {
 	Resources v1.ResourceList // cpu, memory, ephemeral-storage, pid
-	// Enforced limits the cgroup of all pods, in addition to what can be scheduled.
+	// Enforced means that the reservation also limits the cgroup of all pods. Otherwise it only reduces
+	// what can be scheduled.
 	Enforced bool
 	// Cgroups lists the daemons' cgroups that are limited to their reservation.
 	Cgroups []Reserved
@@ -29,24 +30,24 @@ type Reservation struct {
 func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 	r := Reservation{Resources: v1.ResourceList{}, Enforced: slices.Contains(k.EnforceNodeAllocatable, "pods")}
 	var errs []error
-	for _, of := range []struct {
+	for _, daemons := range []struct {
 		kind, cgroup string
 		amounts      map[string]string
 	}{{"kube", k.KubeReservedCgroup, k.KubeReserved}, {"system", k.SystemReservedCgroup, k.SystemReserved}} {
-		amounts, err := parseAmounts(of.kind+"Reserved", of.amounts)
+		amounts, err := parseAmounts(daemons.kind+"Reserved", daemons.amounts)
 		errs = append(errs, err)
 		for name, amount := range amounts {
 			sum := r.Resources[name]
 			sum.Add(amount)
 			r.Resources[name] = sum
 		}
-		reserved := Reserved{Kind: of.kind + " reserved", Cgroup: of.cgroup, MilliCPU: amounts.Cpu().MilliValue()}
+		reserved := Reserved{Kind: daemons.kind + " reserved", Cgroup: daemons.cgroup, MilliCPU: amounts.Cpu().MilliValue()}
 		switch {
-		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved"):
+		case slices.Contains(k.EnforceNodeAllocatable, daemons.kind+"-reserved"):
 			reserved.Memory = amounts.Memory().Value()
 			reserved.PIDs = amounts.Name(pids, resource.DecimalSI).Value()
 			r.Cgroups = append(r.Cgroups, reserved)
-		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved-compressible"):
+		case slices.Contains(k.EnforceNodeAllocatable, daemons.kind+"-reserved-compressible"):
 			r.Cgroups = append(r.Cgroups, reserved)
 		}
 	}

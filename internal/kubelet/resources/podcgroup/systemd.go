@@ -64,6 +64,7 @@ func (u *units) ensure(ctx context.Context, group string, want properties) error
 		if !isSystemdError(err, "UnitExists") {
 			return err
 		}
+		// The slice exists already: update it, and start it in case it is stopped.
 		if err := conn.SetUnitPropertiesContext(ctx, unit, true, list...); err != nil {
 			return err
 		}
@@ -167,13 +168,15 @@ func podProperties(unified bool, l limits) properties {
 	// rejects a pod quota below that of its containers.
 	const percent = 10_000 // microseconds per second
 	perSecond := l.quota * time.Second.Microseconds() / l.period
-	p["CPUQuotaPerSecUSec"] = orInfinity((perSecond + percent - 1) / percent * percent)
+	roundedUp := (perSecond + percent - 1) / percent * percent
+	p["CPUQuotaPerSecUSec"] = orInfinity(roundedUp)
 	if l.period != defaultPeriod { // systemd before version 242 lacks the property
 		p["CPUQuotaPeriodUSec"] = uint64(l.period)
 	}
 	return p
 }
 
+// orInfinity returns a limit as a property value. 0 becomes systemd's value for unlimited.
 func orInfinity(limit int64) uint64 {
 	if limit == 0 {
 		return math.MaxUint64

@@ -66,7 +66,7 @@ func (t tree) has(group string) bool {
 	})
 }
 
-// create creates a cgroup for child cgroups, and its parents, in every hierarchy.
+// create creates a cgroup that will contain other cgroups, and its parents, in every hierarchy.
 func (t tree) create(group string) error {
 	if err := t.createLeaf(group); err != nil || !t.unified {
 		return err
@@ -74,14 +74,14 @@ func (t tree) create(group string) error {
 	return delegate(filepath.Join(t.dirs[""], group))
 }
 
-// createLeaf is create for a cgroup that contains processes, which under v2 must not delegate
-// controllers.
+// createLeaf creates a cgroup and its parents like create, but does not enable controllers for the
+// cgroup's children. Under v2, a cgroup that does so cannot contain processes.
 func (t tree) createLeaf(group string) error {
 	for _, mount := range t.mounts() {
 		if !t.unified && mount == t.dirs[""] {
 			continue // a hybrid host's v2 hierarchy has no limits and matters only for removal
 		}
-		if !t.unified && t.completeV1(mount, group) {
+		if !t.unified && t.isReadyV1(mount, group) {
 			continue
 		}
 		dir := mount
@@ -106,9 +106,9 @@ func (t tree) createLeaf(group string) error {
 	return nil
 }
 
-// completeV1 reports whether a cgroup exists in a v1 hierarchy and needs no values from its
+// isReadyV1 reports whether a cgroup exists in a v1 hierarchy and needs no values from its
 // parents.
-func (t tree) completeV1(mount, group string) bool {
+func (t tree) isReadyV1(mount, group string) bool {
 	if mount != t.dirs["cpuset"] {
 		return unix.Access(filepath.Join(mount, group), unix.F_OK) == nil
 	}
@@ -192,11 +192,11 @@ func (t tree) setShares(group string, shares int64) error {
 func (t tree) bound(group string, memory, pids int64) error {
 	var memoryErr, pidsErr error
 	if t.unified {
-		memoryErr = t.write("", group, "memory.max", orElse(memory, "max"))
-		pidsErr = t.write("", group, "pids.max", orElse(pids, "max"))
+		memoryErr = t.write("", group, "memory.max", formatLimit(memory, "max"))
+		pidsErr = t.write("", group, "pids.max", formatLimit(pids, "max"))
 	} else {
-		memoryErr = t.write("memory", group, "memory.limit_in_bytes", orElse(memory, "-1"))
-		pidsErr = t.write("pids", group, "pids.max", orElse(pids, "max"))
+		memoryErr = t.write("memory", group, "memory.limit_in_bytes", formatLimit(memory, "-1"))
+		pidsErr = t.write("pids", group, "pids.max", formatLimit(pids, "max"))
 	}
 	return errors.Join(memoryErr, pidsErr)
 }
@@ -214,11 +214,11 @@ func (t tree) setCPUV1(group string, l limits) error {
 	if err := t.setPeriodV1(group, l.period); err != nil {
 		return err
 	}
-	return t.write("cpu", group, "cpu.cfs_quota_us", orElse(l.quota, "-1"))
+	return t.write("cpu", group, "cpu.cfs_quota_us", formatLimit(l.quota, "-1"))
 }
 
-// setPeriodV1 changes the CFS period. It lifts the quota first, because the kernel rejects a ratio
-// of the two that is below a child's.
+// setPeriodV1 changes the CFS period. It removes the quota first, because the kernel rejects a
+// period that would put the ratio of quota to period below that of a child cgroup.
 func (t tree) setPeriodV1(group string, period int64) error {
 	if have, err := t.number("cpu", group, "cpu.cfs_period_us"); err == nil && have == uint64(period) {
 		return nil
@@ -237,7 +237,7 @@ func (t tree) setV2(group string, l limits) error {
 	}
 
 	// The controllers are independent, so a limit that fails does not prevent the others.
-	cpuErr := t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), l.period))
+	cpuErr := t.write("", group, "cpu.max", fmt.Sprintf("%s %d", formatLimit(l.quota, "max"), l.period))
 	boundErr := t.bound(group, l.memory, l.pids)
 	hugePagesErr := t.setHugePages("", group, ".max", l.hugePages)
 	return errors.Join(cpuErr, boundErr, hugePagesErr)
@@ -282,15 +282,15 @@ func (t tree) write(controller, group, name, value string) error {
 		}
 		return err
 	}
-	if same(string(bytes.TrimSpace(have)), value) {
+	if sameValue(string(bytes.TrimSpace(have)), value) {
 		return nil
 	}
 	return write(dir, name, value)
 }
 
-// same compares a value read from the kernel with one to be written. An unlimited memory limit is
+// sameValue compares a value read from the kernel with one to be written. An unlimited memory limit is
 // written as -1 but read as the largest multiple of the page size.
-func same(have, want string) bool {
+func sameValue(have, want string) bool {
 	if have == want {
 		return true
 	}
@@ -301,6 +301,7 @@ func same(have, want string) bool {
 	return err == nil && n > 1<<62
 }
 
+// write writes a value to the existing control file name in dir.
 func write(dir, name, value string) error {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY, 0)
 	if err != nil {
@@ -406,10 +407,10 @@ func (t tree) children(group string) ([]string, error) {
 
 func number(n int64) string { return strconv.FormatInt(n, 10) }
 
-// orElse formats a limit, or returns none if it is zero.
-func orElse(n int64, none string) string {
+// formatLimit formats a limit. For 0 it returns unlimited, the control file's word for no limit.
+func formatLimit(n int64, unlimited string) string {
 	if n == 0 {
-		return none
+		return unlimited
 	}
 	return number(n)
 }

@@ -41,14 +41,14 @@ func (m *Manager) WorkingSet() (uint64, error) {
 // workingSet returns a cgroup's memory usage minus its inactive file pages, as cAdvisor computes
 // it.
 func (t tree) workingSet(group string) (uint64, error) {
-	used := "memory.usage_in_bytes"
-	inactive := "total_inactive_file"
+	usageFile := "memory.usage_in_bytes"
+	inactiveKey := "total_inactive_file"
 	if t.unified {
-		used = "memory.current"
-		inactive = "inactive_file"
+		usageFile = "memory.current"
+		inactiveKey = "inactive_file"
 	}
 
-	all, err := t.number("memory", group, used)
+	usage, err := t.number("memory", group, usageFile)
 	if err != nil {
 		return 0, err
 	}
@@ -61,11 +61,11 @@ func (t tree) workingSet(group string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	idle, ok := statValue(content, inactive)
+	inactive, ok := statValue(content, inactiveKey)
 	if !ok {
-		return 0, fmt.Errorf("%s has no %s", file, inactive)
+		return 0, fmt.Errorf("%s has no %s", file, inactiveKey)
 	}
-	return all - min(idle, all), nil
+	return usage - min(inactive, usage), nil
 }
 
 // statValue returns one value from a file of "name value" lines.

@@ -57,7 +57,8 @@ type cpus interface {
 // Config configures a Server. All fields are required, and the functions must be safe for
 // concurrent use.
 type Config struct {
-	Socket string // its directory is created with mode 0750 if needed
+	// Socket is the path to listen on. Its directory is created with mode 0750 if needed.
+	Socket string
 	Pods   pods
 	CPUs   cpus
 	// Active returns the pods that use resources, that is, have not terminated.

@@ -98,33 +98,35 @@ func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs,
 
 // host returns the range available to pods, validated by upstream's rules.
 func (u *Users) host(ctx context.Context) (criconfig.UserIDs, error) {
-	per := u.cfg.PerPod
-	if per%Unit != 0 {
-		return criconfig.UserIDs{}, fmt.Errorf("%d IDs per pod is not a multiple of %d", per, Unit)
+	perPod := u.cfg.PerPod
+	if perPod%Unit != 0 {
+		return criconfig.UserIDs{}, fmt.Errorf("%d IDs per pod is not a multiple of %d", perPod, Unit)
 	}
-	host, err := u.cfg.Host(ctx, per)
+	host, err := u.cfg.Host(ctx, perPod)
 	switch {
 	case err != nil:
 		return criconfig.UserIDs{}, fmt.Errorf("determine the user ID range for pods: %w", err)
-	case host.First < per:
-		return criconfig.UserIDs{}, fmt.Errorf("the user ID range for pods starts at %d: it must start at %d or above, since lower IDs belong to the host", host.First, per)
-	case host.First%per != 0 || host.Count%per != 0:
-		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs starting at %d: both must be multiples of %d", host.Count, host.First, per)
-	case host.Count/per < u.cfg.Pods:
-		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs, which is not enough for %d pods with %d each", host.Count, u.cfg.Pods, per)
+	case host.First < perPod:
+		return criconfig.UserIDs{}, fmt.Errorf("the user ID range for pods starts at %d: it must start at %d or above, since lower IDs belong to the host", host.First, perPod)
+	case host.First%perPod != 0 || host.Count%perPod != 0:
+		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs starting at %d: both must be multiples of %d", host.Count, host.First, perPod)
+	case host.Count/perPod < u.cfg.Pods:
+		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs, which is not enough for %d pods with %d each", host.Count, u.cfg.Pods, perPod)
 	}
 	return host, nil
 }
 
 // allocated returns the ranges of all pods. A pod without the file uses the host's user namespace.
 func (u *Users) allocated() ([]criconfig.UserIDs, error) {
-	pods, err := os.ReadDir(filepath.Dir(criconfig.PodDir(u.cfg.Dir, "any")))
+	podsDir := filepath.Dir(criconfig.PodDir(u.cfg.Dir, "any"))
+	pods, err := os.ReadDir(podsDir)
 	if err != nil {
 		return nil, err
 	}
 	var all []criconfig.UserIDs
 	for _, pod := range pods {
-		ids, err := read(filepath.Join(criconfig.PodDir(u.cfg.Dir, types.UID(pod.Name())), fileName))
+		podDir := criconfig.PodDir(u.cfg.Dir, types.UID(pod.Name()))
+		ids, err := read(filepath.Join(podDir, fileName))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -136,11 +138,11 @@ func (u *Users) allocated() ([]criconfig.UserIDs, error) {
 	return all, nil
 }
 
-// free returns the first slot of per IDs in host that overlaps no allocated range. Ranges allocated
+// free returns the first slot of perPod IDs in host that overlaps no allocated range. Ranges allocated
 // under an earlier configuration may have another size.
-func free(host criconfig.UserIDs, per uint32, allocated []criconfig.UserIDs) (criconfig.UserIDs, bool) {
-	for slot := range host.Count / per {
-		ids := criconfig.UserIDs{First: host.First + slot*per, Count: per}
+func free(host criconfig.UserIDs, perPod uint32, allocated []criconfig.UserIDs) (criconfig.UserIDs, bool) {
+	for slot := range host.Count / perPod {
+		ids := criconfig.UserIDs{First: host.First + slot*perPod, Count: perPod}
 		if !slices.ContainsFunc(allocated, func(other criconfig.UserIDs) bool { return overlap(ids, other) }) {
 			return ids, true
 		}
