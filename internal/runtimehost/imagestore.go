@@ -26,9 +26,8 @@ type StoredImage struct {
 	Pinned  bool     `json:"pinned"`  // exempt from garbage collection
 }
 
-// LoadedReferences returns the names and digests of the images that were loaded from a file and not
-// pulled. Only those images are pinned.
-func LoadedReferences(images []StoredImage) []string {
+// PinnedReferences returns the names and digests of the images that are exempt from garbage collection.
+func PinnedReferences(images []StoredImage) []string {
 	var refs []string
 	for _, image := range images {
 		if image.Pinned {

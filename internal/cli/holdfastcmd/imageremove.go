@@ -37,7 +37,7 @@ with --force. For an image that was pulled, the command warns instead.`,
 			if err != nil {
 				return err
 			}
-			guard := workloads.ImageGuard{Loaded: runtimehost.LoadedReferences(images), Force: force}
+			guard := workloads.ImageGuard{Pinned: runtimehost.PinnedReferences(images), Force: force}
 			guard.Objects, err = listWorkloads(cmd.Context(), s.in)
 			if err != nil {
 				// Removing images may be what a node with a full disk needs to serve its API again.

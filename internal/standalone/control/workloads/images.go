@@ -15,9 +15,9 @@ import (
 // An ImageGuard prevents the removal of an image from leaving a workload unable to start.
 type ImageGuard struct {
 	Objects *Objects
-	// Loaded lists the names and digests of the images that were loaded from a file. There may be no
-	// registry from which the node can pull such an image again.
-	Loaded []string
+	// Pinned lists the names and digests of the images that are exempt from garbage collection. Those
+	// are mostly images that were loaded from a file, so the node may be unable to pull them again.
+	Pinned []string
 	// Force permits the removal of a loaded image that a pod or workload needs.
 	Force bool
 }
@@ -29,7 +29,7 @@ func (g ImageGuard) Check(ref string) (warning string, err error) {
 	if len(users) == 0 {
 		return "", nil
 	}
-	if !slices.Contains(g.Loaded, ref) {
+	if !slices.Contains(g.Pinned, ref) {
 		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", users[0], ref), nil
 	}
 

@@ -42,7 +42,7 @@ func TestImageGuard(t *testing.T) {
 			}
 			guard := ImageGuard{Objects: objects, Force: tc.force}
 			if !tc.pulled {
-				guard.Loaded = []string{ref}
+				guard.Pinned = []string{ref}
 			}
 			got, err := guard.Check(ref)
 			if err != nil {
