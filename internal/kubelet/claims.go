@@ -26,6 +26,7 @@ func newClaimManager(e *env, changed *podTopic) (*dra.Manager, error) {
 		Registered: e.nodeState.Registered(),
 		InUse: func(uid types.UID) bool {
 			users, known := e.podView.deviceUsers()
+			// Until the users are known, any pod may be using its claims.
 			return !known || users.Has(uid) || e.runtime.isRunning(uid)
 		},
 		Changed: changed.publish,
@@ -34,7 +35,8 @@ func newClaimManager(e *env, changed *podTopic) (*dra.Manager, error) {
 	})
 }
 
-// runPlugins runs the plugin registry, and the connections to the DRA drivers that it finds.
+// runPlugins runs the plugin registry, and the connections to the drivers for dynamic resource
+// allocation (DRA) that the registry finds.
 func (k *Kubelet) runPlugins(ctx context.Context) error {
 	return k.resources.claims.Run(ctx, k.volumes.plugins.Run)
 }
@@ -51,6 +53,7 @@ func (d allDevices) Container(ctx context.Context, pod *v1.Pod, c *v1.Container)
 	if err != nil {
 		return criconfig.DeviceAllocation{}, err
 	}
+	// The device plugins must not allocate the extended resources that a claim provides.
 	pod = podclaims.WithoutExtended(pod)
 	allocation, err := d.plugins.Container(ctx, pod, criconfig.Container(pod, c.Name))
 	allocation.CDIDevices = append(allocation.CDIDevices, claimed...)

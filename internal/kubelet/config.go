@@ -40,7 +40,7 @@ type Config struct {
 
 	NodeName string
 	// Addresses are the node's IP addresses, primary first. If empty, they are discovered according
-	// to Node.
+	// to Node.IPs and Node.Hostname.
 	Addresses []netip.Addr
 	// ExternalAddresses, if not nil, returns the ExternalIPs that the Node lists before Addresses.
 	ExternalAddresses func() ([]netip.Addr, error)
@@ -88,14 +88,20 @@ type Config struct {
 
 	// The container runtime.
 
-	RuntimeEndpoint string        // CRI v1 endpoint, as unix:///path
-	ImageEndpoint   string        // of the image service; default: RuntimeEndpoint
-	RuntimeTimeout  time.Duration // for one call; default: 2m
-	PLEGThreshold   time.Duration // age of the last relist at which the node becomes NotReady; default: 3m
+	// RuntimeEndpoint is the CRI v1 endpoint, as unix:///path.
+	RuntimeEndpoint string
+	// ImageEndpoint is the endpoint of the image service. Default: RuntimeEndpoint.
+	ImageEndpoint string
+	// RuntimeTimeout bounds one call of the runtime. Default: 2m.
+	RuntimeTimeout time.Duration
+	// PLEGThreshold is how long the pod lifecycle event generator (PLEG) may fail to list the runtime's
+	// pods before the node becomes NotReady. Default: 3m.
+	PLEGThreshold time.Duration
 	// RuntimeInterceptors wrap each call of the runtime.
 	RuntimeInterceptors []grpc.UnaryClientInterceptor
-	// Snapshotter is for a runtime that does not measure writable layers periodically. It returns the
-	// client with which the kubelet measures them. Default: the runtime's stats are used.
+	// Snapshotter returns the client with which the kubelet measures the containers' writable layers.
+	// Set it for a runtime that does not measure them periodically.
+	// Default: the runtime's stats are used.
 	Snapshotter func(grpc.ClientConnInterface) layerstats.Snapshotter
 
 	// The API server and the pod sources.
@@ -111,7 +117,7 @@ type Config struct {
 	// ChangeDetection selects how changes to ConfigMaps and Secrets are detected. Default: Watch.
 	ChangeDetection v1beta1.ResourceChangeDetectionStrategy
 	// Joined means that the API server is a cluster's, which many nodes share. The kubelet then
-	// backs off for longer, and polls claims, which the node authorizer does not let it watch.
+	// backs off for longer. It also polls claims, because the node authorizer does not let it watch them.
 	Joined bool
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
@@ -151,8 +157,8 @@ type Config struct {
 	// ResolvConf is the file of resolver settings that pods inherit. Nil means the host's; an empty
 	// string means none, as resolvConf: "" does.
 	ResolvConf *string
-	// Forwarder, if set, replaces the name servers of ResolvConf in pods. It is a DNS server that
-	// follows changes to that file, which a running pod's copy does not.
+	// Forwarder, if set, is a DNS server that replaces the name servers of ResolvConf in pods. The
+	// forwarder follows changes to that file, whereas a running pod's copy of the file never changes.
 	Forwarder netip.Addr
 
 	// Resources.
@@ -171,8 +177,9 @@ type Config struct {
 	// Eviction contains the thresholds of node pressure. The zero value has none; upstream's default is
 	// eviction.DefaultPolicy.
 	Eviction eviction.Policy
-	// SingleProcessOOMKill is upstream's field of that name. If nil, an OOM kill takes the whole
-	// container where cgroup v2 supports that. False requires cgroup v2.
+	// SingleProcessOOMKill, if true, lets the kernel kill one process of a container that is out of
+	// memory. False kills the whole container, and requires cgroup v2. If nil, the whole container is
+	// killed where cgroup v2 supports that.
 	SingleProcessOOMKill *bool
 	// PodPidsLimit limits the processes and threads of one pod. Zero or less means unlimited.
 	PodPidsLimit int64
@@ -252,7 +259,8 @@ type NodeSettings struct {
 	Registration nodestatus.Registration
 	Hostname     string       // --hostname-override; default: the node's name
 	IPs          []netip.Addr // --node-ip, as parsed by nodestatus.ParseIPs
-	PodCIDR      string       // for the runtime, while the Node has none; optional
+	// PodCIDR, if not empty, is passed to the runtime while the Node has no pod CIDR.
+	PodCIDR string
 
 	// KubeletVersion returns the version that the Node reports. It is never called concurrently.
 	// Default: the version of Kubernetes that Holdfast is built from.

@@ -88,13 +88,13 @@ func imagePulls(k *v1beta1.KubeletConfiguration) podsync.Pulls {
 		Verify: pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist},
 	}
 	if p.QPS == 0 {
-		p.QPS = -1
+		p.QPS = -1 // registryPullQPS 0 means no limit, but a QPS of 0 would select the default
 	}
 	switch {
 	case k.MaxParallelImagePulls != nil:
 		p.MaxParallel = int(*k.MaxParallelImagePulls)
 	case !*k.SerializeImagePulls:
-		p.MaxParallel = -1
+		p.MaxParallel = -1 // no limit
 	}
 	return p
 }

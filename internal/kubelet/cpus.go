@@ -25,12 +25,12 @@ func newCPUManager(e *env, cgroups *podcgroup.Manager, changed func(types.UID)) 
 	})
 }
 
-// containerCPUs returns the running containers with their CPUs. They are known once the runtime has
-// been listed and each has been inspected.
+// containerCPUs returns the running containers with their CPUs. known reports whether the list is
+// complete: the runtime was listed recently, and each running container has been inspected.
 func (g *runtimeGroup) containerCPUs() (running []cpumanager.Container, known bool) {
-	known = g.listed()
+	known = g.listedRecently()
 	for _, pod := range g.pleg.Pods() {
-		status, _ := g.cache.Get(pod.UID) // after a failed inspection, the last known status
+		status, _ := g.cache.Get(pod.UID) // a failed inspection still returns the last known status
 		for _, listed := range pod.Containers {
 			if listed.State != observed.Running {
 				continue

@@ -44,8 +44,8 @@ func (t *podTopic) publish(uid types.UID) {
 	}
 }
 
-// A podView gives read access to the pods to the components that the pod workers themselves depend
-// on: the checkpointer, the device manager, the prober and the status manager.
+// A podView lets a component read the pods although it is constructed before them. The pod workers
+// depend on such components: the checkpointer, the device manager, the prober and the status manager.
 type podView struct{ pods *podGroup }
 
 func (v *podView) attach(pods *podGroup) { v.pods = pods }

@@ -9,16 +9,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
 )
 
-// env contains what all groups share: the configuration, the connections to the outside, and the
+// env contains what all groups of components (see [New]) share: the configuration, the connections to the outside, and the
 // current view of the node.
 type env struct {
 	Config
 
-	noAPI bool // Client was nil, and now fails every request
+	// noAPI means that Config.Client was nil. Client has then been replaced by one that fails every
+	// request; see noapi.go.
+	noAPI bool
 
 	events       *eventRecorder
 	runtime      *runtimeGroup
-	checkpointer *checkpoint.Checkpointer // nil if Config.Checkpoint is
+	checkpointer *checkpoint.Checkpointer // nil without Config.Checkpoint
 
 	nodeState *nodestatus.State // written by the node status reporter
 	nodeInfo  *nodeinfo.Info    // reads nodeState, or the checkpoint while the API is unreachable
@@ -59,7 +61,7 @@ func newEnv(cfg Config) (_ *env, err error) {
 			Node:          e.nodeState.Node,
 			LastContact:   e.nodeState.LastContact,
 			IsRunning:     runtime.isRunning,
-			RuntimeListed: runtime.listed,
+			RuntimeListed: runtime.listedRecently,
 			Log:           cfg.logger("checkpoint"),
 		})
 		info.Restored = e.checkpointer.Node

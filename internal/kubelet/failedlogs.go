@@ -23,8 +23,9 @@ type logRetainingSyncer struct {
 	store    *failedlogs.Store
 	log      *slog.Logger
 
-	// stopping maps the UID of each pod whose stop has begun to its failedlogs.Termination. Without it, a
-	// repeated attempt would mistake the exits that the first attempt caused for failures.
+	// stopping records each terminating pod as it was before the first attempt to stop it, as a
+	// failedlogs.Termination by UID. A later attempt would otherwise mistake the container exits that
+	// the first attempt caused for failures.
 	stopping sync.Map
 }
 
@@ -49,13 +50,14 @@ func (s *logRetainingSyncer) SyncTerminating(ctx context.Context, pod *v1.Pod, s
 		return s.Syncer.SyncTerminating(ctx, pod, status, grace)
 	}
 	reported, _ := s.statuses.Get(pod.UID)
-	first, _ := s.stopping.LoadOrStore(pod.UID, failedlogs.Termination{Pod: pod, Observed: status, Reported: reported, Time: time.Now()})
+	thisAttempt := failedlogs.Termination{Pod: pod, Observed: status, Reported: reported, Time: time.Now()}
+	firstAttempt, _ := s.stopping.LoadOrStore(pod.UID, thisAttempt)
 	if err := s.Syncer.SyncTerminating(ctx, pod, status, grace); err != nil {
 		return err
 	}
 	s.stopping.Delete(pod.UID)
 
-	termination, _ := first.(failedlogs.Termination)
+	termination, _ := firstAttempt.(failedlogs.Termination)
 	final, _ := s.statuses.Get(pod.UID)
 	termination.Reason = final.Reason
 	for _, run := range failedlogs.Select(termination) {

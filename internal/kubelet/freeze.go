@@ -35,7 +35,8 @@ func (v *podView) notTerminated() (pods []*v1.Pod) {
 	return pods
 }
 
-// A thawingSyncer leaves frozen pods alone, and thaws them for their termination.
+// A thawingSyncer handles frozen pods, whose processes the freezer has suspended. The sync of a frozen
+// pod waits until the pod is thawed. Its termination thaws it at once.
 type thawingSyncer struct {
 	podworker.Syncer
 	freezer *freezer.Freezer

@@ -28,7 +28,7 @@ type Kubelet struct {
 	node      *nodeGroup
 	servers   *serverGroup
 
-	paths pathChecker
+	paths pathChecker // used by NextStartProblems
 }
 
 // New constructs a Kubelet. No component starts before Run is called.
@@ -119,7 +119,8 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("CPUs", k.resources.cpus.Run)
 	components.Add("devices", k.resources.devices.Run)
 
-	// A worker waits for a fresh status before each sync, so the PLEG must outlive the workers.
+	// A worker waits for a fresh status before each sync. The pod lifecycle event generator (PLEG)
+	// provides that status, so it must outlive the workers.
 	components.Add("PLEG", k.env.runtime.pleg.Run)
 	components.Add("pod workers", k.pods.workers.Run)
 
@@ -140,7 +141,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("log rotation", k.reclaim.logs.Run)
 
 	// The inputs stop first, so that no new work arrives. A source blocks until the sync loop
-	// accepts its delivery, so the loop must outlive the sources.
+	// accepts its pods, so the loop must outlive the sources.
 	components.Add("image gate", k.sources.imageGate.Run)
 	components.Add("file source", k.sources.file.Run)
 	components.Add("URL source", k.sources.url.Run)
@@ -157,7 +158,7 @@ func (k *Kubelet) Close() error { return k.env.runtime.close() }
 // Ready returns a channel that is closed when the node is first reported ready.
 func (k *Kubelet) Ready() <-chan struct{} { return k.env.nodeState.Ready() }
 
-// Synced returns a channel that is closed when the sync loop has handled the first delivery of
+// Synced returns a channel that is closed when the sync loop has handled the first list of pods from
 // every source: running pods have been adopted and missing ones are being started.
 func (k *Kubelet) Synced() <-chan struct{} { return k.pods.loop.Synced() }
 

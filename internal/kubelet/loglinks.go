@@ -24,7 +24,8 @@ func (k *Kubelet) LinkExistingLogs(ctx context.Context) error {
 			continue
 		}
 		spec := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name}}
-		for _, c := range slices.Backward(status.Containers) { // the newest wins if truncated names collide
+		// The newest container is linked last, so that it wins if the truncated names of links collide.
+		for _, c := range slices.Backward(status.Containers) {
 			errs = append(errs, dirs.LinkLog(spec, c.Name, c.ID, c.LogPath))
 		}
 	}

@@ -35,7 +35,8 @@ func (k *Kubelet) ImageGate() *imagegate.Gate { return k.sources.imageGate }
 // PrefetchImage makes a container's image available to a pod that does not exist yet, as its pull policy says.
 func (k *Kubelet) PrefetchImage(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
 	candidate := *pod
-	candidate.UID = types.UID(rand.Text()) // the state of a pull is by pod
+	// The syncer tracks pulls by pod UID, so the pod needs a UID of its own.
+	candidate.UID = types.UID(rand.Text())
 	return k.pods.syncer.Prefetch(ctx, &candidate, c)
 }
 
@@ -64,17 +65,18 @@ func NewCheck(node string, unsafeSysctls ...string) func(d manifest.Document) []
 // Admission is too late for that: the pod's previous version has stopped by then.
 func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Document) []manifest.Problem {
 	problems := append(static.Check(d), manifest.CheckRunnable(d)...)
-	pod, prefix := d.Pod()
+	pod, fieldPrefix := d.Pod()
 	if pod == nil || len(problems) > 0 {
 		return problems
 	}
 
 	pod = pod.DeepCopy()
 	pod.UID = cmp.Or(pod.UID, "placeholder")
-	if prefix == "" { // a static pod
-		if invalid := startorder.Check(pod, d.Key.Namespace); invalid != "" {
+	isStatic := fieldPrefix == "" // only the template of a workload has a prefix
+	if isStatic {
+		if message := startorder.Check(pod, d.Key.Namespace); message != "" {
 			field := "metadata.annotations[" + startorder.Annotation + "]"
-			return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, invalid, "")}
+			return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, message, "")}
 		}
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, staticpod.SourceAnnotation, staticpod.SourceFile)
 	}
@@ -87,9 +89,11 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 	message := rejection.Message
 	hint := ""
 	if rejection.Reason == reason.UnsupportedField {
+		// The message begins with the field, which a name may follow: "spec.volumes[0] (cache): ...".
 		field, message, _ = strings.Cut(rejection.Message, ": ")
-		field, _, _ = strings.Cut(field, " ") // spec.volumes[0] (cache)
+		field, _, _ = strings.Cut(field, " ")
 		hint = "remove the field"
 	}
-	return []manifest.Problem{d.Problem(manifest.ReasonRejected, strings.TrimSuffix(prefix+field, "."), message, hint)}
+	field = strings.TrimSuffix(fieldPrefix+field, ".")
+	return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, message, hint)}
 }

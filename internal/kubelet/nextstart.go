@@ -37,7 +37,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 	return nextstart.Problems(nextstart.Node{
 		Admission: podadmit.Node{Node: k.env.nodeInfo.Node(), AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls},
 		Object: memoize(func(ref podvolumes.Ref) (apiruntime.Object, error) {
-			if ref.Kind == podvolumes.RefServiceAccount { // these are not watched
+			if ref.Kind == podvolumes.RefServiceAccount { // the store does not watch ServiceAccounts
 				return k.objects.store.GetServiceAccount(ctx, ref.Namespace, ref.Name)
 			}
 			return k.objects.store.Current(ctx, ref)
@@ -57,7 +57,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			return k.paths.isMissing(ctx, filepath.Join(k.env.Dir, "seccomp", name))
 		},
 		Status: func(uid types.UID) *observed.Status {
-			status, _ := k.env.runtime.cache.Get(uid) // after a failed inspection, the last known status
+			status, _ := k.env.runtime.cache.Get(uid) // a failed inspection still returns the last known status
 			return status
 		},
 		FingerprintKey: k.env.FingerprintKey,
@@ -82,9 +82,10 @@ const statTimeout = 500 * time.Millisecond
 // goroutine remains until the call returns; there is at most one for each path. The zero value is
 // ready for use.
 type pathChecker struct {
-	inFlight sync.Map // of *pathCheck, by path
+	inFlight sync.Map // maps a path to its *pathCheck
 }
 
+// A pathCheck is one call of os.Stat, whose result concurrent callers share.
 type pathCheck struct {
 	deadline time.Time
 	done     chan struct{}
@@ -93,9 +94,10 @@ type pathCheck struct {
 
 // isMissing reports whether a path is known not to exist.
 func (c *pathChecker) isMissing(ctx context.Context, path string) bool {
-	stored, joined := c.inFlight.LoadOrStore(path, &pathCheck{deadline: time.Now().Add(statTimeout), done: make(chan struct{})})
+	fresh := &pathCheck{deadline: time.Now().Add(statTimeout), done: make(chan struct{})}
+	stored, alreadyRunning := c.inFlight.LoadOrStore(path, fresh)
 	check, _ := stored.(*pathCheck)
-	if !joined {
+	if !alreadyRunning {
 		go func() {
 			_, err := os.Stat(path)
 			check.missing = errors.Is(err, fs.ErrNotExist)

@@ -44,7 +44,7 @@ func (e *env) services(objects *objectGroup) func(ctx context.Context, namespace
 	}
 }
 
-// runEvents sends events to the API, or without one to the log, until ctx is done.
+// runEvents sends events to the API until ctx is done. A kubelet without an API logs them instead.
 func (e *env) runEvents(ctx context.Context) error {
 	if !e.noAPI {
 		return e.events.run(ctx)
@@ -52,11 +52,11 @@ func (e *env) runEvents(ctx context.Context) error {
 	log := e.logger("events")
 	logging := e.events.broadcaster.StartEventWatcher(func(event *v1.Event) {
 		level := slog.LevelDebug
-		about := event.InvolvedObject
+		object := event.InvolvedObject
 		if event.Type == v1.EventTypeWarning {
 			level = slog.LevelWarn
 		}
-		log.Log(ctx, level, "event", "object", about.Kind+" "+path.Join(about.Namespace, about.Name), "reason", event.Reason, "output", event.Message)
+		log.Log(ctx, level, "event", "object", object.Kind+" "+path.Join(object.Namespace, object.Name), "reason", event.Reason, "output", event.Message)
 	})
 	<-ctx.Done()
 	logging.Stop()

@@ -30,7 +30,7 @@ func (g *podGroup) active() []*v1.Pod {
 }
 
 // deviceUsers returns the pods that may be using devices: the active ones, and those that a
-// worker is still terminating. They are known once the sync loop has synced.
+// worker is still terminating. known is false until the sync loop has synced.
 func (g *podGroup) deviceUsers() (pods sets.Set[types.UID], known bool) {
 	select {
 	case <-g.loop.Synced():
@@ -49,8 +49,8 @@ func (g *podGroup) deviceUsers() (pods sets.Set[types.UID], known bool) {
 	return pods, true
 }
 
-// desiredImages returns the images of the desired pods. They are known once every source has been
-// seen.
+// desiredImages returns the images of the desired pods. known is false until every source has
+// delivered its pods.
 func (g *podGroup) desiredImages() (names []string, known bool) {
 	if !g.workers.Synced() {
 		return nil, false
@@ -61,8 +61,9 @@ func (g *podGroup) desiredImages() (names []string, known bool) {
 	return names, true
 }
 
-// removable returns the finished pods whose containers may be removed. A static pod that completed
-// retains them, because it would otherwise run again after a kubelet restart.
+// removable returns the finished pods whose containers may be removed. A static pod retains its
+// containers unless it was evicted. Without them, a pod that completed would run again after a kubelet
+// restart.
 func (g *podGroup) removable() []*v1.Pod {
 	var pods []*v1.Pod
 	for _, info := range g.workers.Snapshot() {

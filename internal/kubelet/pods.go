@@ -46,7 +46,8 @@ type podGroup struct {
 	probeMetrics *prometheus.Registry // served separately, at /metrics/probes
 
 	admission *podadmit.Chain
-	changed   *topic // the set of pods changed
+	// changed is published when the set of pods changes.
+	changed *topic
 }
 
 func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes *volumeGroup) (*podGroup, error) {
@@ -109,17 +110,17 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 
 	// Each wrapper adds one step to a pod's termination. The last wrapper is called first.
-	var steps podworker.Syncer = unpreparingSyncer{syncer, resources.claims}
-	steps = drainingSyncer{steps, e.WaitDrained}
-	steps = thawingSyncer{steps, podFreezer}
-	steps = retainFailedLogs(e, steps, statuses, dirs)
+	var wrapped podworker.Syncer = unpreparingSyncer{syncer, resources.claims}
+	wrapped = drainingSyncer{wrapped, e.WaitDrained}
+	wrapped = thawingSyncer{wrapped, podFreezer}
+	wrapped = retainFailedLogs(e, wrapped, statuses, dirs)
 	workers := podworker.New(podworker.Config{
-		Syncer:     steps,
+		Syncer:     wrapped,
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
 		Busy: func(uid types.UID) {
-			status, _ := e.runtime.cache.Get(uid) // after a failed inspection, the last known status
+			status, _ := e.runtime.cache.Get(uid) // a failed inspection still returns the last known status
 			statuses.Refresh(uid, status)
 		},
 		RetryAt:  func(pod *v1.Pod) (time.Time, bool) { return syncer.RetryAt(pod.UID) },

@@ -20,7 +20,8 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.resources.cpus.Problems(k.env.NodeName),
 		k.resources.devices.Problems(k.env.NodeName),
 		k.resources.claims.Problems(),
-		k.volumes.manager.Problems(), // before the workers, which repeat its errors
+		// The workers repeat the volume manager's errors, and Join retains the first of equal problems.
+		k.volumes.manager.Problems(),
 		k.pods.workers.Problems(),
 		k.volumes.plugins.Problems(),
 		k.volumes.csiNode.Problems(),
@@ -46,7 +47,7 @@ func (k *Kubelet) nodeProblems() []health.Problem {
 	}
 	add(health.NodeUpdateRejected, health.Error, state.WriteErr(), "repair or delete the webhook or policy that the message names, or free space for the API")
 	add(health.GracefulShutdownUnavailable, health.Error, k.node.shutdown.Problem(), "")
-	// A disk that is too full for pods is an error of the eviction manager.
+	// This is only a warning. Once the disk is too full for pods, the eviction manager reports an error.
 	add(health.ImageCleanupFailed, health.Warning, k.reclaim.images.Err(), "")
 	problems = append(problems, k.reclaim.evictions.Problems()...)
 	for i := range problems {

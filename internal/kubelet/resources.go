@@ -23,8 +23,11 @@ type resourceGroup struct {
 	devices     *devices.Manager
 	claims      *dra.Manager
 
-	cpusChanged    *podTopic
-	devicesChanged *podTopic // the health of a pod's device, or the presence of its DRA driver
+	// cpusChanged is published when a pod's CPUs change.
+	cpusChanged *podTopic
+	// devicesChanged is published when the health of a pod's device changes, or when the device's DRA
+	// driver appears or disappears.
+	devicesChanged *podTopic
 }
 
 func newResourceGroup(e *env) (*resourceGroup, error) {
@@ -32,7 +35,8 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	var cpus *cpumanager.Manager // it reads the cgroups, which depend on its assignments
+	// The CPU manager and the cgroup manager need each other. cpus is set below, before any component runs.
+	var cpus *cpumanager.Manager
 	cgroups, err := podcgroup.New(podcgroup.Config{
 		Parent: e.CgroupParent,
 		Driver: func(ctx context.Context) (podcgroup.Driver, error) {
@@ -53,7 +57,8 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		return nil, err
 	}
 
-	if single := e.SingleProcessOOMKill; single != nil && !*single && !cgroups.V2() {
+	requiresGroupKill := e.SingleProcessOOMKill != nil && !*e.SingleProcessOOMKill
+	if requiresGroupKill && !cgroups.V2() {
 		return nil, errors.New("kubelet.singleProcessOOMKill: false needs cgroup v2, which this host does not use: remove the field")
 	}
 	enforcer := &allocatable.Enforcer{

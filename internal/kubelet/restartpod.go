@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 )
 
-// RestartPod stops the containers of one of Pods gracefully, and returns once it has begun to start
-// them in a new sandbox. The pod's volumes are left unchanged.
+// RestartPod stops a pod's containers gracefully, and returns once it has begun to start them in a new
+// sandbox. pod must come from [Kubelet.Pods]. Its volumes are left unchanged.
 func (k *Kubelet) RestartPod(ctx context.Context, pod *v1.Pod) error {
 	if err := checkRestartable(pod); err != nil {
 		return err

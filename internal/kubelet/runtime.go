@@ -24,11 +24,14 @@ type runtimeGroup struct {
 
 	client *cri.Runtime
 	cache  *observed.Cache
-	pleg   *pleg.Generator
+	// pleg is the pod lifecycle event generator, which lists the runtime's pods and fills cache.
+	pleg *pleg.Generator
 }
 
 func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
-	conn, err := cri.Dial(cfg.RuntimeEndpoint, cri.NewOperations(cfg.Metrics).Option(), grpc.WithChainUnaryInterceptor(cfg.RuntimeInterceptors...))
+	withMetrics := cri.NewOperations(cfg.Metrics).Option()
+	withInterceptors := grpc.WithChainUnaryInterceptor(cfg.RuntimeInterceptors...)
+	conn, err := cri.Dial(cfg.RuntimeEndpoint, withMetrics, withInterceptors)
 	if err != nil {
 		return nil, fmt.Errorf("container runtime %s: %w", cfg.RuntimeEndpoint, err)
 	}
@@ -60,8 +63,8 @@ func (g *runtimeGroup) close() error {
 	return err
 }
 
-// listed reports whether the runtime was relisted recently, so that the cache can be trusted.
-func (g *runtimeGroup) listed() bool { return g.pleg.Healthy() == nil }
+// listedRecently reports whether the runtime was relisted recently, so that the cache can be trusted.
+func (g *runtimeGroup) listedRecently() bool { return g.pleg.Healthy() == nil }
 
 // isRunning reports whether any part of a pod is running.
 func (g *runtimeGroup) isRunning(uid types.UID) bool {

@@ -102,7 +102,8 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 	return &volumeGroup{manager: manager, csi: csiHost, csiNode: csiNode, plugins: plugins}
 }
 
-// csiDriversUser takes the place of a pod UID when the object store watches CSIDrivers.
+// csiDriversUser takes the place of a pod UID. The object store watches objects on behalf of pods, and
+// the registered drivers' CSIDriver objects belong to no pod.
 const csiDriversUser = types.UID("CSI drivers")
 
 // publishCSIDrivers watches the CSIDriver objects of the registered drivers and lists the drivers
