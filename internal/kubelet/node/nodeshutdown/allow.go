@@ -23,11 +23,11 @@ const (
 // shorter, Allow writes a drop-in file and makes logind reload. Several nodes on one host do not
 // undo each other's settings, because the file with the longest delay sorts last.
 func (l *Logind) Allow(ctx context.Context, wait time.Duration) error {
-	current, err := l.wait(ctx)
+	current, err := l.maxDelay(ctx)
 	if err != nil || current >= wait {
 		return err
 	}
-	if err := l.write(wait); err != nil {
+	if err := l.writeDropIn(wait); err != nil {
 		return fmt.Errorf("%w (%v of %v): %w", errTooShort, current, wait, err)
 	}
 	if err := l.reload(ctx); err != nil {
@@ -36,7 +36,7 @@ func (l *Logind) Allow(ctx context.Context, wait time.Duration) error {
 	ticker := time.NewTicker(reloadPollInterval)
 	defer ticker.Stop()
 	for range reloadPolls {
-		current, err = l.wait(ctx)
+		current, err = l.maxDelay(ctx)
 		if err != nil || current >= wait {
 			return err
 		}
@@ -49,8 +49,8 @@ func (l *Logind) Allow(ctx context.Context, wait time.Duration) error {
 	return fmt.Errorf("%w (%v of %v): another file in %s sets a shorter delay; set InhibitDelayMaxSec there", errTooShort, current, wait, l.cfg.Dir)
 }
 
-// write replaces this node's drop-in file.
-func (l *Logind) write(wait time.Duration) error {
+// writeDropIn replaces this node's drop-in file.
+func (l *Logind) writeDropIn(wait time.Duration) error {
 	if err := os.MkdirAll(l.cfg.Dir, 0o755); err != nil {
 		return err
 	}
@@ -60,17 +60,17 @@ func (l *Logind) write(wait time.Duration) error {
 	if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {
 		return err
 	}
-	return remove(l.cfg, path)
+	return removeDropIns(l.cfg, path)
 }
 
 // RemoveLogindOverride removes the drop-in file that Allow wrote, if any. The change takes effect
 // when logind next reloads.
 func RemoveLogindOverride(cfg LogindConfig) error {
-	return remove(cfg.withDefaults(), "")
+	return removeDropIns(cfg.withDefaults(), "")
 }
 
-// remove deletes this node's drop-in files other than except.
-func remove(cfg LogindConfig, except string) error {
+// removeDropIns deletes this node's drop-in files other than except.
+func removeDropIns(cfg LogindConfig, except string) error {
 	paths, err := filepath.Glob(filepath.Join(cfg.Dir, "99-zz-holdfast-??????-"+cfg.Name+".conf"))
 	if err != nil {
 		return err

@@ -14,13 +14,13 @@ import (
 )
 
 // D-Bus names of systemd-logind.
-
 const (
-	service = "org.freedesktop.login1"
-	object  = dbus.ObjectPath("/org/freedesktop/login1")
-	manager = service + ".Manager"
+	logindService   = "org.freedesktop.login1"
+	logindPath      = dbus.ObjectPath("/org/freedesktop/login1")
+	logindInterface = logindService + ".Manager"
 
-	prepare = "PrepareForShutdown" // signal; its argument is true for a shutdown and false for a cancellation
+	// shutdownSignal has one argument, which is true for a shutdown and false for a cancellation.
+	shutdownSignal = "PrepareForShutdown"
 )
 
 // LogindConfig configures the connection to logind and the drop-in file.
@@ -48,8 +48,8 @@ type Logind struct {
 	conn *dbus.Conn
 
 	cancel context.CancelFunc // cancels conn's context
-	closed chan struct{}
-	wg     sync.WaitGroup // goroutines started by Watch
+	closed chan struct{}      // closed by Close
+	wg     sync.WaitGroup     // goroutines started by Watch
 }
 
 // OpenLogind connects to the system bus, at DBUS_SYSTEM_BUS_ADDRESS or else the default address.
@@ -59,7 +59,8 @@ func OpenLogind(ctx context.Context, cfg LogindConfig) (*Logind, error) {
 	timeout := time.AfterFunc(cfg.Timeout, cancel)
 	// The sequential handler preserves the order of signals.
 	conn, err := dbus.ConnectSystemBus(dbus.WithContext(ctx), dbus.WithSignalHandler(dbus.NewSequentialSignalHandler()))
-	if !timeout.Stop() { // the library's error would only mention its socket
+	if !timeout.Stop() {
+		// The timeout has expired. The library's error would only mention its socket.
 		err = fmt.Errorf("no response for %v: %w", cfg.Timeout, context.DeadlineExceeded)
 	}
 	if err != nil {
@@ -79,13 +80,13 @@ func (l *Logind) Close() error {
 }
 
 // call invokes a method and stores its results in reply.
-func (l *Logind) call(ctx context.Context, at dbus.BusObject, method string, reply []any, args ...any) error {
+func (l *Logind) call(ctx context.Context, target dbus.BusObject, method string, reply []any, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timeout)
 	defer cancel()
-	return at.CallWithContext(ctx, method, 0, args...).Store(reply...)
+	return target.CallWithContext(ctx, method, 0, args...).Store(reply...)
 }
 
-func (l *Logind) object() dbus.BusObject { return l.conn.Object(service, object) }
+func (l *Logind) object() dbus.BusObject { return l.conn.Object(logindService, logindPath) }
 
 // Watch sends whether the host is shutting down: first the current state, then every change. It
 // closes the channel when the connection is lost.
@@ -93,7 +94,7 @@ func (l *Logind) Watch(ctx context.Context) (<-chan bool, error) {
 	// Subscribe before reading the property, so that no change is missed.
 	signals := make(chan *dbus.Signal, 16)
 	l.conn.Signal(signals)
-	err := l.conn.AddMatchSignalContext(ctx, dbus.WithMatchObjectPath(object), dbus.WithMatchInterface(manager), dbus.WithMatchMember(prepare))
+	err := l.conn.AddMatchSignalContext(ctx, dbus.WithMatchObjectPath(logindPath), dbus.WithMatchInterface(logindInterface), dbus.WithMatchMember(shutdownSignal))
 	if err != nil {
 		return nil, fmt.Errorf("watch logind: %w", err)
 	}
@@ -112,7 +113,7 @@ func (l *Logind) Watch(ctx context.Context) (<-chan bool, error) {
 			case changes <- down:
 			}
 			var ok bool
-			down, ok = next(signals)
+			down, ok = nextShutdownState(signals)
 			if !ok {
 				return
 			}
@@ -121,11 +122,12 @@ func (l *Logind) Watch(ctx context.Context) (<-chan bool, error) {
 	return changes, nil
 }
 
-// next returns the argument of the next PrepareForShutdown signal; ok is false once the connection,
-// and with it the channel, is closed.
-func next(signals <-chan *dbus.Signal) (down, ok bool) {
+// nextShutdownState returns the argument of the next PrepareForShutdown signal. ok is false once the
+// connection, and with it the channel, is closed.
+func nextShutdownState(signals <-chan *dbus.Signal) (down, ok bool) {
 	for s := range signals {
-		if s.Path != object || s.Name != manager+"."+prepare || len(s.Body) != 1 {
+		isShutdownSignal := s.Path == logindPath && s.Name == logindInterface+"."+shutdownSignal
+		if !isShutdownSignal || len(s.Body) != 1 {
 			continue
 		}
 		if down, ok := s.Body[0].(bool); ok {
@@ -138,7 +140,7 @@ func next(signals <-chan *dbus.Signal) (down, ok bool) {
 // Inhibit delays shutdowns, up to logind's limit, until release is called or the process exits.
 func (l *Logind) Inhibit(ctx context.Context) (release func() error, err error) {
 	var fd dbus.UnixFD
-	err = l.call(ctx, l.object(), manager+".Inhibit", []any{&fd}, "shutdown", "holdfast", "Graceful pod termination ("+l.cfg.Name+")", "delay")
+	err = l.call(ctx, l.object(), logindInterface+".Inhibit", []any{&fd}, "shutdown", "holdfast", "Graceful pod termination ("+l.cfg.Name+")", "delay")
 	if err != nil {
 		return nil, fmt.Errorf("acquire shutdown inhibitor: %w", err)
 	}
@@ -149,14 +151,14 @@ func (l *Logind) Inhibit(ctx context.Context) (release func() error, err error) 
 // property reads one property of logind.
 func (l *Logind) property(ctx context.Context, name string, value any) error {
 	var v dbus.Variant
-	if err := l.call(ctx, l.object(), "org.freedesktop.DBus.Properties.Get", []any{&v}, manager, name); err != nil {
+	if err := l.call(ctx, l.object(), "org.freedesktop.DBus.Properties.Get", []any{&v}, logindInterface, name); err != nil {
 		return fmt.Errorf("get logind property %s: %w", name, err)
 	}
 	return v.Store(value)
 }
 
-// wait returns logind's limit on delay inhibitors.
-func (l *Logind) wait(ctx context.Context) (time.Duration, error) {
+// maxDelay returns the longest time for which logind lets an inhibitor delay a shutdown.
+func (l *Logind) maxDelay(ctx context.Context) (time.Duration, error) {
 	var usec uint64
 	err := l.property(ctx, "InhibitDelayMaxUSec", &usec)
 	return time.Duration(usec) * time.Microsecond, err

@@ -46,7 +46,8 @@ type Login interface {
 	Watch(ctx context.Context) (<-chan bool, error)
 	// Allow ensures that inhibitors are honored for at least wait.
 	Allow(ctx context.Context, wait time.Duration) error
-	// Inhibit delays shutdowns until release is called, which may be after Close.
+	// Inhibit acquires an inhibitor: a lock that delays shutdowns until release is called. release may
+	// be called after Close.
 	Inhibit(ctx context.Context) (release func() error, err error)
 	// Close closes the connection.
 	Close() error
@@ -71,12 +72,13 @@ type events interface {
 
 // Config configures a Manager. Fields without a default are required.
 type Config struct {
-	Periods   []Period // at most one per priority; empty disables graceful shutdown
-	Open      func(ctx context.Context) (Login, error)
-	Pods      pods
-	Events    events
-	Node      *v1.ObjectReference
-	Known     <-chan struct{}       // closed once all running pods are known; default: they are
+	Periods []Period // at most one per priority; empty disables graceful shutdown
+	Open    func(ctx context.Context) (Login, error)
+	Pods    pods
+	Events  events
+	Node    *v1.ObjectReference
+	// Known is closed once all running pods are known. The termination waits for that. Default: no wait.
+	Known     <-chan struct{}
 	Changed   func()                // called after each change of Err; must not block
 	StateFile string                // records when the last shutdown started and ended
 	Metrics   prometheus.Registerer // default: none
@@ -95,8 +97,8 @@ type Manager struct {
 
 	mu struct {
 		sync.Mutex
-		down    bool
-		problem error
+		down    bool  // the host is shutting down
+		problem error // returned by Problem
 	}
 }
 
@@ -215,7 +217,7 @@ func (m *Manager) watch(ctx context.Context) (err error) {
 func (m *Manager) handle(ctx context.Context, login Login, down bool) error {
 	if down {
 		m.setProblem(nil)
-		m.begin(ctx)
+		m.startTermination(ctx)
 		return nil
 	}
 	m.cancelShutdown()
@@ -224,7 +226,8 @@ func (m *Manager) handle(ctx context.Context, login Login, down bool) error {
 	if err != nil {
 		return err
 	}
-	m.releaseInhibitor() // the previous one, possibly from an earlier connection
+	// Release the previous inhibitor, which may be from an earlier connection.
+	m.releaseInhibitor()
 	m.release = release
 	if errAllow != nil {
 		errAllow = fmt.Errorf("pods may not get their full grace period at host shutdown: %w", errAllow)
@@ -233,8 +236,8 @@ func (m *Manager) handle(ctx context.Context, login Login, down bool) error {
 	return nil
 }
 
-// begin starts terminating the pods in the background.
-func (m *Manager) begin(ctx context.Context) {
+// startTermination starts terminating the pods in the background.
+func (m *Manager) startTermination(ctx context.Context) {
 	if m.termination != nil {
 		return // already started before a reconnect
 	}
@@ -242,11 +245,11 @@ func (m *Manager) begin(ctx context.Context) {
 	m.setDown(true)
 	m.cfg.Events.Event(m.cfg.Node, v1.EventTypeNormal, reason.NodeShutdown, "Shutdown manager detected shutdown event")
 	ctx, stop := context.WithCancel(ctx)
-	e := &termination{stop: stop, done: make(chan struct{})}
-	m.termination = e
+	t := &termination{stop: stop, done: make(chan struct{})}
+	m.termination = t
 	go func() {
-		defer close(e.done)
-		e.terminated = m.terminatePods(ctx)
+		defer close(t.done)
+		t.terminated = m.terminatePods(ctx)
 	}()
 }
 
@@ -262,7 +265,7 @@ func (m *Manager) cancelShutdown() {
 	m.cfg.Pods.Resume(terminated)
 }
 
-// stopTermination stops the termination, if any, and returns the pods that it reached.
+// stopTermination stops the termination, if any, and returns the pods that it has asked to terminate.
 func (m *Manager) stopTermination() []*v1.Pod {
 	if m.termination == nil {
 		return nil

@@ -43,7 +43,8 @@ func total(periods []Period) time.Duration {
 // A group contains the pods that share a period.
 type group struct {
 	Period
-	waves [][]*v1.Pod // terminated one after another
+	// waves are terminated one after another. The pods of one wave are terminated concurrently.
+	waves [][]*v1.Pod
 }
 
 // plan returns the groups in which pods stop, lowest priority first. Within a group, each pod stops
@@ -52,11 +53,13 @@ type group struct {
 // omitted.
 func plan(periods []Period, pods []*v1.Pod) []group {
 	var groups []group
-	last := -1
-	for _, w := range startorder.Waves(pods, func(priority int32) int { return periodOf(periods, priority) }) {
-		if w.Class != last {
+	// The class of a wave is the index of its period.
+	classOf := func(priority int32) int { return periodOf(periods, priority) }
+	lastClass := -1
+	for _, w := range startorder.Waves(pods, classOf) {
+		if w.Class != lastClass {
 			groups = append(groups, group{Period: periods[w.Class]})
-			last = w.Class
+			lastClass = w.Class
 		}
 		g := &groups[len(groups)-1]
 		g.waves = append(g.waves, w.Pods)

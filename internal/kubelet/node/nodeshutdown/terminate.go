@@ -26,13 +26,13 @@ func (m *Manager) terminatePods(ctx context.Context) (terminated []*v1.Pod) {
 		m.cfg.Log.Info("terminated pods for host shutdown", "count", len(terminated), "duration", time.Since(start).Round(time.Millisecond))
 	}()
 	for _, g := range plan(m.cfg.Periods, m.cfg.Pods.Active()) {
-		until := time.Now().Add(g.Grace)
+		deadline := time.Now().Add(g.Grace)
 		for i, wave := range g.waves {
 			if ctx.Err() != nil {
 				return terminated
 			}
 			// Each wave gets an equal share, so a hung pod cannot use up the time of later waves.
-			share := time.Until(until) / time.Duration(len(g.waves)-i)
+			share := time.Until(deadline) / time.Duration(len(g.waves)-i)
 			terminated = append(terminated, wave...)
 			m.terminateWave(ctx, wave, share)
 		}
@@ -40,7 +40,7 @@ func (m *Manager) terminatePods(ctx context.Context) (terminated []*v1.Pod) {
 	return terminated
 }
 
-// terminateWave terminates pods concurrently and waits for them.
+// terminateWave terminates pods concurrently and waits for them, for at most share.
 func (m *Manager) terminateWave(ctx context.Context, pods []*v1.Pod, share time.Duration) {
 	for _, p := range pods {
 		seconds := grace(p, share)

@@ -20,8 +20,10 @@ import (
 const ProvidedAnnotation = "alpha.kubernetes.io/provided-node-ip"
 
 const (
-	addressTTL    = time.Minute     // for an address found through DNS or the default route
-	lookupTimeout = 2 * time.Second // for one DNS lookup
+	// addressTTL is how long an address that was found through DNS or the default route is cached.
+	addressTTL = time.Minute
+	// lookupTimeout bounds one DNS lookup.
+	lookupTimeout = 2 * time.Second
 )
 
 // AddressConfig contains the settings that determine a node's addresses.
@@ -65,9 +67,9 @@ type AddressFinder struct {
 	fixed    bool // report cfg.IPs without inspecting the host
 	external func() ([]netip.Addr, error)
 
-	mu    sync.Mutex // guards the fields below
-	found netip.Addr // cached result of discover
-	at    time.Time
+	mu      sync.Mutex // guards the fields below
+	found   netip.Addr // cached result of discover
+	foundAt time.Time
 }
 
 // host queries the host's network. Its calls may be slow.
@@ -96,7 +98,7 @@ func FixedAddresses(hostname string, external func() ([]netip.Addr, error), ips 
 
 // Provided returns the value of ProvidedAnnotation, or "" if the node should not have it.
 func (f *AddressFinder) Provided() string {
-	if !f.cfg.ExternalCloud || !f.specified() {
+	if !f.cfg.ExternalCloud || !f.hasSpecificIP() {
 		return ""
 	}
 	texts := make([]string, len(f.cfg.IPs))
@@ -106,7 +108,8 @@ func (f *AddressFinder) Provided() string {
 	return strings.Join(texts, ",")
 }
 
-func (f *AddressFinder) specified() bool {
+// hasSpecificIP reports whether the configuration names an address, rather than nothing or only a family.
+func (f *AddressFinder) hasSpecificIP() bool {
 	return len(f.cfg.IPs) > 0 && !f.cfg.IPs[0].IsUnspecified()
 }
 
@@ -114,9 +117,9 @@ func (f *AddressFinder) specified() bool {
 // after any ExternalIPs, starting with the primary, then Hostname.
 func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.NodeAddress, error) {
 	if f.fixed {
-		return f.reportFixed()
+		return f.fixedNodeAddresses()
 	}
-	if f.specified() {
+	if f.hasSpecificIP() {
 		if err := f.check(f.cfg.IPs); err != nil {
 			return nil, err
 		}
@@ -126,25 +129,25 @@ func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.N
 			return have, nil
 		}
 		if len(f.cfg.IPs) == 0 {
-			return f.report(), nil
+			return f.nodeAddresses(), nil
 		}
 	}
 
-	if f.specified() {
-		return f.report(f.cfg.IPs...), nil
+	if f.hasSpecificIP() {
+		return f.nodeAddresses(f.cfg.IPs...), nil
 	}
 	if ip, err := netip.ParseAddr(f.cfg.Hostname); err == nil {
-		return f.report(ip), nil
+		return f.nodeAddresses(ip), nil
 	}
 
 	ip, err := f.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return f.report(ip), nil
+	return f.nodeAddresses(ip), nil
 }
 
-func (f *AddressFinder) reportFixed() (all []v1.NodeAddress, err error) {
+func (f *AddressFinder) fixedNodeAddresses() (all []v1.NodeAddress, err error) {
 	var external []netip.Addr
 	if f.external != nil {
 		external, err = f.external()
@@ -155,10 +158,11 @@ func (f *AddressFinder) reportFixed() (all []v1.NodeAddress, err error) {
 	for _, ip := range external {
 		all = append(all, v1.NodeAddress{Type: v1.NodeExternalIP, Address: ip.String()})
 	}
-	return append(all, f.report(f.cfg.IPs...)...), nil
+	return append(all, f.nodeAddresses(f.cfg.IPs...)...), nil
 }
 
-func (f *AddressFinder) report(ips ...netip.Addr) []v1.NodeAddress {
+// nodeAddresses returns ips as InternalIPs, followed by the Hostname.
+func (f *AddressFinder) nodeAddresses(ips ...netip.Addr) []v1.NodeAddress {
 	var all []v1.NodeAddress
 	for _, ip := range ips {
 		all = append(all, v1.NodeAddress{Type: v1.NodeInternalIP, Address: ip.String()})
@@ -173,14 +177,15 @@ func (f *AddressFinder) check(ips []netip.Addr) error {
 		return fmt.Errorf("list host addresses: %w", err)
 	}
 	for _, ip := range ips {
-		if err := usable(ip, local); err != nil {
+		if err := checkUsable(ip, local); err != nil {
 			return fmt.Errorf("failed to validate nodeIP: %w: set --node-ip to an address of one of the host's interfaces", err)
 		}
 	}
 	return nil
 }
 
-func usable(ip netip.Addr, local []netip.Addr) error {
+// checkUsable returns an error unless ip can be the node's address. local lists the host's addresses.
+func checkUsable(ip netip.Addr, local []netip.Addr) error {
 	switch {
 	case ip.IsLoopback():
 		return errors.New("nodeIP can't be loopback address")
@@ -201,7 +206,7 @@ func usable(ip netip.Addr, local []netip.Addr) error {
 func (f *AddressFinder) discover(ctx context.Context) (netip.Addr, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.found.IsValid() && time.Since(f.at) < addressTTL {
+	if f.found.IsValid() && time.Since(f.foundAt) < addressTTL {
 		return f.found, nil
 	}
 	ip, err := f.discoverUncached(ctx)
@@ -212,7 +217,7 @@ func (f *AddressFinder) discover(ctx context.Context) (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("can't get ip address of node %s: %w: set --node-ip", f.cfg.Node, err)
 	}
 	f.found = ip
-	f.at = time.Now()
+	f.foundAt = time.Now()
 	return ip, nil
 }
 
@@ -225,23 +230,23 @@ func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error
 
 	lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	named, _ := f.host.lookup(lookupCtx, f.cfg.Node) // node names often do not resolve
-	var second netip.Addr
-	for _, ip := range named {
+	resolved, _ := f.host.lookup(lookupCtx, f.cfg.Node) // node names often do not resolve
+	var otherFamily netip.Addr                          // the first usable address that is not of the preferred family
+	for _, ip := range resolved {
 		ip = ip.Unmap()
-		if usable(ip, local) != nil {
+		if checkUsable(ip, local) != nil {
 			continue
 		}
 		if ip.Is6() == preferV6 {
 			return ip, nil
 		}
-		if !second.IsValid() {
-			second = ip
+		if !otherFamily.IsValid() {
+			otherFamily = ip
 		}
 	}
 
-	if second.IsValid() {
-		return second, nil
+	if otherFamily.IsValid() {
+		return otherFamily, nil
 	}
 	var preferred net.IP
 	if preferV6 {

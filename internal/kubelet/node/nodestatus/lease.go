@@ -18,15 +18,16 @@ import (
 func (r *Reporter) renew(ctx context.Context) {
 	var lease *coordinationv1.Lease // as last written; nil if it must be read first
 	failures := 0
-	renewed := false // by the last attempt
+	lastSucceeded := false
 	for delay := time.Duration(0); r.awaitRenewal(ctx, delay); {
 		delay = r.cfg.LeaseDuration / 4
 		if r.deleted.Load() {
 			lease = nil
-			r.cfg.LeaseReaders.Updated()
+			r.cfg.LeaseReaders.Updated() // readers must not wait for a renewal that will not come
 			continue
 		}
-		if renewed && r.cfg.LeaseReaders.Skip() {
+		// A renewal that no client would read is skipped, unless the last attempt has failed.
+		if lastSucceeded && r.cfg.LeaseReaders.Skip() {
 			lease = nil // another client may change it before the next renewal
 			continue
 		}
@@ -34,7 +35,7 @@ func (r *Reporter) renew(ctx context.Context) {
 		var err error
 		lease, err = r.tryRenew(ctx, lease)
 		r.cfg.LeaseReaders.Updated()
-		renewed = err == nil
+		lastSucceeded = err == nil
 		if ctx.Err() != nil {
 			return
 		}
@@ -66,14 +67,15 @@ func (r *Reporter) awaitRenewal(ctx context.Context, delay time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// tryRenew updates the Lease's renew time and returns the Lease. After an error it returns nil,
-// because another client may have changed or deleted the Lease.
-func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*coordinationv1.Lease, error) {
+// tryRenew updates the Lease's renew time and returns the Lease. If current is nil, it reads or creates
+// the Lease first. After an error it returns nil, because another client may have changed or deleted
+// the Lease.
+func (r *Reporter) tryRenew(ctx context.Context, current *coordinationv1.Lease) (*coordinationv1.Lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	if have == nil {
+	if current == nil {
 		var err error
-		have, err = r.cfg.Leases.Get(ctx, r.cfg.Node, metav1.GetOptions{})
+		current, err = r.cfg.Leases.Get(ctx, r.cfg.Node, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			created, err := r.cfg.Leases.Create(ctx, r.leaseFrom(nil), metav1.CreateOptions{})
 			if err != nil {
@@ -85,7 +87,7 @@ func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*c
 			return nil, fmt.Errorf("get lease: %w", err)
 		}
 	}
-	updated, err := r.cfg.Leases.Update(ctx, r.leaseFrom(have), metav1.UpdateOptions{})
+	updated, err := r.cfg.Leases.Update(ctx, r.leaseFrom(current), metav1.UpdateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("renew lease: %w", err)
 	}
@@ -94,8 +96,8 @@ func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*c
 
 // leaseFrom returns the next version of the Lease. The Node owns it, so that it is
 // garbage-collected with the Node.
-func (r *Reporter) leaseFrom(have *coordinationv1.Lease) *coordinationv1.Lease {
-	lease := have.DeepCopy()
+func (r *Reporter) leaseFrom(current *coordinationv1.Lease) *coordinationv1.Lease {
+	lease := current.DeepCopy()
 	if lease == nil {
 		lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: r.cfg.Node, Namespace: "kube-node-lease"}}
 	}

@@ -118,8 +118,8 @@ type Config struct {
 	Events  events
 	Log     *slog.Logger
 
-	// Watch, if not nil, follows the Node, so that a comparison costs no request. Otherwise each
-	// comparison reads the Node.
+	// Watch, if not nil, follows the Node. The Reporter periodically compares the Node with the status
+	// that it should have. Without Watch, each such comparison costs a request.
 	Watch listwatch.Client[*v1.NodeList]
 
 	// LeaseReaders and NodeReaders, if not nil, know the clients that read the Lease and the Node. A
@@ -130,9 +130,10 @@ type Config struct {
 	// comparison, on Run's goroutine.
 	Version func(context.Context) string
 
-	Hostname    string // value of the hostname label; default: Node
-	Addresses   addresses
-	KubeletPort int // of the kubelet's HTTPS API
+	Hostname  string // value of the hostname label; default: Node
+	Addresses addresses
+	// KubeletPort is the port of the kubelet's HTTPS API.
+	KubeletPort int
 
 	Registration Registration
 	// Local maintains the Node only in State, for a kubelet without an API server. The Node is never
@@ -165,12 +166,18 @@ type Config struct {
 	// block. Set it only where no node lifecycle controller taints the Node. Default: no taints.
 	PressureTaints func() []v1.NodeConditionType
 
-	PollPeriod      time.Duration // between runtime polls; default: 5s
-	StartPeriod     time.Duration // replaces PollPeriod until the node is ready; default: 200ms
-	CallTimeout     time.Duration // for one call to the runtime or the API; default: 10s
-	StatusFrequency time.Duration // between comparisons with the API's Node; default: 10s
-	ReportFrequency time.Duration // between reports of an unchanged status; default: 5m
-	LeaseDuration   time.Duration // renewed every quarter of it; default: 40s
+	// PollPeriod is the interval between polls of the runtime. Default: 5s.
+	PollPeriod time.Duration
+	// StartPeriod replaces PollPeriod until the node is ready. Default: 200ms.
+	StartPeriod time.Duration
+	// CallTimeout bounds one call to the runtime or the API. Default: 10s.
+	CallTimeout time.Duration
+	// StatusFrequency is the interval between comparisons with the API's Node. Default: 10s.
+	StatusFrequency time.Duration
+	// ReportFrequency is the interval between reports of an unchanged status. Default: 5m.
+	ReportFrequency time.Duration
+	// LeaseDuration is the duration of the Lease, which is renewed every quarter of it. Default: 40s.
+	LeaseDuration time.Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -215,10 +222,10 @@ type Reporter struct {
 
 	// The fields below are owned by Run's goroutine.
 	lastWrite      statusWrite
-	failures       int       // consecutive reports that have failed
-	retryAt        time.Time // the end of the backoff after those failures
-	reportedAt     time.Time
-	delay          time.Duration // jitter added to ReportFrequency for the next report
+	failures       int           // consecutive reports that have failed
+	retryAt        time.Time     // the end of the backoff after those failures
+	reportedAt     time.Time     // when the status was last written
+	reportJitter   time.Duration // jitter added to ReportFrequency for the next report
 	lastErr        string        // last report error; only changes are logged
 	lastPartialErr string        // last error that left the status incomplete
 	lastCIDRErr    string        // last error from SetPodCIDR
@@ -270,7 +277,7 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 		}
 		timer := time.NewTimer(notify.UntilTick(period))
 		triggered := false
-		awaited := false
+		readerWaiting := false
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -280,20 +287,21 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 			triggered = true
 		case <-r.cfg.NodeReaders.Waiting():
 			timer.Stop()
-			awaited = true
+			readerWaiting = true
 		case <-timer.C:
 		}
 		changed := r.pollRuntime(ctx) || r.readinessDiffers()
+		// A change of readiness is reported at once, unless a failed report is still backing off.
 		urgent := changed && !time.Now().Before(r.retryAt)
 		// The margin keeps a late tick from postponing the comparison by a whole period.
 		periodic := time.Since(comparedAt) > r.cfg.StatusFrequency-period/2
-		if triggered || awaited || urgent || periodic {
+		if triggered || readerWaiting || urgent || periodic {
 			if r.report(ctx) {
 				wasReady = true // from now on the slower period applies
 			}
 			comparedAt = time.Now()
 		}
-		if awaited {
+		if readerWaiting {
 			r.cfg.NodeReaders.Updated() // even if the report has failed
 		}
 	}
@@ -368,7 +376,8 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 
 	r.syncPodCIDR(callCtx, node)
 	ready, err := r.write(callCtx, node)
-	if !apierrors.IsConflict(err) { // a concurrent change, which the next report reads
+	// A conflict is no lasting problem: the next report reads the concurrent change.
+	if !apierrors.IsConflict(err) {
 		r.setWriteErr(err)
 	}
 	if err != nil {
@@ -386,13 +395,13 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	if err != nil {
 		return false, err
 	}
-	node, err = r.taint(ctx, node)
+	node, err = r.reconcileTaints(ctx, node)
 	if err != nil {
 		return false, err
 	}
 
 	desired := node.DeepCopy()
-	reasons := r.fill(ctx, desired)
+	reasons := r.fillStatus(ctx, desired)
 	changed := !sameStatus(&node.Status, &desired.Status) && !r.lastWrite.repeats(node, desired)
 	if !changed && !r.needsHeartbeat() {
 		r.setNode(node)
@@ -412,11 +421,11 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 
 	// Many nodes may change or start at once, so jitter the next report by up to half a period.
 	// Later reports are regular.
-	spread := changed || r.reportedAt.IsZero()
+	needsJitter := changed || r.reportedAt.IsZero()
 	r.reportedAt = time.Now()
-	r.delay = 0
-	if spread {
-		r.delay = time.Duration((r.jitter() - 0.5) * float64(r.cfg.ReportFrequency))
+	r.reportJitter = 0
+	if needsJitter {
+		r.reportJitter = time.Duration((r.jitter() - 0.5) * float64(r.cfg.ReportFrequency))
 	}
 	r.setNode(node)
 	r.emitEvents(node, reasons)
@@ -428,7 +437,7 @@ func (r *Reporter) needsHeartbeat() bool {
 	if r.reportedAt.IsZero() {
 		return true
 	}
-	due := time.Since(r.reportedAt) >= r.cfg.ReportFrequency+r.delay
+	due := time.Since(r.reportedAt) >= r.cfg.ReportFrequency+r.reportJitter
 	return due && !r.cfg.NodeReaders.Skip()
 }
 
@@ -439,7 +448,7 @@ func (r *Reporter) reportLocally(ctx context.Context) bool {
 		node = r.newNode()
 	}
 	r.syncPodCIDR(ctx, node)
-	reasons := r.fill(ctx, node)
+	reasons := r.fillStatus(ctx, node)
 	r.setNode(node)
 	r.emitEvents(node, reasons)
 	return isReady(node)
@@ -485,7 +494,7 @@ func (r *Reporter) syncPodCIDR(ctx context.Context, node *v1.Node) {
 func (r *Reporter) withCurrentResources(node *v1.Node) *v1.Node {
 	capacity, _, err := r.cfg.Machine.Machine()
 	if err != nil {
-		return node // fill reports the error
+		return node // fillStatus reports the error
 	}
 	node = node.DeepCopy()
 	setResources(&node.Status, r.cfg, facts{capacity: capacity})
@@ -508,24 +517,24 @@ func (r *Reporter) setWriteErr(err error) {
 // imagesPeriod is the maximum age of the image list, as upstream.
 const imagesPeriod = 30 * time.Second
 
-// fill computes the node's status and returns the event reasons of the conditions that changed.
+// fillStatus computes the node's status and returns the event reasons of the conditions that changed.
 // Values that cannot be determined are left unchanged.
-func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
+func (r *Reporter) fillStatus(ctx context.Context, node *v1.Node) []string {
 	r.mu.Lock()
-	seen := r.mu.runtimeState
+	polled := r.mu.runtimeState
 	r.mu.Unlock()
 	f := facts{now: metav1.Now().Rfc3339Copy(), pressure: r.cfg.Pressure(), inUse: r.cfg.VolumesInUse()}
-	has, info, errMachine := r.cfg.Machine.Machine()
+	capacity, info, errMachine := r.cfg.Machine.Machine()
 	if errMachine != nil {
 		errMachine = fmt.Errorf("read host info: %w", errMachine)
 		info = node.Status.NodeInfo
 	}
-	f.capacity = has
+	f.capacity = capacity
 	f.info = info
-	f.info.ContainerRuntimeVersion = seen.version
+	f.info.ContainerRuntimeVersion = polled.version
 	f.info.KubeletVersion = r.cfg.Version(ctx)
-	f.handlers = seen.handlers
-	f.features = seen.features
+	f.handlers = polled.handlers
+	f.features = polled.features
 	f.deviceCapacity, f.deviceAllocatable, f.deviceRemoved = r.cfg.Devices()
 
 	addresses, errAddresses := r.cfg.Addresses.Find(ctx, node.Status.Addresses)
@@ -534,13 +543,15 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 	}
 	f.addresses = addresses
 	r.mu.Lock()
-	r.mu.found = addresses
+	r.mu.addresses = addresses
 	r.mu.Unlock()
 
 	var errImages error
 	f.images, errImages = r.listImages(ctx)
 	f.notReady = r.notReady(errMachine)
-	if before := node.Status.NodeInfo.BootID; before != "" && before != f.info.BootID && !r.rebootReported {
+	previousBootID := node.Status.NodeInfo.BootID
+	rebooted := previousBootID != "" && previousBootID != f.info.BootID
+	if rebooted && !r.rebootReported {
 		r.rebootReported = true
 		r.cfg.Events.Eventf(r.reference(), v1.EventTypeWarning, "Rebooted", "Node %s has been rebooted, boot id: %s", r.cfg.Node, f.info.BootID)
 	}
@@ -569,18 +580,19 @@ func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) 
 
 // notReady returns every reason why the node is not ready, in upstream's order.
 func (r *Reporter) notReady(errMachine error) []error {
-	var runtime, others []error
+	var namedErrs, unnamedErrs []error
 	for _, check := range r.cfg.Checks {
 		switch err := check.Err(); {
 		case err == nil:
 		case check.Name != "":
-			runtime = append(runtime, fmt.Errorf("%s is not healthy: %w", check.Name, err))
+			namedErrs = append(namedErrs, fmt.Errorf("%s is not healthy: %w", check.Name, err))
 		default:
-			others = append(others, err)
+			unnamedErrs = append(unnamedErrs, err)
 		}
 	}
 	var errs []error
-	for _, err := range slices.Concat([]error{r.RuntimeErr()}, runtime, []error{r.NetworkErr()}, others, []error{errMachine}) {
+	ordered := slices.Concat([]error{r.RuntimeErr()}, namedErrs, []error{r.NetworkErr()}, unnamedErrs, []error{errMachine})
+	for _, err := range ordered {
 		if err != nil {
 			errs = append(errs, err)
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The bounds of the backoff between attempts to register and to renew the Lease. With jitter, the
-// longest delay is on average upstream's 7 s.
+// These constants bound the backoff between attempts to register and to renew the Lease. With jitter,
+// the longest delay averages about 7 s, which is upstream's.
 const (
 	initialBackoff = 200 * time.Millisecond
 	maxBackoff     = 10 * time.Second
@@ -30,10 +30,10 @@ var errDeleted = errors.New("the Node was deleted; restart the kubelet to regist
 // register retries until the Node exists in the API. It continues to poll the runtime meanwhile,
 // because pods that are already known may start before registration.
 func (r *Reporter) register(ctx context.Context) error {
-	pollCtx, done := context.WithCancel(ctx)
+	pollCtx, stopPolling := context.WithCancel(ctx)
 	var poller sync.WaitGroup
 	defer poller.Wait()
-	defer done()
+	defer stopPolling()
 	poller.Go(func() {
 		for retry.Sleep(pollCtx, r.pollPeriod()) {
 			r.pollRuntime(pollCtx)
@@ -83,7 +83,7 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 		return fmt.Errorf("get node: %w", err)
 	}
 	node := r.newNode()
-	reasons := r.fill(ctx, node)
+	reasons := r.fillStatus(ctx, node)
 	created, err := r.cfg.Nodes.Create(ctx, node, metav1.CreateOptions{})
 	if err != nil {
 		return fmt.Errorf("create node: %w", err)
@@ -130,16 +130,16 @@ func (r *Reporter) newNode() *v1.Node {
 		}
 	}
 	if reg.ExternalCloud {
-		node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: uninitialized, Value: "true", Effect: v1.TaintEffectNoSchedule})
+		node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: uninitializedTaint, Value: "true", Effect: v1.TaintEffectNoSchedule})
 	}
 	return node
 }
 
-// uninitialized is the taint that the cloud controller removes.
-const uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
+// uninitializedTaint is the taint that the cloud controller removes.
+const uninitializedTaint = "node.cloudprovider.kubernetes.io/uninitialized"
 
 // annotations returns the annotations that the kubelet maintains; an empty value means absent.
-// Without the first, the attach/detach controller would ignore the node.
+// Without controller-managed-attach-detach, the attach/detach controller would ignore the node.
 func (r *Reporter) annotations() map[string]string {
 	return map[string]string{
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
@@ -148,7 +148,8 @@ func (r *Reporter) annotations() map[string]string {
 }
 
 // reconcileMetadata restores the platform labels and the kubelet's annotations if they were removed
-// or the host changed. After an adoption it also corrects the other standard labels, once.
+// or the host changed. After the adoption of an existing Node it also corrects the other standard
+// labels, once.
 func (r *Reporter) reconcileMetadata(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if r.cfg.Registration.Never {
 		return node, nil
@@ -174,18 +175,18 @@ func (r *Reporter) reconcileMetadata(ctx context.Context, node *v1.Node) (*v1.No
 // metadataPatch returns the patch that gives node the labels and annotations, or nil if it has
 // them.
 func metadataPatch(node *v1.Node, labels, annotations map[string]string) ([]byte, error) {
-	missing := map[string]any{}
+	changes := map[string]any{}
 	if m := changedEntries(node.Labels, labels); len(m) > 0 {
-		missing["labels"] = m
+		changes["labels"] = m
 	}
 	if m := changedEntries(node.Annotations, annotations); len(m) > 0 {
-		missing["annotations"] = m
+		changes["annotations"] = m
 	}
-	if len(missing) == 0 {
+	if len(changes) == 0 {
 		return nil, nil
 	}
-	missing["uid"] = node.UID
-	data, err := json.Marshal(map[string]any{"metadata": missing})
+	changes["uid"] = node.UID
+	data, err := json.Marshal(map[string]any{"metadata": changes})
 	if err != nil {
 		return nil, fmt.Errorf("encode the patch of the node's labels and annotations: %w", err)
 	}
@@ -195,15 +196,15 @@ func metadataPatch(node *v1.Node, labels, annotations map[string]string) ([]byte
 // changedEntries returns the merge patch that applies want to have. An empty value in want deletes
 // the key.
 func changedEntries(have, want map[string]string) map[string]*string {
-	missing := map[string]*string{}
+	changes := map[string]*string{}
 	for key, value := range want {
-		now, ok := have[key]
+		current, ok := have[key]
 		switch {
 		case value == "" && ok:
-			missing[key] = nil
-		case value != "" && now != value:
-			missing[key] = &value
+			changes[key] = nil
+		case value != "" && current != value:
+			changes[key] = &value
 		}
 	}
-	return missing
+	return changes
 }

@@ -15,12 +15,12 @@ const runtimeDownTimeout = 30 * time.Second
 
 // runtimeState is the result of the last runtime poll.
 type runtimeState struct {
-	at         time.Time // of the last response; zero if there was none
-	version    string    // containerd://2.2.1
-	runtimeErr error
-	networkErr error
-	handlers   []v1.NodeRuntimeHandler
-	features   *v1.NodeFeatures
+	respondedAt time.Time // zero if the runtime has never responded
+	version     string    // such as containerd://2.2.1
+	runtimeErr  error
+	networkErr  error
+	handlers    []v1.NodeRuntimeHandler
+	features    *v1.NodeFeatures
 }
 
 // pollRuntime updates the runtime state and reports whether the readiness of the runtime or the
@@ -30,23 +30,23 @@ func (r *Reporter) pollRuntime(ctx context.Context) bool {
 	before := r.mu.runtimeState
 	r.mu.Unlock()
 
-	now, err := r.queryRuntime(ctx, before)
+	current, err := r.queryRuntime(ctx, before)
 	if ctx.Err() != nil {
 		return false
 	}
 	if err != nil {
-		now = before
-		if before.at.IsZero() || time.Since(before.at) > runtimeDownTimeout {
-			now.runtimeErr = fmt.Errorf("%w: %w", errRuntimeDown, err)
+		current = before
+		if before.respondedAt.IsZero() || time.Since(before.respondedAt) > runtimeDownTimeout {
+			current.runtimeErr = fmt.Errorf("%w: %w", errRuntimeDown, err)
 		}
 	}
 	r.mu.Lock()
-	r.mu.runtimeState = now
+	r.mu.runtimeState = current
 	r.mu.Unlock()
 
-	changed := textOf(before.runtimeErr) != textOf(now.runtimeErr) || textOf(before.networkErr) != textOf(now.networkErr)
+	changed := textOf(before.runtimeErr) != textOf(current.runtimeErr) || textOf(before.networkErr) != textOf(current.networkErr)
 	if changed {
-		r.log.Info("runtime readiness changed", "runtime", now.version, "runtimeErr", textOf(now.runtimeErr), "networkErr", textOf(now.networkErr))
+		r.log.Info("runtime readiness changed", "runtime", current.version, "runtimeErr", textOf(current.runtimeErr), "networkErr", textOf(current.networkErr))
 	}
 	return changed
 }
@@ -54,25 +54,26 @@ func (r *Reporter) pollRuntime(ctx context.Context) bool {
 func (r *Reporter) queryRuntime(ctx context.Context, before runtimeState) (runtimeState, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	now := runtimeState{version: before.version}
+	current := runtimeState{version: before.version}
 	// Query the version again after an outage, during which the runtime may have been upgraded.
-	if before.version == "" || before.runtimeErr != nil || time.Since(before.at) > 2*r.cfg.PollPeriod {
+	hadOutage := before.runtimeErr != nil || time.Since(before.respondedAt) > 2*r.cfg.PollPeriod
+	if before.version == "" || hadOutage {
 		version, err := r.cfg.Runtime.Version(ctx)
 		if err != nil {
 			return runtimeState{}, err
 		}
-		now.version = version.GetRuntimeName() + "://" + version.GetRuntimeVersion()
+		current.version = version.GetRuntimeName() + "://" + version.GetRuntimeVersion()
 	}
 	status, err := r.cfg.Runtime.Status(ctx)
 	if err != nil {
 		return runtimeState{}, err
 	}
-	now.at = time.Now()
-	now.runtimeErr = conditionErr(status.GetStatus(), runtimeapi.RuntimeReady, "container runtime not ready")
-	now.networkErr = conditionErr(status.GetStatus(), runtimeapi.NetworkReady, "container runtime network not ready")
-	now.handlers = handlersOf(status)
-	now.features = featuresOf(status)
-	return now, nil
+	current.respondedAt = time.Now()
+	current.runtimeErr = conditionErr(status.GetStatus(), runtimeapi.RuntimeReady, "container runtime not ready")
+	current.networkErr = conditionErr(status.GetStatus(), runtimeapi.NetworkReady, "container runtime network not ready")
+	current.handlers = handlersOf(status)
+	current.features = featuresOf(status)
+	return current, nil
 }
 
 // conditionErr returns an error, with upstream's message, unless the runtime condition is true.

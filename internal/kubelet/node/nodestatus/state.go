@@ -21,9 +21,9 @@ type State struct {
 		sync.Mutex
 		runtimeState runtimeState
 		node         *v1.Node         // as last read or written; never modified
-		lastContact  time.Time        // of the API's last response; zero if there was none
-		found        []v1.NodeAddress // the addresses last found
-		writeErr     error            // of the last update of the Node
+		lastContact  time.Time        // when the API last responded; zero if it never has
+		addresses    []v1.NodeAddress // the addresses last found on the host
+		writeErr     error            // why the last update of the Node failed
 		refresh      chan struct{}    // closed after the next report; nil if no Refresh is pending
 	}
 }
@@ -83,7 +83,7 @@ func (s *State) HostIPs() []string {
 			return ips
 		}
 	}
-	return HostIPs(s.mu.found)
+	return HostIPs(s.mu.addresses)
 }
 
 // LastContact returns when the API last responded about the Node, or the zero time. It advances

@@ -27,7 +27,7 @@ type facts struct {
 	images    []v1.ContainerImage
 
 	deviceCapacity, deviceAllocatable v1.ResourceList
-	deviceRemoved                     []string
+	deviceRemoved                     []string // names of the resources whose device plugin was removed
 
 	pressure []v1.NodeConditionType // the pressure conditions that are true
 	notReady []error
@@ -69,8 +69,9 @@ func apply(status *v1.NodeStatus, cfg Config, f facts) []string {
 	return reasons
 }
 
-// setResources sets capacity and allocatable. It preserves other owners' resources, except for huge
-// page sizes that the host lacks and extended resources that are allocatable without a capacity.
+// setResources sets capacity and allocatable. It preserves the resources that other components have
+// written, with two exceptions. It removes the huge page sizes that the host lacks. It also removes
+// an extended resource from allocatable if that resource has no capacity.
 func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 	if status.Capacity == nil {
 		status.Capacity = v1.ResourceList{}
@@ -99,14 +100,15 @@ func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 			delete(status.Allocatable, name)
 		}
 	}
-	maps.Copy(status.Allocatable, allocatable(status.Capacity, cfg.Reserved, cfg.EvictionReserve(status.Capacity)))
+	evictionReserve := cfg.EvictionReserve(status.Capacity)
+	maps.Copy(status.Allocatable, allocatable(status.Capacity, cfg.Reserved, evictionReserve))
 	maps.Copy(status.Allocatable, f.deviceAllocatable)
 }
 
 // maxPods returns the node's pod capacity.
-func maxPods(cfg Config, has v1.ResourceList) int64 {
+func maxPods(cfg Config, capacity v1.ResourceList) int64 {
 	if cfg.PodsPerCore > 0 {
-		return min(cfg.MaxPods, cfg.PodsPerCore*has.Cpu().Value())
+		return min(cfg.MaxPods, cfg.PodsPerCore*capacity.Cpu().Value())
 	}
 	return cfg.MaxPods
 }
@@ -119,7 +121,9 @@ func isHugePages(name v1.ResourceName) bool {
 // domain.
 func isExtended(name v1.ResourceName) bool {
 	text := string(name)
-	return strings.Contains(text, "/") && !strings.Contains(text, v1.ResourceDefaultNamespacePrefix) && !strings.HasPrefix(text, v1.DefaultResourceRequestsPrefix)
+	isNative := !strings.Contains(text, "/") || strings.Contains(text, v1.ResourceDefaultNamespacePrefix)
+	isQuotaName := strings.HasPrefix(text, v1.DefaultResourceRequestsPrefix)
+	return !isNative && !isQuotaName
 }
 
 // maxNames limits the names reported per image, as upstream.
@@ -184,16 +188,16 @@ type condition struct {
 // conditions computes the four node conditions. Ready is last, as upstream.
 func conditions(f facts) []condition {
 	all := []condition{
-		pressure(v1.NodeMemoryPressure, f.pressure,
-			"KubeletHasInsufficientMemory", "kubelet has insufficient memory available", "NodeHasInsufficientMemory",
-			"KubeletHasSufficientMemory", "kubelet has sufficient memory available", "NodeHasSufficientMemory"),
-		pressure(v1.NodeDiskPressure, f.pressure,
-			"KubeletHasDiskPressure", "kubelet has disk pressure", "NodeHasDiskPressure",
-			"KubeletHasNoDiskPressure", "kubelet has no disk pressure", "NodeHasNoDiskPressure"),
-		pressure(v1.NodePIDPressure, f.pressure,
-			"KubeletHasInsufficientPID", "kubelet has insufficient PID available", "NodeHasInsufficientPID",
-			"KubeletHasSufficientPID", "kubelet has sufficient PID available", "NodeHasSufficientPID"),
-		ready(f.notReady),
+		pressureCondition(v1.NodeMemoryPressure, f.pressure,
+			conditionText{"KubeletHasInsufficientMemory", "kubelet has insufficient memory available", "NodeHasInsufficientMemory"},
+			conditionText{"KubeletHasSufficientMemory", "kubelet has sufficient memory available", "NodeHasSufficientMemory"}),
+		pressureCondition(v1.NodeDiskPressure, f.pressure,
+			conditionText{"KubeletHasDiskPressure", "kubelet has disk pressure", "NodeHasDiskPressure"},
+			conditionText{"KubeletHasNoDiskPressure", "kubelet has no disk pressure", "NodeHasNoDiskPressure"}),
+		pressureCondition(v1.NodePIDPressure, f.pressure,
+			conditionText{"KubeletHasInsufficientPID", "kubelet has insufficient PID available", "NodeHasInsufficientPID"},
+			conditionText{"KubeletHasSufficientPID", "kubelet has sufficient PID available", "NodeHasSufficientPID"}),
+		readyCondition(f.notReady),
 	}
 	for i := range all {
 		all[i].LastHeartbeatTime = f.now
@@ -202,18 +206,21 @@ func conditions(f facts) []condition {
 	return all
 }
 
-// pressure returns one pressure condition. texts contains upstream's reason, message and event reason
-// for True, followed by those for False.
-func pressure(kind v1.NodeConditionType, has []v1.NodeConditionType, texts ...string) condition {
+// A conditionText contains upstream's reason, message and event reason for one status of a condition.
+type conditionText struct{ reason, message, event string }
+
+// pressureCondition returns the pressure condition of a kind, which is true if active contains the kind.
+func pressureCondition(kind v1.NodeConditionType, active []v1.NodeConditionType, ifTrue, ifFalse conditionText) condition {
 	status := v1.ConditionTrue
-	if !slices.Contains(has, kind) {
+	text := ifTrue
+	if !slices.Contains(active, kind) {
 		status = v1.ConditionFalse
-		texts = texts[3:]
+		text = ifFalse
 	}
-	return condition{v1.NodeCondition{Type: kind, Status: status, Reason: texts[0], Message: texts[1]}, texts[2]}
+	return condition{v1.NodeCondition{Type: kind, Status: status, Reason: text.reason, Message: text.message}, text.event}
 }
 
-func ready(notReady []error) condition {
+func readyCondition(notReady []error) condition {
 	if err := utilerrors.NewAggregate(notReady); err != nil {
 		return condition{v1.NodeCondition{
 			Type: v1.NodeReady, Status: v1.ConditionFalse, Reason: "KubeletNotReady", Message: err.Error(),
@@ -224,8 +231,8 @@ func ready(notReady []error) condition {
 	}, "NodeReady"}
 }
 
-// setCondition sets a condition, preserving its last transition time, and reports whether an event is due. As
-// upstream, a new node's Ready condition causes no event.
+// setCondition sets a condition, and reports whether an event is due. The last transition time changes only
+// with the condition's status. As upstream, a new node's Ready condition causes no event.
 func setCondition(status *v1.NodeStatus, c v1.NodeCondition) bool {
 	i := slices.IndexFunc(status.Conditions, func(have v1.NodeCondition) bool { return have.Type == c.Type })
 	if i < 0 {

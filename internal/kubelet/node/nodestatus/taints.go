@@ -19,9 +19,9 @@ var pressureTaints = map[v1.NodeConditionType]string{
 	v1.NodePIDPressure:    v1.TaintNodePIDPressure,
 }
 
-// taint reconciles the Node's pressure taints if PressureTaints is set. Other taints are left
+// reconcileTaints sets the Node's pressure taints if PressureTaints is set. Other taints are left
 // unchanged.
-func (r *Reporter) taint(ctx context.Context, node *v1.Node) (*v1.Node, error) {
+func (r *Reporter) reconcileTaints(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if r.cfg.PressureTaints == nil {
 		return node, nil
 	}

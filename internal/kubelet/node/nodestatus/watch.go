@@ -32,8 +32,8 @@ func (w *watchedNode) report(err error) {
 	w.trusted = err == nil
 }
 
-// distrust makes comparisons read the Node until the watch responds again, which it does at least
-// once a minute. A watch on a dead connection is silent, and reports no failure for a long time.
+// distrust makes getNode read the Node from the API until the watch responds again, which it does at
+// least once a minute. A watch on a dead connection is silent, and reports no failure for a long time.
 func (w *watchedNode) distrust() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,8 +54,8 @@ func (w *watchedNode) notOlderThan(known *v1.Node) *v1.Node {
 	return w.node
 }
 
-// watch follows the Node until ctx is done. Its failures are not logged, because the comparisons
-// then read the Node and log their own.
+// watch follows the Node until ctx is done. Its failures are not logged, because getNode then reads
+// the Node from the API, and a failure of that request is logged.
 func (r *Reporter) watch(ctx context.Context) {
 	listwatch.New(listwatch.Config[*v1.Node]{
 		Source:         listwatch.Typed[*v1.Node](r.cfg.Watch),
