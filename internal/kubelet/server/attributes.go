@@ -17,8 +17,8 @@ var verbs = map[string]string{
 // subresources lists, for each path prefix, the Node subresources that grant access; any one is
 // enough. Unlisted paths require proxy.
 var subresources = []struct {
-	path string
-	need []string
+	path  string
+	anyOf []string
 }{
 	{"/stats", []string{"stats"}},
 	{"/metrics", []string{"metrics"}},
@@ -34,11 +34,11 @@ var subresources = []struct {
 }
 
 // attributes returns the authorization attributes of a request, like the upstream kubelet's
-// GetRequestAttributes.
-func attributes(method, path string) (verb string, need []string) {
+// GetRequestAttributes: the verb, and the Node subresources of which any one grants access.
+func attributes(method, path string) (verb string, anyOf []string) {
 	for _, row := range subresources {
 		if path == row.path || strings.HasPrefix(path, row.path+"/") {
-			return verbs[method], row.need
+			return verbs[method], row.anyOf
 		}
 	}
 	return verbs[method], []string{"proxy"}

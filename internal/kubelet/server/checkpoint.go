@@ -33,7 +33,7 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	id, ok := target.running(w)
+	id, ok := target.runningID(w)
 	if !ok {
 		return
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 )
 
-// Browsers can set no other header on a WebSocket request, so clients may send their token as a
-// subprotocol: bearerProtocol followed by the token in unpadded base64url.
+// Browsers cannot set an Authorization header on a WebSocket request, so clients may send their token
+// as a subprotocol: bearerProtocol followed by the token in unpadded base64url.
 const (
 	protocolHeader = "Sec-Websocket-Protocol" // in net/http's canonical form
 	bearerProtocol = "base64url.bearer.authorization.k8s.io."
@@ -35,7 +35,7 @@ func tokenOf(r *http.Request) string {
 // splitProtocols separates the token from lists of WebSocket subprotocols. As upstream, it returns
 // no token if there are two, if there is no other protocol, or if the token is not printable text.
 func splitProtocols(lists []string) (token string, others []string) {
-	bad := false
+	rejected := false
 	for _, list := range lists {
 		for protocol := range strings.SplitSeq(list, ",") {
 			protocol = strings.TrimSpace(protocol)
@@ -50,13 +50,13 @@ func splitProtocols(lists []string) (token string, others []string) {
 			printable := !slices.ContainsFunc(text, func(c byte) bool { return c <= ' ' || c > '~' })
 			valid := err == nil && len(text) > 0 && printable
 			if !valid || token != "" {
-				bad = true
+				rejected = true
 			}
 			token = string(text)
 		}
 	}
 
-	if bad || len(others) == 0 {
+	if rejected || len(others) == 0 {
 		return "", others
 	}
 	return token, others

@@ -13,7 +13,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	// The check "log" always passes, because logging is unbuffered and cannot fall behind.
 	checks := append([]Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}, s.cfg.Checks...)
 	if name := r.PathValue("check"); name != "" {
-		checks = named(checks, name)
+		checks = selectCheck(checks, name)
 		if len(checks) == 0 {
 			http.NotFound(w, r)
 			return
@@ -47,7 +47,8 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func named(checks []Check, name string) []Check {
+// selectCheck returns a list of only the check with that name, or nil.
+func selectCheck(checks []Check, name string) []Check {
 	for _, check := range checks {
 		if check.Name == name {
 			return []Check{check}

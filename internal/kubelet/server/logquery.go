@@ -58,7 +58,7 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 	if values.Has("query") && len(q.files)+len(q.services) == 0 {
 		errs = append(errs, errors.New("query: may not be empty"))
 	}
-	instant := func(name string) time.Time {
+	parseTime := func(name string) time.Time {
 		t, err := time.Parse(time.RFC3339, values.Get(name))
 		if err != nil && values.Get(name) != "" {
 			errs = append(errs, fmt.Errorf("%s: invalid time format %q: write it as 2026-01-02T15:04:05Z", name, values.Get(name)))
@@ -66,7 +66,7 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 		return t
 	}
 
-	integer := func(name string) *int {
+	parseInt := func(name string) *int {
 		if values.Get(name) == "" {
 			return nil
 		}
@@ -77,10 +77,10 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 		return &n
 	}
 
-	q.since = instant("sinceTime")
-	q.until = instant("untilTime")
-	q.boot = integer("boot")
-	q.tailLines = integer("tailLines")
+	q.since = parseTime("sinceTime")
+	q.until = parseTime("untilTime")
+	q.boot = parseInt("boot")
+	q.tailLines = parseInt("tailLines")
 	return q, errors.Join(errs...)
 }
 
@@ -166,21 +166,21 @@ func (s *Server) serveLogQuery(w http.ResponseWriter, r *http.Request, logs fs.F
 // others. As upstream, a failure is reported in the output.
 func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery, logs fs.FS) {
 	listing, _ := s.journalctl(ctx, "--field=_SYSTEMD_UNIT").Output() // a host without a journal has only files
-	known := strings.Fields(string(listing))
-	var units, others []string
+	journalUnits := strings.Fields(string(listing))
+	var unitArgs, withoutJournal []string
 	for _, name := range q.services {
 		switch {
-		case name == "kubelet" && slices.Contains(known, ownUnit): // the journal does not record aliases
-			units = append(units, "--unit="+name, "--unit="+ownUnit)
-		case slices.Contains(known, name+".service"), slices.Contains(known, name):
-			units = append(units, "--unit="+name)
+		case name == "kubelet" && slices.Contains(journalUnits, ownUnit): // the journal does not record aliases
+			unitArgs = append(unitArgs, "--unit="+name, "--unit="+ownUnit)
+		case slices.Contains(journalUnits, name+".service"), slices.Contains(journalUnits, name):
+			unitArgs = append(unitArgs, "--unit="+name)
 		default:
-			others = append(others, name)
+			withoutJournal = append(withoutJournal, name)
 		}
 	}
 
-	if len(units) > 0 {
-		cmd := s.journalctl(ctx, slices.Concat([]string{"--utc", "--no-pager", "--output=short-precise"}, q.filters(), units)...)
+	if len(unitArgs) > 0 {
+		cmd := s.journalctl(ctx, slices.Concat([]string{"--utc", "--no-pager", "--output=short-precise"}, q.filters(), unitArgs)...)
 		cmd.Stdout = w
 		cmd.Stderr = w
 		err := cmd.Run()
@@ -190,12 +190,12 @@ func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery,
 			fmt.Fprintf(w, "\nerror: journal output not available: %v\n", err)
 		}
 	}
-	if len(others) > 0 && len(q.filters()) > 0 {
-		fmt.Fprintf(w, "\noptions present and query resolved to log files for %v\ntry without specifying options\n", others)
+	if len(withoutJournal) > 0 && len(q.filters()) > 0 {
+		fmt.Fprintf(w, "\noptions present and query resolved to log files for %v\ntry without specifying options\n", withoutJournal)
 		return
 	}
 
-	for _, name := range others {
+	for _, name := range withoutJournal {
 		switch err := copyServiceLog(w, logs, name); {
 		case errors.Is(err, fs.ErrNotExist):
 			fmt.Fprintf(w, "\nlog not found for %s\n", name)

@@ -34,7 +34,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	container, err := instance(target, opts.Previous)
+	container, err := selectInstance(target, opts.Previous)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -102,9 +102,9 @@ func (s *Server) isRunning(t target, id string) bool {
 	return i >= 0 && status.Containers[i].State == observed.Running
 }
 
-// instance returns the container instance whose log is requested: the newest that has started, or
+// selectInstance returns the run of a container whose log is requested: the newest that has started, or
 // the previous one. The errors are upstream's, which tools show to users.
-func instance(t target, previous bool) (*observed.ContainerStatus, error) {
+func selectInstance(t target, previous bool) (*observed.ContainerStatus, error) {
 	var started []*observed.ContainerStatus // newest first
 	for i := range t.status.Containers {
 		c := &t.status.Containers[i]
@@ -116,14 +116,14 @@ func instance(t target, previous bool) (*observed.ContainerStatus, error) {
 
 	if previous {
 		// While a container waits to restart, its newest instance is the previous one.
-		last := 1
+		index := 1
 		if isWaiting, _ := waiting(t.pod, t.container); isWaiting {
-			last = 0
+			index = 0
 		}
-		if len(started) <= last || started[last].State != observed.Exited {
+		if len(started) <= index || started[index].State != observed.Exited {
 			return nil, fmt.Errorf("previous terminated container %q in pod %q not found", t.container, t.pod.Name)
 		}
-		return started[last], nil
+		return started[index], nil
 	}
 	if len(started) == 0 {
 		_, why := waiting(t.pod, t.container)

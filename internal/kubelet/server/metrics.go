@@ -51,12 +51,13 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// count instruments handler.
-func (m *metrics) count(server string, handler http.Handler) http.Handler {
+// count instruments handler. serverType is the value of the label server_type.
+func (m *metrics) count(serverType string, handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		path := bucket(r.URL.Path)
-		long := path == "exec" || path == "attach" || path == "debug" // upstream's list misspells portForward
-		labels := []string{methodBucket(r.Method), path, server, strconv.FormatBool(long)}
+		path := pathLabel(r.URL.Path)
+		// As upstream, portForward does not count as long-running: upstream's list misspells it.
+		longRunning := path == "exec" || path == "attach" || path == "debug"
+		labels := []string{methodLabel(r.Method), path, serverType, strconv.FormatBool(longRunning)}
 		m.requests.WithLabelValues(labels...).Inc()
 		inflight := m.inflight.WithLabelValues(labels...)
 		inflight.Inc()
@@ -67,7 +68,7 @@ func (m *metrics) count(server string, handler http.Handler) http.Handler {
 	})
 }
 
-func methodBucket(method string) string {
+func methodLabel(method string) string {
 	switch method {
 	case http.MethodOptions, http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodTrace, http.MethodConnect:
 		return method
@@ -76,9 +77,9 @@ func methodBucket(method string) string {
 	}
 }
 
-// bucket returns the path label: the first element of a known path, or the first two under
+// pathLabel returns the path label: the first element of a known path, or the first two under
 // /metrics.
-func bucket(path string) string {
+func pathLabel(path string) string {
 	first, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	switch first {
 	case "metrics":
@@ -102,14 +103,14 @@ func bucket(path string) string {
 // checkMetrics counts the results of health checks, for /metrics/slis.
 type checkMetrics struct {
 	mu       sync.Mutex // serializes observations with DELETE
-	gather   *prometheus.Registry
+	registry *prometheus.Registry
 	last     *prometheus.GaugeVec
 	outcomes *prometheus.CounterVec
 }
 
 func newCheckMetrics() *checkMetrics {
 	c := &checkMetrics{
-		gather: prometheus.NewRegistry(),
+		registry: prometheus.NewRegistry(),
 		last: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "kubernetes_healthcheck", Help: "Result of the last health check: 1 if healthy, otherwise 0.",
 		}, []string{"name", "type"}),
@@ -117,7 +118,7 @@ func newCheckMetrics() *checkMetrics {
 			Name: "kubernetes_healthchecks_total", Help: "Number of health checks by result.",
 		}, []string{"name", "type", "status"}),
 	}
-	c.gather.MustRegister(c.last, c.outcomes)
+	c.registry.MustRegister(c.last, c.outcomes)
 	return c
 }
 
@@ -144,5 +145,5 @@ func (s *Server) serveCheckMetrics(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "metrics reset\n")
 		return
 	}
-	serveMetrics(s.checks.gather)(w, r)
+	serveMetrics(s.checks.registry)(w, r)
 }

@@ -39,9 +39,9 @@ func (s *Server) serveAllocatedPod(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "pod not found", http.StatusNotFound)
 		return
 	}
-	one := withoutStatus(pod)
-	one.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}
-	s.writeJSON(w, one)
+	stripped := withoutStatus(pod)
+	stripped.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}
+	s.writeJSON(w, stripped)
 }
 
 // allocated reports whether a pod uses node resources. Rejected and terminated pods do not.
@@ -50,9 +50,9 @@ func allocated(pod *v1.Pod) bool {
 }
 
 func withoutStatus(pod *v1.Pod) v1.Pod {
-	one := *pod
-	one.Status = v1.PodStatus{}
-	return one
+	stripped := *pod
+	stripped.Status = v1.PodStatus{}
+	return stripped
 }
 
 func podList() *v1.PodList {

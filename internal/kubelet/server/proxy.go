@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// running returns the ID of the target's container. If the container is not running, it writes an
+// runningID returns the ID of the target's container. If the container is not running, it writes an
 // error response and returns false.
-func (t target) running(w http.ResponseWriter) (string, bool) {
+func (t target) runningID(w http.ResponseWriter) (string, bool) {
 	container := t.status.Container(t.container)
 	if container == nil || container.State != observed.Running {
 		http.Error(w, fmt.Sprintf("container not found (%q)", t.container), http.StatusNotFound)
@@ -28,14 +28,14 @@ func (t target) running(w http.ResponseWriter) (string, bool) {
 }
 
 // proxyStreams connects a client to the runtime's exec or attach session at a URL.
-func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, to string, streams wsbridge.Streams) {
+func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, sessionURL string, streams wsbridge.Streams) {
 	var via bridge
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
 		via = func(w http.ResponseWriter, r *http.Request, session *url.URL) error {
 			return wsbridge.Command(w, r, session, streams)
 		}
 	}
-	s.proxySession(w, r, to, via)
+	s.proxySession(w, r, sessionURL, via)
 }
 
 // A bridge serves a client whose protocol the runtime does not speak.
@@ -43,18 +43,19 @@ type bridge func(w http.ResponseWriter, r *http.Request, session *url.URL) error
 
 // proxySession connects a client to the runtime's session at a URL, directly if via is nil. It
 // rejects a request that does not upgrade its connection.
-func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, to string, via bridge) {
-	session, err := url.Parse(to)
+func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, sessionURL string, via bridge) {
+	session, err := url.Parse(sessionURL)
 	if err != nil {
 		http.Error(w, "the runtime returned an invalid streaming URL", http.StatusInternalServerError)
 		return
 	}
 	r = withoutCredentials(r)
 	if via == nil {
-		proxy.NewUpgradeAwareHandler(session, nil, false, true, responder{s.log}).ServeHTTP(w, r)
+		const wrapTransport, upgradeRequired = false, true
+		proxy.NewUpgradeAwareHandler(session, nil, wrapTransport, upgradeRequired, responder{s.log}).ServeHTTP(w, r)
 		return
 	}
-	s.metrics.webSockets.WithLabelValues(strings.ToLower(bucket(r.URL.Path))).Inc()
+	s.metrics.webSockets.WithLabelValues(strings.ToLower(pathLabel(r.URL.Path))).Inc()
 	if err := via(w, r, session); err != nil {
 		s.log.Warn("streaming session failed", "err", err)
 	}

@@ -27,13 +27,13 @@ var (
 func mux(routes ...route) http.Handler {
 	m := http.NewServeMux()
 	for _, r := range routes {
-		m.Handle(r.pattern, only(r.handler, r.methods))
+		m.Handle(r.pattern, restrictMethods(r.handler, r.methods))
 	}
 	return m
 }
 
-// only responds to all other methods with 405 and an Allow header.
-func only(handler http.HandlerFunc, methods []string) http.Handler {
+// restrictMethods responds to all other methods with 405 and an Allow header.
+func restrictMethods(handler http.HandlerFunc, methods []string) http.Handler {
 	if len(methods) == 0 {
 		return handler
 	}
@@ -55,9 +55,9 @@ func (s *Server) healthRoutes() []route {
 	}
 }
 
-// routes returns the routes of upstream's read-only port, followed by more. Add new routes to
-// debugging, not here: the read-only port is unauthenticated.
-func (s *Server) routes(more []route) []route {
+// routes returns the routes of upstream's read-only port, followed by extra. Add new routes to
+// authenticatedRoutes, not here: the read-only port is unauthenticated.
+func (s *Server) routes(extra []route) []route {
 	routes := append(s.healthRoutes(),
 		route{"/metrics/slis", getOrDelete, s.serveCheckMetrics},
 		route{"/pods", getOnly, s.servePods},
@@ -77,14 +77,15 @@ func (s *Server) routes(more []route) []route {
 			route{"/metrics/cadvisor", getOnly, s.serveCadvisorMetrics},
 		)
 	}
-	return append(routes, more...)
+	return append(routes, extra...)
 }
 
-// debugging returns the routes that require authentication. A path with a UID addresses that pod
-// instance; one without addresses whichever pod has the name.
-func (s *Server) debugging() []route {
+// authenticatedRoutes returns the routes that require authentication, which upstream calls the debugging
+// handlers. A path with a UID addresses that pod instance. A path without a UID addresses whichever pod
+// has the name.
+func (s *Server) authenticatedRoutes() []route {
 	if s.policy.NoDebugging {
-		return debuggingOff()
+		return disabledDebugRoutes()
 	}
 	const container, containerOfUID = "/{namespace}/{pod}/{container}", "/{namespace}/{pod}/{uid}/{container}"
 	routes := []route{
@@ -133,8 +134,8 @@ func (s *Server) debugging() []route {
 	return append(routes, route{"/statusz", nil, s.serveStatusz})
 }
 
-// debuggingOff returns the upstream kubelet's routes with enableDebuggingHandlers: false.
-func debuggingOff() []route {
+// disabledDebugRoutes returns the upstream kubelet's routes with enableDebuggingHandlers: false.
+func disabledDebugRoutes() []route {
 	var routes []route
 	for _, path := range []string{"/run/", "/exec/", "/attach/", "/portForward/", "/containerLogs/", "/runningpods/", "/debug/pprof/", "/logs/"} {
 		routes = append(routes, disabled("Debug endpoints are disabled.", path))

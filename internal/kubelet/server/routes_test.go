@@ -70,7 +70,7 @@ func TestRoutes(t *testing.T) {
 		open[route.pattern] = true
 	}
 	var got []string
-	for _, route := range s.routes(s.debugging()) {
+	for _, route := range s.routes(s.authenticatedRoutes()) {
 		line := route.pattern + " " + strings.Join(route.methods, ", ")
 		if open[route.pattern] {
 			line += " open"
@@ -97,7 +97,7 @@ func TestEveryRouteRequiresAuth(t *testing.T) {
 	client := r.client()
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	paths := []string{"/", "/none", "/pods/../exec/default/web/app", "/debug/", "/%70ods", "//pods", "/cri/"}
-	for _, route := range New(r.cfg).routes(New(r.cfg).debugging()) {
+	for _, route := range New(r.cfg).routes(New(r.cfg).authenticatedRoutes()) {
 		paths = append(paths, example(route.pattern))
 	}
 	for _, path := range paths {
@@ -125,7 +125,7 @@ func TestReadOnly(t *testing.T) {
 		open[route.pattern] = true
 	}
 	off := regexp.MustCompile(`^/(run|exec|attach|portForward|containerLogs|runningpods/|debug/pprof|logs)`)
-	for _, route := range s.routes(s.debugging()) {
+	for _, route := range s.routes(s.authenticatedRoutes()) {
 		code, _, body := r.do(r.client(), http.MethodGet, base+example(route.pattern), "")
 		want := http.StatusNotFound
 		switch {
@@ -191,7 +191,7 @@ func FuzzPath(f *testing.F) {
 	cfg := Config{Metrics: prometheus.NewRegistry(), Probes: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler)}
 	withEverything(&cfg)
 	s := New(cfg)
-	m := mux(s.routes(s.debugging())...).(*http.ServeMux)
+	m := mux(s.routes(s.authenticatedRoutes())...).(*http.ServeMux)
 	f.Fuzz(func(t *testing.T, method, raw string) {
 		u, err := url.ParseRequestURI(raw)
 		if err != nil || u.Host != "" || !strings.HasPrefix(u.Path, "/") {

@@ -84,17 +84,22 @@ type Check struct {
 
 // Config configures a Server.
 type Config struct {
-	Listeners      []net.Listener // for the API, not yet wrapped in TLS; closed by Run
-	HealthListener net.Listener   // serves /healthz without TLS or authentication; optional; closed by Run
+	// Listeners serve the API. Run wraps them in TLS, and closes them.
+	Listeners []net.Listener
+	// HealthListener, if not nil, serves /healthz without TLS or authentication. Run closes it.
+	HealthListener net.Listener
 	// ReadOnly listeners serve upstream's read-only routes (health, pods, metrics and the Summary
 	// API) without TLS or authentication. Run closes them.
 	ReadOnly []net.Listener
 	Policy   Policy
 
-	Certificate  func(*tls.ClientHelloInfo) (*tls.Certificate, error) // returns the serving certificate; called at each handshake
-	TLS          *tls.Config                                          // versions, cipher suites and key exchanges; nil means TLS 1.2 or later with Go's defaults
-	ClientCAs    func() *x509.CertPool                                // called at each handshake and request; if nil, no client certificate is accepted
-	TokenReviews delegatedauth.TokenReviewClient                      // if nil, no bearer token is accepted
+	// Certificate returns the serving certificate. It is called at each handshake.
+	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	// TLS selects versions, cipher suites and key exchanges. Nil means TLS 1.2 or later with Go's defaults.
+	TLS *tls.Config
+	// ClientCAs is called at each handshake and request. If it is nil, no client certificate is accepted.
+	ClientCAs    func() *x509.CertPool
+	TokenReviews delegatedauth.TokenReviewClient // if nil, no bearer token is accepted
 	AccessReview delegatedauth.AccessReviewClient
 	// Admit, if not nil, is called for each authenticated request. It returns false if the sender's
 	// credentials were revoked, which a cached token review does not show.
@@ -171,11 +176,12 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 
 	conns := &conns{open: map[*conn]struct{}{}}
-	apiHandler := s.withAuth(mux(s.routes(s.debugging())...))
+	apiRoutes := s.routes(s.authenticatedRoutes())
+	apiHandler := s.withAuth(mux(apiRoutes...))
 	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(apiHandler)))
 	api.TLSConfig = s.tlsConfig()
 	api.ConnState = conns.state
-	readOnlyHandler := mux(s.routes(debuggingOff())...)
+	readOnlyHandler := mux(s.routes(disabledDebugRoutes())...)
 	readOnly := s.httpServer(base, s.metrics.count("readonly", s.sessions.count(readOnlyHandler)))
 	servers := []*http.Server{api, readOnly}
 	failed := make(chan error, len(s.cfg.Listeners)+len(s.cfg.ReadOnly)+1) // one slot per listener
@@ -224,13 +230,15 @@ func (s *Server) tlsConfig() *tls.Config {
 	}
 	config.NextProtos = []string{"h2", "http/1.1"} // net/http does not add these to the per-client configs below
 	config.GetCertificate = s.cfg.Certificate
-	config.ClientAuth = tls.RequestClientCert // verified in authenticate: an invalid certificate may come with a valid token
+	// The handshake does not verify the client's certificate, because an invalid certificate may come with a
+	// valid token. authenticate verifies it.
+	config.ClientAuth = tls.RequestClientCert
 	if s.cfg.ClientCAs != nil {
 		static := config.Clone()
 		config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
-			now := static.Clone()
-			now.ClientCAs = s.cfg.ClientCAs() // advertised to the client, which selects its certificate by them
-			return now, nil
+			perClient := static.Clone()
+			perClient.ClientCAs = s.cfg.ClientCAs() // advertised to the client, which selects its certificate by them
+			return perClient, nil
 		}
 	}
 	return config
@@ -238,7 +246,7 @@ func (s *Server) tlsConfig() *tls.Config {
 
 func (s *Server) httpServer(base context.Context, handler http.Handler) *http.Server {
 	return &http.Server{
-		Handler:           bounded(handler),
+		Handler:           limitBody(handler),
 		MaxHeaderBytes:    maxHeaderBytes,
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       requestTimeout,
@@ -249,8 +257,8 @@ func (s *Server) httpServer(base context.Context, handler http.Handler) *http.Se
 	}
 }
 
-// bounded limits the size of request bodies.
-func bounded(handler http.Handler) http.Handler {
+// limitBody limits the size of request bodies.
+func limitBody(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
 			r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)

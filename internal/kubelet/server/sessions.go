@@ -14,9 +14,9 @@ import (
 type sessions struct {
 	idle chan struct{} // closed after close is called and the last request ends
 
-	mu     sync.Mutex // guards the fields below
-	n      int
-	closed bool
+	mu       sync.Mutex // guards the fields below
+	inFlight int
+	closed   bool
 }
 
 // count passes requests to handler until close is called.
@@ -39,18 +39,18 @@ func (s *sessions) enter() (reason string) {
 	switch {
 	case s.closed:
 		return "the kubelet is stopping"
-	case s.n >= maxRequests:
+	case s.inFlight >= maxRequests:
 		return "too many concurrent requests: try again later"
 	}
-	s.n++
+	s.inFlight++
 	return ""
 }
 
 func (s *sessions) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.n--
-	if s.closed && s.n == 0 {
+	s.inFlight--
+	if s.closed && s.inFlight == 0 {
 		close(s.idle)
 	}
 }
@@ -60,7 +60,7 @@ func (s *sessions) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	if s.n == 0 {
+	if s.inFlight == 0 {
 		close(s.idle)
 	}
 }
@@ -71,10 +71,10 @@ type conns struct {
 	open map[*conn]struct{}
 }
 
-// listener adds accepted connections to conns, and closes those over the limit.
+// listener adds accepted connections to its tracker, and closes those over the limit.
 type listener struct {
 	net.Listener
-	to *conns
+	tracker *conns
 }
 
 // Accept implements net.Listener.
@@ -84,7 +84,7 @@ func (l listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c := l.to.add(raw); c != nil {
+		if c := l.tracker.add(raw); c != nil {
 			return c, nil
 		}
 		_ = raw.Close() // never handed to the server
@@ -98,7 +98,7 @@ func (c *conns) add(raw net.Conn) *conn {
 	if len(c.open) >= maxConnections {
 		return nil
 	}
-	added := &conn{Conn: raw, of: c}
+	added := &conn{Conn: raw, tracker: c}
 	c.open[added] = struct{}{}
 	return added
 }
@@ -111,22 +111,23 @@ func (c *conns) closeAll() {
 	}
 }
 
-// state is the http.Server's ConnState hook. It marks hijacked connections as sessions.
-func (c *conns) state(of net.Conn, state http.ConnState) {
+// state is the http.Server's ConnState hook. It marks the connections that a handler has hijacked for a
+// streaming session: exec, attach or port forwarding.
+func (c *conns) state(raw net.Conn, state http.ConnState) {
 	if state != http.StateHijacked {
 		return
 	}
-	if secure, ok := of.(*tls.Conn); ok {
-		of = secure.NetConn()
+	if secure, ok := raw.(*tls.Conn); ok {
+		raw = secure.NetConn()
 	}
-	if session, ok := of.(*conn); ok {
-		session.touch()
-		session.session.Store(true)
+	if tracked, ok := raw.(*conn); ok {
+		tracked.touch()
+		tracked.hijacked.Store(true)
 	}
 }
 
-// closeIdle closes sessions that have been idle for the given duration. It may notice a session up to a
-// quarter of that duration late. A negative duration disables the timeout.
+// closeIdle closes streaming sessions that have been idle for the given duration. It may notice a session
+// up to a quarter of that duration late. A negative duration disables the timeout.
 func (c *conns) closeIdle(ctx context.Context, idle time.Duration) {
 	if idle < 0 {
 		return
@@ -143,11 +144,12 @@ func (c *conns) closeIdle(ctx context.Context, idle time.Duration) {
 	}
 }
 
-func (c *conns) closeBefore(then time.Time) {
+// closeBefore closes the streaming sessions whose last activity was before cutoff.
+func (c *conns) closeBefore(cutoff time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for open := range c.open {
-		if open.session.Load() && open.used.Load() < then.UnixNano() {
+		if open.hijacked.Load() && open.lastActive.Load() < cutoff.UnixNano() {
 			_ = open.Conn.Close() // its handler sees the error
 		}
 	}
@@ -156,12 +158,12 @@ func (c *conns) closeBefore(then time.Time) {
 // A conn is a connection that records its last activity.
 type conn struct {
 	net.Conn
-	of      *conns
-	session atomic.Bool  // hijacked from the HTTP server
-	used    atomic.Int64 // Unix time in nanoseconds
+	tracker    *conns
+	hijacked   atomic.Bool  // the connection carries a streaming session
+	lastActive atomic.Int64 // Unix time in nanoseconds
 }
 
-func (c *conn) touch() { c.used.Store(time.Now().UnixNano()) }
+func (c *conn) touch() { c.lastActive.Store(time.Now().UnixNano()) }
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
@@ -183,8 +185,8 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.of.mu.Lock()
-	delete(c.of.open, c)
-	c.of.mu.Unlock()
+	c.tracker.mu.Lock()
+	delete(c.tracker.open, c)
+	c.tracker.mu.Unlock()
 	return c.Conn.Close()
 }

@@ -22,8 +22,9 @@ func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
 // prometheusText is the content type of the Prometheus text format.
 const prometheusText = "text/plain; version=0.0.4; charset=utf-8"
 
-// serveResourceMetrics handles /metrics/resource. The compact form has volumes and traffic too, which
-// /metrics and /metrics/cadvisor show under the same permission.
+// serveResourceMetrics handles /metrics/resource. A client may request resourcemetrics.CompactType
+// instead of Prometheus text. That form also has the usage of volumes and the network. It discloses
+// nothing more, because /metrics and /metrics/cadvisor show those values under the same permission.
 func (s *Server) serveResourceMetrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Add("Vary", "Accept")
 	if accepts(r.Header.Get("Accept"), resourcemetrics.CompactType) {

@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// firstInspection is how long a request waits for its pod's first status. After a kubelet restart,
+// firstStatusTimeout is how long a request waits for its pod's first status. After a kubelet restart,
 // running containers may not have been inspected yet.
-const firstInspection = 30 * time.Second
+const firstStatusTimeout = 30 * time.Second
 
 // A target is the pod, and usually the container, that a request addresses.
 type target struct {
@@ -41,10 +41,9 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 	}
 
 	pod, ok := s.cfg.Pods.PodByName(namespace, name)
-	if uid := types.UID(r.PathValue("uid")); ok && uid != "" && uid != pod.UID {
-		ok = false
-	}
-	if !ok {
+	uid := types.UID(r.PathValue("uid"))
+	otherInstance := ok && uid != "" && uid != pod.UID
+	if !ok || otherInstance {
 		http.Error(w, fmt.Sprintf("pod %q does not exist", name), http.StatusNotFound)
 		return target{}, false
 	}
@@ -53,8 +52,9 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		return target{}, false
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), firstInspection)
+	ctx, cancel := context.WithTimeout(r.Context(), firstStatusTimeout)
 	defer cancel()
+	// Any status is newer than the zero time. After an error, the last known status serves, unless it is empty.
 	status, err := s.cfg.Statuses.GetNewerThan(ctx, pod.UID, time.Time{})
 	if err != nil && len(status.Containers) == 0 && len(status.Sandboxes) == 0 {
 		http.Error(w, fmt.Sprintf("the status of pod %q is not known: %v", name, err), http.StatusInternalServerError)
@@ -70,7 +70,7 @@ func (s *Server) findRunning(w http.ResponseWriter, r *http.Request) (id string,
 	if !ok {
 		return "", false
 	}
-	return target.running(w)
+	return target.runningID(w)
 }
 
 // declares reports whether a pod has an init, regular or ephemeral container of that name.

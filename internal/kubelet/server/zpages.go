@@ -57,7 +57,7 @@ func (s *Server) serveStatusz(w http.ResponseWriter, r *http.Request) {
 // paths returns the first element of every served path.
 func (s *Server) paths() []string {
 	var paths []string
-	for _, r := range s.routes(s.debugging()) {
+	for _, r := range s.routes(s.authenticatedRoutes()) {
 		first, _, _ := strings.Cut(r.pattern[1:], "/")
 		paths = append(paths, "/"+first)
 	}
@@ -65,7 +65,9 @@ func (s *Server) paths() []string {
 	return slices.Compact(paths)
 }
 
-func (s *Server) servePage(w http.ResponseWriter, r *http.Request, kind string, text func(*strings.Builder), object func(map[string]any)) {
+// servePage responds in the format that the client accepts. writeText writes the page as text, and
+// addFields adds the page's fields to its API object.
+func (s *Server) servePage(w http.ResponseWriter, r *http.Request, kind string, writeText func(*strings.Builder), addFields func(map[string]any)) {
 	ver, asText, ok := acceptedPage(r.Header.Get("Accept"), kind)
 	switch {
 	case !ok:
@@ -73,16 +75,16 @@ func (s *Server) servePage(w http.ResponseWriter, r *http.Request, kind string, 
 	case asText:
 		var page strings.Builder
 		fmt.Fprintf(&page, pageText, component, strings.ToLower(kind))
-		text(&page)
+		writeText(&page)
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		fmt.Fprint(w, page.String())
 	default:
 		if ver == "v1alpha1" {
 			w.Header().Set("Warning", fmt.Sprintf(`299 - "This version of the %s endpoint is deprecated. Please use a newer version."`, strings.ToLower(kind)))
 		}
-		o := pageHead(kind, ver)
-		object(o)
-		s.writeJSON(w, o)
+		object := pageHead(kind, ver)
+		addFields(object)
+		s.writeJSON(w, object)
 	}
 }
 
