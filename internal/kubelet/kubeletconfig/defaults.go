@@ -9,7 +9,7 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// defaultEvictionHard lists the upstream kubelet's default hard eviction threslists on Linux.
+// defaultEvictionHard lists the upstream kubelet's default hard eviction thresholds on Linux.
 var defaultEvictionHard = map[string]string{
 	"memory.available": "100Mi", "nodefs.available": "10%", "nodefs.inodesFree": "5%", "imagefs.available": "15%", "imagefs.inodesFree": "5%",
 }
@@ -92,7 +92,8 @@ func setServingDefaults(k *v1beta1.KubeletConfiguration) {
 // setNodeDefaults sets the defaults of the Node and the process.
 func setNodeDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.OOMScoreAdj, -999)
-	setDefault(&k.NodeStatusReportFrequency, k.NodeStatusUpdateFrequency) // upstream's backward compatibility
+	// As upstream, for backward compatibility, an explicit update frequency is also the default report frequency.
+	setDefault(&k.NodeStatusReportFrequency, k.NodeStatusUpdateFrequency)
 	setDefault(&k.NodeStatusReportFrequency, seconds(300))
 	setDefault(&k.NodeStatusUpdateFrequency, seconds(10))
 	setDefault(&k.NodeLeaseDurationSeconds, 40)

@@ -47,6 +47,7 @@ func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
 		name, _, assigns := strings.Cut(line, "=")
 		switch {
 		case line[0] == '#' || line[0] == ';' || strings.HasPrefix(line, "\ufeff#"):
+			// The line is a comment.
 		case !assigns:
 			errs = append(errs, fmt.Errorf("%s: systemd skips a line that is not of the form NAME=VALUE: remove it, or end the previous line with \\", place))
 		default:

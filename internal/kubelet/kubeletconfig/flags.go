@@ -58,9 +58,9 @@ type unusedFlag struct {
 
 // Reasons shared by several flags.
 const (
-	ownLock       = "the root directory has its own lock"
-	deadRetention = "the last exited instance of each container is retained"
-	removedFlag   = "Kubernetes has removed it"
+	ownLock            = "the root directory has its own lock"
+	lastExitedRetained = "the last exited instance of each container is retained"
+	removedFlag        = "Kubernetes has removed it"
 )
 
 // unusedFlags lists the flags that are accepted with a warning. It includes removed flags that
@@ -68,9 +68,9 @@ const (
 var unusedFlags = map[string]unusedFlag{
 	"lock-file":                                {reason: ownLock},
 	"exit-on-lock-contention":                  {reason: ownLock, byDefault: "false", boolean: true},
-	"minimum-container-ttl-duration":           {reason: deadRetention, byDefault: "0s"},
-	"maximum-dead-containers-per-container":    {reason: deadRetention, byDefault: "1"},
-	"maximum-dead-containers":                  {reason: deadRetention, byDefault: "-1"},
+	"minimum-container-ttl-duration":           {reason: lastExitedRetained, byDefault: "0s"},
+	"maximum-dead-containers-per-container":    {reason: lastExitedRetained, byDefault: "1"},
+	"maximum-dead-containers":                  {reason: lastExitedRetained, byDefault: "-1"},
 	"experimental-mounter-path":                {reason: "no external mounter is used"},
 	"experimental-allocatable-ignore-eviction": {reason: "evictionHard is always subtracted from allocatable", byDefault: "false", boolean: true},
 	"housekeeping-interval":                    {reason: "it belongs to cAdvisor, which Holdfast does not use", byDefault: "10s"},
@@ -148,7 +148,8 @@ func (f *Flags) place(field string) string {
 	if f == nil {
 		return ""
 	}
-	if gate, ok := strings.CutPrefix(field, "featureGates."); ok { // the flag adds to the files' gates
+	// --feature-gates adds to the files' gates, so it is the place of only the gates that it names.
+	if gate, ok := strings.CutPrefix(field, "featureGates."); ok {
 		if gates, _ := f.fields["featureGates"].value.(map[string]any); gates[gate] == nil {
 			return ""
 		}
@@ -172,8 +173,10 @@ func (f *Flags) apply(document map[string]any) error {
 		case name == "featureGates":
 			before, _ := document[name].(map[string]any)
 			document[name] = merged(before, value.(map[string]any))
-		case name == "seccompDefault" && value == false: // upstream's flag can only enable it
+		case name == "seccompDefault" && value == false:
+			// Upstream's flag can only enable the field.
 		case name == "address" && value == "", name == "healthzBindAddress" && value == "":
+			// An empty address leaves the field unchanged.
 		default:
 			store(document, name, value)
 		}

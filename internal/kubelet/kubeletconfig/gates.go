@@ -17,7 +17,8 @@ import (
 // upstreamVersion is the Kubernetes version whose configuration this package reads.
 const upstreamVersion = "1.37"
 
-// gatePullRecords is the only gate that has an effect: false stands for the policy NeverVerify.
+// gatePullRecords is the only gate that has an effect. Setting it to false sets
+// imagePullCredentialsVerificationPolicy to NeverVerify.
 const gatePullRecords = "KubeletEnsureSecretPulledImages"
 
 // missingFeatures are the gates, off by default, of features that pods would rely on and that
@@ -35,7 +36,7 @@ var removedGates = []string{
 }
 
 // checkGates reports the feature gates that differ from their default, or are unknown.
-func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFunc) error {
+func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, reportUnknown reportFunc) error {
 	if len(k.FeatureGates) == 0 {
 		return nil
 	}
@@ -45,6 +46,7 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFun
 	}
 
 	known := gates.GetAll()
+	// needed lists the gates that govern other fields, and whether those fields are set.
 	needed := map[string]bool{
 		"RotateKubeletServerCertificate":         k.ServerTLSBootstrap,
 		"GracefulNodeShutdown":                   k.ShutdownGracePeriod.Duration > 0,
@@ -59,8 +61,10 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFun
 		case !ok && isRemoved(name):
 			warn(field, noEffect+"Kubernetes has removed it")
 		case !ok:
-			unknown(field, "is not a feature gate of Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
+			reportUnknown(field, "is not a feature gate of Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
 		case on == gate.Default && name != "AllBeta", name == gatePullRecords:
+			// The gate has its default, or is the one that Holdfast implements. AllBeta stands for other
+			// gates, so its own default says nothing.
 		case gate.LockToDefault:
 			reject(field, "is locked to %t in Kubernetes %s: remove it", gate.Default, upstreamVersion)
 		case on && slices.Contains(missingFeatures, name):

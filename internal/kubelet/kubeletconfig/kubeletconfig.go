@@ -86,32 +86,35 @@ func (l *Loaded) Locate(err error) error {
 // lacks the values that could not be read.
 func Load(s Sources) (*Loaded, error) {
 	l := &Loaded{Kubelet: Default(), flags: s.Flags, strict: s.Strict}
-	// Upstream derives this default from nodeStatusUpdateFrequency only in the main file.
-	written := map[string]any{"nodeStatusReportFrequency": "5m"}
+	// document is the configuration as decoded JSON. Each source is applied to it in turn.
+	//
+	// Upstream derives the default of nodeStatusReportFrequency from nodeStatusUpdateFrequency only in the
+	// main file. Without a main file, the default is therefore fixed here.
+	document := map[string]any{"nodeStatusReportFrequency": "5m"}
 	var errs []error
 	if s.File != "" {
 		var err error
-		written, err = l.read(s.File)
+		document, err = l.read(s.File)
 		// As upstream, defaults that depend on other fields are derived from the file, and its
 		// paths are resolved, before the drop-ins apply.
 		errs = append(errs, err)
-		errs = append(errs, resolvePaths(written, filepath.Dir(s.File), pathFields...))
-		errs = append(errs, complete(&written, true))
+		errs = append(errs, resolvePaths(document, filepath.Dir(s.File), mainFilePathFields...))
+		errs = append(errs, applyDefaults(&document, true))
 	}
 
 	dropIns, err := dropIns(s.Dir)
 	errs = append(errs, err)
 	for _, file := range dropIns {
 		patch, err := l.read(file)
-		written = merged(written, patch)
+		document = merged(document, patch)
 		errs = append(errs, err)
 	}
-	errs = append(errs, complete(&written, false))
-	errs = append(errs, s.Flags.apply(written))
-	errs = append(errs, resolvePaths(written, ".", pathFields[1:]...))
+	errs = append(errs, applyDefaults(&document, false))
+	errs = append(errs, s.Flags.apply(document))
+	errs = append(errs, resolvePaths(document, ".", pathFields...))
 
 	var k v1beta1.KubeletConfiguration
-	if err := convert(written, &k); err != nil {
+	if err := convert(document, &k); err != nil {
 		errs = append(errs, err)
 		return l, errors.Join(errs...)
 	}
@@ -128,9 +131,11 @@ func (l *Loaded) Warnings() []string {
 	return slices.Concat(l.flags.Warnings(), l.warnings, notes)
 }
 
-// pathFields are the fields that may contain a relative path. The first may do so only in the main
-// file.
-var pathFields = []string{"podLogsDir", "staticPodPath", "authentication.x509.clientCAFile", "tlsCertFile", "tlsPrivateKeyFile", "resolvConf", "volumePluginDir"}
+// mainFilePathFields are the fields that may contain a relative path in the main file.
+var mainFilePathFields = append([]string{"podLogsDir"}, pathFields...)
+
+// pathFields are the fields that may contain a relative path in any source.
+var pathFields = []string{"staticPodPath", "authentication.x509.clientCAFile", "tlsCertFile", "tlsPrivateKeyFile", "resolvConf", "volumePluginDir"}
 
 // resolvePaths makes the relative paths in fields of document absolute, starting at dir.
 func resolvePaths(document map[string]any, dir string, fields ...string) error {
@@ -190,22 +195,22 @@ func canonicalIP(text string) string {
 	return text
 }
 
-// complete applies the defaults to written. With first, which is for the main file, it also merges
-// the default eviction thresholds.
-func complete(written *map[string]any, first bool) error {
+// applyDefaults applies the defaults to a document. mergeDefaultEvictionSettings takes effect only in the
+// main file.
+func applyDefaults(document *map[string]any, isMainFile bool) error {
 	var k v1beta1.KubeletConfiguration
-	if err := convert(*written, &k); err != nil {
+	if err := convert(*document, &k); err != nil {
 		return err
 	}
 	SetDefaults(&k)
-	if first || k.EvictionHard == nil {
+	if isMainFile || k.EvictionHard == nil {
 		k.EvictionHard = hardEvictions(&k)
 	}
 	var out map[string]any
 	if err := convert(Document(&k), &out); err != nil {
 		return err
 	}
-	*written = out
+	*document = out
 	return nil
 }
 
@@ -278,13 +283,13 @@ func (l *Loaded) check() error {
 	}
 	reject := func(field, format string, args ...any) { problems = append(problems, line(field, ": ", format, args)) }
 	warn := func(field, format string, args ...any) { warnings = append(warnings, line(field, " ", format, args)) }
-	unknown := warn
+	reportUnknown := warn
 	if l.strict {
-		unknown = reject
+		reportUnknown = reject
 	}
 	var errs []error
 	errs = append(errs, checkRules(&l.Kubelet, reject, warn))
-	errs = append(errs, checkGates(&l.Kubelet, reject, warn, unknown))
+	errs = append(errs, checkGates(&l.Kubelet, reject, warn, reportUnknown))
 	dropUnusedEvictions(&l.Kubelet, warn)
 	validate(&l.Kubelet, reject)
 	l.warnings = append(l.warnings, warnings...)

@@ -72,12 +72,12 @@ func TestPage(t *testing.T) {
 	}
 	b.WriteString("\n## Rejected fields\n\n| field | flag | default | what to do |\n|---|---|---|---|\n")
 	for _, r := range rules {
-		if r.instead == "" {
+		if r.rejection == "" {
 			continue
 		}
-		rest := r.instead
-		if len(r.also) > 0 {
-			rest += " (" + strings.Trim(strings.Join(r.also, ", "), `"`) + " is also accepted)"
+		rest := r.rejection
+		if len(r.alsoDefault) > 0 {
+			rest += " (" + strings.Trim(strings.Join(r.alsoDefault, ", "), `"`) + " is also accepted)"
 		}
 		row(r, " "+strings.ReplaceAll(rest, "|", `\|`)+" |")
 	}

@@ -20,7 +20,7 @@ func (l *Loaded) read(file string) (map[string]any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubelet configuration: %w", err)
 	}
-	// Without a name, the content selects JSON or YAML, as upstream.
+	// The file name is omitted, so that the content selects JSON or YAML, as upstream.
 	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration]("", data)
 	var errs []error
 	for _, p := range problems {
@@ -55,9 +55,11 @@ func tolerated(p manifest.Problem) bool {
 	return p.Reason == manifest.ReasonUnknownField || p.Reason == manifest.ReasonDuplicateKey || p.Reason == manifest.ReasonDuplicate
 }
 
-// decode returns the fields of a file. written is its JSON form, which exists only if there are no
-// problems. Otherwise data is read as upstream does: the first document, and the last of duplicate
-// keys. Top-level fields that contain a wrong type are left out.
+// decode returns the fields of a file. data is the file's content, and written is its JSON form.
+//
+// written exists only if there are no problems. Otherwise decode reads data as upstream does: only the
+// first document counts, and the last of duplicate keys wins. Top-level fields that contain a value of the
+// wrong type are left out.
 func decode(written, data []byte, problems []manifest.Problem) (content map[string]any, err error) {
 	if len(problems) > 0 {
 		data, err = textfile.DecodeConfig(data)

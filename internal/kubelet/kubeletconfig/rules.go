@@ -9,7 +9,7 @@ import (
 )
 
 // A rule says how a configuration field, including its subfields, is treated if it differs from its
-// default. A field with neither a warning nor instead is supported.
+// default. A field with neither a warning nor a rejection is supported.
 type rule struct {
 	field string // `authentication.x509.clientCAFile`
 	flag  string // upstream's flag for the field, without dashes; may be empty
@@ -18,14 +18,14 @@ type rule struct {
 	// warning follows the field's name. It is for a field that is not implemented and on which no
 	// workload depends.
 	warning string
-	// instead rejects the field, and says why and what to do. It is for a field that is not
+	// rejection rejects the field, and says why and what to do. It is for a field that is not
 	// implemented and on which a workload would depend.
-	instead string
-	// also lists, as JSON, further values that count as the default.
-	also []string
+	rejection string
+	// alsoDefault lists, as JSON, further values that count as the default.
+	alsoDefault []string
 }
 
-func (r rule) supported() bool { return r.warning == "" && r.instead == "" }
+func (r rule) supported() bool { return r.warning == "" && r.rejection == "" }
 
 // Explanations shared by several rules.
 const (
@@ -92,9 +92,9 @@ var rules = []rule{
 	{field: "cgroupDriver", flag: "cgroup-driver", usage: "cgroupfs or systemd, if the container runtime does not report its driver"},
 	{field: "cpuManagerPolicy", flag: "cpu-manager-policy", usage: "none, or static to give exclusive CPUs to Guaranteed pods that request whole ones"},
 	{field: "singleProcessOOMKill"},
-	{field: "cpuManagerPolicyOptions", flag: "cpu-manager-policy-options", instead: removeIt + "the static policy has no options: run pods that need them on other nodes"},
+	{field: "cpuManagerPolicyOptions", flag: "cpu-manager-policy-options", rejection: removeIt + "the static policy has no options: run pods that need them on other nodes"},
 	{field: "cpuManagerReconcilePeriod", flag: "cpu-manager-reconcile-period", usage: "time between checks of the containers' CPUs under the static policy"},
-	{field: "memoryManagerPolicy", flag: "memory-manager-policy", instead: removeIt + "memory pinning is not implemented: run such pods on other nodes"},
+	{field: "memoryManagerPolicy", flag: "memory-manager-policy", rejection: removeIt + "memory pinning is not implemented: run such pods on other nodes"},
 	{field: "topologyManagerPolicy", flag: "topology-manager-policy", usage: "none, or on a host with one NUMA node best-effort, restricted or single-numa-node"},
 	{field: "topologyManagerScope", flag: "topology-manager-scope", warning: oneNUMANode},
 	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", warning: oneNUMANode},
@@ -105,7 +105,7 @@ var rules = []rule{
 	{field: "podCIDR", flag: "pod-cidr", usage: "subnet of pod addresses, for a kubelet without an API server"},
 	{field: "podPidsLimit", flag: "pod-max-pids", usage: "number of processes that one pod may have, -1 for no limit"},
 	{field: "resolvConf", flag: "resolv-conf", usage: "resolver configuration that the pods' own is based on"},
-	{field: "runOnce", flag: "runonce", instead: removeIt + "use `holdfast run` to run one pod to completion"},
+	{field: "runOnce", flag: "runonce", rejection: removeIt + "use `holdfast run` to run one pod to completion"},
 	{field: "cpuCFSQuota", flag: "cpu-cfs-quota", usage: "enforce the CPU limits of containers"},
 	{field: "cpuCFSQuotaPeriod", flag: "cpu-cfs-quota-period", usage: "period over which CPU limits are enforced"},
 	{field: "nodeStatusMaxImages", flag: "node-status-max-images", usage: "number of images listed in the Node's status, -1 for all"},
@@ -144,12 +144,12 @@ var rules = []rule{
 	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup", usage: "cgroup on which kube-reserved is enforced"},
 	{field: "enforceNodeAllocatable", flag: "enforce-node-allocatable", usage: "cgroups whose limits are enforced: pods, kube-reserved, system-reserved, or none"},
 	{field: "allowedUnsafeSysctls", flag: "allowed-unsafe-sysctls", usage: "unsafe sysctls that pods may set; a trailing * matches a prefix"},
-	{field: "defaultPodSysctls", instead: removeIt + "set securityContext.sysctls in the pods"},
+	{field: "defaultPodSysctls", rejection: removeIt + "set securityContext.sysctls in the pods"},
 	{field: "volumePluginDir", flag: "volume-plugin-dir", warning: noEffect + "FlexVolume is not supported, and a pod that uses it does not start"},
 	{field: "providerID", flag: "provider-id", usage: "the cloud provider's identifier of this host"},
 	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", warning: noEffect + "memory is measured every ten seconds"},
 	{field: "logging.format", flag: "logging-format", usage: "text or json"},
-	{field: "logging.flushFrequency", flag: "log-flush-frequency", warning: noLogOptions, also: []string{"5000000000"}},
+	{field: "logging.flushFrequency", flag: "log-flush-frequency", warning: noLogOptions, alsoDefault: []string{"5000000000"}},
 	{field: "logging.verbosity", flag: "v", usage: "log verbosity"},
 	{field: "logging.vmodule", flag: "vmodule", warning: noEffect + "logging.verbosity applies to all components"},
 	{field: "logging.options.text.splitStream", flag: "log-text-split-stream", warning: noLogOptions},
@@ -167,7 +167,7 @@ var rules = []rule{
 	{field: "enableDebugFlagsHandler"},
 	{field: "seccompDefault", flag: "seccomp-default", usage: "give containers without a seccomp profile the runtime's default one"},
 	{field: "memoryThrottlingFactor", warning: noEffect + "containers get no memory.high"},
-	{field: "memoryReservationPolicy", instead: removeIt + "containers get no memory.min or memory.low"},
+	{field: "memoryReservationPolicy", rejection: removeIt + "containers get no memory.min or memory.low"},
 	{field: "registerWithTaints", flag: "register-with-taints", usage: "taints to register the Node with, as KEY=VALUE:EFFECT"},
 	{field: "registerNode", flag: "register-node", usage: "create the Node in the API"},
 	{field: "tracing", warning: noEffect + "no traces are exported"},
@@ -205,9 +205,9 @@ func checkRules(k *v1beta1.KubeletConfiguration, reject, warn reportFunc) error 
 			return err
 		}
 		switch {
-		case got == want || slices.Contains(r.also, got):
-		case r.instead != "":
-			reject(r.field, "%s is not supported: %s", got, r.instead)
+		case got == want || slices.Contains(r.alsoDefault, got):
+		case r.rejection != "":
+			reject(r.field, "%s is not supported: %s", got, r.rejection)
 		default:
 			warn(r.field, "%s", r.warning)
 		}

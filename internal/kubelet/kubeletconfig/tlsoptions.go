@@ -113,6 +113,7 @@ func isTLS13(name string) bool {
 func curves(numbers []int32) (ids []tls.CurveID, err error) {
 	var errs []error
 	for i, n := range numbers {
+		// CurveID.String returns "CurveID(n)" for an ID that has no name.
 		known := n > 0 && n <= math.MaxUint16 && !strings.HasPrefix(tls.CurveID(n).String(), "CurveID(")
 		switch {
 		case !known:

@@ -53,36 +53,36 @@ func validate(k *v1beta1.KubeletConfiguration, report reportFunc) {
 }
 
 func validateNumbers(k *v1beta1.KubeletConfiguration, report reportFunc) {
-	const most, port = math.MaxInt64, 65535
+	const unbounded, maxPort = math.MaxInt64, 65535
 	for _, n := range []struct {
 		field            string
 		value, low, high int64
 	}{
-		{"port", int64(k.Port), 1, port},
-		{"readOnlyPort", int64(k.ReadOnlyPort), 0, port},
-		{"healthzPort", int64(*k.HealthzPort), 0, port},
-		{"registryPullQPS", int64(*k.RegistryPullQPS), 0, most},
-		{"registryBurst", int64(k.RegistryBurst), 0, most},
-		{"eventRecordQPS", int64(*k.EventRecordQPS), 0, most},
-		{"eventBurst", int64(k.EventBurst), 0, most},
-		{"kubeAPIQPS", int64(*k.KubeAPIQPS), 0, most},
-		{"kubeAPIBurst", int64(k.KubeAPIBurst), 0, most},
-		{"nodeLeaseDurationSeconds", int64(k.NodeLeaseDurationSeconds), 1, most},
-		{"nodeStatusMaxImages", int64(*k.NodeStatusMaxImages), -1, most},
-		{"maxPods", int64(k.MaxPods), 0, most},
-		{"maxOpenFiles", k.MaxOpenFiles, 0, most},
+		{"port", int64(k.Port), 1, maxPort},
+		{"readOnlyPort", int64(k.ReadOnlyPort), 0, maxPort},
+		{"healthzPort", int64(*k.HealthzPort), 0, maxPort},
+		{"registryPullQPS", int64(*k.RegistryPullQPS), 0, unbounded},
+		{"registryBurst", int64(k.RegistryBurst), 0, unbounded},
+		{"eventRecordQPS", int64(*k.EventRecordQPS), 0, unbounded},
+		{"eventBurst", int64(k.EventBurst), 0, unbounded},
+		{"kubeAPIQPS", int64(*k.KubeAPIQPS), 0, unbounded},
+		{"kubeAPIBurst", int64(k.KubeAPIBurst), 0, unbounded},
+		{"nodeLeaseDurationSeconds", int64(k.NodeLeaseDurationSeconds), 1, unbounded},
+		{"nodeStatusMaxImages", int64(*k.NodeStatusMaxImages), -1, unbounded},
+		{"maxPods", int64(k.MaxPods), 0, unbounded},
+		{"maxOpenFiles", k.MaxOpenFiles, 0, unbounded},
 		{"oomScoreAdj", int64(*k.OOMScoreAdj), -1000, 1000},
-		{"podsPerCore", int64(k.PodsPerCore), 0, most},
+		{"podsPerCore", int64(k.PodsPerCore), 0, unbounded},
 		{"iptablesMasqueradeBit", int64(*k.IPTablesMasqueradeBit), 0, 31},
 		{"iptablesDropBit", int64(*k.IPTablesDropBit), 0, 31},
 		{"imageGCHighThresholdPercent", int64(*k.ImageGCHighThresholdPercent), 0, 100},
 		{"imageGCLowThresholdPercent", int64(*k.ImageGCLowThresholdPercent), 0, 100},
-		{"containerLogMaxFiles", int64(*k.ContainerLogMaxFiles), 2, most},
-		{"containerLogMaxWorkers", int64(*k.ContainerLogMaxWorkers), 1, most},
+		{"containerLogMaxFiles", int64(*k.ContainerLogMaxFiles), 2, unbounded},
+		{"containerLogMaxWorkers", int64(*k.ContainerLogMaxWorkers), 1, unbounded},
 	} {
 		switch {
 		case n.value >= n.low && n.value <= n.high:
-		case n.high == most:
+		case n.high == unbounded:
 			report(n.field, "%d must be at least %d", n.value, n.low)
 		default:
 			report(n.field, "%d must be from %d to %d", n.value, n.low, n.high)
@@ -169,7 +169,8 @@ func validateAddresses(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	}
 
 	address("address", k.Address)
-	if len(validation.IsDNS1123Subdomain(strings.ToLower(k.HealthzBindAddress))) > 0 { // it may be a host name
+	isHostName := len(validation.IsDNS1123Subdomain(strings.ToLower(k.HealthzBindAddress))) == 0
+	if !isHostName {
 		address("healthzBindAddress", k.HealthzBindAddress)
 	}
 	for field, endpoint := range map[string]string{
@@ -203,7 +204,7 @@ func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		"staticPodPath": k.StaticPodPath, "podLogsDir": k.PodLogsDir, "tlsCertFile": k.TLSCertFile, "tlsPrivateKeyFile": k.TLSPrivateKeyFile,
 		"authentication.x509.clientCAFile": k.Authentication.X509.ClientCAFile, "resolvConf": *k.ResolverConfig,
 	} {
-		// Log paths are compared with those that the runtime reports.
+		// podLogsDir must be clean, because log paths are compared with those that the runtime reports.
 		unclean := field == "podLogsDir" && filepath.Clean(path) != strings.TrimRight(path, "/")
 		valid := filepath.IsAbs(path) && !unclean
 		if path != "" && !valid {
@@ -225,8 +226,8 @@ func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if low, high := *k.ImageGCLowThresholdPercent, *k.ImageGCHighThresholdPercent; low >= high {
 		report("imageGCLowThresholdPercent", "%d must be less than imageGCHighThresholdPercent, which is %d", low, high)
 	}
-	if least, most := k.ImageMinimumGCAge.Duration, k.ImageMaximumGCAge.Duration; most > 0 && most <= least {
-		report("imageMaximumGCAge", "%v must be more than imageMinimumGCAge, which is %v", most, least)
+	if minAge, maxAge := k.ImageMinimumGCAge.Duration, k.ImageMaximumGCAge.Duration; maxAge > 0 && maxAge <= minAge {
+		report("imageMaximumGCAge", "%v must be more than imageMinimumGCAge, which is %v", maxAge, minAge)
 	}
 	if n := k.MaxParallelImagePulls; n != nil {
 		switch {
@@ -347,23 +348,23 @@ func validateStaticCPUs(k *v1beta1.KubeletConfiguration, report reportFunc) {
 func validateEnforcement(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	const field = "enforceNodeAllocatable"
 	cgroups := map[string]string{"kube-reserved": k.KubeReservedCgroup, "system-reserved": k.SystemReservedCgroup}
-	for i, part := range k.EnforceNodeAllocatable {
-		whole, compressible := strings.CutSuffix(part, "-compressible")
-		cgroup, reserved := cgroups[whole]
+	for i, entry := range k.EnforceNodeAllocatable {
+		reservation, compressible := strings.CutSuffix(entry, "-compressible")
+		cgroup, isReservation := cgroups[reservation]
 		switch {
-		case slices.Contains(k.EnforceNodeAllocatable[:i], part):
-			report(field, "%q is listed twice", part)
-		case part == "none" && len(k.EnforceNodeAllocatable) > 1:
+		case slices.Contains(k.EnforceNodeAllocatable[:i], entry):
+			report(field, "%q is listed twice", entry)
+		case entry == "none" && len(k.EnforceNodeAllocatable) > 1:
 			report(field, `"none" cannot be combined with other values`)
-		case part == "pods", part == "none":
-		case !reserved:
-			report(field, "%q is unknown: use one of pods, kube-reserved, system-reserved, kube-reserved-compressible, system-reserved-compressible, none", part)
-		case compressible && slices.Contains(k.EnforceNodeAllocatable, whole):
-			report(field, "%q cannot be combined with %q", part, whole)
+		case entry == "pods", entry == "none":
+		case !isReservation:
+			report(field, "%q is unknown: use one of pods, kube-reserved, system-reserved, kube-reserved-compressible, system-reserved-compressible, none", entry)
+		case compressible && slices.Contains(k.EnforceNodeAllocatable, reservation):
+			report(field, "%q cannot be combined with %q", entry, reservation)
 		case cgroup == "":
-			report(field, "%q needs a cgroup: set %sReservedCgroup", part, strings.TrimSuffix(whole, "-reserved"))
+			report(field, "%q needs a cgroup: set %sReservedCgroup", entry, strings.TrimSuffix(reservation, "-reserved"))
 		case filepath.Join("/", cgroup) == "/":
-			report(strings.TrimSuffix(whole, "-reserved")+"ReservedCgroup", "the root cgroup cannot be limited: name one such as /system.slice")
+			report(strings.TrimSuffix(reservation, "-reserved")+"ReservedCgroup", "the root cgroup cannot be limited: name one such as /system.slice")
 		}
 	}
 	if k.SystemCgroups == "/" {
