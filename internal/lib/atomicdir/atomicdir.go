@@ -127,7 +127,8 @@ func cleanPaths(files map[string]File) (map[string]File, error) {
 	return clean, nil
 }
 
-// A writer is the state of one Write.
+// A writer is the state of one Write. It first stages the files: it writes them to a new timestamped
+// directory. It then publishes that directory by pointing the data symlink at it.
 type writer struct {
 	root *os.Root
 	opts Options
@@ -180,7 +181,7 @@ func (w writer) current() (string, error) {
 // same reports whether the published directory contains exactly files. An unreadable entry counts
 // as different, so it is rewritten.
 func (w writer) same(current string, files map[string]File) bool {
-	left := len(files)
+	unmatched := len(files)
 	err := fs.WalkDir(w.root.FS(), current, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -189,10 +190,10 @@ func (w writer) same(current string, files map[string]File) bool {
 		if !ok || !w.sameFile(name, file) {
 			return fs.ErrInvalid // any error means that the content differs
 		}
-		left--
+		unmatched--
 		return nil
 	})
-	return err == nil && left == 0
+	return err == nil && unmatched == 0
 }
 
 func (w writer) sameFile(name string, file File) bool {
@@ -283,7 +284,7 @@ func (w writer) fill(f *os.File, file File) error {
 	}
 	// Chown before chmod: chown clears set-ID bits, and the content must not be readable by others
 	// until it has the right owner.
-	if err := f.Chown(id(file.UID), id(w.opts.GID)); err != nil {
+	if err := f.Chown(chownID(file.UID), chownID(w.opts.GID)); err != nil {
 		return err
 	}
 	return f.Chmod(file.Mode.Perm())
@@ -294,7 +295,7 @@ func (w writer) fill(f *os.File, file File) error {
 func (w writer) setDirPermissions(name string) error {
 	mode := fs.FileMode(0o755)
 	if w.opts.GID != nil {
-		if err := w.root.Chown(name, -1, id(w.opts.GID)); err != nil {
+		if err := w.root.Chown(name, -1, chownID(w.opts.GID)); err != nil {
 			return err
 		}
 		mode |= fs.ModeSetgid
@@ -366,10 +367,10 @@ func (w writer) clear(top string) error {
 
 // prune removes the symlinks of deleted files and the leftovers of earlier writes.
 func (w writer) prune(current string, files map[string]File) (changed bool, err error) {
-	tops := map[string]bool{}
+	topNames := map[string]bool{}
 	for name := range files {
 		top, _, _ := strings.Cut(name, "/")
-		tops[top] = true
+		topNames[top] = true
 	}
 	entries, err := fs.ReadDir(w.root.FS(), ".")
 	if err != nil {
@@ -379,7 +380,7 @@ func (w writer) prune(current string, files map[string]File) (changed bool, err 
 	for _, entry := range entries {
 		name := entry.Name()
 		switch {
-		case name == dataLink, name == current, tops[name]:
+		case name == dataLink, name == current, topNames[name]:
 			continue
 		case strings.HasPrefix(name, ".."):
 			err = errors.Join(err, w.removeTree(name))
@@ -394,8 +395,8 @@ func (w writer) prune(current string, files map[string]File) (changed bool, err 
 	return changed, err
 }
 
-// id converts n to a chown argument, where -1 means unchanged.
-func id(n *int64) int {
+// chownID converts n to a chown argument, where -1 means unchanged.
+func chownID(n *int64) int {
 	if n == nil {
 		return -1
 	}

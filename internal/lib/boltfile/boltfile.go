@@ -57,9 +57,12 @@ const (
 	magic      = 0xED0CDAED
 	noFreelist = ^uint64(0)
 
-	headerSize  = 16 // of a page: ID, kind, element count, overflow pages
+	// A page header has the page's ID (8 bytes), kind (2), element count (2) and overflow page count (4).
+	headerSize = 16
+	// The header is followed by the elements, which locate the keys and values in the page.
 	elementSize = 16
-	bucketSize  = 16 // of a bucket's value: root page, sequence
+	// The value of a bucket begins with its root page (8 bytes) and its sequence number (8).
+	bucketSize = 16
 
 	branchPage   = 0x01
 	leafPage     = 0x02
@@ -93,7 +96,8 @@ func readMeta(r io.ReaderAt, offset int64) (m meta, err error) {
 	return m, nil
 }
 
-// currentMeta searches for the second meta page as bbolt does, since the first may not give its size.
+// currentMeta returns the meta page that applies. The first may be damaged, and the page size therefore
+// unknown. As bbolt does, currentMeta searches for the second at each possible page size.
 func currentMeta(r io.ReaderAt) (meta, error) {
 	first, err := readMeta(r, 0)
 	for size := int64(1024); err == nil && size <= 16<<20; size *= 2 {
@@ -127,20 +131,20 @@ func check(r io.ReaderAt, size uint64) error {
 			return damaged("page %d is not the list of free pages", m.Freelist)
 		}
 	}
-	return w.tree(m.Root, nil, nil)
+	return w.checkTree(m.Root, nil, nil)
 }
 
 // A walker visits each reachable page once.
 type walker struct {
 	r        io.ReaderAt
 	pageSize uint64
-	seen     []bool // by page
+	seen     []bool // indexed by page ID
 }
 
 // read returns a page together with its overflow pages.
 func (w *walker) read(id uint64) ([]byte, error) {
 	pages := uint64(len(w.seen))
-	if id < 2 || id >= pages {
+	if id < 2 || id >= pages { // pages 0 and 1 are the meta pages
 		return nil, damaged("page %d does not exist", id)
 	}
 	header := make([]byte, headerSize)
@@ -163,8 +167,9 @@ func (w *walker) read(id uint64) ([]byte, error) {
 	return page, err
 }
 
-// tree checks the pages below id, whose keys must be in [low, high). A nil limit is none.
-func (w *walker) tree(id uint64, low, high []byte) error {
+// checkTree checks page id and the pages below it. Their keys must be in [low, high), where nil means
+// unbounded.
+func (w *walker) checkTree(id uint64, low, high []byte) error {
 	page, err := w.read(id)
 	if err != nil {
 		return err
@@ -185,9 +190,9 @@ func (w *walker) tree(id uint64, low, high []byte) error {
 		case isTooLow || isTooHigh:
 			err = damaged("the keys of page %d are out of order", id)
 		case e.branch:
-			err = w.tree(e.child, e.key, next)
+			err = w.checkTree(e.child, e.key, next)
 		case e.child != 0:
-			err = w.tree(e.child, nil, nil)
+			err = w.checkTree(e.child, nil, nil)
 		}
 		if err != nil {
 			return err

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IsLocked briefly takes a shared lock, so Take retries while only shared locks are in its way.
+// IsLocked briefly takes a shared lock. Take therefore retries, within these limits, while only shared
+// locks are in its way.
 const (
 	maxAttempts   = 200
 	retryInterval = 10 * time.Millisecond

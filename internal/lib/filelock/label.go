@@ -8,7 +8,9 @@ import (
 )
 
 // Label attaches a positive number to the lock, which other processes read with [LabelOf]. Unlike the
-// content of the file, a label ends with its process. It is a shared lock on the byte at that offset.
+// content of the file, a label disappears when its process exits.
+//
+// The label is stored as a shared fcntl(2) lock on one byte, whose offset is the number.
 func (l Lock) Label(label int64) error {
 	record := unix.Flock_t{Type: unix.F_RDLCK, Start: label, Len: 1}
 	if err := unix.FcntlFlock(l.Fd(), unix.F_OFD_SETLK, &record); err != nil {

@@ -14,7 +14,9 @@ import (
 func MountID(file *os.File) (uint64, error) {
 	var stat unix.Statx_t
 	err := unix.Statx(int(file.Fd()), "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &stat)
-	if err == nil && stat.Mask&unix.STATX_MNT_ID != 0 && stat.Mnt_id != 0 { // qemu-user claims an ID, and returns 0
+	// qemu-user sets the bit in the mask, but returns the ID 0.
+	hasID := stat.Mask&unix.STATX_MNT_ID != 0 && stat.Mnt_id != 0
+	if err == nil && hasID {
 		return stat.Mnt_id, nil
 	}
 	return mountIDFromProc(file) // before Linux 5.8

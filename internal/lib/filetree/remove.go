@@ -26,12 +26,19 @@ type remover struct {
 	removed int64
 }
 
+// A level is one directory on the path from the top of the tree to the directory that is being emptied.
 type level struct {
-	dir     *os.File // nil while more than openLevels up
-	inode   inode
-	name    string   // within the parent directory
-	pending []string // read, and not yet removed
-	changed bool     // since the listing started, which may cause it to skip names
+	// dir is nil while the directory is more than openLevels above the deepest level.
+	dir *os.File
+	// inode identifies the directory when it is opened again through "..".
+	inode inode
+	// name is the directory's name in its parent.
+	name string
+	// pending lists the names that were read and are not yet removed.
+	pending []string
+	// changed means that a name was removed since the listing started. The listing may then have skipped
+	// names, so it is repeated.
+	changed bool
 }
 
 type inode struct{ device, number uint64 }
@@ -67,7 +74,7 @@ func (r *remover) step() error {
 	switch {
 	case errors.Is(err, unix.ENOENT): // Another process has removed the directory.
 		return r.ascend()
-	case !errors.Is(err, io.EOF):
+	case !errors.Is(err, io.EOF): // There are more names, or the read has failed.
 		l.pending = names
 		return err
 	case l.changed:
@@ -85,7 +92,8 @@ func (r *remover) remove(dir *os.File, name string) error {
 	if !errors.Is(err, unix.EISDIR) && !errors.Is(err, unix.EACCES) {
 		return err
 	}
-	// This attempt finds a mount point without opening it, which would block on a dead server.
+	// Try to remove it as an empty directory. That also detects a mount point without opening it. Opening
+	// the mount point of a dead file server would block.
 	errDir := r.unlink(dir, name, unix.AT_REMOVEDIR)
 	if errDir == nil || errors.Is(errDir, ErrMounted) {
 		return errDir
@@ -190,8 +198,8 @@ func (r *remover) unlink(dir *os.File, name string, flags int) error {
 
 // liftProtection removes what prevents the deletion of a name in dir.
 func (r *remover) liftProtection(dir *os.File, name string) {
-	// The parent of the tree is not the remover's to change, and a read-only subvolume at the top
-	// of the tree is the operator's choice.
+	// Without levels, dir is the parent of the tree, which the remover must not change. With one level,
+	// dir is the top of the tree, where a read-only subvolume is the operator's choice.
 	if len(r.levels) > 1 {
 		makeSubvolumeWritable(dir)
 	}

@@ -139,7 +139,8 @@ func SplitSilenced(problems []Problem) (shown, silenced []Problem) {
 }
 
 // Join merges the lists of components that pass errors on to each other. It drops a problem whose
-// message is contained in another about the same object; of equal ones, the first is retained.
+// message is part of another problem's message about the same object. Of problems with the same object
+// and message, the first is retained.
 func Join(lists ...[]Problem) []Problem {
 	all := slices.Concat(lists...)
 	var joined []Problem

@@ -95,7 +95,7 @@ func Remove(file string, ids []ID) error {
 func (r *Keyring) SaveAs(file string) error { return write(file, r.keys) }
 
 func update(file string, change func([]key) []key) error {
-	// Replacing a link would move the keys off their medium.
+	// file may be a link to another medium. Replacing the link itself would move the keys off that medium.
 	target, err := filepath.EvalSymlinks(file)
 	if err != nil {
 		return fmt.Errorf("read the encryption key: %w", err)

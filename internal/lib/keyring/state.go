@@ -14,8 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// A state file is a JSON object whose lists contain saved manifests. These members of an entry are
-// sealed, and the rest remains readable, so that pods can be restored without the key.
+// A state file is a JSON object whose lists contain saved manifests. An entry is one element of such a
+// list. Only the following members of an entry are sealed (encrypted). The rest remains readable, so
+// that pods can be restored without the key.
 const (
 	// documentMember contains an API object. It is sealed if the object is a Secret.
 	documentMember = "written"
@@ -35,7 +36,7 @@ func ReadState(path string) ([]byte, error) {
 	if !ok {
 		return data, nil // the caller reports the damage
 	}
-	// The node reports an unusable key as a problem of its own.
+	// Errors are ignored here, because the node reports an unusable key as a problem of its own.
 	settings, _ := ReadSettings(filepath.Dir(path))
 	keys, _ := Load(settings.KeyFile)
 	_ = s.open(keys)
@@ -43,8 +44,8 @@ func ReadState(path string) ([]byte, error) {
 }
 
 // WriteState replaces a state file atomically, with mode 0600, and encrypts its Secrets if the
-// settings of its directory say so. It then fails while the key file is unusable, even without a
-// Secret in data: the file may contain entries that ReadState omitted.
+// settings of its directory say so. With encryption on, it fails while the key file is unusable, even
+// if data has no Secret. The write would otherwise erase the entries that ReadState omitted.
 func WriteState(path string, data []byte) error {
 	return withLock(filepath.Dir(path), func() error {
 		settings, err := ReadSettings(filepath.Dir(path))

@@ -49,6 +49,7 @@ func newLogger(handler slog.Handler, onFatal func(message string)) *slog.Logger 
 	return log
 }
 
+// exit is klog's own exit function, from before newLogger replaces it.
 var exit = klog.OsExit
 
 // demotingHandler lowers every record below warning to debug level. That includes the message of

@@ -16,15 +16,15 @@ type Readers struct {
 	timeout time.Duration
 	waiting Signal
 
-	mu       sync.Mutex // guards the fields below
-	watchers int
-	skipped  bool
-	deadline time.Time     // of the wait for updated
+	mu       sync.Mutex    // guards the fields below
+	watchers int           // calls of Watch that have not been stopped
+	skipped  bool          // an update was skipped since the last call of Updated
+	deadline time.Time     // when readers stop waiting for updated
 	updated  chan struct{} // closed by Updated; nil unless a reader has asked for an update
 }
 
-// NewReaders returns a Readers whose readers wait for an update until timeout after the first of them
-// has asked for it.
+// NewReaders returns a Readers. timeout limits the wait for a skipped update. It counts from the moment
+// at which the first reader requests that update.
 func NewReaders(timeout time.Duration) *Readers {
 	return &Readers{timeout: timeout, waiting: NewSignal()}
 }

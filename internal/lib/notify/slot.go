@@ -8,7 +8,9 @@ import (
 // Slots is the number of slots into which Slot divides a period.
 const Slots = 12
 
-// Slot returns the first time after t at which key's slot begins, which happens once per period.
+// Slot spreads periodic tasks over their period. It divides the period into equal slots, assigns key to
+// one of them by its hash, and returns the first time after t at which that slot begins.
+//
 // Slots follow the wall clock, so a restart does not shift them. There are only a dozen because
 // waking an idle process costs more than most periodic tasks.
 func Slot(key string, t time.Time, period time.Duration) time.Time {

@@ -124,10 +124,12 @@ func (p Payload) UnpackIf(dir string, approve func(unpacked string) error) error
 	}
 	defer unix.Flock(int(parent.Fd()), unix.LOCK_UN) //nolint:errcheck // closing it unlocks too, unless a child has inherited it
 
+	// Another process may have unpacked the payload while this one waited for the lock.
 	if p.isIn(dir) {
 		return approve(dir)
 	}
 
+	// The stage is a directory beside dir, in which the new files are prepared.
 	stage := dir + ".new"
 	err = p.replace(parent, dir, stage, approve)
 	// After a success the stage has the old files, and after a failure it has incomplete new files.
@@ -186,7 +188,8 @@ func (p Payload) isIn(dir string) bool {
 	return true
 }
 
-// extract writes a file to path, or links to current if that is the same.
+// extract writes a file to path. If the file at current has the same content, path becomes a hard link to
+// that file instead.
 func extract(file *zip.File, path, current string) error {
 	if !filepath.IsLocal(file.Name) {
 		return fmt.Errorf("the executable is damaged: it carries the file %q", file.Name)

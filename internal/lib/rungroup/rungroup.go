@@ -50,6 +50,7 @@ func (g *Group) Run(ctx context.Context) error {
 	base := context.WithoutCancel(ctx) // components outlive ctx so that they can be stopped in order
 	exited := make(chan *running, len(g.components))
 	var all []*running
+	// early is the component that returned before the group was stopped, or nil if ctx is done first.
 	early := func() *running {
 		for _, c := range g.components {
 			runCtx, cancel := context.WithCancel(base)
@@ -79,7 +80,8 @@ func (g *Group) Run(ctx context.Context) error {
 		}
 	}()
 	if early != nil {
-		// Below, context.Canceled counts as an orderly stop. It is none if nothing was cancelled yet.
+		// The loop below treats context.Canceled as an orderly stop. If ctx is not done, nothing has
+		// cancelled the component, so its error is replaced by one that does not match context.Canceled.
 		cancelledItself := errors.Is(early.err, context.Canceled) && ctx.Err() == nil
 		switch {
 		case early.err == nil:

@@ -29,8 +29,8 @@ func Size[N int64 | uint64](n N) string {
 }
 
 // Fullness returns the used fraction of a volume as df does: space that is reserved, or that others
-// use on a shared filesystem, counts as neither used nor available. It exceeds 1 for a volume that
-// has outgrown its capacity, which may be 0 if it is unknown. ok is false for a volume without space.
+// use on a shared filesystem, counts as neither used nor available. The fraction exceeds 1 for a volume
+// that has outgrown its capacity. capacity is 0 if it is unknown. ok is false for a volume without space.
 func Fullness[N int64 | uint64](used, available, capacity N) (fraction float64, ok bool) {
 	whole := float64(used) + float64(available)
 	if capacity > 0 && used > capacity {

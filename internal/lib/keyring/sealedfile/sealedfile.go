@@ -68,6 +68,7 @@ func NewReader(r io.Reader, keyFile string) (*Reader, error) {
 	return &Reader{Reader: content, Key: id.used}, nil
 }
 
+// recipient implements age.Recipient: it seals the random key with which age encrypts one file.
 type recipient struct{ keys *keyring.Keyring }
 
 func (r recipient) Wrap(fileKey []byte) ([]*age.Stanza, error) {
@@ -75,9 +76,10 @@ func (r recipient) Wrap(fileKey []byte) ([]*age.Stanza, error) {
 	return []*age.Stanza{{Type: stanzaType, Args: []string{string(r.keys.Active())}, Body: r.keys.Seal(fileKey)}}, nil
 }
 
+// identity implements age.Identity: it opens the file key that a recipient has sealed.
 type identity struct {
 	keys *keyring.Keyring
-	used keyring.ID
+	used keyring.ID // the key that sealed the file key; set by Unwrap
 }
 
 func (i *identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
