@@ -23,8 +23,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
-// Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
-// is requested. It returns nil after a requested stop.
+// Run runs the node described by cfg, until ctx is done or `holdfast down` is requested. It returns nil
+// after a requested stop. cfg must have its defaults; see [nodeconfig.Config.Complete].
 func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 	isolateProcess()
 	ReleaseReserve(cfg.RootDir)
@@ -45,7 +45,7 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 	a := new(agent)
 	defer func() {
 		end := lastrun.Signal
-		if a.wentDown.Load() {
+		if a.downRequested.Load() {
 			end = lastrun.Down
 		}
 		lastrun.Finish(in.Root, end, err)
@@ -68,7 +68,7 @@ type agent struct {
 	env  *environment
 	node atomic.Pointer[node] // nil until the node is created
 
-	wentDown atomic.Bool // "holdfast down" was requested
+	downRequested atomic.Bool // set by "holdfast down"
 }
 
 // errNotReady is the response to requests that need a ready node.
@@ -78,8 +78,8 @@ var errNotReady = errors.New(`the node is not ready: see "holdfast status"`)
 func (a *agent) serve(ctx context.Context) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	ended := make(chan struct{})
-	var down sync.WaitGroup
+	nodeReturned := make(chan struct{})
+	var downCalls sync.WaitGroup
 	server := control.NewServer(control.ServerConfig{
 		Socket: a.env.in.ControlSocket(),
 		Report: func(ctx context.Context) control.Report {
@@ -99,12 +99,12 @@ func (a *agent) serve(ctx context.Context) error {
 		ForgetRepository: a.forgetRepository,
 
 		Down: func(ctx context.Context, step func(string)) error {
-			down.Add(1) // This must precede stop, because serve calls down.Wait as soon as the node has returned.
-			defer down.Done()
-			a.wentDown.Store(true)
+			downCalls.Add(1) // This must precede stop, because serve calls downCalls.Wait as soon as the node has returned.
+			defer downCalls.Done()
+			a.downRequested.Store(true)
 			step("stopping the agent")
 			stop()
-			<-ended
+			<-nodeReturned
 			return a.down(ctx, step)
 		},
 	})
@@ -121,8 +121,8 @@ func (a *agent) serve(ctx context.Context) error {
 		// A start that has failed must not leave a containerd behind that runs no pods.
 		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), a.env.in, a.env.log))
 	}
-	close(ended)
-	down.Wait()
+	close(nodeReturned)
+	downCalls.Wait()
 	stopControl()
 	return errors.Join(err, <-controlErr)
 }
@@ -170,7 +170,7 @@ func (a *agent) serveDisks(w http.ResponseWriter, r *http.Request) {
 	controlsocket.Handler(n.storage.provisioner).ServeHTTP(w, r)
 }
 
-// restartPod restarts a pod. A static pod may also be named as in its manifest.
+// restartPod restarts a pod. The name of a static pod may omit the suffix with the node's name.
 func (a *agent) restartPod(ctx context.Context, namespace, name string) error {
 	n, err := a.readyNode()
 	if err != nil {
@@ -184,8 +184,8 @@ func (a *agent) restartPod(ctx context.Context, namespace, name string) error {
 	return n.kubelet.RestartPod(ctx, pod)
 }
 
-// findPod returns the pod with a name. If there is none, it returns the pod with the name that the
-// node gives to a static pod of that name, or nil.
+// findPod returns the pod called name, or else the pod called name-nodeName, as the node names a
+// static pod. It returns nil if neither exists.
 func findPod(pods []*v1.Pod, namespace, name, nodeName string) *v1.Pod {
 	for _, candidate := range []string{name, name + "-" + nodeName} {
 		for _, pod := range pods {
@@ -197,19 +197,19 @@ func findPod(pods []*v1.Pod, namespace, name, nodeName string) *v1.Pod {
 	return nil
 }
 
-// down stops the pods, and the node's unit, which would otherwise start them again. The node's
-// components must have returned.
+// down stops the pods. It also stops the node's systemd unit, which would otherwise start them again.
+// The node's components must have returned. step receives progress messages.
 func (a *agent) down(ctx context.Context, step func(string)) error {
 	stopPods := func(context.Context) error { return nil } // Without a kubelet, the runtime stops the pods.
 	if n := a.node.Load(); n != nil {
 		stopPods = func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
 
 		// The pods' grace periods may exceed the unit's stop timeout.
-		stopping, stopped := context.WithCancel(ctx)
+		extendCtx, stopExtending := context.WithCancel(ctx)
 		var extend sync.WaitGroup
-		extend.Go(func() { n.serviceManager.ExtendStop(stopping) })
+		extend.Go(func() { n.serviceManager.ExtendStop(extendCtx) })
 		defer extend.Wait()
-		defer stopped()
+		defer stopExtending()
 	}
 	var err error
 	if a.env.externalRuntime() {

@@ -21,9 +21,10 @@ import (
 // An apiServer is the embedded API with its listeners.
 type apiServer struct {
 	*localapi.Server
-	store      *storeWatch
-	addresses  *serving.API
-	listeners  []net.Listener      // in addition to the server's own
+	store     *storeWatch
+	addresses *serving.API
+	// listeners serve the addresses that the Server's own listener does not cover.
+	listeners  []net.Listener
 	encryption *encryption.Manager // nil unless Secrets are encrypted
 
 	// admin is the administrator's client. It has no rate limit: the server is in this process and
@@ -101,11 +102,12 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	return a, nil
 }
 
-// add adds the server and its listeners. Later components start once the API is ready, or its store
+// add adds the server and its listeners to g. Later components start once the API is ready, or its store
 // is found damaged.
 func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
-	run := status.Track(componentAPI, a.Run, a.Ready())
-	g.AddReady(componentAPI, func(ctx context.Context) error { return a.store.run(ctx, run, a.Ready()) }, a.store.settled)
+	runAPI := status.Track(componentAPI, a.Run, a.Ready())
+	runUnlessDamaged := func(ctx context.Context) error { return a.store.run(ctx, runAPI, a.Ready()) }
+	g.AddReady(componentAPI, runUnlessDamaged, a.store.settled)
 	for _, l := range a.listeners {
 		g.Add("api on "+l.Addr().String(), func(ctx context.Context) error {
 			if a.store.isDamaged() {

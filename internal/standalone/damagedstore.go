@@ -21,9 +21,11 @@ const storeCheckInterval = time.Minute
 // A storeWatch lets the agent run without the API if the store is damaged. Static pods then
 // start, and running pods are left alone. Only the operator replaces a store.
 type storeWatch struct {
-	env     *environment
-	settled chan struct{} // closed once the API is ready or the store is found damaged
-	damaged chan struct{} // closed, before settled, if it is damaged
+	env *environment
+	// settled is closed once the API is ready or the store is found damaged.
+	settled chan struct{}
+	// damaged is closed if the store is damaged. At a start, it is closed before settled.
+	damaged chan struct{}
 }
 
 func newStoreWatch(env *environment) *storeWatch {
@@ -71,7 +73,8 @@ func (w *storeWatch) run(ctx context.Context, runAPI func(context.Context) error
 // unreadable files of the store become readable, so that the agent is restarted. The files may have
 // been on a disk that was mounted late.
 func (w *storeWatch) awaitRepair(ctx context.Context, dir string) error {
-	// If the check passes already, it cannot detect this damage, and a restart would meet the damage again.
+	// Without a systemd unit, nothing would restart the agent. If the check passes already, it cannot
+	// detect this damage, and a restart would meet the damage again.
 	if w.env.cfg.Invocation.Unit == "" || etcdstore.Check(dir) == nil {
 		<-ctx.Done()
 		return nil

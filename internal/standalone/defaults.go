@@ -6,9 +6,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// The defaults in this file depend on the instance. Most depend on the release that created it, so that
-// an upgrade never changes how a node treats the pods that it already runs. A setting always takes
-// precedence over its default.
+// The defaults in this file depend on the instance, which is the node's root directory and identity.
+// Most depend on the release that created the instance, so that an upgrade never changes how a node treats
+// the pods that it already runs. The "strict" defaults apply to instances that 0.3.0 or later created, and
+// the "cautious" defaults to those of 0.4.0 or later. A setting always takes precedence over its default.
 
 // preemptsPods reports whether the scheduler evicts pods for a pod of a higher priority.
 func (e *environment) preemptsPods() bool {

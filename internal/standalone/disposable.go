@@ -22,22 +22,28 @@ var systemDirs = []string{"/etc", "/lib", "/opt/cni", "/run", "/tmp", "/usr", "/
 
 // A storedPath is a path outside the root directory with data that should last as long as the node.
 type storedPath struct {
-	object health.Object
-	what   string
-	path   string
-	mount  string // the directory to put on a volume
+	object      health.Object
+	description string // such as "the encryption key"
+	path        string
+	mount       string // the directory to put on a volume
 }
 
-// disposableWarnings returns a warning for each path whose data a new container on the node's volume would lack.
+// disposableWarnings applies to a node that runs in a container. It returns a warning for each path whose
+// data is disposable: the path is on no volume of that container, and so is erased with the container.
 func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Objects, pods []*v1.Pod) []health.Problem {
-	// A node that is itself on no volume is meant to end with its container.
+	// A node whose root directory is on no volume is meant to end with its container.
 	if container.Detect() != container.Application || container.IsDisposable(n.in.Root) {
 		return nil
 	}
 	keyFile := backup.KeyFileOf(n.in.Root)
-	paths := []storedPath{{health.Object{Kind: "Encryption"}, "the encryption key", keyFile, filepath.Dir(keyFile)}}
+	paths := []storedPath{{
+		object:      health.Object{Kind: "Encryption"},
+		description: "the encryption key",
+		path:        keyFile,
+		mount:       filepath.Dir(keyFile),
+	}}
 	if dir := n.cfg.Backups.Dir(); dir != "" {
-		paths = append(paths, storedPath{health.Node(n.cfg.NodeName), "the backup repository", dir, dir})
+		paths = append(paths, storedPath{object: health.Node(n.cfg.NodeName), description: "the backup repository", path: dir, mount: dir})
 	}
 
 	paths = append(paths, hostPathsOf(pods, objects.Owners())...)
@@ -60,7 +66,7 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 			Severity: health.Warning,
 			Object:   p.object,
 			Field:    p.path,
-			Message:  p.what + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
+			Message:  p.description + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
 			Hint:     fmt.Sprintf(`stop the container, copy %[1]s out with "docker cp -a", and create a new container with -v COPY:%[1]s`, p.mount),
 		})
 	}
@@ -84,7 +90,7 @@ func claimPathsOf(volumes []v1.PersistentVolume) []storedPath {
 		default:
 			continue
 		}
-		paths = append(paths, storedPath{workloads.Claim(claim.Namespace, claim.Name), "the claim's data", path, path})
+		paths = append(paths, storedPath{object: workloads.Claim(claim.Namespace, claim.Name), description: "the claim's data", path: path, mount: path})
 	}
 	return paths
 }
@@ -98,7 +104,7 @@ func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 				continue
 			}
 			path := filepath.Clean(volume.HostPath.Path)
-			stored := storedPath{owners.OfPod(pod), "the hostPath volume", path, path}
+			stored := storedPath{object: owners.OfPod(pod), description: "the hostPath volume", path: path, mount: path}
 			if !slices.Contains(paths, stored) {
 				paths = append(paths, stored)
 			}

@@ -15,7 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// newCluster returns the node as the checks and trials of edits see it.
+// newCluster returns the access to the node with which edits of manifests are checked before they are
+// applied, and watched while they roll out.
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
 		Client:   api.admin,
@@ -29,6 +30,8 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	}
 }
 
+// newEditGuard creates the controller that checks each edit of a manifest before the applier gets it,
+// and that rolls edits back.
 func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*editguard.Controller, error) {
 	client, err := metadata.NewForConfig(api.AdminConfig())
 	if err != nil {
@@ -52,6 +55,7 @@ func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser 
 	}), nil
 }
 
+// releaseWorkloads returns the workloads of the installed Helm charts.
 func (s *sources) releaseWorkloads() []manifest.Document {
 	if s.charts == nil {
 		return nil
@@ -95,30 +99,30 @@ func (l *failedLogs) set(reporter string, problems []health.Problem) {
 	l.problems[reporter] = problems
 }
 
-// tail returns the lines that belong to a problem, and whether the problem is that of a rollout.
+// tail returns the stored log lines of p. It reports false if p is not the problem of a rollout.
 func (l *failedLogs) tail(p health.Problem) (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, problems := range l.problems {
-		for _, known := range problems {
-			if known.Key() == p.Key() {
-				return known.Log.Tail, true
+		for _, stored := range problems {
+			if stored.Key() == p.Key() {
+				return stored.Log.Tail, true
 			}
 		}
 	}
 	return "", false
 }
 
-// rollBack serves "holdfast rollback".
+// rollBack serves "holdfast rollback". It reports whether it has rolled back an object or a chart release.
 func (a *agent) rollBack(ctx context.Context, file string) (bool, error) {
 	n, err := a.readyNode()
 	if err != nil {
 		return false, err
 	}
-	objects, err := n.sources.edits.Rollback(ctx, file)
+	objectsChanged, err := n.sources.edits.Rollback(ctx, file)
 	if err != nil || n.sources.charts == nil {
-		return objects, err
+		return objectsChanged, err
 	}
-	releases, err := n.sources.charts.Rollback(ctx, file)
-	return objects || releases, err
+	releasesChanged, err := n.sources.charts.Rollback(ctx, file)
+	return objectsChanged || releasesChanged, err
 }

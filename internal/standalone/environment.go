@@ -30,19 +30,24 @@ const (
 	componentManifestURL = "manifest URL" // only if configured
 )
 
-// An environment is what all groups of a node are created from. Its fields do not change.
+// An environment has the settings and facilities that all components of a node are created from. Its
+// fields do not change.
 type environment struct {
-	cfg  nodeconfig.Config
-	last nodeconfig.Config // of the last start
-	in   *instance.Instance
+	cfg nodeconfig.Config
+	// last is the configuration that the last start saved. It is zero at the first start.
+	last nodeconfig.Config
+	// in is the node's root directory and identity.
+	in *instance.Instance
 
-	address      netip.Addr // at which pods reach the node
+	// address is the address at which pods reach the node.
+	address      netip.Addr
 	serviceRange nodeconfig.CIDRs
 	started      time.Time
 
+	// afterUnplannedReboot is set if the host restarted while the last agent was still running.
 	afterUnplannedReboot bool
 
-	settings *lastgood.Checker
+	settingsChecker *lastgood.Checker
 
 	status  *control.StatusRegistry
 	metrics *prometheus.Registry
@@ -71,16 +76,16 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance, previous lastr
 		components = append(components, componentManifestURL)
 	}
 	e := &environment{
-		cfg:          cfg,
-		last:         last,
-		in:           in,
-		address:      in.Gateway(),
-		serviceRange: serviceRange,
-		started:      time.Now(),
-		settings:     lastgood.NewChecker(cfg),
-		status:       control.NewStatusRegistry(components...),
-		metrics:      prometheus.NewRegistry(),
-		log:          cfg.Log,
+		cfg:             cfg,
+		last:            last,
+		in:              in,
+		address:         in.Gateway(),
+		serviceRange:    serviceRange,
+		started:         time.Now(),
+		settingsChecker: lastgood.NewChecker(cfg),
+		status:          control.NewStatusRegistry(components...),
+		metrics:         prometheus.NewRegistry(),
+		log:             cfg.Log,
 
 		afterUnplannedReboot: previous.EndedWithHost(),
 	}
@@ -91,8 +96,8 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance, previous lastr
 	if err := e.reportChangedSettings(); err != nil {
 		return nil, err
 	}
-	own := netip.PrefixFrom(e.address, e.address.BitLen())
-	return e, bypassProxy(own, in.Subnet, in.SubnetIPv6, serviceRange.IPv4, serviceRange.IPv6)
+	ownAddress := netip.PrefixFrom(e.address, e.address.BitLen())
+	return e, bypassProxy(ownAddress, in.Subnet, in.SubnetIPv6, serviceRange.IPv4, serviceRange.IPv6)
 }
 
 // externalRuntime reports whether the user manages the container runtime, and with it the pod
@@ -144,19 +149,19 @@ func (e *environment) reportChangedSettings() error {
 		e.log.Error("cannot use the present settings; starting with the last good ones", "err", e.cfg.Fallback.Cause)
 		return nil
 	}
-	different, err := nodeconfig.Differences(e.last, e.cfg)
-	if err != nil || len(different) == 0 {
+	differences, err := nodeconfig.Differences(e.last, e.cfg)
+	if err != nil || len(differences) == 0 {
 		return err
 	}
-	for _, d := range different {
+	for _, d := range differences {
 		e.cfg.Progress("a setting has changed: the last start had " + d)
 	}
-	e.log.Info("settings changed since the last start", "from", strings.Join(different, "; "))
+	e.log.Info("settings changed since the last start", "from", strings.Join(differences, "; "))
 
 	var warnings []health.Problem
 	for _, flag := range e.cfg.Invocation.Omitted(e.last.Invocation) {
 		if name, _, _ := strings.Cut(flag, "="); name == "--manifest-url" || name == "--manifest-repository" {
-			flag = name // the value may hold credentials
+			flag = name // The value may contain credentials.
 		}
 		warnings = append(warnings, health.Problem{
 			Code:     health.FlagOmitted,

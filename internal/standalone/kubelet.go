@@ -31,7 +31,7 @@ type nodeKubelet struct {
 	endpoint *serving.Kubelet
 	paths    standardPaths
 
-	endsPodsAtShutdown bool // graceful node shutdown is enabled
+	hasGracefulShutdown bool // whether pods are terminated when the host shuts down
 }
 
 // newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
@@ -54,7 +54,7 @@ func newKubeletEndpoint(ctx context.Context, env *environment, api *apiServer) (
 // newKubelet creates the kubelet. runtime and services are nil with an external runtime.
 func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *privateRuntime, services *network.Services) (*nodeKubelet, error) {
 	config := api.KubeletConfig()
-	config.QPS = -1 // the server is in this process and limits its own load
+	config.QPS = -1 // The client needs no rate limit: the server is in this process and limits its own load.
 	config.Wrap(componentmetrics.NewRequests(env.metrics).Wrap)
 	client, err := kubeapi.New(config)
 	if err != nil {
@@ -104,7 +104,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 	if runtime != nil {
 		runtimeEndpoint = runtime.Endpoint()
 		if env.in.SubnetIPv6.IsValid() {
-			cfg.Addresses = append(cfg.Addresses, env.in.SubnetIPv6.Addr().Next())
+			gatewayIPv6 := env.in.SubnetIPv6.Addr().Next()
+			cfg.Addresses = append(cfg.Addresses, gatewayIPv6)
 		}
 		cfg.HostPorts = &podnet.HostPorts{Net: podnet.Net{
 			ID:         env.in.ID,
@@ -133,7 +134,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 	if err != nil {
 		return nil, err
 	}
-	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths, endsPodsAtShutdown: len(cfg.Shutdown) > 0}, nil
+	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths, hasGracefulShutdown: len(cfg.Shutdown) > 0}, nil
 }
 
 // configureKubelet applies the node's KubeletConfiguration to cfg.
@@ -151,7 +152,8 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 	}
 	cfg.Node.MaxPods = int64(effective.MaxPods)
 	cfg.Node.PodsPerCore = int64(effective.PodsPerCore)
-	if env.externalRuntime() { // the driver that the runtime reports takes precedence
+	if env.externalRuntime() {
+		// This setting applies only if the runtime does not report its own driver.
 		cfg.CgroupDriver = effective.CgroupDriver
 	}
 
@@ -166,14 +168,15 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 	return nil
 }
 
-// hasReservation reports whether the user has set a reservation or its enforcement.
+// hasReservation reports whether the user has reserved resources that pods may not use, or has set how
+// such a reservation is enforced.
 func hasReservation(settings nodeconfig.KubeletSettings) bool {
 	reservesAmounts := len(settings.KubeReserved) > 0 || len(settings.SystemReserved) > 0
 	reservesCPUs := settings.ReservedSystemCPUs != ""
 	return reservesAmounts || reservesCPUs || len(settings.EnforceNodeAllocatable) > 0
 }
 
-// staticPods returns the kubelet's static pods, once it has read all of its sources.
+// staticPods returns the kubelet's static pods. known is false until the kubelet has read all of its sources.
 func (k *nodeKubelet) staticPods() (pods []*v1.Pod, known bool) {
 	select {
 	case <-k.Synced():

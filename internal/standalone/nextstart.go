@@ -13,18 +13,20 @@ import (
 )
 
 // nextStartTimeout bounds the checks of running pods, so that a hung runtime leaves time for the rest
-// of an evaluation.
+// of [node.evaluate].
 const nextStartTimeout = 2 * time.Second
 
-// nextStartProblems returns the warnings about the next start of the running pods.
+// nextStartProblems returns warnings about pods that run now, but whose next start would fail
+// or would use other configuration values.
 func (n *node) nextStartProblems(ctx context.Context, objects *workloads.Objects) []health.Problem {
 	ctx, cancel := context.WithTimeout(ctx, nextStartTimeout)
 	defer cancel()
 	problems := n.kubelet.NextStartProblems(ctx, func(handler string) error {
 		return runtimehost.CheckHandlerProgram(n.cfg.RuntimeHandlers, handler)
 	})
-	// Without a graceful shutdown, a reboot starts the same pods again, and the API admits none.
-	if n.kubelet.endsPodsAtShutdown {
+	// After a graceful shutdown, controllers replace the pods, and the API may reject the replacements.
+	// Without a graceful shutdown, a reboot starts the same pods again, which need no admission.
+	if n.kubelet.hasGracefulShutdown {
 		problems = append(problems, n.replacements.Problems(ctx, objects)...)
 	}
 	return problems

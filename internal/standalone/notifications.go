@@ -18,14 +18,14 @@ func newNotifier(env *environment, m *monitor.Monitor) *notifier.Notifier {
 	if len(settings.URLs) == 0 {
 		return nil
 	}
-	runtimeDir, errSender := runtimehost.FindRuntimeDir() // An error fails each message, and not the start of the node.
+	runtimeDir, errRuntimeDir := runtimehost.FindRuntimeDir() // An error fails each message, and not the start of the node.
 	n := notifier.New(notifier.Config{
 		Node:       env.cfg.NodeName,
 		URLs:       settings.URLs,
 		ErrorsOnly: settings.ErrorsOnly,
 		Send: func(ctx context.Context, url string, message notifier.Message) error {
-			if errSender != nil {
-				return errSender
+			if errRuntimeDir != nil {
+				return errRuntimeDir
 			}
 			return notifier.Send(ctx, filepath.Join(runtimeDir, notifier.BinaryName), url, message)
 		},

@@ -11,9 +11,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// openInstance opens or creates the instance, locks it, and settles its subnet and Service range.
-// It holds the registry's lock throughout, so that the second of two concurrent starts sees the
-// choices of the first.
+// openInstance opens or creates the instance, locks it, and chooses or checks its subnet and Service
+// range. release unlocks the instance.
+//
+// The host's registry of instances is locked throughout, so that the second of two concurrent starts
+// sees the choices of the first.
 func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Instance, release func() error, err error) {
 	unlock, err := instance.DefaultRegistry.Lock()
 	if err != nil {
@@ -39,7 +41,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 		return nil, nil, errors.Join(err, release())
 	}
 
-	// The instance is registered even if its ranges cannot be settled. It exists on disk by now, and
+	// The instance is registered even if its ranges are rejected. It exists on disk by now, and
 	// other nodes of the host must not choose its subnet.
 	in, errSettle := network.SettleRanges(ctx, cfg, in, others)
 	errRegister := instance.DefaultRegistry.Add(in)

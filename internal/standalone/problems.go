@@ -34,11 +34,11 @@ const (
 	logTimeout = 2 * time.Second
 	maxLogs    = 20
 
-	// historyDir, in the root directory, holds past usage and problems. It is disposable.
+	// historyDir, in the root directory, contains past usage and problems. It may be deleted.
 	historyDir = "history"
 )
 
-// newMonitor creates the record of the node's problems.
+// newMonitor creates the component that tracks the node's problems over time.
 func (n *node) newMonitor() (*monitor.Monitor, error) {
 	m := monitor.New(monitor.Config{
 		Evaluate: func(ctx context.Context) []health.Problem {
@@ -52,11 +52,12 @@ func (n *node) newMonitor() (*monitor.Monitor, error) {
 	return m, n.metrics.Register(m)
 }
 
-// evaluate applies the rules to the problems of a report, the API's objects and the node's usage.
-// Without the API, they still see the kubelet's pods.
+// evaluate returns the API's objects and all problems of the node. Package rules derives the problems
+// from those that r reports, from the API's objects and from the node's usage. If the API is unavailable,
+// the rules still see the kubelet's pods.
 func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objects, []health.Problem) {
-	// An idle node first has to read its usage. That must not use up the API's time, because a problem
-	// that an evaluation misses counts as ended.
+	// An idle node first has to read its usage. The timeout starts only afterwards, so that the API gets
+	// all of it: a problem that an evaluation misses counts as ended.
 	release := n.metricsAPI.Hold(ctx)
 	defer release()
 	usage := n.kubelet.Stats(ctx)
@@ -129,8 +130,8 @@ func withCurrentStatus(pods []*v1.Pod, isTerminating func(types.UID) bool) []*v1
 // listObjects reads what the rules need from the API. It leaves out the node's own pods, of which the
 // kubelet has a newer status.
 func (n *node) listObjects(ctx context.Context) (*workloads.Objects, []customstatus.Resource, error) {
-	elsewhere := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
-	objects, err := workloads.List(ctx, n.api.admin, elsewhere.String())
+	notOnThisNode := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
+	objects, err := workloads.List(ctx, n.api.admin, notOnThisNode.String())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -138,9 +139,9 @@ func (n *node) listObjects(ctx context.Context) (*workloads.Objects, []customsta
 	return objects, resources, err
 }
 
-// changeProblems returns the problems of the node's settings, and that of a failed upgrade.
+// changeProblems returns the problems of the node's settings and of a failed upgrade.
 func (e *environment) changeProblems(ctx context.Context) []health.Problem {
-	return slices.Concat(e.settings.Problems(ctx), upgrade.DefaultState.Problems(e.in))
+	return slices.Concat(e.settingsChecker.Problems(ctx), upgrade.DefaultState.Problems(e.in))
 }
 
 // storageMetrics returns the usage of claims and the growth of the node's disk, as far as the
@@ -157,6 +158,7 @@ func (n *node) storageMetrics(ctx context.Context, hasClaims bool) (volumes []v1
 	return volumes, growth
 }
 
+// listMetrics lists a resource of the metrics API. It only logs an error.
 func listMetrics[T any](ctx context.Context, n *node, resource string, query url.Values) []T {
 	request := n.api.admin.CoreV1().RESTClient().Get().AbsPath(v1alpha1.Path, resource).SetHeader("Accept", "application/json")
 	for name := range query {
@@ -195,19 +197,20 @@ func (n *node) addUsage(in *rules.Input, stats *kubeletstats.Collection, growth 
 	}
 }
 
-// addLogs gives each crash the end of its log.
+// addLogs adds the last log lines to each problem that refers to a container's log. The lines of a failed
+// rollout are stored already. Of the other logs, it reads at most maxLogs.
 func (n *node) addLogs(ctx context.Context, problems []health.Problem) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	var reads sync.WaitGroup
-	left := maxLogs
+	readsLeft := maxLogs
 	for i, p := range problems {
 		if tail, isSaved := n.sources.failedLogs.tail(p); isSaved {
 			problems[i].Log.Tail = tail
 			continue
 		}
-		if p.Log.Container != "" && left > 0 {
-			left--
+		if p.Log.Container != "" && readsLeft > 0 {
+			readsLeft--
 			reads.Go(func() { problems[i].Log.Tail = workloads.LogTail(ctx, n.api.admin.CoreV1(), p) })
 		}
 	}

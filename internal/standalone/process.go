@@ -32,11 +32,12 @@ func resetIgnoredSignals() {
 		signals = 64 // _NSIG
 		ignore  = 1  // SIG_IGN
 	)
-	// sigaction has room for the kernel's struct. The zero value is the default action.
+	// sigaction is at least as large as the kernel's struct. The zero value is the default action.
 	type sigaction struct {
 		handler uintptr
 		_       [3]uint64
 	}
+	// swap sets the action of a signal, unless action is nil, and returns the previous action.
 	swap := func(sig uintptr, action *sigaction) (old sigaction) {
 		//nolint:gosec // x/sys has no wrapper; the call fails only for an invalid signal
 		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(&old)), signals/8, 0, 0)

@@ -18,36 +18,37 @@ const progressInterval = 10 * time.Second
 // node is ready when its components are and the kubelet has synced the pods of every source, by
 // which time it has adopted the pods that were already running.
 func (n *node) announceReady(ctx context.Context) error {
-	waits := []<-chan struct{}{n.kubelet.Ready()}
+	pending := []<-chan struct{}{n.kubelet.Ready()}
 	if n.runtime != nil {
-		waits = append(waits, n.runtime.Ready())
+		pending = append(pending, n.runtime.Ready())
 	}
 	unread := n.sources.firstReads()
-	known := true
+	allSourcesKnown := true
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
-	for len(waits)+len(unread) > 0 {
+	for len(pending)+len(unread) > 0 {
+		// Only the first channel of each list is awaited. For an empty list, the nil channel blocks.
 		var next <-chan struct{}
 		var read <-chan bool
-		if len(waits) > 0 {
-			next = waits[0]
+		if len(pending) > 0 {
+			next = pending[0]
 		}
 		if len(unread) > 0 {
 			read = unread[0]
 		}
 		select {
 		case <-next:
-			waits = waits[1:]
-		case ok := <-read:
+			pending = pending[1:]
+		case isKnown := <-read:
 			unread = unread[1:]
-			known = known && ok
+			allSourcesKnown = allSourcesKnown && isKnown
 			// The kubelet never reports Synced while the content of a source is unknown.
-			if len(unread) == 0 && known {
-				waits = append(waits, n.kubelet.Synced())
+			if len(unread) == 0 && allSourcesKnown {
+				pending = append(pending, n.kubelet.Synced())
 			}
 		case <-n.api.store.damaged:
 			n.cfg.Progress(`the store is damaged; starting only static pods`)
-			lastgood.EndAttempt(n.in)
+			lastgood.EndAttempt(n.in) // The settings are not the cause of the failure.
 			return idle(ctx)
 		case <-tick.C:
 			n.cfg.Progress("still waiting: " + blocker(n.report(ctx)))
@@ -106,7 +107,8 @@ func (n *node) healthy(ctx context.Context) error {
 // statusLine summarizes the report in one line, for systemd.
 func (n *node) statusLine(ctx context.Context) string {
 	r := n.report(ctx)
-	if n.api.store.isDamaged() { // holdfast-guard searches the line for its first four words
+	if n.api.store.isDamaged() {
+		// The first four words must not change: holdfast-guard searches the line for them.
 		return "the store is damaged, and only static pods start: see holdfast status"
 	}
 	return summarize(r, n.monitor.Current())
@@ -117,13 +119,13 @@ func summarize(r control.Report, current []health.Problem) string {
 	if !r.Ready {
 		return "starting: " + blocker(r)
 	}
-	running := 0
+	readyPods := 0
 	for _, p := range r.Pods {
 		if p.Ready == p.Total {
-			running++
+			readyPods++
 		}
 	}
-	line := fmt.Sprintf("%d of %d pods ready", running, len(r.Pods))
+	line := fmt.Sprintf("%d of %d pods ready", readyPods, len(r.Pods))
 	if problems, _ := health.Split(current); len(problems) > 0 {
 		line += fmt.Sprintf(", %d problems: see holdfast status", len(problems))
 	}

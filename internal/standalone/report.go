@@ -43,7 +43,8 @@ func (e *environment) baseReport() control.Report {
 	return r
 }
 
-// report returns what the node's components know. Its problems are only those that they report.
+// report returns the status that the node's components know. It lacks the problems that only
+// [node.evaluate] finds.
 func (n *node) report(ctx context.Context) control.Report {
 	r := n.baseReport()
 	r.Ready = n.isReady()
@@ -62,22 +63,23 @@ func (n *node) report(ctx context.Context) control.Report {
 	for _, pod := range pods {
 		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID)))
 	}
-	problems := n.kubelet.Problems()
-	r.AddProblems(problems...)
+	kubeletProblems := n.kubelet.Problems()
+	r.AddProblems(kubeletProblems...)
 	r.AddProblems(n.storage.problems(pods)...)
 	r.AddProblems(n.sources.repositoryProblems()...)
 	r.AddProblems(n.holds.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)
-	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
+	described := n.sources.describe(n.api.Address())
+	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return r
 }
 
-// hostWarnings reports the doctor's current warnings and errors.
+// hostWarnings returns the current warnings and errors of "holdfast doctor", which checks the host.
 func (e *environment) hostWarnings() []health.Problem {
 	host := doctor.ReadFiles(inspect.HostConfig(e.cfg), time.Now())
 	return warningsOfFindings(doctor.Evaluate(host))
@@ -104,8 +106,8 @@ func warningsOfFindings(findings []doctor.Finding) []health.Problem {
 
 // rebootProblems reports an unplanned reboot for the first minutes after it.
 func (e *environment) rebootProblems() []health.Problem {
-	const shown = 10 * time.Minute
-	if !e.afterUnplannedReboot || time.Since(e.started) > shown {
+	const shownFor = 10 * time.Minute
+	if !e.afterUnplannedReboot || time.Since(e.started) > shownFor {
 		return nil
 	}
 	return []health.Problem{{
@@ -118,9 +120,10 @@ func (e *environment) rebootProblems() []health.Problem {
 	}}
 }
 
-// evaluatedReport adds the workloads, the Services and the problems that the rules find to report,
-// at the cost of requests to the API.
+// evaluatedReport is like [node.report], but also has the workloads, the Services and the problems that
+// [node.evaluate] finds. It sends requests to the API.
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
+	// The phase is read first, because the node may become ready during the evaluation.
 	phase := n.monitor.Phase()
 	r := n.report(ctx)
 	objects, problems := n.evaluate(ctx, r)
@@ -144,9 +147,11 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	return r
 }
 
-// fullReport is the report of the control socket, whose clients may also read logs.
+// fullReport is like [node.evaluatedReport], but also has log lines. Only the control socket serves it,
+// because its clients are allowed to read logs.
 func (n *node) fullReport(ctx context.Context) control.Report {
-	n.replacements.Expire() // the operator may have just changed a policy
+	// Cached results of admission are discarded, because the operator may have just changed a policy.
+	n.replacements.Expire()
 	r := n.evaluatedReport(ctx)
 	if r.Ready {
 		n.addLogs(ctx, r.Problems)
@@ -199,14 +204,14 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 // blocker returns why a node is not ready: a problem of the Node itself, or else the first
 // component that is not running.
 func blocker(r control.Report) string {
-	for _, f := range r.Problems {
-		if f.Object == health.Node(r.Node) {
-			return f.Message
+	for _, p := range r.Problems {
+		if p.Object == health.Node(r.Node) {
+			return p.Message
 		}
 	}
-	for _, p := range r.Components {
-		if p.State != control.Running && p.State != control.External {
-			return strings.TrimSpace(p.Name + " is " + string(p.State) + " " + p.Message)
+	for _, c := range r.Components {
+		if c.State != control.Running && c.State != control.External {
+			return strings.TrimSpace(c.Name + " is " + string(c.State) + " " + c.Message)
 		}
 	}
 	return "all components are running"

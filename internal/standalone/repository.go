@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 )
 
-// newRepository creates the follower of the manifest repository, which passes its revisions to s.dir. It
-// returns nil if the node has no repository.
+// newRepository creates the component that polls the manifest repository and passes its revisions to s.dir.
+// It returns nil if the node has no repository.
 func (s *sources) newRepository(parser *manifest.Parser, check func(manifest.Document) []manifest.Problem) *gitrepo.Repository {
 	return gitrepo.New(gitrepo.Config{
 		Settings: s.env.cfg.ManifestRepository,
@@ -31,8 +31,8 @@ func (s *sources) newRepository(parser *manifest.Parser, check func(manifest.Doc
 			return inspect.CheckRevision(checkout, parser, check)
 		},
 		HasObjects: func() bool {
-			// The reader may not have restored its documents yet.
-			docs, _ := manifestdir.Saved(s.env.in.ManifestState(), parser) // the reader reports errors
+			// The state file is read directly, because s.dir may not have restored its documents yet.
+			docs, _ := manifestdir.Saved(s.env.in.ManifestState(), parser) // s.dir reports the error.
 			return slices.ContainsFunc(docs, func(d manifest.Document) bool { return manifestdir.InRevision(d.File) })
 		},
 		Publish: s.dir.SetRevision,
@@ -57,7 +57,8 @@ func (s *sources) repositoryProblems() []health.Problem {
 	if status == nil {
 		return nil
 	}
-	// The last good settings may only predate the repository, and the fallback is reported already.
+	// The settings name no repository, but during a fallback they may simply be older than the repository.
+	// The fallback itself is reported already.
 	if status.Detached && s.env.isFallback() {
 		return nil
 	}

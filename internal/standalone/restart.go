@@ -11,9 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
 
-// CheckRestart returns the errors with which an agent for cfg, which must be complete, would fail to
-// replace the running agent, whose saved configuration is last. It changes nothing, so it cannot find
-// every error of a start.
+// CheckRestart returns the errors with which an agent for cfg would fail to replace the running agent.
+// last is the running agent's saved configuration, and cfg must have its defaults. CheckRestart changes
+// nothing, so it cannot find every error of a start.
 func CheckRestart(ctx context.Context, in *instance.Instance, last, cfg nodeconfig.Config) error {
 	if last.APIPort == nil || last.KubeletPort == nil {
 		return nil // the first start is still in progress

@@ -30,6 +30,7 @@ const imagesDir = "images"
 // A privateRuntime is the node's own containerd.
 type privateRuntime struct {
 	*runtimehost.Host
+	// imageGate delays the use of an image while its archive has changed and is not imported yet.
 	imageGate *imagedir.Gate
 }
 
@@ -38,7 +39,8 @@ func (r *privateRuntime) Interceptors() []grpc.UnaryClientInterceptor {
 	return append(r.Host.Interceptors(), r.imageGate.Intercept)
 }
 
-// newRuntime configures the private containerd. Pods may reach the node on ports, the API's first.
+// newRuntime configures the private containerd. ports are the node's ports that pods may connect to.
+// The first must be the API's port.
 func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	dir, err := runtimehost.FindRuntimeDir()
 	if err != nil {
@@ -80,8 +82,7 @@ func (e *environment) reportRuntime(problem string) {
 	}})
 }
 
-// runtimeProblems returns the problems of the standard paths and the private containerd that are
-// evaluated on request.
+// runtimeProblems checks the [standardPaths] and the private containerd, and returns their problems.
 func (n *node) runtimeProblems(ctx context.Context) []health.Problem {
 	problems := n.kubelet.paths.Problems(n.kubelet.Pods)
 	if n.runtime == nil {
@@ -115,14 +116,16 @@ func imagesExcept(pods []*v1.Pod, archived []string) []string {
 // standardPaths provides the paths at which log collectors and plugins expect the kubelet's files.
 type standardPaths struct {
 	*hostpaths.Paths
-	linkLogs bool // containers may have started without links to their logs, under 0.1.0 or 0.2.0
+	// mayLackLogLinks is set if the directory of log links did not exist at the start. Containers that
+	// 0.1.0 or 0.2.0 started have no links to their logs.
+	mayLackLogLinks bool
 }
 
 // newStandardPaths connects the standard paths to the kubelet that cfg configures.
 func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
 	cfg.LogLinks = env.in.Path("logs", "containers")
 	_, err := os.Stat(cfg.LogLinks)
-	paths := standardPaths{Paths: hostpaths.New(nodeconfig.HostPaths(env.in)), linkLogs: err != nil}
+	paths := standardPaths{Paths: hostpaths.New(nodeconfig.HostPaths(env.in)), mayLackLogLinks: err != nil}
 	if !ptr.Deref(env.cfg.StandardPaths, true) {
 		// An earlier configuration may have claimed the paths, which the user now wants left alone.
 		if err := paths.Release(); err != nil {
@@ -137,7 +140,7 @@ func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
 
 // provideLogs makes the logs available to collectors, once the kubelet is ready.
 func (n *node) provideLogs(ctx context.Context) error {
-	if n.kubelet.paths.linkLogs {
+	if n.kubelet.paths.mayLackLogLinks {
 		if err := n.kubelet.LinkExistingLogs(ctx); err != nil && ctx.Err() == nil {
 			n.log.Warn("cannot link the logs of existing containers", "err", err)
 		}
@@ -148,7 +151,7 @@ func (n *node) provideLogs(ctx context.Context) error {
 
 	switch err := n.kubelet.paths.ClaimLogs(); {
 	case err == nil:
-	case n.cfg.StandardPaths == nil:
+	case n.cfg.StandardPaths == nil: // The user has not requested the paths, so this is not a problem.
 		n.log.Info("container logs are not available in /var/log", "reason", err)
 	default:
 		n.status.SetProblems("standard paths", []health.Problem{{

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/encryption"
 )
 
-// configureSecurity applies the section security to the API's configuration. It returns the manager
+// configureSecurity applies the settings of the section "security" to the API's configuration. It returns the manager
 // of encryption at rest, or nil if the node does not encrypt.
 func configureSecurity(cfg *localapi.Config, env *environment) (*encryption.Manager, error) {
 	settings := env.cfg.Security

@@ -16,7 +16,7 @@ func newSnapshotter(env *environment, api *apiServer, storage *storage) *backup.
 	})
 }
 
-// newHoldServer creates the component that freezes pods while a command copies their claim.
+// newHoldServer creates the component that freezes pods while a command copies the data of their claim.
 func newHoldServer(env *environment, kubelet *nodeKubelet, storage *storage) *freeze.Server {
 	return freeze.NewServer(freeze.ServerConfig{
 		Instance: env.in,

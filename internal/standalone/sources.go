@@ -47,29 +47,30 @@ type sources struct {
 	edits      *editguard.Controller
 	objects    *applier.Applier
 	events     *applier.Recorder
-	// charts is nil on a node that already applied HelmChart documents to the API under
-	// 0.2.0. A controller that its user installed acts on them, and would uninstall
-	// their releases if they were pruned.
+	// charts installs the releases that HelmChart documents describe. It is nil on a node that already
+	// applied such documents to the API under 0.2.0. There, a controller that the user installed acts on
+	// the objects, and would uninstall their releases if the objects were pruned.
 	charts *helmchart.Controller
 
 	failedLogs failedLogs
 	// revision is the digest of the directory's documents, as a string. It is set only if the heartbeat
-	// carries it.
+	// includes the node's state.
 	revision atomic.Value
 
-	// Each receives once whether the source's content is known after its first read.
+	// dirRead and urlRead receive a value after the first read of their source. The value says whether
+	// the source's content is known.
 	dirRead, urlRead chan bool
 }
 
 func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet) (*sources, error) {
-	limited, err := kubernetes.NewForConfig(api.AdminConfig())
+	rateLimitedClient, err := kubernetes.NewForConfig(api.AdminConfig())
 	if err != nil {
 		return nil, err
 	}
 	s := &sources{env: env, kubelet: k, services: services, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = applier.NewRecorder(applier.RecorderConfig{
 		Node:   env.cfg.NodeName,
-		Events: limited.CoreV1().Events(metav1.NamespaceDefault),
+		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
 		Log:    env.logger("problemevents"),
 	})
 	parser := apikinds.NewParser()
@@ -180,7 +181,8 @@ func (s *sources) addReaders(g *rungroup.Group) {
 	}
 }
 
-// firstReads returns a channel for each source, which receives once whether its content is known.
+// firstReads returns a channel for each source. After the source's first read, the channel receives
+// whether the source's content is known.
 func (s *sources) firstReads() []chan bool {
 	if s.url == nil {
 		return []chan bool{s.dirRead}
@@ -285,7 +287,7 @@ func (s *sources) setProblems(reporter string, problems []manifest.Problem) {
 	s.events.Update(reporter, problems)
 }
 
-// describe describes every pod source, in order of precedence.
+// describe returns the status of every pod source, in order of precedence.
 func (s *sources) describe(apiAddress string) []control.Source {
 	cfg := &s.env.cfg
 	all := inspect.FileSources(cfg.ManifestDir, cfg.NodeName, s.dir.State(), s.repositoryStatus())
@@ -295,7 +297,7 @@ func (s *sources) describe(apiAddress string) []control.Source {
 	return append(all, inspect.APISource(apiAddress, s.kubelet.Pods(), s.kubelet.APISource()))
 }
 
-// neverHadManifests reports whether the node has no record of a manifest, not even a damaged one.
+// neverHadManifests reports whether the node has no record of a manifest, not even a damaged record.
 func neverHadManifests(in *instance.Instance, parser *manifest.Parser) bool {
 	if _, err := os.Lstat(in.ManifestState()); !errors.Is(err, fs.ErrNotExist) {
 		return false
@@ -310,11 +312,15 @@ func neverHadManifests(in *instance.Instance, parser *manifest.Parser) bool {
 // createManifestDir creates the default manifest directory at the first start.
 func createManifestDir(dir string, in *instance.Instance) error {
 	if dir != in.ManifestDir() {
-		return nil // a user's directory may appear later, for example as a mount
+		// A user's directory may appear later, for example as a mount.
+		return nil
 	}
 	docs, _ := manifestdir.Saved(in.ManifestState(), apikinds.NewParser())
-	if slices.ContainsFunc(docs, func(d manifest.Document) bool { return !manifestdir.InRevision(d.File) }) {
-		return nil // it has gone missing, and an empty replacement would remove the running pods
+	isFromDir := func(d manifest.Document) bool { return !manifestdir.InRevision(d.File) }
+	if slices.ContainsFunc(docs, isFromDir) {
+		// The directory has had manifests. If it is missing now, an empty replacement would remove the
+		// running pods.
+		return nil
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("create the manifest directory: %w", err)

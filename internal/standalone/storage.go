@@ -19,7 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
-// storage is the provisioner, the installer of its StorageClasses, and the gate to the data of claims.
+// storage combines the provisioner, the installer of its StorageClasses, and the [claimdata.Gate], which
+// guards the data of claims.
 type storage struct {
 	provisioner *provisioner.Provisioner
 	classes     *diskconfig.Installer
@@ -70,8 +71,8 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	}, nil
 }
 
-// runProvisioner first protects the volumes that were exported, so that the provisioner cannot erase
-// them, and then runs the provisioner.
+// runProvisioner first protects the volumes that "holdfast export" has exported, so that the provisioner
+// cannot erase them. It then runs the provisioner.
 func (s *storage) runProvisioner(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
 		err := s.gate.ProtectExported(ctx, s.volumes)
@@ -90,7 +91,8 @@ func (s *storage) runProvisioner(ctx context.Context) error {
 }
 
 // checkMount returns an error for a local or hostPath PersistentVolume that no pod may use now. The
-// gate comes first, because it completes the swap that may have replaced the provisioner's record.
+// gate checks first, because it completes an interrupted replacement of the volume's data. That may also
+// replace the record that the provisioner checks.
 func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
 	if err := s.gate.CheckMount(ctx, pv, claim); err != nil {
 		return err
@@ -98,7 +100,7 @@ func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, c
 	return s.provisioner.CheckMount(pv, claim)
 }
 
-// problems returns the volumes and pools that need an operator's attention. pods are the node's.
+// problems returns the volumes and pools that need an operator's attention. pods are the node's pods.
 func (s *storage) problems(pods []*corev1.Pod) []health.Problem {
 	isUsed := func(claim string) bool {
 		return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool {
