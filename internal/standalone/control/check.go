@@ -16,11 +16,12 @@ type Check struct {
 
 // A Difference compares manifests with a node's applied state.
 type Difference struct {
-	Node     string                `json:"node"`
-	Running  bool                  `json:"running"` // whether the node is running
-	Changes  []manifestdiff.Change `json:"changes"` // sorted by object
-	Problems []health.Problem      `json:"faults"`  // of documents that would be rejected
-	Ignored  []IgnoredFile         `json:"ignored"`
+	Node    string                `json:"node"`
+	Running bool                  `json:"running"` // whether the node is running
+	Changes []manifestdiff.Change `json:"changes"` // sorted by object
+	// Problems are the problems of the documents that would be rejected.
+	Problems []health.Problem `json:"faults"`
+	Ignored  []IgnoredFile    `json:"ignored"`
 }
 
 // None reports whether the manifests are valid and match the applied state.

@@ -52,10 +52,11 @@ type Report struct {
 	Images      []Image          `json:"images"`
 	Problems    []health.Problem `json:"faults"`
 
-	Workloads    []Workload       `json:"workloads,omitempty"`
-	Services     []Service        `json:"services,omitempty"`
-	Warnings     []health.Problem `json:"warnings,omitempty"`     // they do not change the exit code
-	Silenced     []health.Problem `json:"silenced,omitempty"`     // likewise
+	Workloads []Workload `json:"workloads,omitempty"`
+	Services  []Service  `json:"services,omitempty"`
+	// Warnings and Silenced do not change the exit code.
+	Warnings     []health.Problem `json:"warnings,omitempty"`
+	Silenced     []health.Problem `json:"silenced,omitempty"`
 	Certificates []Certificate    `json:"certificates,omitempty"` // the CA first
 	Past         []PastProblem    `json:"past,omitempty"`         // the most recent first
 	Backups      *Backups         `json:"backups,omitempty"`      // nil unless backups are scheduled
@@ -115,7 +116,7 @@ type ComponentState string
 
 // The states of a component.
 const (
-	Waiting  ComponentState = "waiting" // for an earlier component
+	Waiting  ComponentState = "waiting" // an earlier component is not ready yet
 	Starting ComponentState = "starting"
 	Running  ComponentState = "running"
 	Failing  ComponentState = "failing" // running, but reporting an error
@@ -125,17 +126,18 @@ const (
 
 // A Pod is one pod in a report.
 type Pod struct {
-	Namespace string    `json:"namespace"`
-	Name      string    `json:"name"`
-	Source    string    `json:"source"` // file, http or api
-	Phase     string    `json:"phase"`
-	Reason    string    `json:"reason,omitempty"` // why it is not ready
-	Message   string    `json:"message,omitempty"`
-	Ready     int       `json:"ready"`      // number of ready containers
-	Total     int       `json:"containers"` // number of containers
-	Restarts  int32     `json:"restarts"`
-	IP        string    `json:"ip,omitempty"`
-	Started   time.Time `json:"started,omitzero"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Source    string `json:"source"` // file, http or api
+	Phase     string `json:"phase"`
+	// Reason and Message say why the pod is not ready.
+	Reason   string    `json:"reason,omitempty"`
+	Message  string    `json:"message,omitempty"`
+	Ready    int       `json:"ready"`      // number of ready containers
+	Total    int       `json:"containers"` // number of containers
+	Restarts int32     `json:"restarts"`
+	IP       string    `json:"ip,omitempty"`
+	Started  time.Time `json:"started,omitzero"`
 }
 
 // An Image is one archive in the images directory.
@@ -232,6 +234,7 @@ func (c *Client) RestartPod(ctx context.Context, namespace, name string) error {
 	return c.request(ctx, "/restart?"+url.Values{"namespace": {namespace}, "name": {name}}.Encode())
 }
 
+// do sends a request and returns the body of a successful response. The caller must close the body.
 func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://holdfast"+path, nil)
 	if err != nil {
@@ -241,7 +244,7 @@ func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, er
 	if err != nil {
 		switch {
 		case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ECONNREFUSED),
-			errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF): // it has just exited
+			errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF): // The node has just exited.
 			return nil, fmt.Errorf("%w: %w", ErrNotRunning, err)
 		case errors.Is(err, fs.ErrPermission):
 			return nil, fmt.Errorf("%w (only root can use the control socket: use sudo)", err)

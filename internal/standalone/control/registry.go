@@ -26,7 +26,7 @@ func NewStatusRegistry(components ...string) *StatusRegistry {
 	return r
 }
 
-// SetComponent records a component's state. Since changes only if the state or the message does.
+// SetComponent records a component's state. Its field Since changes only if the state or the message does.
 func (r *StatusRegistry) SetComponent(name string, state ComponentState, message string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -39,8 +39,8 @@ func (r *StatusRegistry) SetComponent(name string, state ComponentState, message
 	}
 }
 
-// SetProblems replaces all problems of one reporter. A problem without Since gets the time at which
-// it was first reported.
+// SetProblems replaces all problems of one reporter, which is any name that the caller chooses for itself.
+// A problem whose field Since is zero gets the time at which it was first reported.
 func (r *StatusRegistry) SetProblems(reporter string, problems []health.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,7 +57,8 @@ func (r *StatusRegistry) SetProblems(reporter string, problems []health.Problem)
 	r.problems[reporter] = problems
 }
 
-// Reporter returns a function that calls SetProblems. Problems that name no object are about object.
+// Reporter returns a function that calls SetProblems. The function assigns object to each problem
+// that names no object.
 func (r *StatusRegistry) Reporter(reporter string, object health.Object) func([]health.Problem) {
 	return func(problems []health.Problem) {
 		problems = slices.Clone(problems)

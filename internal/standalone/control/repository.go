@@ -12,7 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// SourceGit is the name of the manifest repository among the sources. Its static pods have the source file.
+// SourceGit is the name of the manifest repository among the sources. The kubelet reports its static
+// pods under the source "file".
 const SourceGit = "git"
 
 // A Repository describes the revisions of the manifest repository.
@@ -30,7 +31,7 @@ type Commit struct {
 	Subject string    `json:"subject,omitempty"`
 	Since   time.Time `json:"since,omitzero"` // when it was accepted or rejected
 
-	// Reason says in one line why it is rejected, and Problems lists all causes.
+	// Reason says in one line why the commit is rejected, and Problems lists all causes.
 	Reason   string           `json:"reason,omitempty"`
 	Problems []health.Problem `json:"faults,omitempty"`
 }
@@ -45,7 +46,7 @@ func (c Commit) String() string {
 }
 
 // FetchRepository makes the node poll its manifest repository, and returns when it has accepted or rejected
-// the commit. confirm, unless it is empty, begins the name of a commit that may remove all objects.
+// the commit. confirm is empty, or a prefix of the name of a commit that is allowed to remove all objects.
 func (c *Client) FetchRepository(ctx context.Context, confirm string) error {
 	return c.request(ctx, "/repository/fetch?"+url.Values{"confirm": {confirm}}.Encode())
 }

@@ -53,14 +53,15 @@ type ServerConfig struct {
 
 // A Server serves one control socket.
 type Server struct {
-	cfg  ServerConfig
-	down chan struct{} // contains a token unless a stop is in progress
+	cfg ServerConfig
+	// stopToken contains a token unless a stop is in progress. It allows one stop at a time.
+	stopToken chan struct{}
 }
 
 // NewServer returns a server that does not listen yet.
 func NewServer(cfg ServerConfig) *Server {
-	s := &Server{cfg: cfg, down: make(chan struct{}, 1)}
-	s.down <- struct{}{}
+	s := &Server{cfg: cfg, stopToken: make(chan struct{}, 1)}
+	s.stopToken <- struct{}{}
 	return s
 }
 
@@ -106,12 +107,12 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	// Let responses in flight finish: one may be reporting a completed stop.
+	// Responses in flight may finish, because a response may be reporting a completed stop.
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	err = server.Shutdown(grace)
-	if served := <-done; !errors.Is(served, http.ErrServerClosed) {
-		err = errors.Join(err, served)
+	if errServe := <-done; !errors.Is(errServe, http.ErrServerClosed) {
+		err = errors.Join(err, errServe)
 	}
 	return err
 }
@@ -128,24 +129,24 @@ func (s *Server) restartPod(w http.ResponseWriter, r *http.Request) {
 // store sends a snapshot of the store. After a failure midway it aborts the connection, so that the
 // client sees an error.
 func (s *Server) store(w http.ResponseWriter, _ *http.Request) {
-	out := &counter{w: w}
+	out := &countingWriter{w: w}
 	err := s.cfg.Store(out)
 	switch {
 	case err == nil:
-	case out.n == 0:
+	case out.n == 0: // The status has not been sent yet.
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// A counter counts the bytes written to w.
-type counter struct {
+// A countingWriter counts the bytes written to w.
+type countingWriter struct {
 	w io.Writer
 	n int
 }
 
-func (c *counter) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil // an empty write would commit the status 200
 	}
@@ -154,10 +155,11 @@ func (c *counter) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// stop serves POST /down.
 func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 	select {
-	case <-s.down:
-		defer func() { s.down <- struct{}{} }()
+	case <-s.stopToken:
+		defer func() { s.stopToken <- struct{}{} }()
 	default:
 		http.Error(w, ErrStopping.Error(), http.StatusConflict)
 		return

@@ -20,8 +20,9 @@ type Source struct {
 	Message string    `json:"message,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
 
-	Objects  []SourceObject   `json:"objects"`
-	Problems []health.Problem `json:"faults"` // of its documents
+	Objects []SourceObject `json:"objects"`
+	// Problems are the problems of the source's documents.
+	Problems []health.Problem `json:"faults"`
 	Ignored  []IgnoredFile    `json:"ignored,omitempty"`
 
 	Repository *Repository `json:"repository,omitempty"` // only for the source git
@@ -45,7 +46,8 @@ type SourceObject struct {
 	Name      string `json:"name"`
 	Pod       string `json:"pod,omitempty"`   // a static pod's name on the node
 	Place     string `json:"place,omitempty"` // location of its document: web.yaml:3
-	Kept      bool   `json:"kept,omitempty"`  // its document is unavailable or invalid; the last valid version is applied
+	// Kept is set if the object's document is unavailable or invalid, so its last valid version is applied.
+	Kept bool `json:"kept,omitempty"`
 
 	// LeftOut is set if the pod is skipped because another pod has its name or UID. One of the
 	// source's problems names that pod.
@@ -64,7 +66,7 @@ func (s Source) Unhealthy() bool {
 	return s.State != SourceOK || len(s.Problems) > 0 || hasRejected
 }
 
-// PodSource returns the source that the kubelet names for this source's pods.
+// PodSource returns the name of the source under which the kubelet reports the pods of s.
 func (s Source) PodSource() string {
 	if s.Name == SourceGit {
 		return "file"

@@ -2,13 +2,15 @@ package control
 
 // A Workload is a Deployment, StatefulSet, DaemonSet, Job or other controller of pods.
 type Workload struct {
-	Kind      string        `json:"kind"`
-	Namespace string        `json:"namespace"`
-	Name      string        `json:"name"`
-	Ready     int32         `json:"ready"`   // pods; for a Job, completions; 0 for a CronJob
-	Desired   int32         `json:"desired"` // likewise
-	State     WorkloadState `json:"state"`
-	Message   string        `json:"message,omitempty"` // of its first problem
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	// Ready and Desired count pods, or the completions of a Job. They are 0 for a CronJob.
+	Ready   int32         `json:"ready"`
+	Desired int32         `json:"desired"`
+	State   WorkloadState `json:"state"`
+	// Message is the message of the workload's first problem.
+	Message string `json:"message,omitempty"`
 }
 
 // WorkloadState summarizes a Workload in one word.
@@ -27,9 +29,10 @@ const (
 
 // A Service is one Service in a report.
 type Service struct {
-	Namespace string   `json:"namespace"`
-	Name      string   `json:"name"`
-	Type      string   `json:"type"`
-	Addresses []string `json:"addresses"` // those for other hosts first, the cluster IP last
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Type      string `json:"type"`
+	// Addresses begins with the addresses for other hosts, and ends with the cluster IP.
+	Addresses []string `json:"addresses"`
 	Endpoints int      `json:"endpoints"` // number of ready endpoints
 }

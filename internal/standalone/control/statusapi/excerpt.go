@@ -15,7 +15,8 @@ import (
 // maxExcerpt bounds an excerpt, in bytes: a JSON manifest may be a single line.
 const maxExcerpt = 200
 
-// The documents in question may not parse, so they are judged by their text.
+// These patterns find text that may be secret. A document with a problem may not parse, so its text is
+// checked instead of its fields.
 var (
 	// secretMark matches what a Secret has even if its kind is misspelled.
 	secretMark = regexp.MustCompile(`(?im)kind["']?\s*:\s*["']?secret|stringData|secretGenerator|(^|[\s{,"'])data["']?\s*:`)
@@ -46,13 +47,15 @@ func ReadFile(dir, file string) string {
 	return string(data)
 }
 
-// excerpt returns a line of a manifest, counted from 1, unless it may contain a secret.
+// excerpt returns a line of a manifest, counted from 1. If the line may contain a secret, excerpt returns
+// "" and sets withheld.
 func excerpt(text string, line int) (_ string, withheld bool) {
 	lines := strings.Split(text, "\n")
 	if line > len(lines) {
 		return "", false
 	}
 
+	// lines[first:last] is the YAML document around the line.
 	first := line - 1
 	last := line
 	for first > 0 && !strings.HasPrefix(lines[first], "---") {
@@ -63,12 +66,13 @@ func excerpt(text string, line int) (_ string, withheld bool) {
 	}
 
 	document := strings.Join(lines[first:last], "\n")
-	kinds := len(anyKind.FindAllString(document, 2))
-	if kinds != 1 {
-		document = text // a separator may be missing or misplaced
+	kindLines := len(anyKind.FindAllString(document, 2))
+	if kindLines != 1 {
+		// A separator may be missing or misplaced, so the whole file is searched.
+		document = text
 	}
-	public := kinds == 1 && publicKind.MatchString(document)
-	mayBeSecret := !public && secretMark.MatchString(document)
+	isPublic := kindLines == 1 && publicKind.MatchString(document)
+	mayBeSecret := !isPublic && secretMark.MatchString(document)
 	mayBePassword := envValue.MatchString(lines[line-1]) || underProcessKey(lines[first:line])
 	if mayBeSecret || mayBePassword {
 		return "", true

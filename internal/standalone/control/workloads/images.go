@@ -33,21 +33,21 @@ func (g ImageGuard) Check(ref string) (warning string, err error) {
 		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", users[0], ref), nil
 	}
 
-	active := slices.IndexFunc(users, func(u imageUser) bool { return !u.Idle })
+	firstActive := slices.IndexFunc(users, func(u imageUser) bool { return !u.Idle })
 	switch {
-	case active < 0 || g.Force:
+	case firstActive < 0 || g.Force:
 		return fmt.Sprintf("%s uses %s, and will not start until you load it again", users[0], ref), nil
-	case users[active].Object.Kind == "Pod":
-		return "", fmt.Errorf("%s uses it: delete or update that pod first", users[active])
+	case users[firstActive].Object.Kind == "Pod":
+		return "", fmt.Errorf("%s uses it: delete or update that pod first", users[firstActive])
 	default:
-		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", users[active])
+		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", users[firstActive])
 	}
 }
 
 // An imageUser is a workload or pod that names an image.
 type imageUser struct {
 	Object health.Object
-	// Idle means that it starts no pod until it is scaled up or resumed.
+	// Idle means that the workload starts no pod until it is scaled up or resumed.
 	Idle bool
 }
 

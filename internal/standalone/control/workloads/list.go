@@ -33,7 +33,7 @@ type Objects struct {
 	Autoscalers            []*autoscalingv2.HorizontalPodAutoscaler
 	Pods                   []*v1.Pod
 	Claims                 []*v1.PersistentVolumeClaim
-	Warnings               []*v1.Event // of that type
+	Warnings               []*v1.Event // events of the type Warning
 	Services               []*v1.Service
 	EndpointSlices         []*discoveryv1.EndpointSlice
 	Ingresses              []*networkingv1.Ingress
@@ -68,6 +68,7 @@ func List(ctx context.Context, client kubernetes.Interface, podFields string) (*
 	return &o, nil
 }
 
+// list returns a function that lists the objects that match a field selector, and appends them to into.
 func list[L runtime.Object, T any](ctx context.Context, call func(context.Context, metav1.ListOptions) (L, error), fields string, into *[]T) func() error {
 	return func() error {
 		result, err := call(ctx, metav1.ListOptions{FieldSelector: fields})

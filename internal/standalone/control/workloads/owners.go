@@ -28,7 +28,7 @@ func TargetOf(a *autoscalingv2.HorizontalPodAutoscaler) health.Object {
 }
 
 // Owners maps each controller to the workload that a user wrote: a ReplicaSet to its Deployment, a
-// Job to its CronJob, and any other to itself.
+// Job to its CronJob, and any other controller to itself.
 type Owners map[types.UID]health.Object
 
 // Owners indexes the controllers.
@@ -46,6 +46,8 @@ func (o *Objects) Owners() Owners {
 	return owners
 }
 
+// ownerOfKind returns the object's controller if that is of ownerKind. Otherwise it returns the object
+// itself, which is of kind.
 func ownerOfKind(object metav1.Object, kind, ownerKind string) health.Object {
 	if controlledBy(object, ownerKind) {
 		return health.Object{Kind: ownerKind, Namespace: object.GetNamespace(), Name: metav1.GetControllerOfNoCopy(object).Name}

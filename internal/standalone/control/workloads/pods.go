@@ -27,7 +27,8 @@ func ContainerStatuses(pod *v1.Pod) []*v1.ContainerStatus {
 	return all
 }
 
-// IsFailedWait reports whether a container waits because of a failure, and not only for its turn.
+// IsFailedWait reports whether a container waits because of a failure, and not merely to be started.
+// why is the reason in the container's waiting state.
 func IsFailedWait(why string) bool {
 	switch why {
 	case "", reason.ContainerCreating, reason.PodInitializing, reason.RestartingAllContainers, reason.ContainerStatusUnknown:
@@ -54,12 +55,13 @@ func ClaimsOf(pod *v1.Pod) []health.Object {
 // The bounds of a problem's excerpt of a log.
 const (
 	tailLines = 5
-	tailBytes = 64 << 10 // read; the limit counts from the first of the lines
+	// tailBytes is the most that is read. The API counts the bytes from the first of the lines.
+	tailBytes = 64 << 10
 	lineBytes = 300
 )
 
-// LogTail returns the last lines of the run that a problem refers to. It returns "" if they cannot be
-// read, as when the container has just been restarted.
+// LogTail returns the last lines of the container log that a problem refers to.
+// It returns "" if they cannot be read, as when the container has just been restarted.
 func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) string {
 	options := &v1.PodLogOptions{
 		Container:  p.Log.Container,

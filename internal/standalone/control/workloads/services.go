@@ -37,7 +37,7 @@ func (o *Objects) SummarizeServices(hostIP string) []control.Service {
 	return rows
 }
 
-// addresses returns where a Service is reached, from the outside in.
+// addresses returns the addresses of a Service. The external addresses come before the cluster IP.
 func addresses(s *v1.Service, hostIP string) []string {
 	if s.Spec.Type == v1.ServiceTypeExternalName {
 		return []string{s.Spec.ExternalName}
@@ -47,7 +47,7 @@ func addresses(s *v1.Service, hostIP string) []string {
 	}
 	var external, internal []string
 	for _, p := range s.Spec.Ports {
-		at := func(host string, port int32) string {
+		withPort := func(host string, port int32) string {
 			address := net.JoinHostPort(host, strconv.Itoa(int(port)))
 			if p.Protocol != v1.ProtocolTCP {
 				address += "/" + strings.ToLower(string(p.Protocol))
@@ -55,24 +55,25 @@ func addresses(s *v1.Service, hostIP string) []string {
 			return address
 		}
 		for _, ingress := range s.Status.LoadBalancer.Ingress {
-			external = append(external, at(cmp.Or(ingress.IP, ingress.Hostname), p.Port))
+			external = append(external, withPort(cmp.Or(ingress.IP, ingress.Hostname), p.Port))
 		}
 		for _, ip := range s.Spec.ExternalIPs {
-			external = append(external, at(ip, p.Port))
+			external = append(external, withPort(ip, p.Port))
 		}
 		if p.NodePort != 0 && len(s.Status.LoadBalancer.Ingress) == 0 {
-			external = append(external, at(hostIP, p.NodePort))
+			external = append(external, withPort(hostIP, p.NodePort))
 		}
-		internal = append(internal, at(s.Spec.ClusterIP, p.Port))
+		internal = append(internal, withPort(s.Spec.ClusterIP, p.Port))
 	}
 	return append(external, internal...)
 }
 
-func readyEndpoints(s *v1.Service, own []*discoveryv1.EndpointSlice) int {
+// readyEndpoints counts the ready addresses in a Service's EndpointSlices.
+func readyEndpoints(s *v1.Service, endpointSlices []*discoveryv1.EndpointSlice) int {
 	ready := sets.New[string]()
-	for _, slice := range own {
+	for _, slice := range endpointSlices {
 		if len(slice.Ports) == 0 && len(s.Spec.Ports) > 0 {
-			continue // its pods have none of the target ports
+			continue // The slice's pods have none of the target ports.
 		}
 		for _, e := range slice.Endpoints {
 			if ptr.Deref(e.Conditions.Ready, true) {

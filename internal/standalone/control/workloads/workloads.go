@@ -20,18 +20,22 @@ import (
 
 // A Workload is what all kinds of controller have in common.
 type Workload struct {
-	Object         health.Object
-	Meta           *metav1.ObjectMeta
-	Template       *v1.PodTemplateSpec // may be nil
-	Ready, Desired int32               // pods; for a Job, completions
-	Updated        int32               // pods of the current revision
-	Updating       bool                // pods of an older revision remain
-	Overdue        string              // set once a Deployment has exceeded its progress deadline
+	Object   health.Object
+	Meta     *metav1.ObjectMeta
+	Template *v1.PodTemplateSpec // may be nil
+	// Ready and Desired count pods, or the completions of a Job.
+	Ready, Desired int32
+	// Updated is the number of pods of the current revision.
+	Updated int32
+	// Updating is set while pods of an older revision remain.
+	Updating bool
+	// Overdue is the controller's message once a Deployment has exceeded its progress deadline.
+	Overdue string
 
-	outcome control.WorkloadState // Paused, Complete, Failed or empty
-	running bool                  // a CronJob has an active Job
+	outcome      control.WorkloadState // Paused, Complete, Failed or empty
+	hasActiveJob bool                  // only for a CronJob
 
-	claimTemplates []v1.PersistentVolumeClaim // of a StatefulSet
+	claimTemplates []v1.PersistentVolumeClaim // only for a StatefulSet
 }
 
 // Workloads returns the workloads that no other workload controls, sorted by namespace and name.
@@ -72,7 +76,7 @@ func (o *Objects) Workloads() []Workload {
 	}
 	for _, c := range o.CronJobs {
 		w := newWorkload("CronJob", &c.ObjectMeta, &c.Spec.JobTemplate.Spec.Template)
-		w.running = len(c.Status.Active) > 0
+		w.hasActiveJob = len(c.Status.Active) > 0
 		if ptr.Deref(c.Spec.Suspend, false) {
 			w.outcome = control.WorkloadPaused
 		}
@@ -115,7 +119,8 @@ func ofStatefulSet(s *appsv1.StatefulSet) Workload {
 	// With OnDelete or a partition, older pods remain on purpose.
 	strategy := s.Spec.UpdateStrategy
 	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
-	w.Updating = strategy.Type != appsv1.OnDeleteStatefulSetStrategyType && !partitioned && w.Updated < s.Status.Replicas
+	updatesAllPods := strategy.Type != appsv1.OnDeleteStatefulSetStrategyType && !partitioned
+	w.Updating = updatesAllPods && w.Updated < s.Status.Replicas
 	return w
 }
 
@@ -179,20 +184,21 @@ func (w Workload) PodLabels() map[string]string {
 
 // NeedsPods reports whether the workload's controller is still working toward its desired state.
 func (w Workload) NeedsPods() bool {
-	return w.outcome == "" && (w.Ready < w.Desired || w.Updating || w.running)
+	return w.outcome == "" && (w.Ready < w.Desired || w.Updating || w.hasActiveJob)
 }
 
 // Summarize returns a row for each workload. problems are all problems, errors first.
 func Summarize(all []Workload, problems []health.Problem) []control.Workload {
-	first := map[health.Object]*health.Problem{}
+	firstProblem := map[health.Object]*health.Problem{}
 	for i, p := range slices.Backward(problems) {
-		if p.File == "" { // the last valid version of a broken manifest keeps running
-			first[p.Object] = &problems[i]
+		// A problem in a manifest file does not affect the state, because the last valid version still runs.
+		if p.File == "" {
+			firstProblem[p.Object] = &problems[i]
 		}
 	}
 	rows := make([]control.Workload, len(all))
 	for i, w := range all {
-		p := cmp.Or(first[w.Object], w.blockingClaim(problems))
+		p := cmp.Or(firstProblem[w.Object], w.blockingClaim(problems))
 		rows[i] = control.Workload{
 			Kind:      w.Object.Kind,
 			Namespace: w.Object.Namespace,
