@@ -18,12 +18,12 @@ import (
 
 // Backups configures the scheduled backups to a restic repository.
 type Backups struct {
-	// Repository is its address, as restic takes it: an absolute path, or s3:, sftp:, rest:, b2: and so on.
+	// Repository is the address in the form that restic accepts: an absolute path, or s3:, sftp:, rest:, b2: and so on.
 	// Default: no scheduled backups.
 	Repository string `json:"repository,omitempty"`
-	// PasswordFile holds the password that encrypts the repository. It is required with Repository.
+	// PasswordFile contains the password that encrypts the repository. It is required with Repository.
 	PasswordFile string `json:"passwordFile,omitempty"`
-	// EnvironmentFile holds the credentials of the storage, as lines of the form NAME=VALUE.
+	// EnvironmentFile contains the credentials of the storage, as lines of the form NAME=VALUE.
 	EnvironmentFile string `json:"environmentFile,omitempty"`
 	// Schedule is in the syntax of a CronJob. Default @hourly.
 	Schedule string `json:"schedule,omitempty"`
@@ -108,11 +108,12 @@ func CheckRepository(address string) error {
 	}
 }
 
-// checkBackups returns all errors of the section backups. It reads no file, because one that is missing
-// must not keep the node from starting.
+// checkBackups returns all errors of the section backups. It reads no file, because a missing file
+// must not prevent the node from starting.
 func (c Config) checkBackups() error {
 	b := c.Backups
 	if !b.IsSet() {
+		// Only warnIfNone has an effect without a repository.
 		if !reflect.DeepEqual(b, Backups{WarnIfNone: b.WarnIfNone}) {
 			return errors.New("backups.repository is missing, and the other settings of backups have no effect without it")
 		}

@@ -34,7 +34,7 @@ const (
 // Config describes one node. Its JSON names are the keys of the file that "holdfast up --config"
 // reads. Flags have the same names in kebab case and override the file.
 type Config struct {
-	// RootDir holds all of the node's state. Default /var/lib/holdfast.
+	// RootDir contains all of the node's state. Default /var/lib/holdfast.
 	RootDir string `json:"rootDir,omitempty"`
 
 	// ManifestDir is the directory that manifests are read from. Default <rootDir>/manifests, which
@@ -92,7 +92,7 @@ type Config struct {
 	// node flap.
 	PLEGThreshold *metav1.Duration `json:"plegThreshold,omitempty"`
 
-	// Kubelet holds fields of upstream's KubeletConfiguration.
+	// Kubelet contains fields of upstream's KubeletConfiguration.
 	Kubelet KubeletSettings `json:"kubelet,omitzero"`
 
 	// Images configures registry access: mirrors, credentials, proxies.
@@ -118,7 +118,7 @@ type Config struct {
 	// DNS adds names and forward zones to the DNS server. It cannot be set with an external runtime.
 	DNS clusterdns.Settings `json:"dns,omitzero"`
 
-	// Security holds optional restrictions, and the profile that turns them all on.
+	// Security contains optional restrictions, and the profile that turns them all on.
 	Security Security `json:"security,omitzero"`
 
 	// ServiceAccountIssuer is the https URL that service account tokens name as their issuer. Tokens
@@ -160,7 +160,7 @@ type Config struct {
 	// the file.
 	Invocation Invocation `json:"-"`
 
-	// Fallback is set if these are the last good settings, in place of the present ones.
+	// Fallback is set if the node runs with its last good settings because the present settings have failed.
 	Fallback *Fallback `json:"-"`
 
 	// LogFile is the file that standard error is redirected to, if the node owns it. The node
@@ -191,8 +191,8 @@ func (c *Config) RelistThreshold() time.Duration {
 	return c.PLEGThreshold.Duration
 }
 
-// Complete returns c with defaults applied, and all validation errors. Those of CheckPullFiles are not
-// among them.
+// Complete returns c with defaults applied, and all validation errors. It does not check the files that
+// [Config.CheckPullFiles] checks.
 func (c Config) Complete() (Config, error) {
 	c, err := c.withDefaults()
 	if err != nil {

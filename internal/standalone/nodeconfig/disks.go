@@ -18,12 +18,12 @@ func (c Config) DiskSettings() (*settings.Settings, error) {
 	return c.Disks.Settings(in.VolumesDir(), filepath.Join(in.DiskRecordsDir(), "selected"))
 }
 
-// PoolNode returns the owner of an instance's pools.
+// PoolNode returns the identity with which an instance owns its pools of directory volumes.
 func (Config) PoolNode(in *instance.Instance) dirpool.Node {
 	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.HasStrictDefaults()}
 }
 
-// Gate returns the gate to the data of an instance's claims.
+// Gate returns the [claimdata.Gate] that guards the data of an instance's claims.
 func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 	cfg := claimdata.Config{
 		Owner:             c.PoolNode(in),
@@ -63,6 +63,6 @@ func SavedGate(in *instance.Instance) (*claimdata.Gate, error) {
 // DiskEvictionThreshold returns the free bytes below which a filesystem of that size may be under
 // disk pressure.
 func (c Config) DiskEvictionThreshold(size int64) int64 {
-	policy, _ := c.Kubelet.policy() // it was validated
+	policy, _ := c.Kubelet.policy() // Complete has rejected invalid settings.
 	return policy.DiskThreshold(size)
 }

@@ -48,5 +48,5 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 }
 
 // leaseDuration is longer than upstream's 40s. No controller watches this node's lease, since the
-// API dies with the node, and while a client does, every renewal is a disk write.
+// API stops with the node. While any client watches the lease, every renewal is a disk write.
 const leaseDuration = 4 * time.Minute

@@ -26,7 +26,8 @@ type Fallback struct {
 }
 
 // AsFallback returns the complete configuration with which a node falls back to c, its last good
-// settings. The API listens only on those of c's addresses that are among stillNamed.
+// settings. stillNamed are the bind addresses that the present settings name. The API listens only on the
+// addresses that both c and stillNamed have.
 //
 // c is not validated. It was valid once, and a file that it names may be the cause of the fallback.
 func (c Config) AsFallback(f Fallback, stillNamed []string) (Config, error) {
@@ -43,9 +44,11 @@ func (c Config) AsFallback(f Fallback, stillNamed []string) (Config, error) {
 		}
 	}
 
+	// A fallback erases no data, and so removes no snapshot.
 	c.Snapshots.Retain = new(math.MaxInt32)
 
-	// A start with the new settings may have encrypted the Secrets. Unset, this leaves them as they are.
+	// A start with the new settings may have encrypted the Secrets. If EncryptSecrets is unset, the node
+	// leaves them as they are.
 	decrypts := c.Security.EncryptSecrets != nil && !*c.Security.EncryptSecrets
 	unsetMeansEncrypt := c.Security.Profile == Hardened || c.Security.EncryptionKeyFile != ""
 	if decrypts && !unsetMeansEncrypt {
@@ -86,11 +89,12 @@ func NamedAddresses(file string) []string {
 	return nil
 }
 
-// topLevelKey returns the lines of a YAML document that hold a top-level key and its value.
+// topLevelKey returns the lines of a YAML document that contain a top-level key and its value.
 func topLevelKey(document, key string) string {
 	var section strings.Builder
 	inSection := false
 	for line := range strings.Lines(document) {
+		// A line continues a value if it is indented or blank, or begins with a list item, a comment or "]".
 		continuesSection := strings.ContainsAny(line[:1], " -#]\r\n")
 		if !continuesSection {
 			inSection = strings.HasPrefix(line, key+":")

@@ -84,7 +84,7 @@ func (c Config) CheckPullFiles() error {
 	return errors.Join(c.Images.CheckFiles("images"), errProviders)
 }
 
-// CheckStartupPullFiles is CheckPullFiles for the files that a node reads only at its start.
+// CheckStartupPullFiles is like [Config.CheckPullFiles], but only for the files that a node reads only at its start.
 func (c Config) CheckStartupPullFiles() error {
 	_, errRegistries := c.Images.Access()
 	_, errProviders := c.CredentialProviders()

@@ -21,7 +21,7 @@ type Invocation struct {
 	Unit systemdunit.Unit `json:"unit,omitempty"`
 }
 
-// Omitted returns the flags of last that i lacks, whatever their values.
+// Omitted returns the flags of last that i lacks. It compares only the names of flags, not their values.
 func (i Invocation) Omitted(last Invocation) []string {
 	if i.Flags == nil {
 		return nil
@@ -29,13 +29,13 @@ func (i Invocation) Omitted(last Invocation) []string {
 	return slices.DeleteFunc(slices.Clone(last.Flags), func(flag string) bool {
 		name, _, _ := strings.Cut(flag, "=")
 		if name == "--node-name" {
-			return true // The name is retained without its flag.
+			return true // The node retains its name without the flag.
 		}
 		return slices.ContainsFunc(i.Flags, func(f string) bool { return strings.HasPrefix(f, name+"=") })
 	})
 }
 
-// CheckName rejects a start under another name than the last one. Pods and volumes in the store are
+// CheckName rejects a start under another node name than that of the last start. Pods and volumes in the store are
 // bound to the Node of that name.
 func CheckName(in *instance.Instance, last, next Config) error {
 	if last.NodeName == "" || last.NodeName == next.NodeName {

@@ -165,8 +165,8 @@ func (k *KubeletSettings) validate() []error {
 	if k.PodPidsLimit != nil && *k.PodPidsLimit < -1 {
 		errs = append(errs, fmt.Errorf("kubelet.podPidsLimit: %d is invalid: want a positive number, or -1 for no limit", *k.PodPidsLimit))
 	}
-	for _, w := range settings.Validate(full) {
-		errs = append(errs, fmt.Errorf("kubelet.%s: %s", w.Field, w.Message))
+	for _, fieldErr := range settings.Validate(full) {
+		errs = append(errs, fmt.Errorf("kubelet.%s: %s", fieldErr.Field, fieldErr.Message))
 	}
 	return append(errs, k.EvictionSettings.validate()...)
 }
@@ -186,9 +186,10 @@ func (k *KubeletSettings) CheckMaxPods(subnet netip.Prefix) error {
 // complete returns the settings as a full KubeletConfiguration with upstream's defaults.
 func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error) {
 	full := new(kubeletconfig.KubeletConfiguration)
-	written, err := json.Marshal(k)
+	// The fields have upstream's JSON names, so a round trip through JSON copies them.
+	encoded, err := json.Marshal(k)
 	if err == nil {
-		err = json.Unmarshal(written, full)
+		err = json.Unmarshal(encoded, full)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
@@ -198,12 +199,12 @@ func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error
 }
 
 // TLSSettings are the fields of KubeletSettings that configure the kubelet API's certificates. The
-// files are reloaded when they change. While they are invalid or missing, the last valid ones are
-// used, and initially the node's own.
+// files are reloaded when they change. While they are invalid or missing, the last valid certificates
+// are used. If the files were never valid, the node's own certificates are used.
 type TLSSettings struct {
-	// TLSCertFile and TLSPrivateKeyFile hold the serving certificate, with its chain, and its key,
-	// in PEM. Set both or neither. Default: a certificate from the node's CA, which the embedded
-	// API is always served.
+	// TLSCertFile and TLSPrivateKeyFile contain the serving certificate, with its chain, and its key,
+	// in PEM. Set both or neither. Default: a certificate from the node's CA. The embedded API
+	// is always served that default certificate.
 	TLSCertFile       string `json:"tlsCertFile,omitempty"`
 	TLSPrivateKeyFile string `json:"tlsPrivateKeyFile,omitempty"`
 	// Authentication configures which client certificates are accepted.
@@ -217,7 +218,7 @@ type AuthenticationSettings struct {
 
 // X509Settings are upstream's KubeletX509Authentication.
 type X509Settings struct {
-	// ClientCAFile holds CA certificates, in PEM, that are trusted in addition to the node's CA.
+	// ClientCAFile contains CA certificates, in PEM, that are trusted in addition to the node's CA.
 	// Default: none.
 	ClientCAFile string `json:"clientCAFile,omitempty"`
 }

@@ -66,14 +66,14 @@ var fileFields = append([]string{"apiVersion", "kind"}, jsonFields(reflect.TypeF
 // second document, an unknown field, a duplicate field.
 func checkShape(data []byte) error {
 	dec := yamlv3.NewDecoder(bytes.NewReader(data))
-	var doc, more yamlv3.Node
+	var doc, secondDoc yamlv3.Node
 	if err := dec.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {
 		if line := textfile.TabIndented(data); line > 0 {
 			return fmt.Errorf("%w (line %d is indented with a tab; use spaces)", err, line)
 		}
 		return err
 	}
-	switch err := dec.Decode(&more); {
+	switch err := dec.Decode(&secondDoc); {
 	case err == nil:
 		return errors.New("the file contains more than one document")
 	case !errors.Is(err, io.EOF):
@@ -94,6 +94,7 @@ func checkShape(data []byte) error {
 	})
 
 	types := fieldTypes(reflect.TypeFor[Config]())
+	// The content of a YAML mapping alternates between keys and values.
 	for pair := range slices.Chunk(doc.Content[0].Content, 2) {
 		name := pair[0].Value
 		value := pair[1]
@@ -243,9 +244,9 @@ func quoteHint(typeErr *json.UnmarshalTypeError, value *yamlv3.Node) string {
 }
 
 // jsonFields returns the JSON names of a struct's fields.
-func jsonFields(of reflect.Type) []string {
+func jsonFields(t reflect.Type) []string {
 	var names []string
-	for field := range of.Fields() {
+	for field := range t.Fields() {
 		if field.Anonymous && field.Tag.Get("json") == "" {
 			names = append(names, jsonFields(field.Type)...)
 		}

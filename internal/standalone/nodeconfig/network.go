@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Network holds the settings of the pod network's firewall and of load balancers. None can be set
+// Network contains the settings of the pod network's firewall and of load balancers. None can be set
 // with an external runtime.
 type Network struct {
 	// EnforcePolicies turns the enforcement of NetworkPolicies on or off. Default: on, except on a
@@ -22,8 +22,8 @@ type Network struct {
 	EnforcePolicies *bool `json:"enforcePolicies,omitempty"`
 
 	// AllowedNetworks are the CIDRs from which other hosts with a route may connect to pods, cluster
-	// IPs and the bridge's address. Default: none; a node created before 0.3.0 admits all to its
-	// pods until this is set, if only to an empty list.
+	// IPs and the bridge's address. Default: none. A node created before 0.3.0 lets all hosts
+	// connect to its pods until this is set, even to an empty list.
 	AllowedNetworks []string `json:"allowedNetworks,omitzero"`
 
 	// LoadBalancer, if false, leaves LoadBalancer Services to another controller. Default true.
@@ -120,7 +120,7 @@ func (c CIDRs) String() string {
 }
 
 // parseCIDRs parses an IPv4 network that an IPv6 network may follow after a comma, as in upstream's
-// flags. check validates the first.
+// flags. check validates the IPv4 network, and example is shown in errors.
 func parseCIDRs(text, example string, check func(netip.Prefix) error) (CIDRs, error) {
 	first, second, dual := strings.Cut(text, ",")
 	ipv4, err := netip.ParsePrefix(strings.TrimSpace(first))

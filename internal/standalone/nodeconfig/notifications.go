@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 )
 
-// Notifications configures how the node tells its owner of problems. By default it sends nothing.
+// Notifications configures how the node notifies its owner of problems. By default it sends nothing.
 type Notifications struct {
 	// URLs name the services that receive a message when a problem begins or ends, such as
 	// ntfy://ntfy.sh/TOPIC.
@@ -55,7 +55,7 @@ func (n Notifications) WithoutHeartbeat() Notifications {
 // IsSet reports whether anything is to be sent.
 func (n Notifications) IsSet() bool { return len(n.URLs) > 0 || n.HeartbeatURL != "" }
 
-// validate returns all errors. They quote no URL, since it holds credentials.
+// validate returns all errors. They quote no URL, since URLs contain credentials.
 func (n Notifications) validate() error {
 	var errs []error
 	for i, text := range n.URLs {

@@ -6,7 +6,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// AnchorPath returns path, relative to dir unless it is absolute. If either is empty, it returns path.
+// AnchorPath resolves a relative path against dir. It returns path unchanged if path is absolute, or if
+// either argument is empty.
 func AnchorPath(dir, path string) string {
 	isRelative := path != "" && !filepath.IsAbs(path)
 	if dir == "" || !isRelative {
@@ -16,7 +17,7 @@ func AnchorPath(dir, path string) string {
 }
 
 // Anchor makes the relative paths of c start at dir, the working directory of another process.
-// Complete would resolve them against that of this process.
+// Complete would resolve them against the working directory of this process.
 func (c *Config) Anchor(dir string) {
 	paths := []*string{
 		&c.RootDir, &c.ManifestDir,
@@ -40,7 +41,8 @@ func (c *Config) Anchor(dir string) {
 	}
 }
 
-// MovedTo returns saved settings for the instance, whose root directory may have moved since.
+// MovedTo adapts the saved settings c to the instance, whose root directory may have moved since they
+// were saved.
 func (c Config) MovedTo(in *instance.Instance) Config {
 	former := instance.Instance{Root: c.RootDir}
 	if c.ManifestDir == former.ManifestDir() {

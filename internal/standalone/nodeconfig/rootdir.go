@@ -12,11 +12,14 @@ import (
 // checkRootDir rejects a root directory in which the node could not work.
 func (c Config) checkRootDir() error {
 	var special string
-	if _, err := instance.Open(c.RootDir); err != nil { // an existing node stays usable: few features need them
-		special = `\[` // in file name patterns
+	if _, err := instance.Open(c.RootDir); err != nil {
+		// These characters are special in file name patterns. Few features use such patterns, so only a
+		// new node is rejected, and an existing node stays usable.
+		special = `\[`
 	}
 	if c.ContainerRuntimeEndpoint == "" {
-		special += `,:"` // in the mount options of overlayfs
+		// These characters are special in the mount options of overlayfs.
+		special += `,:"`
 	}
 	isForbidden := func(r rune) bool {
 		isUnprintable := unicode.IsControl(r) || r == utf8.RuneError

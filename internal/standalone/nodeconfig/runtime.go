@@ -20,7 +20,8 @@ func RuntimeHost(in *instance.Instance, log *slog.Logger, progress func(string))
 	}
 }
 
-// HostPaths returns the directories of an instance that the standard paths lead to.
+// HostPaths returns the directories of an instance that the kubelet's standard paths, such as
+// /var/log/pods, lead to.
 func HostPaths(in *instance.Instance) hostpaths.Config {
 	return hostpaths.Config{KubeletDir: in.KubeletDir(), LogDir: in.Path("logs")}
 }
@@ -37,14 +38,14 @@ func (c Config) checkRuntime() error {
 		}
 		return errors.Join(errs...)
 	}
-	private := func(field string) error {
+	errOnlyPrivate := func(field string) error {
 		return fmt.Errorf("%s: applies only to the private containerd; configure the runtime at %s directly", field, c.ContainerRuntimeEndpoint)
 	}
 	if len(c.RuntimeHandlers) > 0 {
-		errs = append(errs, private("runtimeHandlers"))
+		errs = append(errs, errOnlyPrivate("runtimeHandlers"))
 	}
 	if c.PodsPerShim != nil {
-		errs = append(errs, private("podsPerShim"))
+		errs = append(errs, errOnlyPrivate("podsPerShim"))
 	}
 	return errors.Join(errs...)
 }

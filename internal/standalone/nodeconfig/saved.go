@@ -22,8 +22,10 @@ const savedVersion = 1
 // node read it.
 type saved struct {
 	Version int `json:"version"`
-	Config      // with the ports that were in use
+	// Config has the ports that were in use, even if the settings had port 0.
+	Config
 
+	// Started stores Config.Invocation, which Config omits from its JSON.
 	Started Invocation `json:"invocation,omitzero"`
 }
 
@@ -100,14 +102,14 @@ func Differences(last, next Config) ([]string, error) {
 
 	var out []string
 	for _, name := range jsonFields(reflect.TypeFor[Config]()) {
-		a := cmp.Or(string(lastFields[name]), "unset")
-		b := cmp.Or(string(nextFields[name]), "unset")
+		lastValue := cmp.Or(string(lastFields[name]), "unset")
+		nextValue := cmp.Or(string(nextFields[name]), "unset")
 		switch {
-		case a == b:
-		case strings.Contains(a+b, "{"): // a section is long, and may hold credentials
+		case lastValue == nextValue:
+		case strings.Contains(lastValue+nextValue, "{"): // a section is long, and may contain credentials
 			out = append(out, "different settings in the section "+name)
 		default:
-			out = append(out, fmt.Sprintf("%s %s, not %s", name, a, b))
+			out = append(out, fmt.Sprintf("%s %s, not %s", name, lastValue, nextValue))
 		}
 	}
 	return out, nil

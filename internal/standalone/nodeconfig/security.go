@@ -18,7 +18,7 @@ import (
 // Hardened is the profile that turns on every setting of Security.
 const Hardened = "hardened"
 
-// Security holds the optional restrictions of a node. A field that is set overrides the profile.
+// Security contains the optional restrictions of a node. A field that is set overrides the profile.
 type Security struct {
 	// Profile is Hardened, or empty.
 	Profile string `json:"profile,omitempty"`
@@ -29,7 +29,7 @@ type Security struct {
 	// EncryptionKeyFile is the key file, which is created when encryption is turned on. Default: that
 	// of the last start, initially <rootDir>/encryption.key.
 	EncryptionKeyFile string `json:"encryptionKeyFile,omitempty"`
-	// SOPSAgeKeyFile holds the age keys that decrypt the Secrets that SOPS has encrypted. It requires
+	// SOPSAgeKeyFile contains the age keys that decrypt the Secrets that SOPS has encrypted. It requires
 	// EncryptSecrets, and is read whenever it is needed. Default: none.
 	SOPSAgeKeyFile string `json:"sopsAgeKeyFile,omitempty"`
 
@@ -55,7 +55,7 @@ type Audit struct {
 	Enabled *bool `json:"enabled,omitempty"`
 	// Path is the log file. Default <rootDir>/logs/audit.log.
 	Path string `json:"path,omitempty"`
-	// PolicyFile holds a Policy of audit.k8s.io/v1. Default: a built-in one.
+	// PolicyFile contains a Policy of audit.k8s.io/v1. Default: a built-in policy.
 	PolicyFile string `json:"policyFile,omitempty"`
 	// MaxSize is the size at which the file is rotated. Default 10Mi, at least 1Mi.
 	MaxSize *resource.Quantity `json:"maxSize,omitempty"`
@@ -70,7 +70,7 @@ const (
 	defaultAuditSize    = 10 // MiB
 	defaultAuditBackups = 10
 
-	// The values of the hardened profile. The audit log's are the CIS benchmark's.
+	// The values of the hardened profile. The audit log's limits come from the CIS benchmark.
 	hardenedAuditSize = 100 * mebibyte
 	hardenedAuditDays = 30
 	hardenedPodPids   = 4096

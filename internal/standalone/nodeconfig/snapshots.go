@@ -63,7 +63,8 @@ func (c Config) checkSnapshots() error {
 		return errors.Join(errs...)
 	}
 
-	// Each snapshot would contain the earlier ones, or be removed along with the node.
+	// In these directories, each snapshot would contain the earlier snapshots, or would be removed along
+	// with the node.
 	in := instance.Instance{Root: c.RootDir}
 	reserved := []string{c.ManifestDir, in.Path("state"), in.Path("pki"), in.Path("etcd"), in.Path("kubelet"), in.Path("containerd"), in.Path("logs")}
 	for _, dir := range reserved {

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// unknownField returns the error for a key that is not among valid, with the one that was probably
-// meant. prefix is the path of its section.
+// unknownField returns the error for a key that is not among valid. The error suggests the key that was
+// probably meant. prefix is the path of the key's section.
 func unknownField(prefix, name string, valid []string) error {
 	hint := "valid fields: " + strings.Join(valid, ", ")
 	if near := suggest(name, valid); near != "" {
@@ -40,7 +40,8 @@ func suggest(name string, valid []string) string {
 	return ""
 }
 
-// unknownTopField also recognizes a field of the section kubelet.
+// unknownTopField returns the error for an unknown top-level key. It also suggests keys that belong in
+// the section kubelet.
 func unknownTopField(name string) error {
 	kubelet := jsonFields(reflect.TypeFor[KubeletSettings]())
 	near := manifest.Nearest(name, slices.Concat(fileFields, kubelet))
@@ -89,9 +90,9 @@ func checkNested(value *yamlv3.Node, t reflect.Type, path string) []error {
 }
 
 // fieldTypes returns the types of a struct's fields by JSON name.
-func fieldTypes(of reflect.Type) map[string]reflect.Type {
+func fieldTypes(t reflect.Type) map[string]reflect.Type {
 	types := map[string]reflect.Type{}
-	for field := range of.Fields() {
+	for field := range t.Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		isEmbeddedStruct := field.Anonymous && field.Type.Kind() == reflect.Struct
 		switch {

@@ -38,7 +38,7 @@ type Config struct {
 	// mounted. Otherwise it starts, and the node warns. Default: true, but false on a node that was
 	// created before 0.4.0.
 	WaitForMounts *bool `json:"waitForMounts,omitempty"`
-	// Confine keeps pods from writing outside the root directory and the pools, as suits a copy of
+	// Confine prevents pods from writing outside the root directory and the pools, as suits a copy of
 	// another node. It cannot be combined with StorageClassMap or AdoptFrom. Default: false.
 	Confine bool `json:"confine,omitempty"`
 	// MaxConcurrentCleanings and CleanBytesPerSecond are as in [settings.Settings].
@@ -70,7 +70,7 @@ func (c Config) Default() string {
 }
 
 // Settings returns the provisioner's settings, or all errors in c. pool is the default HostDir of
-// BuiltIn, and links the parent of the default HostDir of each class with a device selector.
+// BuiltIn. For a class with a device selector, the default HostDir is the class's name below links.
 func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 	s := &settings.Settings{
 		StorageClassMap:        map[string]settings.Class{},

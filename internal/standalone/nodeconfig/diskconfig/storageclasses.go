@@ -18,12 +18,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// label marks the classes that an Installer manages.
-const label = wellknown.ConfiguredClass
+// managedLabel marks the classes that an Installer manages.
+const managedLabel = wellknown.ConfiguredClass
 
-// annName holds the name of a managed class, so that a user's copy of it, which has the label too,
-// is not managed. The classes of 0.1.0 and 0.2.0 lack it.
-const annName = "holdfast.dev/configured-name"
+// nameAnnotation records the name of a managed class. A user's copy of the class has the label too, but
+// has another name, and so is not managed. The classes of 0.1.0 and 0.2.0 lack the annotation.
+const nameAnnotation = "holdfast.dev/configured-name"
 
 // restoreDelay is the time from a change to the next reconciliation. A user can replace a class, or
 // move the default, with two commands in that time.
@@ -37,8 +37,8 @@ type InstallerConfig struct {
 	Log     *slog.Logger
 }
 
-// An Installer creates the configured StorageClasses, again after their deletion, and deletes those
-// that were removed from the configuration.
+// An Installer creates the configured StorageClasses, and creates them again if they are deleted. It
+// deletes the classes that were removed from the configuration.
 //
 // It never modifies a class that it did not create, even one with a configured name. While such a
 // class is the default, no managed class is.
@@ -108,10 +108,11 @@ func (in *Installer) install(ctx context.Context) (version string, err error) {
 	for _, have := range list.Items {
 		want := missing[have.Name]
 		isDesired := want != nil
-		isCurrent := isDesired && same(have, *want)
+		isCurrent := isDesired && sameSettings(have, *want)
 		switch {
 		case isManaged(have) && !isCurrent:
-			// Most fields of a class are immutable, and existing volumes do not depend on it.
+			// A class is replaced instead of updated, because most of its fields are immutable. Existing
+			// volumes do not depend on their class.
 			opts := metav1.NewPreconditionDeleteOptions(string(have.UID))
 			err := in.cfg.Client.Delete(ctx, have.Name, *opts)
 			errs = append(errs, err)
@@ -135,8 +136,8 @@ func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*stor
 	all := map[string]*storagev1.StorageClass{}
 	for _, class := range in.cfg.Classes {
 		class = class.DeepCopy()
-		metav1.SetMetaDataLabel(&class.ObjectMeta, label, "true")
-		metav1.SetMetaDataAnnotation(&class.ObjectMeta, annName, class.Name)
+		metav1.SetMetaDataLabel(&class.ObjectMeta, managedLabel, "true")
+		metav1.SetMetaDataAnnotation(&class.ObjectMeta, nameAnnotation, class.Name)
 		if class.Name == in.cfg.Default && !otherDefault {
 			metav1.SetMetaDataAnnotation(&class.ObjectMeta, storageutil.IsDefaultStorageClassAnnotation, "true")
 		}
@@ -146,15 +147,15 @@ func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*stor
 }
 
 func isManaged(c storagev1.StorageClass) bool {
-	name, named := c.Annotations[annName]
+	name, named := c.Annotations[nameAnnotation]
 	isCopy := named && name != c.Name
-	return metav1.HasLabel(c.ObjectMeta, label) && !isCopy
+	return metav1.HasLabel(c.ObjectMeta, managedLabel) && !isCopy
 }
 
 func isDefault(c storagev1.StorageClass) bool { return storageutil.IsDefaultAnnotation(c.ObjectMeta) }
 
-// same compares the fields that the configuration determines.
-func same(a, b storagev1.StorageClass) bool {
+// sameSettings compares the fields that the configuration determines.
+func sameSettings(a, b storagev1.StorageClass) bool {
 	sameProvisioner := a.Provisioner == b.Provisioner
 	samePolicy := equality.Semantic.DeepEqual(a.ReclaimPolicy, b.ReclaimPolicy)
 	sameDefault := isDefault(a) == isDefault(b)

@@ -29,7 +29,7 @@ func class(text string) *storagev1.StorageClass {
 	words := strings.Fields(text)
 	c := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: words[0]}, ReclaimPolicy: new(corev1.PersistentVolumeReclaimPolicy(words[1]))}
 	if slices.Contains(words, "managed") {
-		c.Labels, c.Annotations = map[string]string{label: "true"}, map[string]string{annName: c.Name}
+		c.Labels, c.Annotations = map[string]string{managedLabel: "true"}, map[string]string{nameAnnotation: c.Name}
 	}
 	if slices.Contains(words, "default") {
 		metav1.SetMetaDataAnnotation(&c.ObjectMeta, storageutil.IsDefaultStorageClassAnnotation, "true")

@@ -7,15 +7,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// The variables with which an image sets defaults. Unlike the image's command, they also apply when the
-// user gives a command of their own.
+// The variables with which a container image sets defaults. Unlike the image's command, they also
+// apply when the user gives a command of their own.
 const (
 	manifestDirVariable = "HOLDFAST_MANIFEST_DIR"
 	bindAddressVariable = "HOLDFAST_BIND_ADDRESS"
 )
 
-// applyEnvironment fills in the settings that neither a flag nor the configuration file has. last holds
-// those of the last start.
+// applyEnvironment fills in the settings that neither a flag nor the configuration file has. last is
+// the configuration of the last start.
 func applyEnvironment(cfg *nodeconfig.Config, last nodeconfig.Config) {
 	if cfg.BindAddress == nil {
 		cfg.BindAddress = defaultAddresses()
@@ -24,7 +24,8 @@ func applyEnvironment(cfg *nodeconfig.Config, last nodeconfig.Config) {
 	if cfg.ManifestDir != "" || dir == "" {
 		return
 	}
-	// A directory that is no longer mounted is a problem. Another, empty one would prune every workload.
+	// The directory of the last start is used even if it is no longer mounted, which is then reported as a
+	// problem. A switch to the empty default directory would prune every workload.
 	if _, err := os.Stat(dir); err == nil || last.ManifestDir == dir {
 		cfg.ManifestDir = dir
 	}

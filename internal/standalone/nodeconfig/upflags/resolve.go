@@ -13,9 +13,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// Resolve returns the complete configuration of a start. Without flags, that of the last start is
-// repeated, except in a unit, whose command line is always authoritative. notices receives what the
-// operator should know about the result.
+// Resolve returns the complete configuration of a start. Without flags, it repeats the flags of the last
+// start. In a systemd unit it does not, because the unit's command line is always authoritative. notices
+// receives what the operator should know about the result.
 func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Config, error) {
 	cfg, err := f.Settings()
 	if err != nil {
@@ -41,7 +41,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 			return cfg, fmt.Errorf(`%w (from the flags of the last start; give other flags, or --config "" for none)`, err)
 		}
 		switch flags := cfg.Invocation.Flags; {
-		case f.Detached:
+		case f.Detached: // The background process prints no notice.
 		case flags == nil:
 			fmt.Fprintln(notices, `Using the settings of the last start. Its flags were not recorded, so no configuration file is read: give them once more, or --config "" for none.`)
 		case len(flags) > 0:
@@ -61,8 +61,8 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 	return cfg, nodeconfig.CheckName(in, last, cfg)
 }
 
-// LastStart returns the instance in root and the configuration of its last start. They are zero if
-// there is none, or if this user may not read them.
+// LastStart returns the instance in root and the configuration of its last start. The results are zero if
+// there is no instance, or if this user may not read it.
 func LastStart(root string) (in *instance.Instance, last nodeconfig.Config, err error) {
 	in, err = instance.Open(root)
 	if err == nil {

@@ -30,8 +30,8 @@ func OfUnit(ctx context.Context, unit systemdunit.Unit) (*Flags, error) {
 	return OfCommand(command.Args[1:], command.Dir, command.Env["HOLDFAST_ROOT_DIR"])
 }
 
-// OfCommand returns the flags among the arguments of a holdfast that runs in dir. defaultRoot is its
-// HOLDFAST_ROOT_DIR, or "".
+// OfCommand returns the flags among the arguments of a holdfast process that runs in dir. defaultRoot is
+// the HOLDFAST_ROOT_DIR of that process, or "".
 func OfCommand(args []string, dir, defaultRoot string) (*Flags, error) {
 	f := &Flags{dir: dir}
 	flags := pflag.NewFlagSet("up", pflag.ContinueOnError)

@@ -21,27 +21,32 @@ type Flags struct {
 	RootDir      string
 	RootDirGiven bool
 
-	Detach   bool
-	Detached bool // this is the background process
-	Rollback bool // use the saved settings, without reading the configuration file
+	// Detach requests a start in the background.
+	Detach bool
+	// Detached is set in the background process that Detach starts.
+	Detached bool
+	// Rollback uses the saved settings, without reading the configuration file.
+	Rollback bool
 	Verbose  bool
 
-	dir string         // at which relative paths start; empty for the working directory
-	set *pflag.FlagSet // the flags that configure the node, whose values follow
+	// dir is the directory at which relative paths start. It is empty for the working directory.
+	dir string
+	// set contains the flags that configure the node. The fields below receive their values.
+	set *pflag.FlagSet
 
-	config      string
-	manifestDir string
-	manifestURL string
-	repository  gitrepo.Settings
-	nodeName    string
-	apiPort     int
-	bindAddress []string
-	apiNames    []string
-	kubeletPort int
-	runtime     string
-	podCIDR     string
-	providers   string // configuration of image credential providers
-	providerBin string
+	configPath      string
+	manifestDir     string
+	manifestURL     string
+	repository      gitrepo.Settings
+	nodeName        string
+	apiPort         int
+	bindAddress     []string
+	apiNames        []string
+	kubeletPort     int
+	runtimeEndpoint string
+	podCIDR         string
+	providerConfig  string // path of the configuration of image credential providers
+	providerBinDir  string
 }
 
 // Parse returns the flags that a start has recorded, for the node in root.
@@ -67,7 +72,7 @@ func (f *Flags) Bind(flags *pflag.FlagSet) {
 // BindSettings adds the flags that configure the node to all.
 func (f *Flags) BindSettings(all *pflag.FlagSet) {
 	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
-	flags.StringVar(&f.config, "config", "", "configuration file (kind NodeConfiguration); flags override it")
+	flags.StringVar(&f.configPath, "config", "", "configuration file (kind NodeConfiguration); flags override it")
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
 	flags.StringVar(&f.repository.URL, "manifest-repository", "", "git repository to read manifests from: https://, ssh:// or USER@HOST:PATH (default none)")
@@ -81,16 +86,16 @@ func (f *Flags) BindSettings(all *pflag.FlagSet) {
 	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "host addresses on which to expose the API to other hosts, 0.0.0.0 for all IPv4 addresses, :: for all (default none: loopback and pods)")
 	flags.StringSliceVar(&f.apiNames, "api-name", nil, "additional names and addresses for the API's certificate")
 	flags.IntVar(&f.kubeletPort, "kubelet-port", nodeconfig.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
-	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of an external runtime, such as unix:///run/containerd/containerd.sock (default a private containerd)")
+	flags.StringVar(&f.runtimeEndpoint, "container-runtime-endpoint", "", "socket of an external runtime, such as unix:///run/containerd/containerd.sock (default a private containerd)")
 	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24, or 10.99.0.0/24,fd00:99::/64 for dual-stack (default a free /24, chosen once)")
-	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
-	flags.StringVar(&f.providerBin, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
+	flags.StringVar(&f.providerConfig, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
+	flags.StringVar(&f.providerBinDir, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
 	f.set = flags
 	all.AddFlagSet(flags)
 }
 
 // ConfigFile returns the path of the configuration file, or "".
-func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.config) }
+func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.configPath) }
 
 // NamedAddresses returns the addresses on which the start would expose the API, even if its
 // configuration file is invalid.
@@ -104,7 +109,7 @@ func (f *Flags) NamedAddresses() []string {
 // Settings returns the configuration file's settings, overridden by the flags that were given.
 func (f *Flags) Settings() (nodeconfig.Config, error) {
 	var cfg nodeconfig.Config
-	if f.config != "" {
+	if f.configPath != "" {
 		var err error
 		cfg, err = nodeconfig.Load(f.ConfigFile())
 		if err != nil {
@@ -138,16 +143,16 @@ func (f *Flags) Settings() (nodeconfig.Config, error) {
 		cfg.KubeletPort = &f.kubeletPort
 	}
 	if given("container-runtime-endpoint") {
-		cfg.ContainerRuntimeEndpoint = f.runtime
+		cfg.ContainerRuntimeEndpoint = f.runtimeEndpoint
 	}
 	if given("pod-cidr") {
 		cfg.PodCIDR = f.podCIDR
 	}
 	if given("image-credential-provider-config") {
-		cfg.ImageCredentialProviderConfig = f.providers
+		cfg.ImageCredentialProviderConfig = f.providerConfig
 	}
 	if given("image-credential-provider-bin-dir") {
-		cfg.ImageCredentialProviderBinDir = f.providerBin
+		cfg.ImageCredentialProviderBinDir = f.providerBinDir
 	}
 	cfg.Anchor(f.dir)
 	return cfg, nil
@@ -177,7 +182,7 @@ func (f *Flags) overrideRepository(s *gitrepo.Settings) {
 
 // MakePathsAbsolute resolves the flags that name files, for a start in another working directory.
 func (f *Flags) MakePathsAbsolute() error {
-	paths := append(f.repository.Files(), &f.config, &f.manifestDir, &f.providers, &f.providerBin)
+	paths := append(f.repository.Files(), &f.configPath, &f.manifestDir, &f.providerConfig, &f.providerBinDir)
 	for _, path := range paths {
 		if *path == "" {
 			continue
@@ -206,7 +211,7 @@ func (f *Flags) Given() []string {
 	return given
 }
 
-// Names lists flags without their values, which may hold credentials.
+// Names lists flags without their values, which may contain credentials.
 func Names(flags []string) string {
 	names := make([]string, len(flags))
 	for i, flag := range flags {
