@@ -20,7 +20,7 @@ import (
 )
 
 // markerFile marks a root directory as dedicated to one-shot runs. Only images persist in such a
-// directory. The process that runs a pod there holds a lock on the file.
+// directory. The process that runs a pod there locks the file.
 const markerFile = "state/single-pods"
 
 func isDedicated(in *instance.Instance) bool {
@@ -55,11 +55,11 @@ func (run *Config) onDedicatedNode(ctx context.Context) (err error) {
 	return errors.Join(errRun, errTearDown)
 }
 
-// claimDir marks root as dedicated to one-shot runs. It must be marked already, or empty: in a
-// regular root directory, that node's pods would start too.
+// claimDir marks root as dedicated to one-shot runs. root must be empty or marked already. In the
+// root directory of a regular node, that node's pods would start too.
 func claimDir(root string) error {
-	mark := filepath.Join(root, markerFile)
-	if _, err := os.Stat(mark); err == nil {
+	marker := filepath.Join(root, markerFile)
+	if _, err := os.Stat(marker); err == nil {
 		return nil
 	}
 	if _, err := instance.Open(root); !errors.Is(err, instance.ErrNone) {
@@ -72,10 +72,10 @@ func claimDir(root string) error {
 	if len(entries) > 0 {
 		return fmt.Errorf("the directory %s is not empty and contains no node: give an empty one", root)
 	}
-	if err := os.MkdirAll(filepath.Dir(mark), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
 		return fmt.Errorf("create the root directory: %w", err)
 	}
-	return os.WriteFile(mark, nil, 0o600)
+	return os.WriteFile(marker, nil, 0o600)
 }
 
 // lockDir waits until no other process runs a pod in the root directory, and excludes others until

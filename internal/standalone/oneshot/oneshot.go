@@ -27,7 +27,7 @@ import (
 type Config struct {
 	podrun.Options
 
-	// Node is the node to start if none is running in its RootDir, the only required field.
+	// Node is the node to start if none is running in Node.RootDir. Only RootDir is required.
 	Node nodeconfig.Config
 	// Temporary removes the root directory with the node. Otherwise the node is stopped and its
 	// images are retained.
@@ -106,7 +106,7 @@ func (run *Config) onNode(ctx context.Context, in *instance.Instance) (err error
 }
 
 // importArchives imports the image archives. The images are protected from garbage collection until
-// unpin is called.
+// unpin is called. The caller must call unpin even after an error.
 func (run *Config) importArchives(ctx context.Context, in *instance.Instance) (unpin func(context.Context) error, err error) {
 	var refs []string
 	if len(run.Archives) == 0 {

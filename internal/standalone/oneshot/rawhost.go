@@ -18,7 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
 )
 
-// newRawHost locates the helper and the container runtime of a running node.
+// newRawHost locates what --raw needs on a running node: the container runtime, and the helper binary
+// that starts the container's command (see package rawstdio).
 func newRawHost(in *instance.Instance) (podrun.RawHost, error) {
 	dir, err := runtimehost.FindRuntimeDir()
 	if err != nil {

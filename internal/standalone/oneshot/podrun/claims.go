@@ -43,6 +43,8 @@ func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) 
 	return nil
 }
 
+// isUnknownClass reports whether neither a StorageClass nor a PersistentVolume has the class. It reports
+// false if the API cannot be queried.
 func isUnknownClass(ctx context.Context, client kubernetes.Interface, class string) bool {
 	if class != "" {
 		if _, err := client.StorageV1().StorageClasses().Get(ctx, class, metav1.GetOptions{}); !apierrors.IsNotFound(err) {

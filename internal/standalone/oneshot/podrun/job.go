@@ -13,7 +13,7 @@ import (
 )
 
 // jobPollInterval is how often a Job's status is read. Its pods are watched instead,
-// because the controller may delete one between two polls.
+// because the controller may delete a pod between two polls.
 const jobPollInterval = 100 * time.Millisecond
 
 // A jobWorkload is a Job and the pods that its controller creates.
@@ -21,12 +21,13 @@ type jobWorkload struct {
 	*session
 	job      *batchv1.Job // as it was created
 	selector metav1.ListOptions
-	observe  func(*v1.Pod)
-	updates  chan *v1.Pod // never closed
-	history  jobHistory
+	// observe calls [session.observe] with the session's context.
+	observe func(*v1.Pod)
+	updates chan *v1.Pod // never closed
+	history jobHistory
 }
 
-// startJob watches a Job's pods and events until ctx, the session's, is done.
+// startJob watches a Job's pods and events until ctx is done. ctx must be the session's context.
 func startJob(ctx context.Context, s *session, job *batchv1.Job) *jobWorkload {
 	w := &jobWorkload{
 		session:  s,
@@ -75,8 +76,8 @@ func (w *jobWorkload) wait(ctx context.Context) (terminated bool, err error) {
 				return false, err
 			}
 		case e := <-w.events:
-			w.report(describe(e))
-			if err := fatal(e); err != nil {
+			w.report(describeEvent(e))
+			if err := permanentError(e); err != nil {
 				return false, err
 			}
 		case err := <-w.stdin.failed:
@@ -94,7 +95,7 @@ func (w *jobWorkload) apply(pod *v1.Pod) error {
 		return v.err(pod)
 	}
 	if pod.Status.Phase == v1.PodFailed && pod.DeletionTimestamp == nil {
-		_, message := failed(pod)
+		_, message := failureOf(pod)
 		w.report(fmt.Sprintf("pod %s failed: %s", name(pod), message))
 	}
 	return nil
@@ -137,7 +138,8 @@ func (w *jobWorkload) remove(ctx context.Context) error {
 	opts := metav1.NewPreconditionDeleteOptions(string(w.job.UID))
 	opts.PropagationPolicy = new(metav1.DeletePropagationForeground) // The Job is then gone only once its pods are.
 	err := jobs.Delete(ctx, w.job.Name, *opts)
-	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) { // a conflict is another Job of that name
+	// A conflict means that another Job has the name now.
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}
 	if err != nil {
@@ -160,7 +162,7 @@ func (w *jobWorkload) remove(ctx context.Context) error {
 				w.observe(pod)
 			}
 		case e := <-w.events:
-			w.report(describe(e))
+			w.report(describeEvent(e))
 		}
 	}
 }

@@ -20,8 +20,8 @@ type jobHistory struct {
 	message  string
 }
 
-// add records a pod's status. Its verdict is decided if the pod cannot start,
-// which the Job controller would wait for or retry at length.
+// add records a pod's status. It returns a decided verdict only if the pod cannot start. The run then
+// ends early, because the Job controller would wait or retry for a long time.
 func (h *jobHistory) add(pod *v1.Pod) verdict {
 	h.scheduled = h.scheduled || pod.Spec.NodeName != ""
 	// The exit code of a container that the controller stops is not a cause.
@@ -32,7 +32,7 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 			attempts = append(attempts, c.State.Terminated)
 		}
 		for _, t := range attempts {
-			if t != nil && t.ExitCode != 0 && !sidecar(pod, c.Name) {
+			if t != nil && t.ExitCode != 0 && !isSidecar(pod, c.Name) {
 				h.record(pod, t.FinishedAt.Time, int(t.ExitCode), describeExit(c.Name, t))
 			}
 		}
@@ -42,13 +42,15 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 	}
 	v := evaluate(pod)
 	first := firstFailure(pod)
+	failedToStart := first != nil && notStarted(first.State.Terminated)
 	awaitsScheduling := !v.terminated && v.code == CodeRejected && pod.Spec.NodeName == ""
 	switch {
 	case !v.decided || v.code == 0:
 		return verdict{}
 	case awaitsScheduling && h.scheduled:
-		return verdict{} // the template fits, so the pod is waiting for its siblings' resources
-	case !v.terminated, first != nil && notStarted(first.State.Terminated):
+		// Another pod of the Job has fit on the node, so this pod only waits for the other pods' resources.
+		return verdict{}
+	case !v.terminated, failedToStart:
 		return v
 	case first != nil:
 		h.record(pod, first.State.Terminated.FinishedAt.Time, v.code, v.message)
@@ -58,6 +60,7 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 	return verdict{}
 }
 
+// record stores a failure, unless a more recent failure is stored already.
 func (h *jobHistory) record(pod *v1.Pod, at time.Time, code int, message string) {
 	if !at.Before(h.failedAt) {
 		h.failedAt = at

@@ -23,7 +23,7 @@ import (
 )
 
 // pollInterval is how often a follower checks for the log of its container's next
-// attempt, in case no status update announces it.
+// attempt, in case no status update announces it. An attempt is one start of a container.
 const pollInterval = 200 * time.Millisecond
 
 // logs copies the output of a pod's containers until finish is called and all of
@@ -110,7 +110,7 @@ type follower struct {
 	mu struct {
 		sync.Mutex
 		status v1.ContainerStatus
-		final  bool
+		final  bool // set once the container will not run again
 	}
 }
 
@@ -132,7 +132,8 @@ func (f *follower) run(ctx context.Context) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		final := f.isFinal() // read first, so that everything written until then is copied below
+		// final is read first, so that everything that was written until then is copied below.
+		final := f.isFinal()
 		if next, ok := f.next(f.last); ok {
 			if err := f.write(ctx, next); err != nil {
 				return err
@@ -181,14 +182,14 @@ func (f *follower) next(last int) (int, bool) {
 }
 
 // write copies the log of one attempt until that attempt has terminated.
-func (f *follower) write(ctx context.Context, run int) error {
-	path := filepath.Join(f.dir, strconv.Itoa(run)+".log")
+func (f *follower) write(ctx context.Context, attempt int) error {
+	path := filepath.Join(f.dir, strconv.Itoa(attempt)+".log")
 	err := crilog.Read(ctx, crilog.Options{
 		Open:    func() (*os.File, error) { return os.Open(path) },
 		Stdout:  f.lines,
 		Stderr:  f.lines,
 		Flush:   f.lines.out.flush,
-		Running: func() bool { return f.running(run) },
+		Running: func() bool { return f.running(attempt) },
 		Wake:    f.wake,
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, context.Canceled) {
@@ -198,32 +199,32 @@ func (f *follower) write(ctx context.Context, run int) error {
 }
 
 // running reports whether an attempt may still write.
-func (f *follower) running(run int) bool {
+func (f *follower) running(attempt int) bool {
 	f.mu.Lock()
 	final := f.mu.final
 	s := f.mu.status
 	f.mu.Unlock()
 
-	count := int(s.RestartCount)
+	restarts := int(s.RestartCount)
 	awaitsRestart := s.State.Waiting != nil && s.LastTerminationState.Terminated != nil
 	hasExited := s.State.Terminated != nil || awaitsRestart
-	if final || count > run {
+	if final || restarts > attempt {
 		return false
 	}
-	if count == run && hasExited {
+	if restarts == attempt && hasExited {
 		return false
 	}
 
 	// The status may lag. The log of a later attempt also shows that this attempt has ended.
-	_, another := f.next(run)
-	return !another
+	_, hasLaterAttempt := f.next(attempt)
+	return !hasLaterAttempt
 }
 
 // A console serializes the lines of all containers onto one writer.
 type console struct {
 	mu  sync.Mutex
 	w   *bufio.Writer
-	err error // from an earlier flush
+	err error // the error of an earlier flush
 }
 
 func newConsole(w io.Writer) *console { return &console{w: bufio.NewWriter(w)} }
@@ -256,9 +257,9 @@ const maxLine = 1 << 20
 // A lineBuffer assembles one container's output into whole lines, so that they do
 // not mix with those of other containers. It is not safe for concurrent use.
 type lineBuffer struct {
-	out    *console
-	prefix string
-	rest   []byte
+	out     *console
+	prefix  string
+	pending []byte // the line that is not complete yet
 }
 
 // Write buffers p and emits every complete line.
@@ -269,31 +270,31 @@ func (l *lineBuffer) Write(p []byte) (int, error) {
 		if end < 0 {
 			break
 		}
-		l.rest = append(l.rest, p[:end+1]...)
+		l.pending = append(l.pending, p[:end+1]...)
 		p = p[end+1:]
 		if err := l.emit(); err != nil {
 			return 0, err
 		}
 	}
-	l.rest = append(l.rest, p...)
-	if len(l.rest) > maxLine {
-		l.rest = append(l.rest, '\n')
+	l.pending = append(l.pending, p...)
+	if len(l.pending) > maxLine {
+		l.pending = append(l.pending, '\n')
 		return n, l.emit()
 	}
 	return n, nil
 }
 
 func (l *lineBuffer) emit() error {
-	err := l.out.line(l.prefix, l.rest)
-	l.rest = l.rest[:0]
+	err := l.out.line(l.prefix, l.pending)
+	l.pending = l.pending[:0]
 	return err
 }
 
 // close emits an unterminated last line, and flushes the console.
 func (l *lineBuffer) close() error {
 	var err error
-	if len(l.rest) > 0 {
-		l.rest = append(l.rest, '\n')
+	if len(l.pending) > 0 {
+		l.pending = append(l.pending, '\n')
 		err = l.emit()
 	}
 	l.out.flush()

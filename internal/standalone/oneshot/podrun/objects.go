@@ -25,7 +25,7 @@ const (
 	fieldManager = "holdfast-run"
 
 	// settleTimeout is how long a new namespace may take to get its default service
-	// account, or a new definition to be served. Both are polled every settleInterval.
+	// account, or a new CustomResourceDefinition to be served. Both are polled every settleInterval.
 	settleTimeout  = 10 * time.Second
 	settleInterval = 50 * time.Millisecond
 
@@ -60,7 +60,7 @@ func (r *Runner) createObjects(ctx context.Context) ([]createdObject, error) {
 	return created, nil
 }
 
-// createWorkload creates the Pod or the Job. start begins to watch it.
+// createWorkload creates the Pod or the Job. The caller calls start to begin watching it.
 func (r *Runner) createWorkload(ctx context.Context) (start func(context.Context, *session) workload, err error) {
 	p := r.plan
 	opts := metav1.CreateOptions{FieldManager: fieldManager}
@@ -157,9 +157,9 @@ func (r *Runner) resource(ctx context.Context, d manifest.Document) (dynamic.Res
 }
 
 // discover returns the resource of a custom kind. It waits for the kind only if the
-// run has created a definition.
+// run has created a CustomResourceDefinition.
 func (r *Runner) discover(ctx context.Context, kind schema.GroupVersionKind) (metav1.APIResource, error) {
-	defined := slices.ContainsFunc(r.plan.objects, func(d manifest.Document) bool { return d.Key.Kind == "CustomResourceDefinition" })
+	createsDefinition := slices.ContainsFunc(r.plan.objects, func(d manifest.Document) bool { return d.Key.Kind == "CustomResourceDefinition" })
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
@@ -173,7 +173,7 @@ func (r *Runner) discover(ctx context.Context, kind schema.GroupVersionKind) (me
 		} else if !apierrors.IsNotFound(err) {
 			return metav1.APIResource{}, err
 		}
-		if !defined || !retry.Sleep(ctx, settleInterval) {
+		if !createsDefinition || !retry.Sleep(ctx, settleInterval) {
 			return metav1.APIResource{}, &meta.NoKindMatchError{GroupKind: kind.GroupKind(), SearchedVersions: []string{kind.Version}}
 		}
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// defaultContainerAnnotation selects the main container, as it does for kubectl.
+// defaultContainerAnnotation selects the main container, which is the container that --stdin and --raw
+// apply to. As for kubectl, the default is the first container.
 const defaultContainerAnnotation = "kubectl.kubernetes.io/default-container"
 
 // A plan has the objects that a run creates.
@@ -28,8 +29,10 @@ type plan struct {
 	pod *v1.Pod
 	job *batchv1.Job
 
-	spec *v1.PodSpec   // within pod or job
-	main *v1.Container // within spec; nil unless Stdin or Raw needs it
+	// spec points into pod or job.
+	spec *v1.PodSpec
+	// main points to the main container in spec. It is nil unless Stdin or Raw needs it.
+	main *v1.Container
 }
 
 // Validate returns a *Failure if the documents cannot be run with these options.
@@ -53,16 +56,16 @@ func newPlan(o Options) (*plan, error) {
 	if workloads != 1 {
 		return nil, failf(CodeInvalid, "found %d Pods or Jobs: give exactly one, and the objects that it needs", workloads)
 	}
-	slices.SortStableFunc(p.objects, func(a, b manifest.Document) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(p.objects, func(a, b manifest.Document) int { return cmp.Compare(creationRank(a), creationRank(b)) })
 	if err := p.prepare(o); err != nil {
 		return nil, failf(CodeInvalid, "%s: %w", location(p.doc), err)
 	}
 	return p, nil
 }
 
-// rank orders objects for creation: namespaces, classes, volumes and definitions
+// creationRank orders objects for creation: namespaces, classes, volumes and definitions
 // come before the objects that need them.
-func rank(d manifest.Document) int {
+func creationRank(d manifest.Document) int {
 	switch {
 	case isCustom(d):
 		return 2
@@ -135,6 +138,8 @@ func (p *plan) prepare(o Options) error {
 
 // checkJob rejects a Job that would never finish, or whose pods cannot share the streams.
 func checkJob(spec *batchv1.JobSpec, o Options) error {
+	usesStreams := o.Raw || o.Stdin != nil
+	mayRunAgain := ptr.Deref(spec.Completions, 1) > 1 || ptr.Deref(spec.BackoffLimit, 1) > 0
 	switch {
 	case o.Detach:
 		return nil
@@ -142,9 +147,9 @@ func checkJob(spec *batchv1.JobSpec, o Options) error {
 		return errors.New("spec.suspend: a suspended Job never finishes: remove the field")
 	case concurrency(spec) == 0 && ptr.Deref(spec.Completions, 1) > 0:
 		return errors.New("spec.parallelism: a Job with parallelism 0 never finishes: remove the field")
-	case concurrency(spec) > 1 && (o.Raw || o.Stdin != nil):
+	case concurrency(spec) > 1 && usesStreams:
 		return errors.New("spec.parallelism: --stdin and --raw need one pod at a time: set it to 1")
-	case o.Stdin != nil && (ptr.Deref(spec.Completions, 1) > 1 || ptr.Deref(spec.BackoffLimit, 1) > 0):
+	case o.Stdin != nil && mayRunAgain:
 		return errors.New("--stdin can be read only once, so the Job must have a single attempt: set backoffLimit: 0 and at most one completion")
 	}
 	return nil

@@ -12,12 +12,13 @@ import (
 // A podWorkload is a single Pod.
 type podWorkload struct {
 	*session
-	pod     *v1.Pod // as it was created
+	pod *v1.Pod // as it was created
+	// observe calls [session.observe] with the session's context.
 	observe func(*v1.Pod)
 	updates chan podUpdate // never closed
 }
 
-// startPod watches a pod until ctx, the session's, is done.
+// startPod watches a pod until ctx is done. ctx must be the session's context.
 func startPod(ctx context.Context, s *session, pod *v1.Pod) *podWorkload {
 	w := &podWorkload{session: s, pod: pod, observe: func(p *v1.Pod) { s.observe(ctx, p) }, updates: make(chan podUpdate)}
 	w.observe(pod)
@@ -46,8 +47,8 @@ func (w *podWorkload) wait(ctx context.Context) (terminated bool, err error) {
 				return false, err
 			}
 		case e := <-w.events:
-			w.report(describe(e))
-			if err := fatal(e); err != nil {
+			w.report(describeEvent(e))
+			if err := permanentError(e); err != nil {
 				return false, err
 			}
 		case err := <-w.stdin.failed:
@@ -63,7 +64,8 @@ func (w *podWorkload) remove(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := w.cfg.Client.CoreV1().Pods(w.pod.Namespace).Delete(ctx, w.pod.Name, *metav1.NewPreconditionDeleteOptions(string(w.pod.UID)))
-	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) { // a conflict is another pod of that name
+	// A conflict means that another pod has the name now.
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}
 	if err != nil {
@@ -79,7 +81,7 @@ func (w *podWorkload) remove(ctx context.Context) error {
 			}
 			w.observe(u.pod)
 		case e := <-w.events:
-			w.report(describe(e))
+			w.report(describeEvent(e))
 		}
 	}
 }

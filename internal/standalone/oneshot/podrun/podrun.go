@@ -35,7 +35,8 @@ type Options struct {
 	// Detach creates the objects and returns without waiting for or deleting them.
 	Detach bool
 	// Raw copies the main container's standard output and error, unmodified, to
-	// Stdout and Stderr. The logs of other containers then go to Stderr.
+	// Stdout and Stderr. The logs of other containers then go to Stderr. The main
+	// container is the pod's default container, as for kubectl.
 	Raw bool
 
 	// Stdin, if not nil, is streamed to the main container. A Read that blocks
@@ -57,9 +58,10 @@ type Config struct {
 
 	Client  kubernetes.Interface
 	Objects dynamic.Interface // a client of the same API
-	REST    *rest.Config      // of the same API; required with Stdin
-	LogDir  string            // the node's pod log directory
-	RawHost RawHost           // required with Raw
+	// REST is the configuration of a client of the same API. It is required with Stdin.
+	REST    *rest.Config
+	LogDir  string  // the node's pod log directory
+	RawHost RawHost // required with Raw
 
 	// DeleteTimeout is how long deletion may take beyond the pods' grace period.
 	// Default 1m.
@@ -143,12 +145,14 @@ func (r *Runner) Run(ctx context.Context) (err error) {
 		// The workload is removed first, because its containers may write while they stop.
 		errRemove = w.remove(sessionCtx)
 		if errRemove != nil {
-			cancel() // they may still be running, so their output has no end
+			// The containers may still be running, so their output would never end.
+			cancel()
 		}
 		errOutput = s.drain(cleanupCtx)
 	}
 	if r.cfg.Raw && errOutput != nil && ctx.Err() == nil {
-		err = nil // a failure of the relay is what made the container exit
+		// The container has exited only because its output could not be copied, so errOutput is the cause.
+		err = nil
 	}
 	errObjects := r.deleteObjects(cleanupCtx, created)
 	return errors.Join(err, errOutput, errRemove, errObjects)

@@ -14,7 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/rawstdio"
 )
 
-// Paths in the main container of a raw run.
+// These are paths in the main container (see [Options.Raw]) of a raw run. That container starts a helper
+// binary, which passes its output to a [rawstdio.Relay] on the host.
 const (
 	helperPath = "/.holdfast-run/helper"
 	socketPath = "/.holdfast-run/socket"
@@ -58,7 +59,7 @@ func (s *session) startRaw(ctx context.Context) error {
 		return failf(CodeFailed, "create the socket for raw output: %w", errors.Join(err, filetree.Remove(dir)))
 	}
 	injectHelper(s.plan.spec, s.plan.main, s.cfg.RawHost.Helper, socket)
-	s.raw = &rawOutput{dir, relay, make(chan struct{})}
+	s.raw = &rawOutput{dir: dir, relay: relay, done: make(chan struct{})}
 	s.workers.Go(func() {
 		defer close(s.raw.done)
 		err := relay.Run(ctx)
@@ -106,7 +107,8 @@ func (h RawHost) imageArgs(ctx context.Context, c *v1.Container) ([]string, erro
 	if err != nil {
 		return nil, fmt.Errorf("read the entrypoint of image %s: %w", c.Image, err)
 	}
-	if slices.Equal(entrypoint, []string{""}) { // how a Dockerfile clears an inherited one
+	// A Dockerfile clears an inherited entrypoint with a single empty string.
+	if slices.Equal(entrypoint, []string{""}) {
 		entrypoint = nil
 	}
 	if len(c.Args) > 0 {

@@ -33,7 +33,7 @@ type session struct {
 		sync.Mutex
 		error
 	}
-	followers sync.WaitGroup // of logs
+	followers sync.WaitGroup // the goroutines that copy logs
 	workers   sync.WaitGroup // all other goroutines
 }
 
@@ -61,13 +61,13 @@ func newSession(cfg Config, p *plan) *session {
 }
 
 // observe applies a pod's status, and starts to follow the pod if it is new. ctx
-// is the session's.
+// must be the session's context.
 func (s *session) observe(ctx context.Context, pod *v1.Pod) {
 	p := s.pods[pod.UID]
 	if p == nil {
 		parallel := s.plan.job != nil && concurrency(&s.plan.job.Spec) > 1
 		eventsCtx, cancel := context.WithCancel(ctx)
-		p = &followedPod{newLogs(s.cfg.LogDir, pod, s.console, parallel), cancel}
+		p = &followedPod{logs: newLogs(s.cfg.LogDir, pod, s.console, parallel), stopEvents: cancel}
 		s.pods[pod.UID] = p
 		s.followers.Go(func() { s.failOutput(p.logs.run(ctx)) })
 		s.workers.Go(func() { watchEvents(eventsCtx, s.cfg.Client, pod, s.events) })

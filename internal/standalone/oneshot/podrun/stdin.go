@@ -26,7 +26,7 @@ type stdinState struct {
 	failed chan error         // receives at most one error
 }
 
-// updateStdin attaches standard input when the main container first runs, and
+// updateStdin attaches standard input when the main container (see [Options.Raw]) first runs, and
 // detaches it when that container has exited.
 func (s *session) updateStdin(ctx context.Context, pod *v1.Pod) {
 	if s.cfg.Stdin == nil {
@@ -48,6 +48,7 @@ func (s *session) updateStdin(ctx context.Context, pod *v1.Pod) {
 			case err := <-in.failed:
 				s.stdin.failed <- failf(CodeFailed, "read standard input: %w", err)
 			case err := <-attached:
+				// If the container has merely exited, its status arrives in time and cancels ctx.
 				if err != nil && retry.Sleep(ctx, exitReportDelay) {
 					s.stdin.failed <- failf(CodeFailed, "attach standard input to pod %s: %w", name(pod), err)
 				}

@@ -15,7 +15,7 @@ import (
 type verdict struct {
 	decided    bool // false while the outcome is open
 	terminated bool // no container is running
-	code       int
+	code       int  // the run's exit code
 	message    string
 }
 
@@ -32,7 +32,7 @@ func evaluate(pod *v1.Pod) verdict {
 	case v1.PodSucceeded:
 		return verdict{decided: true, terminated: true}
 	case v1.PodFailed:
-		code, message := failed(pod)
+		code, message := failureOf(pod)
 		return verdict{decided: true, terminated: true, code: code, message: message}
 	default:
 	}
@@ -41,20 +41,21 @@ func evaluate(pod *v1.Pod) verdict {
 	}
 	scheduled := condition(pod, v1.PodScheduled)
 	isUnschedulable := scheduled != nil && scheduled.Status == v1.ConditionFalse && scheduled.Reason == v1.PodReasonUnschedulable
-	if isUnschedulable && !transient(pod, scheduled.Message) {
+	if isUnschedulable && !mayBecomeSchedulable(pod, scheduled.Message) {
 		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + scheduled.Message}
 	}
 	for _, c := range statuses(pod) {
-		if code, message := stuck(c); code != 0 {
+		if code, message := startFailure(c); code != 0 {
 			return verdict{decided: true, code: code, message: fmt.Sprintf("container %s: %s", c.Name, message)}
 		}
 	}
 	return verdict{}
 }
 
-// transient reports whether an unscheduled pod is waiting for its victims or its devices, or for a
-// claim to be created or bound. checkClaims detects the volume claims for which that will never happen.
-func transient(pod *v1.Pod, message string) bool {
+// mayBecomeSchedulable reports whether an unscheduled pod is only waiting: for the pods that it preempts to
+// stop, for its devices, or for a claim to be created or bound. message is the scheduler's message.
+// [checkClaims] detects the volume claims that will never be bound.
+func mayBecomeSchedulable(pod *v1.Pod, message string) bool {
 	if pod.Status.NominatedNodeName != "" || strings.Contains(message, "resourceclaim is not created yet") {
 		return true
 	}
@@ -66,9 +67,9 @@ func transient(pod *v1.Pod, message string) bool {
 	return awaitsClaim && hasClaim
 }
 
-// stuck returns why a container cannot start, or 0. The kubelet would retry, but
-// the user of a one-shot run wants to know at once.
-func stuck(c v1.ContainerStatus) (code int, message string) {
+// startFailure returns the exit code and the cause if a container cannot start, and otherwise code 0.
+// The kubelet would retry, but the user of a one-shot run wants to know at once.
+func startFailure(c v1.ContainerStatus) (code int, message string) {
 	if t := c.State.Terminated; t != nil && notStarted(t) {
 		return CodeStart, "could not be started: " + cmp.Or(t.Message, t.Reason)
 	}
@@ -97,9 +98,9 @@ func notStarted(t *v1.ContainerStateTerminated) bool {
 	return t.Reason == "StartError" || t.Reason == "ContainerCannotRun"
 }
 
-// failed returns the exit code of a pod in the phase Failed: that of the
-// container that failed first, if one did.
-func failed(pod *v1.Pod) (code int, message string) {
+// failureOf returns the exit code and the cause for a pod in the phase Failed. If a container has failed,
+// they come from the container that failed first.
+func failureOf(pod *v1.Pod) (code int, message string) {
 	why := strings.TrimSuffix(pod.Status.Reason+": "+pod.Status.Message, ": ")
 	switch pod.Status.Reason {
 	case "":
@@ -114,7 +115,7 @@ func failed(pod *v1.Pod) (code int, message string) {
 	}
 	t := first.State.Terminated
 	if notStarted(t) {
-		return stuck(*first)
+		return startFailure(*first)
 	}
 	return int(t.ExitCode), describeExit(first.Name, t)
 }
@@ -136,7 +137,7 @@ func firstFailure(pod *v1.Pod) *v1.ContainerStatus {
 	var first *v1.ContainerStatus
 	for _, c := range statuses(pod) {
 		t := c.State.Terminated
-		if t == nil || t.ExitCode == 0 || sidecar(pod, c.Name) {
+		if t == nil || t.ExitCode == 0 || isSidecar(pod, c.Name) {
 			continue
 		}
 		if first == nil || t.FinishedAt.Time.Before(first.State.Terminated.FinishedAt.Time) {
@@ -146,7 +147,7 @@ func firstFailure(pod *v1.Pod) *v1.ContainerStatus {
 	return first
 }
 
-func sidecar(pod *v1.Pod, container string) bool {
+func isSidecar(pod *v1.Pod, container string) bool {
 	return slices.ContainsFunc(pod.Spec.InitContainers, func(c v1.Container) bool {
 		return c.Name == container && c.RestartPolicy != nil && *c.RestartPolicy == v1.ContainerRestartPolicyAlways
 	})
@@ -157,17 +158,17 @@ func statuses(pod *v1.Pod) []v1.ContainerStatus {
 	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 }
 
-func condition(pod *v1.Pod, of v1.PodConditionType) *v1.PodCondition {
+func condition(pod *v1.Pod, conditionType v1.PodConditionType) *v1.PodCondition {
 	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == of {
+		if c := &pod.Status.Conditions[i]; c.Type == conditionType {
 			return c
 		}
 	}
 	return nil
 }
 
-// describe returns an event as a progress message, or "" if it is not worth one.
-func describe(e *v1.Event) string {
+// describeEvent returns an event as a progress message, or "" if the event is not worth reporting.
+func describeEvent(e *v1.Event) string {
 	switch {
 	case e.Reason == reason.Pulling:
 		return e.Message
@@ -178,9 +179,9 @@ func describe(e *v1.Event) string {
 	return ""
 }
 
-// fatal returns an error for an event that will not resolve by itself: everything
+// permanentError returns an error for an event that will not resolve by itself: everything
 // that the pod needs was created before the pod.
-func fatal(e *v1.Event) error {
+func permanentError(e *v1.Event) error {
 	permanent := []string{"not found", "hostPath type ", "is not of type "} // a missing object, or a missing or unsuitable host path
 	isFailedMount := e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount
 	isPermanent := slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) })

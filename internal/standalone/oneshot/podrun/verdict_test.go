@@ -111,7 +111,7 @@ func TestFatalEvents(t *testing.T) {
 		{"Unhealthy", "page not found", false},
 	} {
 		e := &v1.Event{Type: v1.EventTypeWarning, Reason: test.reason, Message: test.message}
-		if got := fatal(e) != nil; got != test.want {
+		if got := permanentError(e) != nil; got != test.want {
 			t.Errorf("%s %q: got %v, want %v", test.reason, test.message, got, test.want)
 		}
 	}

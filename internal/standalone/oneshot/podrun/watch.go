@@ -64,7 +64,8 @@ func watchPod(ctx context.Context, client kubernetes.Interface, pod *v1.Pod, out
 }
 
 // watchOnce follows a pod for the duration of one watch. A watch starts with the
-// existing objects; the Get after it detects a pod that is already gone.
+// existing objects; the Get after it detects a pod that is already gone. update receives each
+// state of the pod, and returns false to stop.
 func watchOnce(ctx context.Context, client kubernetes.Interface, pod *v1.Pod, update func(*v1.Pod) bool) (gone bool, err error) {
 	pods := client.CoreV1().Pods(pod.Namespace)
 	w, err := pods.Watch(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", pod.Name).String()})
@@ -88,7 +89,7 @@ func watchOnce(ctx context.Context, client kubernetes.Interface, pod *v1.Pod, up
 		switch {
 		case !ok:
 			return false, errWatchClosed // an error status, such as Expired
-		case p.UID != pod.UID:
+		case p.UID != pod.UID: // This is another pod with the same name.
 		case e.Type == watch.Deleted:
 			update(p)
 			return true, nil

@@ -13,7 +13,7 @@ import (
 )
 
 // Subcommand is the subcommand of the demo binary that calls Exec. Its arguments
-// are the socket and then args.
+// are the two parameters of Exec: the socket, and then args.
 const Subcommand = "exec-raw"
 
 // Exec replaces this process with a command whose output goes to the Relay at

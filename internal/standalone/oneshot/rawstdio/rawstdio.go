@@ -120,7 +120,9 @@ func (r *Relay) serve(ctx context.Context, conn *net.UnixConn) error {
 		_ = conn.CloseRead()
 	}
 	defer context.AfterFunc(ctx, abort)()
-	if message, _ := io.ReadAll(io.LimitReader(conn, 4096)); len(message) > 0 { // a killed helper resets the connection
+	// The helper sends a message only if it cannot start the command. A read error is ignored, because a
+	// killed helper resets the connection.
+	if message, _ := io.ReadAll(io.LimitReader(conn, 4096)); len(message) > 0 {
 		return &StartError{string(message)}
 	}
 	var (
