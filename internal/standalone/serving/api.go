@@ -35,8 +35,8 @@ func (a *API) Primary(port int) string {
 	return netip.AddrPortFrom(cmp.Or(wildcard, loopback), uint16(port)).String()
 }
 
-// ListenOnOthers listens on the addresses that Primary does not cover: the node's own, for pods, and
-// the configured ones.
+// ListenOnOthers listens on the addresses that Primary does not cover: the address at which pods reach
+// the node, and the configured bind addresses.
 func (a *API) ListenOnOthers(ctx context.Context, port int) ([]net.Listener, error) {
 	addresses, wildcard := a.cfg.BindAddresses()
 	if !wildcard.IsValid() && !slices.Contains(addresses, a.address) {
@@ -61,22 +61,22 @@ func (a *API) ListenOnOthers(ctx context.Context, port int) ([]net.Listener, err
 // that are not available yet.
 func (a *API) Announce(port int) {
 	addresses, wildcard := a.cfg.BindAddresses()
-	have := a.hostAddresses()
+	assigned := a.hostAddresses()
 	if wildcard.IsValid() {
 		addresses = append(addresses, wildcard)
-		have = append(have, wildcard.String())
+		assigned = append(assigned, wildcard.String())
 	}
 	for _, address := range addresses {
-		if address.IsLoopback() || !slices.Contains(have, address.String()) {
+		if address.IsLoopback() || !slices.Contains(assigned, address.String()) {
 			continue
 		}
-		at := netip.AddrPortFrom(address, uint16(port)).String()
-		a.cfg.Progress("the Kubernetes API is reachable from other hosts at " + at + "; clients need credentials")
-		a.log.Warn("API is reachable from other hosts", "address", at)
+		hostPort := netip.AddrPortFrom(address, uint16(port)).String()
+		a.cfg.Progress("the Kubernetes API is reachable from other hosts at " + hostPort + "; clients need credentials")
+		a.log.Warn("API is reachable from other hosts", "address", hostPort)
 	}
-	for _, f := range a.Problems() {
-		a.cfg.Progress(f.Field + ": " + f.Message + " (" + f.Hint + ")")
-		a.log.Warn("API is not reachable at a bind address", "address", f.Field, "detail", f.Message)
+	for _, p := range a.Problems() {
+		a.cfg.Progress(p.Field + ": " + p.Message + " (" + p.Hint + ")")
+		a.log.Warn("API is not reachable at a bind address", "address", p.Field, "detail", p.Message)
 	}
 }
 
@@ -87,16 +87,16 @@ func (a *API) Problems() []health.Problem {
 	if len(addresses) == 0 {
 		return nil
 	}
-	have := a.hostAddresses()
+	assigned := a.hostAddresses()
 	var problems []health.Problem
 	for _, address := range addresses {
-		if !slices.Contains(have, address.String()) && !address.IsLoopback() {
+		if !slices.Contains(assigned, address.String()) && !address.IsLoopback() {
 			problems = append(problems, health.Problem{
 				Code:     health.BindAddressMissing,
 				Severity: health.Error,
 				Field:    "bindAddress " + address.String(),
 				Message:  "no interface of this host has this address; the API becomes reachable there once it is assigned",
-				Hint:     "the host has " + strings.Join(have, ", "),
+				Hint:     "the host has " + strings.Join(assigned, ", "),
 			})
 		}
 	}

@@ -21,10 +21,12 @@ import (
 // KubeletConfig configures a Kubelet. All fields are required.
 type KubeletConfig struct {
 	Settings nodeconfig.KubeletSettings
-	Address  netip.Addr // at which pods reach the node
-	Ports    []int      // the first that is free is used
-	// Socket is where the embedded API reaches the kubelet if other clients are served a certificate
-	// that the API does not trust.
+	// Address is the address at which pods reach the node.
+	Address netip.Addr
+	// Ports are the ports to try. The first free port is used.
+	Ports []int
+	// Socket is the path of a unix socket, which is used only if the settings name a certificate file. The
+	// embedded API does not trust that certificate, so it connects here and gets the node's own.
 	Socket string
 
 	Certificate *pki.Leaf // the node's own serving certificate
@@ -47,7 +49,7 @@ func NewKubelet(ctx context.Context, cfg KubeletConfig) (*Kubelet, error) {
 		return nil, err
 	}
 	certificates := newKubeletTLS(cfg.Settings.TLSSettings, cfg.Certificate, cfg.CACert, cfg.Log)
-	if certificates.files != nil {
+	if certificates.configuredCert != nil {
 		l, err := listenOnSocket(ctx, cfg.Socket)
 		if err != nil {
 			return nil, errors.Join(err, closeAll(listeners))
@@ -75,9 +77,10 @@ func (k *Kubelet) Listeners() []net.Listener { return k.listeners }
 // HealthListener returns the listener of the unauthenticated health port, or nil if it is disabled.
 func (k *Kubelet) HealthListener() net.Listener { return k.healthz }
 
-// Dial is the embedded API's dialer for kubelets.
+// Dial is the embedded API's dialer for kubelets. It redirects connections to this kubelet to
+// [KubeletConfig.Socket] if a certificate file is configured.
 func (k *Kubelet) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if k.files != nil && address == netip.AddrPortFrom(k.cfg.Address, uint16(k.Port())).String() {
+	if k.configuredCert != nil && address == netip.AddrPortFrom(k.cfg.Address, uint16(k.Port())).String() {
 		network = "unix"
 		address = k.cfg.Socket
 	}
@@ -109,7 +112,8 @@ func listenOnFreePort(ctx context.Context, address netip.Addr, ports []int) (_ [
 }
 
 func listenOnSocket(ctx context.Context, socket string) (net.Listener, error) {
-	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) { // left by a killed process
+	// A killed process may have left the socket file behind.
+	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "unix", socket)

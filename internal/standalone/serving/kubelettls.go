@@ -13,18 +13,19 @@ import (
 
 // kubeletTLS provides the serving certificate and client CAs of the kubelet API.
 type kubeletTLS struct {
-	own     *pki.Leaf
-	files   *certfile.Pair // nil unless a certificate file is configured
-	clients *certfile.Pool // nil unless a client CA file is configured
+	// The node's own certificate and CA are the defaults.
+	ownCert *pki.Leaf
+	ownCAs  *x509.CertPool
 
-	ownClients *x509.CertPool
+	configuredCert *certfile.Pair // nil unless a certificate file is configured
+	configuredCAs  *certfile.Pool // nil unless a client CA file is configured
 }
 
 // newKubeletTLS combines the configured files with the node's own certificate and CA.
 func newKubeletTLS(s nodeconfig.TLSSettings, own *pki.Leaf, caCert []byte, log *slog.Logger) *kubeletTLS {
-	k := &kubeletTLS{own: own, ownClients: x509.NewCertPool()}
-	k.ownClients.AppendCertsFromPEM(caCert)
-	reported := func(file string) func(error) {
+	k := &kubeletTLS{ownCert: own, ownCAs: x509.NewCertPool()}
+	k.ownCAs.AppendCertsFromPEM(caCert)
+	logReload := func(file string) func(error) {
 		log := log.With("file", file)
 		return func(err error) {
 			if err != nil {
@@ -35,10 +36,10 @@ func newKubeletTLS(s nodeconfig.TLSSettings, own *pki.Leaf, caCert []byte, log *
 		}
 	}
 	if s.TLSCertFile != "" {
-		k.files = certfile.NewPair(s.TLSCertFile, s.TLSPrivateKeyFile, reported(s.TLSCertFile))
+		k.configuredCert = certfile.NewPair(s.TLSCertFile, s.TLSPrivateKeyFile, logReload(s.TLSCertFile))
 	}
 	if file := s.Authentication.X509.ClientCAFile; file != "" {
-		k.clients = certfile.NewPool(file, caCert, reported(file))
+		k.configuredCAs = certfile.NewPool(file, caCert, logReload(file))
 	}
 	return k
 }
@@ -46,27 +47,27 @@ func newKubeletTLS(s nodeconfig.TLSSettings, own *pki.Leaf, caCert []byte, log *
 // Certificate returns the serving certificate. The embedded API connects over a unix socket and
 // always gets the node's own.
 func (k *kubeletTLS) Certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if k.files != nil && hello.Conn.LocalAddr().Network() != "unix" {
-		if pair := k.files.Certificate(); pair != nil {
+	if k.configuredCert != nil && hello.Conn.LocalAddr().Network() != "unix" {
+		if pair := k.configuredCert.Certificate(); pair != nil {
 			return pair, nil
 		}
 	}
-	return k.own.TLS(), nil
+	return k.ownCert.TLS(), nil
 }
 
 // ClientCAs returns the CAs that client certificates are verified against.
 func (k *kubeletTLS) ClientCAs() *x509.CertPool {
-	if k.clients != nil {
-		return k.clients.CertPool()
+	if k.configuredCAs != nil {
+		return k.configuredCAs.CertPool()
 	}
-	return k.ownClients
+	return k.ownCAs
 }
 
 // Problems reports the configured files that could not be loaded.
 func (k *kubeletTLS) Problems() []health.Problem {
 	var problems []health.Problem
-	if k.files != nil {
-		if err := k.files.Err(); err != nil {
+	if k.configuredCert != nil {
+		if err := k.configuredCert.Err(); err != nil {
 			problems = append(problems, health.Problem{
 				Code:     health.CertificateInvalid,
 				Severity: health.Error,
@@ -76,8 +77,8 @@ func (k *kubeletTLS) Problems() []health.Problem {
 			})
 		}
 	}
-	if k.clients != nil {
-		if err := k.clients.Err(); err != nil {
+	if k.configuredCAs != nil {
+		if err := k.configuredCAs.Err(); err != nil {
 			problems = append(problems, health.Problem{
 				Code:     health.CertificateInvalid,
 				Severity: health.Error,

@@ -57,7 +57,8 @@ func closeAll(listeners []net.Listener) error {
 	return errors.Join(errs...)
 }
 
-// CheckNewPorts listens briefly on the ports that the running agent does not use.
+// CheckNewPorts returns an error if a port of cfg is unavailable. It listens briefly on each port, except
+// on the ports of last, which the running agent uses.
 func CheckNewPorts(ctx context.Context, last, cfg nodeconfig.Config) error {
 	var errs []error
 	check := func(flag string, address netip.Addr, port int) {
