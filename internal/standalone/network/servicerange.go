@@ -42,6 +42,7 @@ func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 
 	next = configured
 	if !configured.IPv4.IsValid() {
+		// Without the setting, the stored IPv6 range is retained.
 		next.IPv6 = current.IPv6
 	}
 	if next.IPv4, err = chooseIPv4Range(ctx, cfg, in, others, configured, current); err != nil {
@@ -67,6 +68,9 @@ func errRangeChanged(configured, current nodeconfig.CIDRs) error {
 	return fmt.Errorf("serviceCIDR is %s, but the node's Services have addresses from %s: remove the setting, or uninstall the node to change its range", configured, current)
 }
 
+// chooseIPv4Range returns the IPv4 Service range to use. setting is from the configuration, and stored is the
+// instance's range so far. The range cannot change once the node has a store, whose Services have addresses
+// from it.
 func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance, setting, stored nodeconfig.CIDRs) (netip.Prefix, error) {
 	configured := setting.IPv4
 	current := stored.IPv4
@@ -82,7 +86,8 @@ func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 	}
 
 	used := []podnet.Used{{Prefix: in.Subnet, By: "this node's pods"}}
-	if cfg.ContainerRuntimeEndpoint == "" { // otherwise the range is not routed
+	// With an external runtime the node does not route the range, so the host's networks do not matter.
+	if cfg.ContainerRuntimeEndpoint == "" {
 		onHost, err := serviceproxy.UsedRanges(ctx, in.Bridge())
 		if err != nil {
 			return current, fmt.Errorf("choose a Service range: %w", err)

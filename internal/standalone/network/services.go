@@ -31,7 +31,8 @@ type ServicesConfig struct {
 	Instance     *instance.Instance
 	ServiceRange nodeconfig.CIDRs
 	API          *rest.Config
-	// APIFailed reports whether the API will not serve. The late components then do not wait for it.
+	// APIFailed reports whether the API will not serve. The components of [Services.AddLate] then do not
+	// wait for the API.
 	APIFailed func() bool
 	// APIPort is the API's port on the bridge, and RuntimeEndpoint is the socket of the private containerd.
 	APIPort         int
@@ -51,7 +52,7 @@ type Services struct {
 	dns       *clusterdns.Supervisor
 	records   *clusterdns.Publisher
 	policies  *netpolicy.Enforcer
-	runtime   *grpc.ClientConn // the enforcer's
+	runtime   *grpc.ClientConn // the enforcer's connection to the container runtime
 
 	// Until settled is closed, state is the state of the last start, which may be nil.
 	state   atomic.Pointer[state]
@@ -134,8 +135,9 @@ func dropManagedFields(obj any) (any, error) {
 // AddEarly adds the components that do not need the API. They do not delay its start.
 func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 	g.Add("DNS server", s.dns.Run)
+	proxyNames := []string{"service proxy", "IPv6 service proxy"}
 	for i, proxy := range s.proxies {
-		g.Add([]string{"service proxy", "IPv6 service proxy"}[i], func(ctx context.Context) error {
+		g.Add(proxyNames[i], func(ctx context.Context) error {
 			for _, ready := range []<-chan struct{}{bridgeReady, s.dns.Attempted()} {
 				select {
 				case <-ready:
@@ -159,8 +161,8 @@ func (s *Services) AddLate(g *rungroup.Group) {
 		s.informers.Shutdown()
 		return nil
 	}, s.proxies[0].Attempted())
-	listed := make(chan struct{})
-	g.AddReady("network policies", func(ctx context.Context) error { return s.runPolicies(ctx, listed) }, listed)
+	policiesKnown := make(chan struct{})
+	g.AddReady("network policies", func(ctx context.Context) error { return s.runPolicies(ctx, policiesKnown) }, policiesKnown)
 }
 
 // WaitDrained waits until no Service sends new connections to a pod's address.
@@ -177,7 +179,7 @@ func (s *Services) WaitDrained(ctx context.Context, pod netip.Addr) {
 func (s *Services) HostAddress() netip.Addr { return s.proxies[0].HostAddress() }
 
 // ExternalAddresses returns, for each IP family of the pods, the first address at which other hosts
-// reach this one. It is empty without an uplink.
+// reach this host. It is empty without an uplink.
 func (s *Services) ExternalAddresses() ([]netip.Addr, error) {
 	var all []netip.Addr
 	for _, subnet := range (podnet.Net{Subnet: s.cfg.Instance.Subnet, SubnetIPv6: s.cfg.Instance.SubnetIPv6}).Subnets() {

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 )
 
-// settle determines the state for this start and closes s.settled. The writes that follow do not
+// settle determines the [state] for this start and closes s.settled. The writes that follow do not
 // delay the start, which must succeed on a full disk.
 func (s *Services) settle(ctx context.Context) error {
 	last := s.state.Load()

@@ -25,8 +25,10 @@ const stateVersion = 1
 // until it differs from the zero value.
 type state struct {
 	Version int `json:"version"`
-	// IgnorePolicies and Unpinned exempt the objects that 0.2.0 stored without applying them, because
-	// applying them could cut running pods off.
+	// IgnorePolicies and Unpinned are exemptions for an upgraded node. Version 0.2.0 stored NetworkPolicies
+	// and the requested addresses of LoadBalancers without applying them, and applying them now could cut
+	// running pods off. IgnorePolicies leaves all policies unenforced. Unpinned lists the LoadBalancers that
+	// are still served on all addresses.
 	IgnorePolicies bool              `json:"ignorePolicies,omitempty"`
 	Unpinned       serviceproxy.Pins `json:"unpinned,omitempty"`
 	// LoadBalancersReleased is whether the host's addresses have been removed from the status of
@@ -71,8 +73,9 @@ func saveState(in *instance.Instance, s state) error {
 	return atomicfile.Write(statePath(in), append(data, '\n'), 0o600)
 }
 
-// nextState returns the state for this start. Exemptions begin if last is nil, and each exemption ends for
-// good once it is not needed. If there are no exemptions, the API is not queried.
+// nextState returns the state for this start. Exemptions begin only at the first start after the upgrade, when
+// last is nil. An exemption ends permanently once it is not needed. If there are no exemptions, the API is
+// not queried.
 func nextState(ctx context.Context, client kubernetes.Interface, settings nodeconfig.Network, last *state) (state, error) {
 	isJustUpgraded := last == nil
 	wasReleased := !isJustUpgraded && last.LoadBalancersReleased

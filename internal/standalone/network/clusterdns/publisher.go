@@ -49,7 +49,7 @@ type Publisher struct {
 	changed   notify.Signal
 	synced    []cache.DoneChecker
 	settings  zonefile.Zone
-	published [sha256.Size]byte // digest of the file
+	published [sha256.Size]byte // the digest of the zone file that was last written
 }
 
 // NewPublisher registers the Publisher's event handlers.

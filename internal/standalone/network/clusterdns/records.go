@@ -125,14 +125,15 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 			}
 			s.addBackend(service, host, addr, ports)
 			s.addNamedPorts(service, host, addr, ports)
-			if hostname == "" && addr.Is6() { // clients may still use the longer name that 0.2.0 gave it
+			if hostname == "" && addr.Is6() {
+				// Clients may still use the longer name that 0.2.0 gave the endpoint.
 				s.add(addressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
 			}
 		}
 	}
 }
 
-// addBackend makes name resolve to a host's address and ports.
+// addBackend adds an address record for name, and for each port an SRV record that leads from name to host.
 func (s *recordSet) addBackend(name, host string, addr netip.Addr, ports []port) {
 	s.add(addressRecord(name, addr))
 	for _, p := range ports {

@@ -97,32 +97,35 @@ func (s Settings) Check() error {
 
 // zone returns the part of the zone file that comes from the settings.
 func (s Settings) zone() (zonefile.Zone, error) {
-	b := zoneBuilder{fields: map[string]string{}}
+	b := zoneBuilder{sections: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(s.Hosts)) {
-		b.check("hosts", name, b.addHost(name, s.Hosts[name]))
+		b.addError("hosts", name, b.addHost(name, s.Hosts[name]))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Rewrites)) {
-		b.check("rewrites", name, b.addRewrite(name, s.Rewrites[name]))
+		b.addError("rewrites", name, b.addRewrite(name, s.Rewrites[name]))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.ForwardZones)) {
-		b.check("forwardZones", name, b.addForwardZone(name, s.ForwardZones[name]))
+		b.addError("forwardZones", name, b.addForwardZone(name, s.ForwardZones[name]))
 	}
 	return b.zone, errors.Join(b.errs...)
 }
 
 type zoneBuilder struct {
-	zone   zonefile.Zone
-	fields map[string]string // the section that has defined a local name
-	errs   []error
+	zone zonefile.Zone
+	// sections maps each name that is defined so far to its section, "hosts" or "rewrites".
+	sections map[string]string
+	errs     []error
 }
 
-func (b *zoneBuilder) check(section, name string, err error) {
+// addError records err, unless it is nil, as the error of one entry in a section of the settings.
+func (b *zoneBuilder) addError(section, name string, err error) {
 	if err != nil {
 		b.errs = append(b.errs, fmt.Errorf("dns.%s[%q]: %w", section, name, err))
 	}
 }
 
-// define returns the canonical form of a local name, which may be defined only once.
+// define records the name of a host or a rewrite, and returns its canonical form. A name may be defined
+// only once.
 func (b *zoneBuilder) define(section, name string) (string, error) {
 	parent, wildcard := strings.CutPrefix(name, "*.")
 	name, err := canonicalName(parent)
@@ -132,10 +135,10 @@ func (b *zoneBuilder) define(section, name string) (string, error) {
 	if wildcard {
 		name = "*." + name
 	}
-	if other, ok := b.fields[name]; ok {
+	if other, ok := b.sections[name]; ok {
 		return "", fmt.Errorf("the name is already in dns.%s", other)
 	}
-	b.fields[name] = section
+	b.sections[name] = section
 	return name, nil
 }
 
@@ -169,7 +172,9 @@ func (b *zoneBuilder) addRewrite(name, target string) error {
 	short := strings.TrimSuffix(strings.ToLower(target), ".")
 	short = strings.TrimSuffix(strings.TrimSuffix(short, "."+Domain), ".svc")
 	service, namespace, _ := strings.Cut(short, ".")
-	if len(validation.IsDNS1123Label(service))+len(validation.IsDNS1123Label(namespace)) > 0 {
+	isValidService := len(validation.IsDNS1123Label(service)) == 0
+	isValidNamespace := len(validation.IsDNS1123Label(namespace)) == 0
+	if !isValidService || !isValidNamespace {
 		return fmt.Errorf("%q is not a Service: want NAME.NAMESPACE, such as traefik.kube-system", target)
 	}
 	value := serviceName(types.NamespacedName{Namespace: namespace, Name: service})

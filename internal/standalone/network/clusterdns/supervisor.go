@@ -62,7 +62,8 @@ type SupervisorConfig struct {
 type Supervisor struct {
 	cfg       SupervisorConfig
 	attempted chan struct{}
-	port      uint16 // of the last server, which the next server prefers
+	// port is the port of the last server. The next server prefers the same port.
+	port uint16
 }
 
 // NewSupervisor returns a Supervisor that has started nothing yet.
@@ -98,12 +99,12 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
-// args returns the arguments that belong to the revision.
+// args returns the server's arguments that are part of its revision. A change of any of them replaces the server.
 func (s *Supervisor) args() []string {
 	return []string{"-dir", s.cfg.Dir, "-pod-subnet", s.cfg.PodSubnet.String(), "-service-range", s.cfg.ServiceRange.String(), "-resolv-conf", s.cfg.ResolvConf}
 }
 
-// revision returns a digest of the binary and its arguments.
+// revision returns a digest of the binary and its arguments. A running server with another revision is outdated.
 func (s *Supervisor) revision() (string, error) {
 	binary, err := os.Open(s.cfg.Binary)
 	if err != nil {
@@ -168,7 +169,8 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 		return err
 	}
 	defer ready.Close()
-	argv := append([]string{s.cfg.Binary, "-address", netip.AddrPortFrom(s.cfg.Address, s.port).String(), "-revision", revision}, s.args()...)
+	address := netip.AddrPortFrom(s.cfg.Address, s.port)
+	argv := append([]string{s.cfg.Binary, "-address", address.String(), "-revision", revision}, s.args()...)
 	child, err := daemon.Start(argv, nil, stdout, log)
 	_ = stdout.Close()
 	if err != nil {
@@ -200,7 +202,7 @@ func (s *Supervisor) listens(ctx context.Context, pid int) bool {
 	return client.PID == pid
 }
 
-// monitor probes the server until ctx is done or it hangs.
+// monitor probes the server until ctx is done or a probe fails.
 func (s *Supervisor) monitor(ctx context.Context, _ *daemon.Process) error {
 	s.cfg.Report(nil)
 	for retry.Sleep(ctx, probeInterval) {

@@ -48,8 +48,8 @@ type Enforcer struct {
 	syncing  atomic.Bool // whether the sync loop runs
 
 	// The sync loop owns these.
-	session *session // nil without policies
-	removed bool     // whether the table is known to be absent
+	session     *session // nil without policies
+	tableAbsent bool     // whether the nftables table is known to be absent
 
 	mu        sync.Mutex // guards the fields below
 	dns       netip.AddrPort
@@ -57,7 +57,7 @@ type Enforcer struct {
 	next      *round // the sync that starts next
 }
 
-// A round is one sync, which others may wait for.
+// A round is one sync. Callers of syncNow wait for it.
 type round struct {
 	done chan struct{}
 	err  error // set before done is closed
@@ -157,7 +157,8 @@ func (e *Enforcer) syncLoop(ctx context.Context) {
 			e.cfg.Log.Warn("cannot apply NetworkPolicies", "err", err, "backoff", delay)
 			again = time.After(delay)
 		}
-		if failures != 1 { // a single failure is usually a race with a firewall that reloads
+		// The first failure is not reported, because it is usually a race with a firewall that reloads.
+		if failures != 1 {
 			e.cfg.Report(err)
 		}
 		var hostChanged <-chan struct{}
@@ -188,9 +189,9 @@ func (e *Enforcer) runRound(ctx context.Context) error {
 func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 	policies := e.policies()
 	if len(policies) == 0 {
-		if !e.removed {
+		if !e.tableAbsent {
 			err = Remove(e.cfg.ID)
-			e.removed = err == nil
+			e.tableAbsent = err == nil
 		}
 		e.stopSession()
 		return err
@@ -200,7 +201,7 @@ func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 			return err
 		}
 	}
-	e.removed = false
+	e.tableAbsent = false
 	return e.session.sync(ctx, policies, dns)
 }
 

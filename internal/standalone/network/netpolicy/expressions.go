@@ -37,9 +37,9 @@ func matchInterface(key expr.MetaKey, name string) clause {
 	return matchMeta(key, padded...)
 }
 
-// matchFamily must precede the matches of addresses.
-func matchFamily(of netip.Addr) clause {
-	if of.Is4() {
+// matchFamily matches the packets of sample's IP family. It must precede the matches of addresses.
+func matchFamily(sample netip.Addr) clause {
+	if sample.Is4() {
 		return matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV4)
 	}
 	return matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6)
@@ -91,11 +91,13 @@ func between(first, last []byte) expr.Any {
 	return &expr.Range{Register: 1, FromData: first, ToData: last}
 }
 
-// loadAddress loads an address from the header of like's family.
-func loadAddress(s side, like netip.Addr, register uint32) expr.Any {
+// loadAddress loads a packet's source or destination address into a register. sample is any address of the
+// packet's IP family.
+func loadAddress(s side, sample netip.Addr, register uint32) expr.Any {
+	// offset is the position of the source address in the IP header. The destination follows it directly.
 	offset := uint32(12)
 	size := uint32(4)
-	if like.Is6() {
+	if sample.Is6() {
 		offset = 8
 		size = 16
 	}
@@ -103,20 +105,20 @@ func loadAddress(s side, like netip.Addr, register uint32) expr.Any {
 }
 
 // loadBothAddresses loads the source, directly followed by the destination.
-func loadBothAddresses(like netip.Addr) clause {
+func loadBothAddresses(sample netip.Addr) clause {
 	second := uint32(unix.NFT_REG32_01)
-	if like.Is6() {
+	if sample.Is6() {
 		second = unix.NFT_REG_2
 	}
-	return clause{loadAddress(source, like, 1), loadAddress(destination, like, second)}
+	return clause{loadAddress(source, sample, 1), loadAddress(destination, sample, second)}
 }
 
 func lookup(set *nftables.Set) expr.Any {
 	return &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}
 }
 
-func addressType(like netip.Addr) nftables.SetDatatype {
-	if like.Is4() {
+func addressType(sample netip.Addr) nftables.SetDatatype {
+	if sample.Is4() {
 		return nftables.TypeIPAddr
 	}
 	return nftables.TypeIP6Addr

@@ -30,6 +30,8 @@ func (e *Enforcer) Intercept(ctx context.Context, method string, req, reply any,
 	return invoke(ctx, method, req, reply, conn, opts...)
 }
 
+// protect waits until the rules cover a sandbox. It returns an error only if the rules cannot be applied and
+// a policy selects the pod.
 func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxConfig) error {
 	policies := e.policies()
 	network := config.GetLinux().GetSecurityContext().GetNamespaceOptions().GetNetwork()
@@ -46,8 +48,10 @@ func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxCon
 		return nil
 	}
 
+	namespace := config.GetMetadata().GetNamespace()
+	podLabels := labels.Set(config.GetLabels())
 	i := slices.IndexFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
-		return p.Namespace == config.GetMetadata().GetNamespace() && selector(&p.Spec.PodSelector).Matches(labels.Set(config.GetLabels()))
+		return p.Namespace == namespace && selector(&p.Spec.PodSelector).Matches(podLabels)
 	})
 	if i < 0 {
 		return nil

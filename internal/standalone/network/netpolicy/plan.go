@@ -22,11 +22,13 @@ type pod struct {
 
 // A world is the input of plan for one IP family.
 type world struct {
-	subnet     netip.Prefix
-	policies   []*networkingv1.NetworkPolicy // with the API's defaults
-	pods       []pod                         // sorted by address
+	subnet   netip.Prefix
+	policies []*networkingv1.NetworkPolicy // with the API's defaults
+	pods     []pod                         // sorted by address
+	// namespaces maps the name of each namespace to its labels.
 	namespaces map[string]labels.Set
-	servers    []server
+	// servers are the node's API server and DNS server, which egress rules may admit as if they were pods.
+	servers []server
 }
 
 // A ruleset is the result of plan. It is immutable.
@@ -35,7 +37,8 @@ type ruleset struct {
 	ingress, egress direction
 }
 
-// A direction drops the new connections of isolated pods, except those that a rule allows.
+// A direction is ingress or egress. A pod is isolated in a direction if a policy of that type selects the pod.
+// The new connections of isolated pods are dropped, unless a rule allows them.
 type direction struct {
 	isolated []netip.Addr
 	rules    []rule
@@ -199,11 +202,11 @@ func (w *world) matcher(namespace string, p networkingv1.NetworkPolicyPeer) func
 		if p.NamespaceSelector == nil {
 			return candidate.namespace == namespace && pods.Matches(candidate.labels)
 		}
-		of, known := w.namespaces[candidate.namespace]
+		namespaceLabels, known := w.namespaces[candidate.namespace]
 		if !known { // a static pod may precede its namespace
-			of = labels.Set{v1.LabelMetadataName: candidate.namespace}
+			namespaceLabels = labels.Set{v1.LabelMetadataName: candidate.namespace}
 		}
-		return namespaces.Matches(of) && pods.Matches(candidate.labels)
+		return namespaces.Matches(namespaceLabels) && pods.Matches(candidate.labels)
 	}
 }
 
@@ -229,6 +232,7 @@ func (n portName) matches(port v1.ContainerPort) bool {
 	return port.Name == n.name && port.Protocol == n.protocol
 }
 
+// splitPorts separates the ports of a rule into numbered and named ports. A rule without ports matches all.
 func splitPorts(written []networkingv1.NetworkPolicyPort) (numbered []portRange, named []portName) {
 	if len(written) == 0 {
 		return []portRange{{}}, nil

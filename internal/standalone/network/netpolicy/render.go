@@ -35,7 +35,8 @@ type content struct {
 	table *nftables.Table
 	rules map[string][]*nftables.Rule // by chain
 	sets  []addressSet
-	index map[string]*nftables.Set // by the concatenation of their keys
+	// index finds a set by its content: the name of its key type, followed by all of its keys.
+	index map[string]*nftables.Set
 }
 
 type addressSet struct {
@@ -43,7 +44,8 @@ type addressSet struct {
 	elements []nftables.SetElement
 }
 
-// render translates the rulesets of all families. revision marks the result as the agent's latest.
+// render translates the rulesets of all families. revision is a random text that goes into comments, so that
+// the result can be told from an older copy of the table.
 func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) *content {
 	c := &content{table: table, rules: map[string][]*nftables.Rule{}, index: map[string]*nftables.Set{}}
 	in := matchInterface(expr.MetaKeyIIFNAME, bridge)
@@ -71,14 +73,18 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 		c.dropNetwork(chainEgress, source, linkLocal)
 	}
 	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.ingress.isolated) > 0 }) {
+		const multicastIPv6, multicastAndAboveIPv4 = "ff00::/8", "224.0.0.0/3"
 		ipv4, _ := parseRange(rulesets[0].subnet.String())
-		for _, cidr := range []string{linkLocal, "ff00::/8", "224.0.0.0/3", ipv4.last.String() + "/32"} {
+		subnetBroadcast := ipv4.last.String() + "/32"
+		for _, cidr := range []string{linkLocal, multicastIPv6, multicastAndAboveIPv4, subnetBroadcast} {
 			c.dropNetwork(chainBridged, destination, cidr)
 		}
 	}
 	return c
 }
 
+// addDirection adds the rules of a direction to a chain. own is the side of a packet on which the isolated pod
+// is, and other is the side of its peer.
 func (c *content) addDirection(chain string, d direction, own, other side) {
 	if len(d.isolated) == 0 {
 		return
@@ -106,9 +112,9 @@ func (c *content) addHairpin(r ruleset) {
 	for _, addr := range isolated {
 		pairs = append(pairs, slices.Concat(addr.AsSlice(), addr.AsSlice()))
 	}
-	like := isolated[0]
-	set := c.set(nftables.MustConcatSetType(addressType(like), addressType(like)), pairs)
-	c.add(chainBridged, "a pod to itself", matchFamily(like), loadBothAddresses(like), clause{lookup(set)}, verdict(expr.VerdictAccept))
+	sample := isolated[0]
+	set := c.set(nftables.MustConcatSetType(addressType(sample), addressType(sample)), pairs)
+	c.add(chainBridged, "a pod to itself", matchFamily(sample), loadBothAddresses(sample), clause{lookup(set)}, verdict(expr.VerdictAccept))
 }
 
 func (c *content) dropNetwork(chain string, s side, cidr string) {

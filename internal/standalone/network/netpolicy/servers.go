@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// A server is a process of the node that is a pod in other clusters. Policies written for those
-// clusters must admit it.
+// A server is the node's API server or its DNS server. In other clusters these servers are pods, so a policy
+// that was written for such a cluster must be able to admit them by a pod's labels and ports.
 type server struct {
 	// socket is where connections arrive, after any translation.
 	socket netip.AddrPort

@@ -28,9 +28,10 @@ const listTimeout = 30 * time.Second
 type session struct {
 	cfg              Config
 	pods, namespaces cache.SharedIndexInformer
-	listed           []cache.DoneChecker // empty without an API
-	hostChanged      <-chan struct{}
-	stop             func() // waits for the session's goroutines
+	// listed is done once both informers have their first lists. It is empty without an API.
+	listed      []cache.DoneChecker
+	hostChanged <-chan struct{}
+	stop        func() // waits for the session's goroutines
 
 	table     table
 	sandboxes map[string]*sandbox // nil until the runtime has responded
@@ -177,6 +178,7 @@ func (s *session) matchObjects() {
 	}
 }
 
+// servers returns the node's API server and, once its socket is known, the DNS server.
 func (s *session) servers(dns netip.AddrPort) ([]server, error) {
 	_, external, err := podnet.HostAddresses(false)
 	if err != nil {
@@ -190,7 +192,7 @@ func (s *session) servers(dns netip.AddrPort) ([]server, error) {
 }
 
 // filterBridge sends the packets between pods through the table. It configures each new bridge
-// once, because the kernel reports that as a change.
+// only once, because the kernel reports the configuration as a change of the host, which causes another sync.
 func (s *session) filterBridge(ctx context.Context) error {
 	bridge, err := netlink.LinkByName(s.cfg.Bridge)
 	if err != nil {

@@ -32,7 +32,7 @@ type table struct {
 	// comments are the comments of the applied rules, by chain. They include a random revision, so they
 	// also reveal an older copy of the table that was restored with the host's saved ruleset.
 	comments map[string][][]byte
-	// verified is the generation at which the kernel last had the applied rules.
+	// verified is the fingerprint of the host's firewall at the time when the table was last found intact.
 	verified iptables.Generation
 }
 
@@ -119,6 +119,7 @@ func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 	return repaired, nil
 }
 
+// isIntact reports whether the kernel still has the applied rules. It compares only their comments.
 func (t *table) isIntact(conn *nftables.Conn) bool {
 	found, _ := findTable(conn, tableOf(t.id)) // the write that follows reports an error
 	if found == nil || found.Flags != 0 {

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// An occupant is a user of a host port other than this node's Services.
+// An occupant is a socket or a nat rule that uses a port of the host, and is not one of this node's Services.
 type occupant struct {
 	frontend
 	// owner describes it for messages.
@@ -18,7 +18,7 @@ type occupant struct {
 	socket bool
 }
 
-// A binding is an exposure that is served.
+// A binding is an [exposure] that is served: the proxy has rules that lead its traffic to target.
 type binding struct {
 	exposure
 	target *servicePort
@@ -28,11 +28,11 @@ type binding struct {
 	onHost []netip.AddrPort
 }
 
-// A conflict is an exposure that is not served.
+// A conflict is an [exposure] that is not served, with the reason.
 type conflict struct {
 	service      types.NamespacedName
 	loadBalancer bool
-	// noAddress is set if the host lacks a pinned address. Otherwise the port is in use.
+	// noAddress is set if the host lacks the address that the Service requests. Otherwise the port is in use.
 	noAddress bool
 	message   string
 }
@@ -55,10 +55,12 @@ func bind(ports []*servicePort, host *hostState, network Network) (bindings []bi
 	for _, port := range ports {
 		for _, e := range port.exposures {
 			key := frontend{protocol: e.protocol, port: e.port}
-			if slices.ContainsFunc(bound[key], func(b binding) bool { return b.target == port && b.frontend == e.frontend }) {
+			isDuplicate := slices.ContainsFunc(bound[key], func(b binding) bool { return b.target == port && b.frontend == e.frontend })
+			if isDuplicate {
 				continue
 			}
-			if e.loadBalancer && e.addr.IsValid() && !slices.Contains(host.addresses, e.addr) {
+			requestsAddress := e.loadBalancer && e.addr.IsValid()
+			if requestsAddress && !slices.Contains(host.addresses, e.addr) {
 				message := fmt.Sprintf("the requested address %s is not an address of the host", e.addr)
 				conflicts = append(conflicts, conflict{service: port.service, loadBalancer: true, noAddress: true, message: message})
 				continue
@@ -104,6 +106,7 @@ func (b binding) checkServices(older []binding, host *hostState) (owner string, 
 			return name + " on all addresses", nil
 		case !b.addr.IsValid() && slices.Contains(host.addresses, o.addr):
 			taken = append(taken, o.addr)
+			// b yields entirely if older Services have taken all published addresses.
 			if slices.Contains(host.published, o.addr) && len(without(host.published, taken)) == 0 {
 				return name, nil
 			}
@@ -139,9 +142,9 @@ func (b binding) checkOccupants(occupants []occupant, host *hostState, gateway n
 }
 
 func (f frontend) String() string {
-	of := "the host"
+	place := "the host"
 	if f.addr.IsValid() {
-		of = f.addr.String()
+		place = f.addr.String()
 	}
-	return fmt.Sprintf("%s port %d of %s", strings.ToUpper(f.protocol), f.port, of)
+	return fmt.Sprintf("%s port %d of %s", strings.ToUpper(f.protocol), f.port, place)
 }

@@ -59,7 +59,7 @@ func (s staleFlows) isStale(client netip.Addr, destination, endpoint netip.AddrP
 			return !slices.Contains(endpoints, endpoint)
 		}
 		if endpoints, ok := s.previous[f]; ok && slices.Contains(endpoints, endpoint) {
-			return true
+			return true // The frontend has been removed.
 		}
 	}
 	return false

@@ -25,7 +25,7 @@ const (
 // another writer has changed the status.
 type statusWrite struct {
 	service   types.UID
-	replaced  string // the resource version before the write
+	replaced  string // the Service's resource version before the write
 	addresses []netip.Addr
 	at        time.Time
 	// repeats counts the directly preceding writes of the same addresses.
@@ -46,6 +46,7 @@ func (w statusWrite) nextRepeat() time.Time {
 	return w.at.Add(retry.Backoff(w.repeats-toleratedOverwrites+1, quietPeriod, maxContentionBackoff))
 }
 
+// contentionProblem returns the problem of a Service whose status another controller overwrites repeatedly.
 func contentionProblem(service types.NamespacedName) health.Problem {
 	return health.Problem{
 		Code: health.LoadBalancerContested, Severity: health.Error,

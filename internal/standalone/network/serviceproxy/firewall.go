@@ -15,7 +15,7 @@ import (
 // translated before it stops being rejected.
 var tableNames = []string{"nat", "filter"}
 
-// hooks are the jumps from the built-in chains.
+// hooks are the jumps from the built-in chains to the proxy's chains. A hook is identified by its target.
 var hooks = []struct {
 	builtin string
 	target  chain
@@ -28,8 +28,8 @@ var hooks = []struct {
 	{"FORWARD", filterForward},
 }
 
-// unknown stands for the rules of a chain that exists but must be rewritten.
-var unknown = []string{"?"}
+// unknownRules stands for the rules of a chain that exists but must be rewritten.
+var unknownRules = []string{"?"}
 
 // A firewall tracks the state of the proxy's chains in the kernel.
 type firewall struct {
@@ -68,7 +68,7 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			if rules, ok := f.applied[c]; ok && iptables.SameRules(rules, listed) {
 				found[c] = rules
 			} else {
-				found[c] = unknown
+				found[c] = unknownRules
 			}
 		}
 	}
@@ -88,10 +88,12 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 	return damaged
 }
 
-// findHook counts the jumps to target and reports whether a rule before them would
-// take their packets: podnet accepts all that pods send, an administrator may accept
-// all that the host sends to the bridge, kube-proxy may have the same range, and a
-// published port 53 would capture cluster DNS.
+// findHook counts the jumps from a built-in chain to target. shadowed is whether an earlier
+// rule would take the packets of the first jump. These rules would:
+//   - podnet's rule, which accepts all that pods send;
+//   - an administrator's rule that accepts all that the host sends to the bridge;
+//   - kube-proxy's rule, because kube-proxy may have the same Service range;
+//   - the rules for published ports, because a published port 53 would capture cluster DNS.
 func (f *firewall) findHook(table iptables.Table, builtin string, target chain) (count int, shadowed bool) {
 	shadows := []string{instancePrefix + f.network.ID + "-FWD"}
 	if target.table == "nat" {
@@ -103,7 +105,8 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 			continue
 		}
 		to := rule.Value("-j")
-		if to == f.network.chainPrefix()+target.name && len(rule.Args) == 2 {
+		isUnconditional := len(rule.Args) == 2 // The rule consists of "-j CHAIN".
+		if to == f.network.chainPrefix()+target.name && isUnconditional {
 			count++
 			continue
 		}
@@ -193,6 +196,7 @@ func (f *firewall) plan(desired ruleset) string {
 	return input.String()
 }
 
+// planHooks returns the commands that move, add or delete the hooks of one table.
 func (f *firewall) planHooks(table string, desired ruleset) string {
 	var commands strings.Builder
 	for _, hook := range hooks {
@@ -206,9 +210,10 @@ func (f *firewall) planHooks(table string, desired ruleset) string {
 			if isDesired {
 				continue
 			}
-			count = 1
+			count = 1 // The hook is in place, but no longer desired.
 		}
-		commands.WriteString(strings.Repeat(fmt.Sprintf("-D %s %s\n", hook.builtin, jump), count))
+		deletion := fmt.Sprintf("-D %s %s\n", hook.builtin, jump)
+		commands.WriteString(strings.Repeat(deletion, count))
 		if isDesired {
 			fmt.Fprintf(&commands, "-I %s 1 %s\n", hook.builtin, jump)
 		}

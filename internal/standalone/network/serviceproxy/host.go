@@ -22,7 +22,8 @@ type hostState struct {
 	bridgeNetfilter bool
 	// liberalConntrack is whether the host has nf_conntrack_tcp_be_liberal set.
 	liberalConntrack bool
-	occupants        []occupant
+	// occupants are the sockets and nat rules of other software that use ports of the host.
+	occupants []occupant
 }
 
 // natOccupants returns the ports that other nat rules translate: the ports of hostPort

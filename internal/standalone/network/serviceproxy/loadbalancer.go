@@ -17,7 +17,8 @@ const (
 	legacyAddressesAnnotation = "metallb.universe.tf/loadBalancerIPs"
 )
 
-// pinnedAnnotation, if "true", applies the requested addresses of a Service in Config.Unpinned.
+// pinnedAnnotation, if "true", restricts a Service to its requested addresses even if Config.Unpinned exempts
+// the Service.
 const pinnedAnnotation = "holdfast.dev/pinned"
 
 // IsDefaultLoadBalancer reports whether a Service is a LoadBalancer without a class. A LoadBalancer with a
@@ -26,6 +27,7 @@ func IsDefaultLoadBalancer(service *v1.Service) bool {
 	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
 }
 
+// isHostBalanced reports whether the host acts as a Service's load balancer.
 func (c Config) isHostBalanced(service *v1.Service) bool {
 	return !c.NoLoadBalancer && IsDefaultLoadBalancer(service)
 }
@@ -40,10 +42,11 @@ func RequestedAddresses(service *v1.Service) string {
 
 // A pin restricts a LoadBalancer to the addresses that it requests.
 type pin struct {
+	// set is false if the LoadBalancer is served on all addresses of the host.
 	set bool
-	// addresses are those of the proxy's family. Without any, that family is not served.
+	// addresses are the requested addresses of the proxy's family. Without any, that family is not served.
 	addresses []netip.Addr
-	// unusable are the entries that are no address of one of the Service's families.
+	// unusable are the requested entries that are not a unicast address in any of the Service's families.
 	unusable []string
 }
 
@@ -71,6 +74,8 @@ func (n Network) parsePin(service *v1.Service) pin {
 	return p
 }
 
+// isUnpinned reports whether Config.Unpinned exempts a Service from its requested addresses. The exemption
+// ends when the Service requests other addresses.
 func (c Config) isUnpinned(service *v1.Service) bool {
 	if c.Unpinned == nil || service.Annotations[pinnedAnnotation] == "true" {
 		return false
@@ -110,12 +115,13 @@ func (n Network) clients(service *v1.Service) clients {
 		}
 		addr := toAddr(network.IP)
 		ones, size := network.Mask.Size()
-		r := netip.PrefixFrom(addr, ones-(size-addr.BitLen()))
+		mappingBits := size - addr.BitLen() // 96 for IPv4 mapped into IPv6, otherwise 0
+		r := netip.PrefixFrom(addr, ones-mappingBits)
 		switch {
 		case addr.Is6() != n.isIPv6() || slices.Contains(c.ranges, r):
 			// The range is of the other family, or a duplicate.
 		case r.Bits() == 0:
-			return clients{}
+			return clients{} // The range admits every client.
 		default:
 			c.ranges = append(c.ranges, r)
 		}

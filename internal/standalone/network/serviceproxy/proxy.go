@@ -28,7 +28,7 @@ const (
 	// socketScanInterval bounds the time until a Service yields its port to a new
 	// listener, or takes a port that became free. The kernel reports neither.
 	socketScanInterval = 10 * time.Second
-	// drainTimeout bounds WaitDrained. A healthy node needs a few hundredths of it.
+	// drainTimeout bounds WaitDrained. A healthy node needs only a small fraction of that time.
 	drainTimeout = 5 * time.Second
 )
 
@@ -52,7 +52,7 @@ type Config struct {
 	Unpinned func() Pins
 	// Report receives the current problems each time they change.
 	Report func([]health.Problem)
-	// ReportStatus is Report for the problems of writing the status of Services.
+	// ReportStatus is like Report, for the problems that arise in writing the status of Services.
 	ReportStatus func([]health.Problem)
 	Log          *slog.Logger
 }
@@ -70,8 +70,8 @@ type Proxy struct {
 
 	mu     sync.Mutex // guards the fields below
 	dns    netip.AddrPort
-	listed bool           // the API's Services have been applied
-	ports  []*servicePort // as applied
+	listed bool           // whether the API's Services have been applied
+	ports  []*servicePort // the ports that were last applied
 	synced chan struct{}  // closed and replaced whenever ports is replaced
 }
 
@@ -99,8 +99,8 @@ func New(cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-// handler adapts a function whose previous is nil for an addition and whose current
-// is nil for a deletion.
+// handler returns an event handler that calls onChange for every event. previous is nil for an
+// addition, and current is nil for a deletion.
 func handler[T any](onChange func(previous, current *T)) cache.ResourceEventHandler {
 	return cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(obj any) { onChange(nil, obj.(*T)) },
@@ -115,7 +115,7 @@ func handler[T any](onChange func(previous, current *T)) cache.ResourceEventHand
 }
 
 func (p *Proxy) onService(previous, current *v1.Service) {
-	if p.serviceChanges.Update(handled(previous), handled(current)) {
+	if p.serviceChanges.Update(unlessForeign(previous), unlessForeign(current)) {
 		p.changed.Notify()
 	}
 	if current != nil && p.cfg.isHostBalanced(current) {
@@ -124,8 +124,8 @@ func (p *Proxy) onService(previous, current *v1.Service) {
 	}
 }
 
-// handled returns nil for a Service that belongs to another proxy.
-func handled(service *v1.Service) *v1.Service {
+// unlessForeign returns the Service, or nil if the Service belongs to another proxy.
+func unlessForeign(service *v1.Service) *v1.Service {
 	if service != nil {
 		if _, ok := service.Labels[proxyNameLabel]; !ok {
 			return service

@@ -196,7 +196,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		r.add(filterInput, "-i %s -d 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", n.Bridge)
 	}
 
-	// The name server and endpoints on the host network, despite a host firewall.
+	// The name server and the endpoints on the host network must be reachable despite a host firewall.
 	r.add(filterInput, "-d %s -m conntrack --ctstate DNAT -j ACCEPT", gateway)
 
 	if !host.bridgeNetfilter {
@@ -210,7 +210,8 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 // portRules are the rules of one Service port. They are cached, so that a sync
 // formats only what changed.
 type portRules struct {
-	// chains pick an endpoint. external names the chain for the exposures.
+	// chains contains the port's own chains, which pick an endpoint. external is the one of them to which
+	// the port's exposures lead.
 	chains   ruleset
 	external chain
 	// dispatch is the port's rule in the chain of cluster IPs.
@@ -230,6 +231,7 @@ func (n Network) portRules(s *servicePort) portRules {
 	return p
 }
 
+// portChain names one of a port's chains with as much of a hash as fits into a chain's name.
 func (n Network) portChain(s *servicePort, purpose string) chain {
 	return chain{"nat", s.hash(purpose)[:maxChainName-len(n.chainPrefix())]}
 }
@@ -285,6 +287,7 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 	return r
 }
 
+// addBinding adds the rules that lead the traffic of a binding to target, the chain that picks an endpoint.
 func (n Network) addBinding(r ruleset, b binding, target chain) {
 	from := hostPorts
 	if b.addr.IsValid() {
@@ -306,7 +309,9 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 			r.add(from, "-s %s %s", source, rule)
 		}
 	}
-	if !b.addr.IsValid() && !n.isIPv6() && len(b.onHost) < len(b.target.external) {
+	servesLoopback := !b.addr.IsValid() && !n.isIPv6()
+	hasRemoteEndpoints := len(b.onHost) < len(b.target.external)
+	if servesLoopback && hasRemoteEndpoints {
 		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
 		// host, the closed port refuses the connection.
 		local := n.portChain(b.target, "loopback")

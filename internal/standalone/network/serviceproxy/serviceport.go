@@ -45,7 +45,8 @@ type frontend struct {
 	port     uint16
 }
 
-// An exposure is a frontend of a Service other than its cluster IP.
+// An exposure is a frontend of a Service other than its cluster IP: a node port, an external IP, or a port of
+// its load balancer.
 type exposure struct {
 	frontend
 	// loadBalancer is whether the Service's load balancer status depends on it.

@@ -37,6 +37,7 @@ func (c conflict) reason() string {
 
 // An outcome is the part of a sync's result that the API shows. It is immutable.
 type outcome struct {
+	// addresses are the addresses at which other hosts reach this host.
 	addresses []netip.Addr
 	// balanced has the Services whose load balancer is the host, with the addresses
 	// at which all of their ports are served.
@@ -147,8 +148,10 @@ func (w *statusWriter) writeAddresses(ctx context.Context, name types.Namespaced
 	isRepeat := last.isRepeatedBy(service.UID, addresses)
 	ingress := w.cfg.Network.ingress(service, addresses)
 	if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
-		if quiet := last.at.Add(quietPeriod); last.repeats > 0 && time.Now().Before(quiet) {
-			w.recheckAt(quiet)
+		// The status is correct. Earlier overwrites are forgotten once it has lasted for the quiet period.
+		quietUntil := last.at.Add(quietPeriod)
+		if last.repeats > 0 && time.Now().Before(quietUntil) {
+			w.recheckAt(quietUntil)
 		} else {
 			w.written[name] = statusWrite{service: service.UID, addresses: addresses}
 		}
@@ -212,7 +215,10 @@ func (n Network) ingress(service *v1.Service, addresses []netip.Addr) []v1.LoadB
 		own = append(own, v1.LoadBalancerIngress{IP: addr.String(), IPMode: new(v1.LoadBalancerIPModeVIP)})
 	}
 	for _, entry := range service.Status.LoadBalancer.Ingress {
-		if addr, err := netip.ParseAddr(entry.IP); err == nil && addr.Is6() != n.isIPv6() && len(service.Spec.IPFamilies) > 1 {
+		addr, err := netip.ParseAddr(entry.IP)
+		isOtherFamily := err == nil && addr.Is6() != n.isIPv6()
+		isDualStack := len(service.Spec.IPFamilies) > 1
+		if isOtherFamily && isDualStack {
 			other = append(other, entry)
 		}
 	}

@@ -24,18 +24,21 @@ type syncer struct {
 
 	services  proxy.ServicePortMap
 	endpoints proxy.EndpointsMap
-	sorted    []*servicePort // by oldestFirst; replaced, never modified
+	// sorted has all ports in the order of oldestFirst. Other goroutines read the slice, so it is replaced
+	// and never modified.
+	sorted    []*servicePort
 	rules     map[*servicePort]portRules
 	bindings  []binding
 	conflicts []conflict
-	udp       udpRoutes // as of the last conntrack cleanup
+	udp       udpRoutes // the routes at the last conntrack cleanup
 	// inherited are the endpoints of the first sync that are still active. It is nil before that sync.
 	inherited sets.Set[netip.Addr]
 
-	translated []occupant
-	sockets    socketScan
-	// loopback is whether route_localnet has been set since the last inspection.
-	loopback bool
+	// natOccupants are the host ports that the nat rules of other software use, as of the last inspection.
+	natOccupants []occupant
+	sockets      socketScan
+	// loopbackAllowed is whether route_localnet has been set since the last inspection.
+	loopbackAllowed bool
 	// bridgeIndex is the interface to which host.bridgeNetfilter applies.
 	bridgeIndex int
 }
@@ -72,7 +75,7 @@ func (s *syncer) inspect(ctx context.Context) error {
 		served[b.frontend] = true
 	}
 
-	s.translated = network.natOccupants(tables["nat"], served)
+	s.natOccupants = network.natOccupants(tables["nat"], served)
 	if s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6()); err != nil {
 		return err
 	}
@@ -92,7 +95,7 @@ func (s *syncer) inspect(ctx context.Context) error {
 
 	s.host.overlap = overlap
 	s.host.liberalConntrack = conntrackIsLiberal()
-	s.loopback = false
+	s.loopbackAllowed = false
 	if err := s.enableBridgeNetfilter(); err != nil {
 		return err
 	}
@@ -171,7 +174,8 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 	return exposed
 }
 
-// nextSocketScan returns nil while no Service has a port of the host.
+// nextSocketScan returns a channel that fires when the host's sockets must be scanned again. It returns nil
+// while no Service has a port of the host.
 func (s *syncer) nextSocketScan() <-chan time.Time {
 	if len(s.bindings)+len(s.conflicts) == 0 {
 		return nil
@@ -189,24 +193,25 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 		s.sockets.at = time.Now()
 	}
 
-	s.host.occupants = slices.Concat(s.sockets.occupants, s.translated)
+	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
 	s.bindings, s.conflicts = bind(s.sorted, &s.host, network)
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
 	maps.Copy(desired, network.baseRules(&s.host, dns))
 	if err := s.firewall.apply(ctx, desired); err != nil {
 		return err
 	}
-	if len(s.bindings) > 0 && !s.loopback && !network.isIPv6() {
+	if len(s.bindings) > 0 && !s.loopbackAllowed && !network.isIPv6() {
 		if err := network.allowLoopback(); err != nil {
 			return err
 		}
-		s.loopback = true
+		s.loopbackAllowed = true
 	}
 	return nil
 }
 
-// deletePendingConnections deletes the unanswered connections to each endpoint of the first sync that is
-// removed. After a reboot those endpoints are dead, and their addresses are about to belong to other pods.
+// deletePendingConnections deletes the unanswered connections to the inherited endpoints that have been
+// removed. After a reboot, the endpoints of the first sync are dead, and their addresses are about to belong to
+// other pods.
 func (s *syncer) deletePendingConnections() error {
 	if s.inherited != nil && s.inherited.Len() == 0 {
 		return nil

@@ -116,7 +116,8 @@ func (c *Client) Info(ctx context.Context) (Info, error) {
 // Sockets reads the server's message and returns its sockets, which the caller
 // must close.
 func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, error) {
-	_, control, err := c.read(ctx, make([]byte, unix.CmsgSpace(2*4)))
+	const fdSize = 4 // in bytes
+	_, control, err := c.read(ctx, make([]byte, unix.CmsgSpace(2*fdSize)))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -39,7 +39,8 @@ func newCacheKey(resolvers string, query *dns.Msg) cacheKey {
 }
 
 type cacheEntry struct {
-	response []byte // packed, which is a tenth of the size
+	// response is in wire format, which takes a tenth of the memory of a dns.Msg.
+	response []byte
 	expires  time.Time
 }
 
@@ -90,7 +91,8 @@ func (c *cache) put(key cacheKey, response *dns.Msg) {
 	}
 
 	c.removeLocked(key)
-	for other := range c.entries { // in random order
+	// Entries are evicted in random order until the new entry fits.
+	for other := range c.entries {
 		if c.size+entry.size() <= maxCacheSize {
 			break
 		}

@@ -18,7 +18,7 @@ type cachedFile[T any] struct {
 	log   *slog.Logger
 
 	mu    sync.Mutex  // guards the fields below
-	info  fs.FileInfo // of the last version read
+	info  fs.FileInfo // identifies the version that was read last
 	value T
 }
 

@@ -29,8 +29,9 @@ const (
 // localResolver is the C library's default for a resolv.conf without resolvers.
 var localResolver = netip.MustParseAddrPort("127.0.0.1:53")
 
-// An upstream is the resolvers of a forward zone, of which there is at least one. They are queried
-// from the host's network namespace, so loopback addresses work.
+// An upstream is a forward zone with its resolvers. A forward zone is a domain whose names are sent to the
+// same resolvers. There is at least one resolver. Resolvers are queried from the host's network namespace, so
+// loopback addresses work.
 type upstream struct {
 	zone      string
 	resolvers []netip.AddrPort
@@ -51,8 +52,8 @@ type forwarder struct {
 	first sync.Map
 }
 
-// forward returns the first conclusive response. If there is none, it returns an error, and the last
-// response if there was any.
+// forward queries the resolvers in turn, and returns the first response other than SERVFAIL and REFUSED. If
+// there is no such response, it returns an error, together with the last response if there was any.
 func (f *forwarder) forward(ctx context.Context, to upstream, network string, query *dns.Msg) (last *dns.Msg, err error) {
 	timeout := upstreamTimeout
 	if len(to.resolvers) == 1 {

@@ -39,7 +39,7 @@ type streak struct {
 
 	failures int
 	last     time.Time
-	question dns.Question // of the last failure
+	question dns.Question // the question that failed last
 }
 
 func newMonitor(log *slog.Logger) *monitor { return &monitor{log: log, streaks: map[string]*streak{}} }

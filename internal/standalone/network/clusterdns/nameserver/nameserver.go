@@ -51,13 +51,14 @@ type Config struct {
 
 // A Server owns the sockets of a name server.
 type Server struct {
-	cfg      Config
-	dir      *os.Root
-	udp      *net.UDPConn
-	tcp      *net.TCPListener
-	control  *net.UnixListener
-	socket   os.FileInfo // of the control socket
-	resolver *resolver
+	cfg     Config
+	dir     *os.Root
+	udp     *net.UDPConn
+	tcp     *net.TCPListener
+	control *net.UnixListener
+	// controlInfo identifies the control socket's file, so that the server notices when the file is replaced.
+	controlInfo os.FileInfo
+	resolver    *resolver
 }
 
 // Listen opens the server's sockets. If a server already runs in cfg.Dir, Listen
@@ -167,7 +168,7 @@ func (s *Server) listenControl() (err error) {
 	if err := s.dir.Chmod(next, 0o600); err != nil {
 		return err
 	}
-	if s.socket, err = s.dir.Stat(next); err != nil {
+	if s.controlInfo, err = s.dir.Stat(next); err != nil {
 		return err
 	}
 	return s.dir.Rename(next, handover.SocketName)
@@ -246,7 +247,7 @@ func (s *Server) watchOwnership(ctx context.Context) error {
 		case <-tick.C:
 		}
 		current, err := s.dir.Stat(handover.SocketName)
-		isReplaced := err == nil && !os.SameFile(current, s.socket)
+		isReplaced := err == nil && !os.SameFile(current, s.controlInfo)
 		if errors.Is(err, os.ErrNotExist) || isReplaced {
 			s.cfg.Log.Info("control socket was removed or replaced; exiting")
 			return nil

@@ -81,7 +81,7 @@ func (r *resolver) begin(message []byte, client netip.Addr, network string) *exc
 		e.response.Rcode = dns.RcodeFormatError
 	case opt != nil && opt.Version() != 0:
 		e.response.Rcode = dns.RcodeBadVers
-	case e.query.Question[0].Qclass != dns.ClassINET, e.query.Question[0].Qtype == dns.TypeAXFR, e.query.Question[0].Qtype == dns.TypeIXFR:
+	case e.query.Question[0].Qclass != dns.ClassINET, isZoneTransfer(e.query.Question[0].Qtype):
 		e.response.Rcode = dns.RcodeRefused
 	default:
 		r.resolve(e)
@@ -89,11 +89,14 @@ func (r *resolver) begin(message []byte, client netip.Addr, network string) *exc
 	return e
 }
 
+func isZoneTransfer(qtype uint16) bool { return qtype == dns.TypeAXFR || qtype == dns.TypeIXFR }
+
 // resolve fills the response from the zone and follows aliases within it.
 func (r *resolver) resolve(e *exchange) {
 	name := e.query.Question[0].Name
 	qtype := e.query.Question[0].Qtype
-	owner := name // of the next answers; a rewrite leaves it unchanged
+	// owner is the name under which the next answers appear. A CNAME changes it, but a rewrite does not.
+	owner := name
 	z := r.zone.get()
 	for range maxAliases {
 		records, exists := z.lookup(name)
@@ -102,7 +105,9 @@ func (r *resolver) resolve(e *exchange) {
 			return
 		}
 		if z.names == nil {
-			e.fail() // NXDOMAIN would be cached, and the agent is about to publish the zone
+			// The agent is about to publish the first zone. The response is SERVFAIL, because the client
+			// would cache NXDOMAIN.
+			e.fail()
 			return
 		}
 		e.response.Authoritative = true
@@ -203,7 +208,7 @@ func (r *resolver) finish(ctx context.Context, e *exchange) {
 	e.complete(response)
 }
 
-// recheck repeats the last failed query of each outage, so that it ends without a client's query.
+// recheck repeats the last failed query of each outage, so that the outage can end without a client's query.
 func (r *resolver) recheck(ctx context.Context) {
 	for _, outage := range r.monitor.outages() {
 		query := new(dns.Msg).SetQuestion(outage.question.Name, outage.question.Qtype)
@@ -224,7 +229,7 @@ func (r *resolver) pack(e *exchange) ([]byte, error) {
 	return e.pack()
 }
 
-// complete adds the response to the pending query.
+// complete adds an upstream resolver's response to the client's response, and ends the pending query.
 func (e *exchange) complete(upstream *dns.Msg) {
 	name := e.pending.query.Question[0].Name
 	for _, rr := range upstream.Answer {

@@ -38,7 +38,8 @@ type zone struct {
 	names map[string][]zonefile.Record
 	// anyNamespace is set if the file does not list the namespaces.
 	anyNamespace bool
-	forward      map[string][]netip.AddrPort
+	// forward maps each forward zone to its resolvers.
+	forward map[string][]netip.AddrPort
 }
 
 // parseZone builds the zone from a zone file. self is the server's address.
@@ -56,7 +57,7 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 		zonefile.Record{Name: "dns-version." + apex, Type: typeTXT, Value: specVersion},
 	)
 	z := make(map[string][]zonefile.Record, len(records))
-	z[podSuffix[1:]] = nil
+	z[strings.TrimPrefix(podSuffix, ".")] = nil
 	for _, namespace := range file.Namespaces {
 		z[namespace+serviceSuffix] = nil
 		z[namespace+podSuffix] = nil
@@ -102,6 +103,7 @@ func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 		return z.lookupPod(name, strings.Split(rest, "."))
 	}
 
+	// The name may still match a wildcard, or another spelling of an SRV name.
 	_, parent, _ := strings.Cut(name, ".")
 	alternative := "*." + parent
 	if rest, ok := strings.CutSuffix(name, serviceSuffix); ok && strings.Count(rest, ".") == 3 {
