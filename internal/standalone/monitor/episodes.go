@@ -18,9 +18,10 @@ import (
 )
 
 const (
+	// retention is how long an episode is stored after it has ended.
 	retention = 7 * 24 * time.Hour
-	// relapse is how soon a problem must return to continue its episode.
-	relapse = 10 * time.Minute
+	// relapseWindow is how soon a problem must return to continue its episode.
+	relapseWindow = 10 * time.Minute
 
 	// These bound the file to about 150 KB, and its writes to half of the history's budget.
 	maxEpisodes  = 250
@@ -30,19 +31,22 @@ const (
 	fileVersion = 1
 )
 
-// episodes records when each problem began and ended. An ongoing episode has no Until.
+// episodes records when each problem began and ended. An episode is one period in which a problem lasts.
+// An ongoing episode has no Until.
 type episodes struct {
 	list    []control.PastProblem // in the order in which they began
-	changed bool                  // since the last save
+	changed bool                  // whether list has changed since the last save
 }
 
-// update records the current problems. It sets Since in each problem that lacks it, or that has lasted
-// longer than its evidence shows, as after a restart.
+// update records the current problems. It also sets a problem's Since to the start of its episode, if Since
+// is zero or the episode began earlier, as it may have before a restart.
 func (e *episodes) update(problems []health.Problem, now time.Time) {
+	// latest maps each problem to the index of its newest episode.
 	latest := make(map[health.Key]int, len(e.list))
 	for i, episode := range e.list {
 		latest[episode.Key()] = i
 	}
+	// current has the indexes of the episodes that this update has found to be ongoing.
 	current := make(map[int]bool, len(problems))
 	for i := range problems {
 		p := &problems[i]
@@ -60,7 +64,7 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 			e.changed = true
 		}
 
-		// A new message is not saved by itself, because the numbers in messages change too often.
+		// A new message alone does not set e.changed, because the numbers in messages change too often.
 		isMilder := episode.IsError() && !p.IsError()
 		if !current[at] && !isMilder {
 			episode.Problem = summary(*p, episode.Since)
@@ -85,7 +89,7 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 
 // isOver reports whether an episode ended so long ago that a return of its problem is a new episode.
 func isOver(episode control.PastProblem, now time.Time) bool {
-	return !episode.Until.IsZero() && now.Sub(episode.Until) > relapse
+	return !episode.Until.IsZero() && now.Sub(episode.Until) > relapseWindow
 }
 
 // summary returns what is retained of a problem.

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// period separates evaluations. Each lists the API's workloads, which an idle node should rarely do.
+// period is the time between evaluations. Each evaluation lists the API's workloads, which an idle node should rarely do.
 const period = time.Minute
 
 // maxWithheld bounds how long an outage of the API delays a new problem that an annotation may silence.
@@ -44,13 +44,18 @@ type Monitor struct {
 
 	mu        sync.Mutex // guards the fields below, and is held while subscribers are called
 	recording bool
-	current   []health.Problem
-	last      []health.Problem // current with the silenced problems; at first, those of the last process
-	episodes  episodes
-	inherited []health.Problem // the problems that were ongoing when the last process stopped
-	started   time.Time        // of recording
-	outage    time.Time        // since when the evaluations lack the API; zero if the last one did not
-	saveErr   error
+	// current is the last recorded result, without the silenced problems.
+	current []health.Problem
+	// last is current plus the silenced problems. Until the first result is recorded, it has the ongoing
+	// problems of the last process.
+	last     []health.Problem
+	episodes episodes
+	// inherited are the problems that were ongoing when the last process stopped. See [unmeasured].
+	inherited      []health.Problem
+	recordingSince time.Time
+	// outageSince is when the evaluations began to lack the API. It is zero if the last evaluation had the API.
+	outageSince time.Time
+	saveErr     error
 }
 
 // New returns a Monitor that records nothing until Run is called.
@@ -104,7 +109,7 @@ func (m *Monitor) setRecording(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.recording = on
-	m.started = time.Now()
+	m.recordingSince = time.Now()
 }
 
 // Problems evaluates the problems now, and returns them as Record does.
@@ -147,7 +152,7 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 		problems = append(problems, unverified(m.last, problems)...)
 	}
 	if recording {
-		m.inherited = unmeasured(m.inherited, problems, time.Since(m.started))
+		m.inherited = unmeasured(m.inherited, problems, time.Since(m.recordingSince))
 		problems = append(problems, m.inherited...)
 	}
 	if m.saveErr != nil && !health.Has(problems, health.HistoryNotSaved) {
@@ -173,15 +178,17 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 	return all
 }
 
-// withholdLocked separates the new problems whose objects' annotations an evaluation without the API
-// could not read. The kubelet has the annotations of pods.
+// withholdLocked splits problems into those to record now and those to withhold. Without the API, an
+// evaluation cannot read the annotation that may silence a problem, so a new problem of an API object is
+// withheld for up to maxWithheld. The problem of a pod is never withheld, because the kubelet has the pod's
+// annotations.
 func (m *Monitor) withholdLocked(problems []health.Problem, lacksAPI bool) (recorded, withheld []health.Problem) {
 	if !lacksAPI {
-		m.outage = time.Time{}
+		m.outageSince = time.Time{}
 		return problems, nil
 	}
-	m.outage = cmp.Or(m.outage, time.Now())
-	if time.Since(m.outage) >= maxWithheld {
+	m.outageSince = cmp.Or(m.outageSince, time.Now())
+	if time.Since(m.outageSince) >= maxWithheld {
 		return problems, nil
 	}
 
@@ -198,12 +205,12 @@ func (m *Monitor) withholdLocked(problems []health.Problem, lacksAPI bool) (reco
 
 // isOfAPIObject reports whether a problem is that of an object in the API, rather than of its manifest.
 func isOfAPIObject(p health.Problem) bool {
-	isOfCustomResource := p.Code == health.ResourceNotReady // which may have no namespace
+	isOfCustomResource := p.Code == health.ResourceNotReady // A custom resource may have no namespace.
 	return isOfCustomResource || (p.Object.Namespace != "" && p.File == "")
 }
 
-// unverified returns the earlier problems of API objects that an evaluation without the API lacks.
-// These problems are retained, because an outage of the API does not end them.
+// unverified returns the problems of API objects that are in before but missing from now, which is the result
+// of an evaluation without the API. These problems are retained, because an outage does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
 		return !isOfAPIObject(p) || contains(now, p)
@@ -230,15 +237,16 @@ func contains(problems []health.Problem, p health.Problem) bool {
 // it has not been running long enough to measure the usage, or to see the events, behind them.
 func unmeasured(inherited, now []health.Problem, running time.Duration) []health.Problem {
 	const (
-		retry       = 30 * time.Second // of a controller, whose earlier events are lost
-		measurement = 90 * time.Second
-		forecast    = 12 * time.Minute
+		// controllerRetry allows a controller to fail again. Its earlier events are lost.
+		controllerRetry = 30 * time.Second
+		measurement     = 90 * time.Second
+		forecast        = 12 * time.Minute
 	)
 	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
 		var needs time.Duration
 		switch p.Code {
 		case health.PodCreateFailed:
-			needs = retry
+			needs = controllerRetry
 		case health.VolumeFull, health.VolumeOverSize:
 			needs = measurement
 		case health.VolumeFilling, health.NodeDiskFilling:
@@ -281,7 +289,8 @@ func (m *Monitor) save() bool {
 	if !changed {
 		return false
 	}
-	err := store(m.cfg.File, list) // a slow disk must not delay a report
+	// The file is written without the lock, because a slow disk must not delay a report.
+	err := store(m.cfg.File, list)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.saveErr = err

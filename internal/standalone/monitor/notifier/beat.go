@@ -17,10 +17,13 @@ import (
 
 // A Monitor is the outside service that receives the heartbeat.
 type Monitor struct {
-	URL        string
-	Interval   time.Duration
+	URL      string
+	Interval time.Duration
+	// WantsState makes each heartbeat a POST request with the [State] as JSON, instead of a GET request.
 	WantsState bool
-	Failures   FailureForm // empty if errors are not reported as a failure
+	// Failures is how the service is notified that the node has errors. If it is empty, errors do not
+	// change the URL.
+	Failures FailureForm
 }
 
 // A FailureForm is the kind of request with which a service is notified that the node has failed.
@@ -89,8 +92,8 @@ func checkResponse(request *http.Request, response *http.Response) error {
 		return errors.New("the server redirects the request, which drops the node's state: use the final address")
 	}
 
-	const sniffed = 512 // as by http.DetectContentType
-	body, err := io.ReadAll(io.LimitReader(response.Body, sniffed))
+	const sniffLength = 512 // http.DetectContentType reads no more.
+	body, err := io.ReadAll(io.LimitReader(response.Body, sniffLength))
 	if err != nil {
 		return fmt.Errorf("read the response: %w", err)
 	}

@@ -27,7 +27,7 @@ type HeartbeatConfig struct {
 	Interval time.Duration
 	// BeatsAtChange adds a heartbeat whenever the first error begins or the last error ends.
 	BeatsAtChange bool
-	// Beat sends a heartbeat. The state has only its problem codes.
+	// Beat sends a heartbeat. In the State that it receives, only Errors and Warnings are set.
 	Beat func(context.Context, State) error
 	// Report receives the problem of a heartbeat that fails.
 	Report func([]health.Problem)
@@ -39,7 +39,8 @@ type Heartbeat struct {
 	cfg    HeartbeatConfig
 	latest mailbox
 
-	firstSeen map[health.Key]time.Time // of the current problems; belongs to Run
+	// firstSeen is when each current problem began. Only Run uses it.
+	firstSeen map[health.Key]time.Time
 }
 
 // NewHeartbeat returns a Heartbeat that sends nothing until Run is called.
@@ -67,7 +68,8 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 			evaluated = time.Now()
 			state = h.stateOf(problems, evaluated)
 			isNews := h.cfg.BeatsAtChange && state.isFailing() != wasFailing
-			if due != nil && !isNews {
+			isScheduled := due != nil
+			if isScheduled && !isNews {
 				continue
 			}
 		case <-due:
@@ -106,7 +108,8 @@ func (h *Heartbeat) stateOf(problems []health.Problem, now time.Time) State {
 	h.firstSeen = map[health.Key]time.Time{}
 	var state State
 	for _, p := range problems {
-		// A problem may be older than this process, and a crash loop begins again at each crash.
+		// The recorded time comes first, because the Since of a crash loop is reset at each crash. Since
+		// comes next, because a problem may be older than this process.
 		began := cmp.Or(before[p.Key()], p.Since, now)
 		h.firstSeen[p.Key()] = began
 		if p.Silenced || now.Sub(began) < confirmAfter {

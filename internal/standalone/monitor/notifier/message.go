@@ -28,16 +28,17 @@ func subject(p health.Problem) string {
 	return health.Problem{File: p.File, Object: p.Object, Message: cmp.Or(string(p.Code), "problem")}.String()
 }
 
-// describe adds the cause to the subject if it consists of measurements. Any other cause may quote a
-// manifest, a URL or a container's output, and so a secret.
+// describe returns a problem's subject, followed by its message if the message consists of measurements. Any
+// other message may quote a manifest, a URL or a container's output, and so may contain a secret.
 func describe(p health.Problem) string {
-	if !slices.Contains(measured(), p.Code) {
+	if !slices.Contains(codesWithSafeMessage(), p.Code) {
 		return subject(p)
 	}
 	return subject(p) + ": " + p.Message
 }
 
-func measured() []health.Code {
+// codesWithSafeMessage returns the codes of the problems whose message consists only of measurements.
+func codesWithSafeMessage() []health.Code {
 	return []health.Code{health.VolumeFull, health.VolumeFilling, health.VolumeOverSize, health.NodeDiskFilling, health.MemoryNearLimit}
 }
 
@@ -67,10 +68,11 @@ func (q *queue) message(node string) Message {
 		counts[e.Severity]++
 		if i >= omitted {
 			label := strings.ToUpper(cmp.Or(string(e.Severity), "resolved"))
-			fmt.Fprintf(&text, "%s %s (%s)\n", label, plain(e.Text), e.Time.Local().Format("Jan 2 15:04"))
+			fmt.Fprintf(&text, "%s %s (%s)\n", label, sanitize(e.Text), e.Time.Local().Format("Jan 2 15:04"))
 		}
 	}
-	if counts[""] < len(q.Events) {
+	hasNewProblem := counts[""] < len(q.Events) // The end of a problem has no severity.
+	if hasNewProblem {
 		fmt.Fprintf(&text, "Run \"holdfast status\" on %s for causes and remedies.\n", node)
 	}
 
@@ -94,9 +96,9 @@ func summarize(counts map[health.Severity]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// plain shortens a line, and replaces the characters with which a file's name could add lines, markup
+// sanitize shortens a line, and replaces the characters with which a file's name could add lines, markup
 // or mentions in a chat.
-func plain(line string) string {
+func sanitize(line string) string {
 	runes := []rune(line)
 	if len(runes) > maxLineLength {
 		runes = append(runes[:maxLineLength], '…')

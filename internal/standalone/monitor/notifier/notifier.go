@@ -27,7 +27,7 @@ type Config struct {
 	Send func(ctx context.Context, url string, m Message) error
 	// File stores the tracker and the queues.
 	File string
-	// Report receives the destinations that fail.
+	// Report receives a problem for each destination that fails.
 	Report func([]health.Problem)
 	Log    *slog.Logger
 }

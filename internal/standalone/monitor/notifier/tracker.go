@@ -29,10 +29,14 @@ type event struct {
 
 // An entry is the tracker's record of one problem.
 type entry struct {
-	Subject   string          `json:"subject"`
-	Announced health.Severity `json:"announced,omitempty"` // empty before the announcement, and after the end
-	Ended     time.Time       `json:"ended,omitzero"`      // of the last episode that was announced
-	Returns   int             `json:"returns,omitempty"`
+	Subject string `json:"subject"`
+	// Announced is the severity with which the problem was announced. It is empty before the announcement,
+	// and after the problem's end.
+	Announced health.Severity `json:"announced,omitempty"`
+	// Ended is when the problem last ended after an announcement.
+	Ended time.Time `json:"ended,omitzero"`
+	// Returns counts how often the problem was announced again after it had ended.
+	Returns int `json:"returns,omitempty"`
 	// Absent is since when an announced problem has not been seen.
 	Absent time.Time `json:"absent,omitzero"`
 	// Incident means that the problem reports a single moment, so its end is not announced.
@@ -41,13 +45,13 @@ type entry struct {
 	firstSeen, lastSeen time.Time // zero after a restart
 }
 
-// quiet returns how long the problem must be absent before it counts as ended.
-func (e *entry) quiet() time.Duration {
+// quietPeriod returns how long the problem must be absent before it counts as ended.
+func (e *entry) quietPeriod() time.Duration {
 	returns := min(e.Returns, 4)
 	return min(minQuiet<<(2*returns), maxQuiet)
 }
 
-// A tracker turns successive lists of problems into events. Its keys are those of health.Key.
+// A tracker turns successive lists of problems into events. Its keys are health.Key values as strings.
 type tracker map[string]*entry
 
 // update records the current problems. It returns an event for each problem that has begun or ended,
@@ -80,16 +84,18 @@ func (t tracker) update(problems []health.Problem, now time.Time) (events []even
 
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		e := t[key]
-		if e.lastSeen.Equal(now) {
+		isCurrent := e.lastSeen.Equal(now)
+		if isCurrent {
 			continue
 		}
 		if e.Announced != "" && e.Absent.IsZero() {
 			e.Absent = now
 			changed = true
 		}
-		// After a restart, a problem needs time to show again.
+		// After a restart, lastSeen is zero. The quiet period then starts now, because a problem needs time
+		// to show again.
 		e.lastSeen = cmp.Or(e.lastSeen, now)
-		if now.Sub(e.lastSeen) < e.quiet() {
+		if now.Sub(e.lastSeen) < e.quietPeriod() {
 			continue
 		}
 		if e.Announced != "" {

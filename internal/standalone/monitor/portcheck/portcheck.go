@@ -31,22 +31,25 @@ const (
 // A Refusal is a port of a Service whose ready pods all refuse connections.
 type Refusal struct {
 	Service *v1.Service
-	Index   int     // in the Service's ports
-	Port    uint16  // of Pod
-	Pod     *v1.Pod // one of the refusing pods
+	// Index is the position of the port in the Service's spec.ports.
+	Index int
+	// Pod is one of the refusing pods, and Port is the port on which it refuses connections.
+	Port uint16
+	Pod  *v1.Pod
 	// AllPorts means that no port of the Service works.
 	AllPorts bool
 }
 
-// A Checker is safe for concurrent use.
+// A Checker probes the ports of Services and remembers which ports work. It is safe for concurrent use.
 type Checker struct {
 	refuses func(context.Context, netip.AddrPort) bool
 
-	mu   sync.Mutex
-	good sets.Set[attempt] // the attempts that were not refused
+	mu         sync.Mutex
+	notRefused sets.Set[attempt] // the attempts that need not be repeated
 }
 
-// An attempt is a connection to one run of a pod.
+// An attempt identifies a connection to one port of a pod. It includes readySince, so that the port is probed
+// again after a restart.
 type attempt struct {
 	pod        types.UID
 	readySince int64
@@ -78,7 +81,7 @@ func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node
 	}
 
 	var all []Refusal
-	good := sets.New[attempt]()
+	notRefused := sets.New[attempt]()
 	endpoints := objects.SlicesByService()
 	for _, s := range objects.Services {
 		// The port of a headless Service is often only a placeholder.
@@ -89,7 +92,7 @@ func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node
 		for i, port := range s.Spec.Ports {
 			targets := targetsOf(port, endpoints[workloads.Ref("Service", s)], pods)
 			if working, ok := c.findWorking(ctx, targets); ok {
-				good.Insert(working)
+				notRefused.Insert(working)
 			} else if len(targets) > 0 {
 				refusals = append(refusals, Refusal{Service: s, Index: i, Port: targets[0].attempt.address.Port(), Pod: targets[0].pod})
 			}
@@ -99,14 +102,15 @@ func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node
 			all = append(all, r)
 		}
 	}
-	c.good = good
+	c.notRefused = notRefused
 	return all
 }
 
-// findWorking returns one of the targets that does not refuse connections.
+// findWorking returns one of the targets that does not refuse connections. If ctx is done first, it returns
+// the zero attempt and true, so that the port is not reported.
 func (c *Checker) findWorking(ctx context.Context, targets []target) (attempt, bool) {
 	for _, t := range targets {
-		if c.good.Has(t.attempt) {
+		if c.notRefused.Has(t.attempt) {
 			return t.attempt, true
 		}
 	}

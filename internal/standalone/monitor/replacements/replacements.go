@@ -46,6 +46,7 @@ type Checker struct {
 	results map[types.UID]result // by workload
 }
 
+// A result is the outcome of the last conclusive dry run for a workload. After expires, the dry run is repeated.
 type result struct {
 	rejection string // empty if the pod was admitted
 	expires   time.Time
@@ -86,7 +87,7 @@ func (c *Checker) Problems(ctx context.Context, objects *workloads.Objects) []he
 		r := c.results[w.Meta.UID]
 		if !time.Now().Before(r.expires) {
 			err := c.dryRun(ctx, controller, replacement(w.Template, pod))
-			r = r.after(err)
+			r = r.next(err)
 		}
 		results[w.Meta.UID] = r
 		if r.rejection != "" {
@@ -103,9 +104,9 @@ func (c *Checker) Problems(ctx context.Context, objects *workloads.Objects) []he
 	return problems
 }
 
-// after returns the result that follows r, given the error of a dry run. A rejection expires at once,
+// next returns the result that follows r, given the error of a dry run. A rejection expires at once,
 // so that its warning ends soon after a correction.
-func (r result) after(err error) result {
+func (r result) next(err error) result {
 	// A full quota is no obstacle, because the old pod has released its share by then.
 	if err == nil || isQuotaFull(err) {
 		return result{expires: time.Now().Add(admittedFor)}
@@ -127,7 +128,7 @@ func replacement(template *v1.PodTemplateSpec, running *v1.Pod) *v1.Pod {
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace:       running.Namespace,
 			Name:            running.Name + "-new",
-			Labels:          running.Labels, // with those that the controller adds
+			Labels:          running.Labels, // These include the labels that the controller adds.
 			Annotations:     template.Annotations,
 			OwnerReferences: running.OwnerReferences,
 		},

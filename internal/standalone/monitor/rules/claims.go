@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// claimProblems reports failed volumes, and the claims that have no volume and no problem in known.
-// A claim that only waits for its first pod has no warning event.
+// claimProblems reports failed volumes and claims without a volume. It omits a claim that already has a
+// problem in known. A claim that only waits for its first pod has no warning event, so it is not reported.
 func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	var problems []health.Problem
 	for _, pv := range e.PersistentVolumes {

@@ -19,7 +19,8 @@ import (
 const (
 	// loopRestarts is the number of restarts from which a running container may be in a crash loop.
 	loopRestarts = 3
-	// runSlack allows for the runs of a crash loop to differ in length.
+	// runSlack allows for the runs of a crash loop to differ in length. A run is the time from one start of
+	// a container to its exit.
 	runSlack = 10 * time.Second
 
 	// startError is containerd's reason for a container whose process it could not start.
@@ -64,7 +65,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName,
 		reason.RegistryUnavailable, reason.SignatureValidationFailed:
 		cause, hint := pullFailure(w)
-		if !e.Started.IsZero() && w.Reason != reason.InvalidImageName {
+		if e.isStandalone() && w.Reason != reason.InvalidImageName {
 			hint += ownImageHint
 		}
 		p.Code = health.ImagePullFailed
@@ -169,8 +170,8 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 	return health.Warning
 }
 
-// wasLooping reports whether a pod's workload had the problem that an exit indicates at the last
-// evaluation, which may precede a restart of the agent.
+// wasLooping reports whether the last evaluation found a pod's workload in a crash loop or, if the exit was an
+// OOM kill, out of memory. That evaluation may precede a restart of the agent.
 func (e *evaluation) wasLooping(pod *v1.Pod, exit *v1.ContainerStateTerminated) bool {
 	code := health.CrashLoop
 	if exit.Reason == reason.OOMKilled {

@@ -36,7 +36,12 @@ func (e *evaluation) jobProblems() []health.Problem {
 		// The Job of a successful run is deleted at once if the history limit is 0.
 		owner := workloads.Ref("CronJob", c)
 		success := c.Status.LastSuccessfulTime
-		if job := last[owner]; job != nil && success != nil && success.After(workloads.Outcome(job).LastTransitionTime.Time) {
+		job := last[owner]
+		if job == nil || success == nil {
+			continue
+		}
+		finished := workloads.Outcome(job).LastTransitionTime.Time
+		if success.After(finished) {
 			delete(last, owner)
 		}
 	}
@@ -132,7 +137,9 @@ func (e *evaluation) createProblems() []health.Problem {
 	}
 	// Events outlive their cause, so an event counts only if no pod was created after it.
 	for _, pod := range e.Pods {
-		if owner := e.owners.OfPod(pod); rejected[owner] != nil && !lastSeen(rejected[owner]).After(pod.CreationTimestamp.Time) {
+		owner := e.owners.OfPod(pod)
+		event := rejected[owner]
+		if event != nil && !lastSeen(event).After(pod.CreationTimestamp.Time) {
 			delete(rejected, owner)
 		}
 	}
@@ -202,7 +209,7 @@ func (e *evaluation) raiseOutages(problems []health.Problem) {
 // started has no metrics, which is not the autoscaler's problem.
 func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Problem {
 	errors, _ := health.Split(causes)
-	broken := affected(errors)
+	failing := affected(errors)
 	var problems []health.Problem
 	for _, a := range e.Autoscalers {
 		i := slices.IndexFunc(a.Status.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
@@ -226,7 +233,7 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 		case c.Reason == "FailedGetScale":
 			wait = 30 * time.Second
 			p.Hint = "correct spec.scaleTargetRef"
-		case broken.Has(workloads.TargetOf(a)):
+		case failing.Has(workloads.TargetOf(a)):
 			continue
 		}
 		if e.Now.Sub(p.Since) >= wait {

@@ -43,11 +43,12 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 	if scheduled == nil || ptr.Deref(c.Spec.Suspend, false) {
 		return false
 	}
-	good := lastEdit(c)
-	if success := c.Status.LastSuccessfulTime; success != nil && success.After(good) {
-		good = success.Time
+	// Only the runs that were scheduled after baseline count.
+	baseline := lastEdit(c)
+	if success := c.Status.LastSuccessfulTime; success != nil && success.After(baseline) {
+		baseline = success.Time
 	}
-	if !scheduled.After(good) {
+	if !scheduled.After(baseline) {
 		return false
 	}
 
@@ -61,12 +62,12 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 
 	// No run was due while the node was down, but a failure from before the restart still counts.
 	wasFailing := e.isOngoingError(health.JobFailed, workloads.Ref("CronJob", c))
-	if e.Started.After(good) && !wasFailing {
-		good = e.Started
+	if e.Started.After(baseline) && !wasFailing {
+		baseline = e.Started
 	}
 
-	// The runs in progress may still succeed. A run has failed if more runs than those were due.
-	due := good
+	// The active runs may still succeed. If more runs were due since baseline than are active, one has failed.
+	due := baseline
 	for range c.Status.Active {
 		due = workloads.RunAfter(c, due)
 		if due.IsZero() {
@@ -89,7 +90,7 @@ func lastEdit(c *batchv1.CronJob) time.Time {
 
 // logsOfRuns says where the output of a CronJob's deleted pods is. Only a standalone node retains it.
 func (e *evaluation) logsOfRuns(cronJob health.Object) string {
-	if e.Started.IsZero() {
+	if !e.isStandalone() {
 		return "to see the cause, raise failedJobsHistoryLimit or ttlSecondsAfterFinished"
 	}
 	return `see "holdfast logs cronjob/` + cronJob.Name + " -n " + cronJob.Namespace + ` --previous"`

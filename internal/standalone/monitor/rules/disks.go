@@ -16,13 +16,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// margin is the distance from an eviction threshold, as a fraction of the disk, that is a warning.
+// margin is a fraction of the disk. Free space that is within this margin of an eviction threshold is a warning.
 const margin = 0.05
 
 // NodeUsage is what is measured on one node.
 type NodeUsage struct {
 	Summary *statsapi.Summary // required
-	Growth  *v1alpha1.Growth  // of the node's filesystem
+	// Growth is the growth of the node's filesystem. It may be nil.
+	Growth *v1alpha1.Growth
 	// Hard and Soft are the node's eviction thresholds, as in its KubeletConfiguration.
 	Hard, Soft map[string]string
 }
@@ -43,8 +44,8 @@ func Reserve(thresholds map[string]string, capacity int64, signals ...string) in
 	return reserve
 }
 
-// DiskSignals returns the eviction signals with a suffix, "available" or "inodesFree", that watch the
-// node's filesystem. Images and writable layers are on it unless the Summary shows otherwise.
+// DiskSignals returns the eviction signals that watch the node's filesystem. suffix is "available" or
+// "inodesFree". Images and writable layers count as on that filesystem unless the Summary shows otherwise.
 func (u NodeUsage) DiskSignals(suffix string) []string {
 	node := &u.Summary.Node
 	runtime := ptr.Deref(node.Runtime, statsapi.RuntimeStats{})
@@ -66,8 +67,8 @@ func (u NodeUsage) diskReserve(suffix string, capacity int64) int64 {
 	return max(Reserve(u.Hard, capacity, signals...), Reserve(u.Soft, capacity, signals...))
 }
 
-// UntilEviction returns when the node's filesystem will cross its first threshold. ok is false if it
-// has none, has crossed it, or is not filling.
+// UntilEviction returns when the node's filesystem will cross its first threshold. ok is false if the
+// filesystem has no threshold, has already crossed a threshold, or is not filling.
 func (u NodeUsage) UntilEviction() (left time.Duration, ok bool) {
 	if u.Summary.Node.Fs == nil || u.Growth == nil || u.Growth.TimeUntilFull == nil {
 		return 0, false
@@ -127,6 +128,7 @@ func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
 	case s.hasInodes && isNear(s.inodesFree, inodeReserve, inodes):
 		p.Message = fmt.Sprintf("has used %d%% of its inodes, and disk pressure begins after %d more files", percent(s.inodesUsed, inodes), s.inodesFree-inodeReserve)
 	case reserve == 0:
+		// Without a threshold there is no disk pressure, so the disk is checked like a volume.
 		return s.shortage()
 	}
 	return p, p.Message != ""

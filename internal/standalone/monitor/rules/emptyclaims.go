@@ -22,8 +22,8 @@ const (
 	labelApplication  = "app.kubernetes.io/name"
 	labelComponent    = "app.kubernetes.io/component"
 
-	// newClaimPeriod is how long a claim counts as new. That it replaces another claim is only
-	// inferred from names and labels, so the warning has to end by itself.
+	// newClaimPeriod is how long a claim counts as new. Only names and labels suggest that
+	// a claim replaces another claim, so the warning may be wrong and has to end by itself.
 	newClaimPeriod = 7 * 24 * time.Hour
 )
 
@@ -168,7 +168,7 @@ func (e *evaluation) replacesDeleted(claim *v1.PersistentVolumeClaim, old string
 	return release != "" && strings.HasPrefix(old+"-", release+"-")
 }
 
-// A statefulName holds the parts of TEMPLATE-SET-ORDINAL, the name of a StatefulSet's claim.
+// A statefulName has the parts of TEMPLATE-SET-ORDINAL, the name of a StatefulSet's claim.
 type statefulName struct {
 	template string
 	set      string

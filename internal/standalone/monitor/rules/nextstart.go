@@ -20,8 +20,9 @@ var startFailures = []health.Code{
 // nextStartProblems returns the warnings of Input.NextStart, each on its workload. others are all
 // other problems.
 func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem {
-	// A workload whose pods already fail to start needs no prediction of that. The pods of a rollout
-	// are about to be replaced, and what only they need may have been pruned on purpose.
+	// A workload whose pods already fail to start needs no prediction of that. A workload in a rollout
+	// is omitted too: its old pods are about to be replaced, and the objects that only the old pods need may
+	// have been pruned on purpose.
 	omitted := sets.New[health.Object]()
 	for _, p := range others {
 		if slices.Contains(startFailures, p.Code) {
@@ -36,7 +37,7 @@ func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem
 	}
 
 	var found []health.Problem
-	blocked := sets.New[health.Object]()
+	blocked := sets.New[health.Object]() // the workloads whose next start would fail
 	for _, p := range e.NextStart {
 		pod := e.pods[p.Object]
 		if pod == nil || omitted.Has(e.owners.OfPod(pod)) {
@@ -52,7 +53,7 @@ func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem
 		found = append(found, p)
 	}
 
-	// The remedy for outdated configuration is a restart, which would take such a workload down.
+	// The remedy for outdated configuration is a restart, which would take a blocked workload down.
 	found = slices.DeleteFunc(found, func(p health.Problem) bool { return p.Code == health.ConfigOutdated && blocked.Has(p.Object) })
 	return mergeReplicas(found)
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// Abnormal reports whether a node's condition is a problem. Besides Ready, conditions name problems.
+// Abnormal reports whether a node's condition is a problem. Ready is abnormal unless it is true. The other
+// known conditions, such as DiskPressure, are abnormal if they are true.
 func Abnormal(c v1.NodeCondition) bool {
 	if c.Type == v1.NodeReady {
 		return c.Status != v1.ConditionTrue

@@ -29,12 +29,12 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 		}
 	}
 
-	broken := affected(causes)
+	failing := affected(causes)
 	usage := e.podUsage()
 	var found []health.Problem
 	for _, pod := range e.Pods {
 		name := health.Pod(pod.Namespace, pod.Name)
-		problems := e.diagnose(pod, reported[name], broken)
+		problems := e.diagnose(pod, reported[name], failing)
 		problems = append(problems, e.usageProblems(pod, usage[name], problems)...)
 		for _, p := range problems {
 			p.Object = e.owners.OfPod(pod)
@@ -80,8 +80,9 @@ func mergeReplicas(problems []health.Problem) []health.Problem {
 }
 
 // diagnose returns a pod's problems, without their Object. It prefers the most specific explanation: a
-// container's status to the kubelet's sync error, and any other problem to "not ready".
-func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken sets.Set[health.Object]) []health.Problem {
+// container's status to the kubelet's sync error, and any other problem to "not ready". reported are the
+// pod's problems from Input.Reported, and failing are the objects that already have a problem.
+func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, failing sets.Set[health.Object]) []health.Problem {
 	switch {
 	case pod.DeletionTimestamp != nil:
 		if len(reported) > 0 {
@@ -102,8 +103,8 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken set
 		return all
 	}
 
-	nodeIsCause := broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
-	claimIsCause := broken.HasAny(workloads.ClaimsOf(pod)...)
+	nodeIsCause := failing.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
+	claimIsCause := failing.HasAny(workloads.ClaimsOf(pod)...)
 	if nodeIsCause || claimIsCause {
 		return nil
 	}
@@ -119,7 +120,7 @@ func isWorking(pod *v1.Pod) bool {
 	if policy := pod.Spec.RestartPolicy; policy != v1.RestartPolicyNever && policy != v1.RestartPolicyOnFailure {
 		return false
 	}
-	// An operator's pods often have such a policy too, but they serve, and so must become ready.
+	// The pods of a Kubernetes operator often have such a policy too, but they serve, and so must become ready.
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != "Job" && hasReadinessProbe(pod) {
 		return false
 	}
@@ -262,8 +263,8 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	return []health.Problem{p}
 }
 
-// startupAllowance returns how long the startup probes of a pod's starting containers allow them to take,
-// up to deadline.
+// startupAllowance returns the longest time that a startup probe allows one of a pod's starting containers.
+// The result is at most [deadline].
 func startupAllowance(pod *v1.Pod) time.Duration {
 	starting := sets.New[string]()
 	for _, s := range workloads.ContainerStatuses(pod) {

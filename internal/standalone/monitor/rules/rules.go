@@ -44,35 +44,36 @@ type Input struct {
 	Now time.Time
 	*workloads.Objects
 
-	// Nodes and PersistentVolumes are for a cluster. A standalone node's components know more
-	// about both, and report it.
+	// Nodes and PersistentVolumes are set only for a cluster. A standalone node's components know more
+	// about both, and put their problems in Reported.
 	Nodes             []*v1.Node
 	PersistentVolumes []*v1.PersistentVolume
-	Reported          []health.Problem
-	// NextStart holds a standalone node's warnings about the next start of its running pods. The
+	// Reported are the problems that a standalone node's components have found.
+	Reported []health.Problem
+	// NextStart contains a standalone node's warnings about the next start of its running pods. The
 	// Object of each is a pod.
 	NextStart []health.Problem
-	// Disks holds the entries of a standalone node's provisioner.
+	// Disks contains the entries of a standalone node's provisioner.
 	Disks []lifecycle.Status
 
-	// Resources holds a standalone node's custom resources that come from a manifest or a chart.
+	// Resources contains a standalone node's custom resources that come from a manifest or a chart.
 	Resources []customstatus.Resource
-	// DeclaredJobs holds the Jobs that a standalone node's manifests declare, whether or not they exist.
+	// DeclaredJobs contains the Jobs that a standalone node's manifests declare, whether or not they exist.
 	DeclaredJobs []health.Object
-	// Refused holds the ports of a standalone node's Services that all of their ready pods refuse.
+	// Refused contains the ports of a standalone node's Services that all of their ready pods refuse.
 	Refused []portcheck.Refusal
-	// Silences are those of a standalone node's settings.
+	// Silences come from a standalone node's settings.
 	Silences []health.Silence
 
 	Usage   []NodeUsage
 	Scrapes []v1alpha1.NodeScrape
 	Volumes []v1alpha1.VolumeMetrics
-	// Unenforced holds the claims that are known to have no hard limit.
+	// Unenforced contains the claims that are known to have no hard limit.
 	Unenforced sets.Set[health.Object]
 
-	// Ongoing holds the problems of a standalone node's last evaluation, also across a restart.
+	// Ongoing contains the problems of a standalone node's last evaluation, also across a restart.
 	Ongoing []health.Problem
-	// Started is when a standalone node's agent started.
+	// Started is when a standalone node's agent started. It is zero for a cluster.
 	Started time.Time
 	// Kubectl is the command that remedies name. Default: kubectl.
 	Kubectl string
@@ -92,6 +93,8 @@ type evaluation struct {
 func Evaluate(in Input) []health.Problem {
 	in.Reported = withoutRuntimeSymptoms(in.Reported)
 	e := newEvaluation(in)
+	// podProblems adds the reported problems of pods back, on their workloads. The order of the rules matters:
+	// a rule that receives the problems found so far omits the symptoms of those problems.
 	problems := slices.DeleteFunc(slices.Clone(in.Reported), e.isOfPod)
 	problems = append(problems, e.nodeProblems()...)
 	problems = append(problems, e.claimProblems(problems)...)
@@ -148,6 +151,9 @@ func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
 		return p.Code == health.NodeNotReady || p.Code == health.PodSyncFailed
 	})
 }
+
+// isStandalone reports whether the input is from a standalone node rather than from a cluster.
+func (e *evaluation) isStandalone() bool { return !e.Started.IsZero() }
 
 // isOfPod reports whether a reported problem is that of a known pod, rather than of its definition.
 func (e *evaluation) isOfPod(p health.Problem) bool {

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// applyGrace is how long after a Service its workload may be created.
+// applyGrace is how long the rules wait for the rest of an edit, such as the workload of a new Service.
 const applyGrace = 10 * time.Second
 
 func (e *evaluation) serviceProblems() []health.Problem {
@@ -51,8 +51,8 @@ func (e *evaluation) serviceProblems() []health.Problem {
 	return problems
 }
 
-// maySelectNothing reports whether a Service without pods is probably intended. An operator creates
-// Services for roles that no pod may have. A chart's headless Service often only names what to monitor,
+// maySelectNothing reports whether a Service without pods is probably intended. A Kubernetes operator
+// creates Services for roles that no pod may have. A chart's headless Service often only names what to monitor,
 // such as the control plane of a cluster.
 func maySelectNothing(s *v1.Service) bool {
 	if len(s.Spec.Selector) == 0 || s.Spec.Type == v1.ServiceTypeExternalName {
@@ -69,14 +69,14 @@ func isOfChart(s *v1.Service) bool {
 // refusalProblems reports the ports of Input.Refused, unless one of causes explains them.
 func (e *evaluation) refusalProblems(causes []health.Problem) []health.Problem {
 	errors, _ := health.Split(causes)
-	broken := affected(errors)
+	failing := affected(errors)
 	var problems []health.Problem
 	for _, r := range e.Refused {
 		s := r.Service
 		// Generated Services often list ports of features that are turned off.
 		isGenerated := len(s.OwnerReferences) > 0 || isOfChart(s)
 		mayBeIntended := isGenerated && !r.AllPorts
-		if mayBeIntended || broken.Has(e.owners.OfPod(r.Pod)) {
+		if mayBeIntended || failing.Has(e.owners.OfPod(r.Pod)) {
 			continue
 		}
 		p := health.Problem{

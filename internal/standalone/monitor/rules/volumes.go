@@ -39,8 +39,8 @@ type space struct {
 	hasInodes                 bool
 }
 
-// shortage returns the problem of a volume that is full or nearly so, with a message that
-// continues the volume's name.
+// shortage returns the problem of a volume that is full or nearly so. The message lacks its subject, as in
+// "is full", and the caller prepends the volume's name.
 func (s space) shortage() (_ health.Problem, found bool) {
 	p := health.Problem{Code: health.VolumeFull, Severity: health.Warning}
 	bytes, _ := units.Fullness(s.used, s.available, 0)
@@ -68,6 +68,7 @@ func (e *evaluation) volumeProblems() []health.Problem {
 	for _, claim := range e.Claims {
 		sizes[workloads.Claim(claim.Namespace, claim.Name)] = claim.Status.Capacity.Storage().Value()
 	}
+	// A filesystem is recognized by its node and its total number of inodes.
 	type filesystem struct {
 		node   string
 		inodes int64
@@ -154,6 +155,7 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 	return p, found
 }
 
+// isSoon reports whether the time left until a volume is full calls for a warning. fullness is from 0 to 1.
 func isSoon(left time.Duration, fullness float64) bool {
 	if fullness >= 0.5 {
 		return left < fullSoon
@@ -173,8 +175,8 @@ func (e *evaluation) podUsage() map[health.Object]*statsapi.PodStats {
 	return usage
 }
 
-// usageProblems reports a pod's full emptyDirs, and its containers that are near their memory limit
-// unless one of known says that they have reached it. stats may be nil.
+// usageProblems reports a pod's full emptyDirs, and its containers that are near their memory limit. It omits
+// the containers if known already has an OutOfMemory problem. stats may be nil.
 func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known []health.Problem) []health.Problem {
 	if stats == nil || workloads.HasEnded(pod) {
 		return nil
@@ -189,7 +191,8 @@ func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known 
 		if m == nil || m.AvailableBytes == nil || m.WorkingSetBytes == nil || m.RSSBytes == nil {
 			continue // it has no limit
 		}
-		// The working set of a container that reads files rises to the limit, and does no harm.
+		// RSS is compared with the limit, not the working set. The working set of a container that reads
+		// files rises to the limit, which does no harm.
 		limit := *m.WorkingSetBytes + *m.AvailableBytes
 		if percent := units.Percent(float64(*m.RSSBytes) / float64(max(limit, 1))); percent >= NearlyFull {
 			problems = append(problems, health.Problem{
