@@ -26,9 +26,12 @@ import (
 
 // CheckConfig selects the manifests to check.
 type CheckConfig struct {
-	NodeName string   // the node they are meant for; defaults to the host name
-	Paths    []string // files, and directories to read like a manifest directory
-	Stdin    []byte   // if not nil, the content of one more file
+	// NodeName is the node that the manifests are meant for. It defaults to the host name.
+	NodeName string
+	// Paths are files, and directories to read like a manifest directory.
+	Paths []string
+	// Stdin is the content of one more file, unless it is nil.
+	Stdin []byte
 
 	// CRDs are definitions besides those in the manifests.
 	CRDs []apiextensionsv1.CustomResourceDefinition
@@ -102,15 +105,16 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 	return result, nil
 }
 
-// DocumentCheck returns the check of each document in the manifest directory, given the kubelet's.
-func DocumentCheck(pods func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
+// DocumentCheck returns the function that checks each document in the manifest directory. kubeletCheck is
+// the kubelet's check, to which DocumentCheck adds the checks of annotations and charts.
+func DocumentCheck(kubeletCheck func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
 	return func(d manifest.Document) []manifest.Problem {
-		return slices.Concat(pods(d), applier.CheckAnnotations(d), rollout.CheckAnnotations(d), helmchart.Check(d))
+		return slices.Concat(kubeletCheck(d), applier.CheckAnnotations(d), rollout.CheckAnnotations(d), helmchart.Check(d))
 	}
 }
 
 // checkApplicable returns the problems of valid documents that a node finds only when it applies
-// them, and the number of skipped documents.
+// them. With skipUnknown, a custom resource without a definition counts as skipped instead of invalid.
 func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomResourceDefinition, skipUnknown bool) (invalid map[manifest.Key][]manifest.Problem, skipped int) {
 	charts, docs := helmchart.Split(docs)
 	invalid = apikinds.CheckCustomResources(docs, crds...)
@@ -133,7 +137,8 @@ func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomReso
 
 // mergeProblems returns all problems, ordered by file and line.
 func mergeProblems(problems []manifest.Problem, more map[manifest.Key][]manifest.Problem) []manifest.Problem {
-	for _, key := range slices.SortedFunc(maps.Keys(more), func(a, b manifest.Key) int { return cmp.Compare(a.String(), b.String()) }) {
+	byName := func(a, b manifest.Key) int { return cmp.Compare(a.String(), b.String()) }
+	for _, key := range slices.SortedFunc(maps.Keys(more), byName) {
 		problems = append(problems, more[key]...)
 	}
 	slices.SortStableFunc(problems, func(a, b manifest.Problem) int {

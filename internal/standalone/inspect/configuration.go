@@ -58,8 +58,10 @@ func checkConfiguration(ctx context.Context, path string) []health.Problem {
 	if err != nil {
 		return append(problems, settingsProblems(path, err)...)
 	}
+	binary := filepath.Join(runtimeDir, notifier.BinaryName)
 	for i, url := range cfg.Notifications.URLs {
-		if err := notifier.Send(ctx, filepath.Join(runtimeDir, notifier.BinaryName), url, notifier.Message{}); err != nil {
+		// An empty message only checks the URL. Nothing is sent.
+		if err := notifier.Send(ctx, binary, url, notifier.Message{}); err != nil {
 			problems = append(problems, health.Problem{
 				Code:     health.SettingsInvalid,
 				Severity: health.Error,

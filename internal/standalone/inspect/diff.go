@@ -33,8 +33,8 @@ import (
 // files replaced the documents that define the same objects. Without paths it compares the manifest
 // directory itself.
 //
-// The applied state is read from disk, so the node need not be running. A running node's report
-// adds the effects that depend on its state, and its API the edits that it would hold.
+// The applied state is read from disk, so the node need not be running. If the node runs, report
+// supplies the effects that depend on the node's state, and the node's API shows which edits would be held.
 func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
 	return diff(ctx, in, paths, "", report)
 }
@@ -46,7 +46,7 @@ func DiffRepository(ctx context.Context, in *instance.Instance, workTree string,
 }
 
 func diff(ctx context.Context, in *instance.Instance, paths []string, workTree string, report control.Report) (control.Difference, error) {
-	last, err := nodeconfig.LoadSaved(in)
+	settings, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return control.Difference{}, err
 	}
@@ -60,9 +60,9 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	}
 
 	if len(paths) == 0 {
-		paths = []string{cmp.Or(last.ManifestDir, in.ManifestDir())}
+		paths = []string{cmp.Or(settings.ManifestDir, in.ManifestDir())}
 	}
-	complete, err := nodeconfig.Config{NodeName: last.NodeName}.Complete()
+	complete, err := nodeconfig.Config{NodeName: settings.NodeName}.Complete()
 	if err != nil {
 		return control.Difference{}, err
 	}
@@ -70,7 +70,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		Recursive: true,
 		Parser:    parser,
 		Kustomize: kustomize.Build,
-		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...)),
+		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName, settings.Kubelet.AllowedUnsafeSysctls...)),
 	}
 	wholeDir, err := isSingleDir(paths)
 	if err != nil {
@@ -81,7 +81,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		cfg.Dir = paths[0]
 		cfg.Active = active
 		cfg.StateFile = in.ManifestState()
-		cfg.Revision, rejected, err = desiredRevision(in, last, workTree, cfg)
+		cfg.Revision, rejected, err = desiredRevision(in, settings, workTree, cfg)
 		if err != nil {
 			return control.Difference{}, err
 		}
@@ -93,11 +93,12 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		return control.Difference{}, err
 	}
 
+	// With single files, the objects that the files do not define are not compared.
 	var others []manifest.Document
-	if !wholeDir { // objects that the files do not define are not compared
+	if !wholeDir {
 		applied, others = splitDefined(applied, set.Documents)
 	}
-	// The node may have a CRD from kubectl or Helm, which only its API knows.
+	// Unknown kinds are skipped, because the node may have a CRD from kubectl or Helm that only its API knows.
 	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
@@ -127,12 +128,12 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 
 // desiredRevision returns the revision of a work tree, or the stored revision if workTree is empty. For a work
 // tree that the node would reject, it returns the stored revision and the causes.
-func desiredRevision(in *instance.Instance, last nodeconfig.Config, workTree string, cfg manifestdir.ReadConfig) (manifestdir.Revision, []manifest.Problem, error) {
-	saved, _ := gitrepo.Saved(in.RepositoryState(), cfg.Parser, last.ManifestRepository, last.NodeName)
+func desiredRevision(in *instance.Instance, settings nodeconfig.Config, workTree string, cfg manifestdir.ReadConfig) (manifestdir.Revision, []manifest.Problem, error) {
+	saved, _ := gitrepo.Saved(in.RepositoryState(), cfg.Parser, settings.ManifestRepository, settings.NodeName)
 	if workTree == "" {
 		return saved.Revision, nil, nil
 	}
-	if !last.ManifestRepository.IsSet() {
+	if !settings.ManifestRepository.IsSet() {
 		return manifestdir.Revision{}, nil, gitrepo.ErrNotConfigured
 	}
 	set, err := CheckRevision(gitrepo.Checkout{Dir: workTree, Paths: saved.Paths}, cfg.Parser, cfg.Check)
@@ -142,17 +143,22 @@ func desiredRevision(in *instance.Instance, last nodeconfig.Config, workTree str
 	return manifestdir.Revision{Documents: set.Documents}, nil, nil
 }
 
-// loadApplied returns the manifest directory's active documents, and the same
-// without the edits that the API server has not accepted.
+// loadApplied reads two sets of documents from the node's saved state. active are the documents that the
+// node has read from the manifest directory. applied are the same documents without the edits that the API
+// server has not accepted.
 func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applied []manifest.Document, err error) {
 	active, err = manifestdir.Saved(in.ManifestState(), parser)
 	if err != nil {
 		return nil, nil, err
 	}
 	applied, err = applier.Accepted(in.AppliedState(), parser)
-	if errors.Is(err, fs.ErrNotExist) { // last run by a release without that file
+	if errors.Is(err, fs.ErrNotExist) {
+		// The node last ran a release that did not write that file.
 		return active, slices.Clone(active), nil
 	}
+
+	// Static pods and the charts that the node installs itself do not pass through the applier, so they count
+	// as applied once they are active. If the applier has charts, another controller installs the charts.
 	externalHelm := slices.ContainsFunc(applied, helmchart.IsDocument)
 	for _, d := range active {
 		_, isPod := d.Object.(*v1.Pod)
@@ -235,9 +241,9 @@ func noteFailedReleases(changes []manifestdiff.Change, problems []health.Problem
 	}
 }
 
-// noteRolledBack marks the changes of the files that the node has rolled back, and does not apply again
-// until they are edited. edit leads from the documents that the node has read to the documents that are
-// compared.
+// noteRolledBack marks the changes in the files that the node has rolled back. The node does not apply such
+// a file again until the file is edited. edit is the difference between the documents that the node has read
+// and the desired documents.
 func noteRolledBack(changes []manifestdiff.Change, edit rollout.Edit, problems []health.Problem) {
 	edited := slices.Concat(edit.Added(), edit.Removed())
 	for _, c := range edit.Changed() {

@@ -24,7 +24,8 @@ func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
 		}
 		if c.Endpoint == "" {
 			c.DatabaseErr = runtimehost.CheckDatabase(in.Root)
-			c.PodsRun, _ = runtimehost.New(nodeconfig.RuntimeHost(in, nil, nil)).HasPods() // only selects a remedy
+			// The error is ignored, because the result only selects a remedy.
+			c.PodsRun, _ = runtimehost.New(nodeconfig.RuntimeHost(in, nil, nil)).HasPods()
 		}
 	}
 	return doctor.Examine(ctx, c, time.Now())

@@ -18,23 +18,23 @@ import (
 // Offline builds the report of a stopped instance from its saved state. The report's only problem
 // says why the agent ended, and whether pods are still running.
 func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error) {
-	last, err := nodeconfig.LoadSaved(in)
+	settings, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err
 	}
-	stopped, err := stoppedProblem(ctx, in, last.ContainerRuntimeEndpoint)
+	stopped, err := stoppedProblem(ctx, in, settings.ContainerRuntimeEndpoint)
 	if err != nil {
 		return nil, err
 	}
-	name := cmp.Or(last.NodeName, in.ID)
-	dir := cmp.Or(last.ManifestDir, in.ManifestDir())
+	name := cmp.Or(settings.NodeName, in.ID)
+	dir := cmp.Or(settings.ManifestDir, in.ManifestDir())
 	return &control.Report{
 		Node:        name,
 		RootDir:     in.Root,
 		ID:          in.ID,
 		Kubeconfig:  in.Kubeconfig(),
 		ManifestDir: dir,
-		Sources:     append(offlineSources(in, dir, name, last.ManifestRepository), offlineURL(in, last.ManifestURL, name)...),
+		Sources:     append(offlineSources(in, dir, name, settings.ManifestRepository), offlineURL(in, settings.ManifestURL, name)...),
 		Components:  []control.Component{},
 		Pods:        []control.Pod{},
 		Images:      []control.Image{},

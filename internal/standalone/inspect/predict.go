@@ -17,7 +17,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// predict returns the edits that the running node would hold. It does not render charts.
+// predict returns the edits that the running node would hold if desired replaced applied. others are
+// the applied documents that stay as they are. predict does not render charts.
 func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]editguard.Prediction, error) {
 	api, err := in.AdminConfig()
 	if err != nil {

@@ -11,15 +11,16 @@ import (
 )
 
 // CheckRevision reads a commit, and finds the problems that "holdfast check --skip-unknown-kinds" would.
-// check is that of each document.
+// check validates each document, as the result of [DocumentCheck] does.
 func CheckRevision(checkout gitrepo.Checkout, parser *manifest.Parser, check func(manifest.Document) []manifest.Problem) (manifestdir.Set, error) {
 	set, err := checkout.Read(manifestdir.ReadConfig{Parser: parser, Check: check, Kustomize: kustomize.Build})
 	if err != nil {
 		return set, err
 	}
 	for i, p := range set.Problems {
-		// These hints are for a directory, of which the other files are applied.
-		set.Problems[i].Hint = strings.TrimSuffix(strings.TrimSuffix(p.Hint, "keeping the last valid version"), "; ")
+		// This part of a hint is true only of a directory, whose other files are still applied.
+		hint := strings.TrimSuffix(p.Hint, "keeping the last valid version")
+		set.Problems[i].Hint = strings.TrimSuffix(hint, "; ")
 	}
 
 	invalid, _ := checkApplicable(set.Documents, nil, true)

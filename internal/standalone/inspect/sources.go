@@ -50,7 +50,8 @@ func ignoredFiles(names []string) []control.IgnoredFile {
 	return files
 }
 
-// sourceObjects lists a source's applied documents.
+// sourceObjects lists a source's applied documents. kept names the documents for which the source retains
+// the last valid version.
 func sourceObjects(docs []manifest.Document, kept []manifest.Key, node string) []control.SourceObject {
 	objects := make([]control.SourceObject, len(docs))
 	for i, d := range docs {
@@ -94,8 +95,8 @@ func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source
 	return source
 }
 
-// AddSourceProblems attaches to each source the kubelet's problems with its pods: those that are
-// skipped because another pod has their name.
+// AddSourceProblems attaches the kubelet's problems to the sources that they concern. Each problem is about
+// a pod that the kubelet skips because another pod has the same name.
 func AddSourceProblems(sources []control.Source, problems []health.Problem) []control.Source {
 	for i := range sources {
 		for _, f := range problems {

@@ -55,7 +55,7 @@ func describeEnd(r lastrun.Record, root string) (health.Code, string) {
 	}
 }
 
-// describePods returns the clause that says whether the pods of a stopped node run.
+// describePods returns the clause that follows "the node is not running" and says whether the pods run.
 func describePods(ctx context.Context, in *instance.Instance, external string) (string, error) {
 	const none = ", and neither are its pods"
 	endpoint := external
@@ -83,7 +83,7 @@ func describePods(ctx context.Context, in *instance.Instance, external string) (
 func countRunningPods(ctx context.Context, endpoint string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
 	defer cancel()
-	// gRPC would log a failure to connect on the user's terminal.
+	// The socket is probed first, because gRPC would log a failure to connect on the user's terminal.
 	probe, err := new(net.Dialer).DialContext(ctx, "unix", strings.TrimPrefix(endpoint, "unix://"))
 	if err != nil {
 		return 0, err

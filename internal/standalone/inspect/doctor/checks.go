@@ -8,7 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// checks run in this order, hard requirements first.
+// checks run in this order, hard requirements first. A check returns the zero Finding if it does not apply
+// to the host.
 var checks = []func(Host) Finding{
 	root, enclosure, kernel, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
 	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, userNamespaces,
@@ -30,6 +31,7 @@ func Evaluate(h Host) []Finding {
 	return list
 }
 
+// ok returns a finding of level OK. found is a format for args.
 func ok(id, found string, args ...any) Finding {
 	return Finding{ID: id, Level: OK, Found: fmt.Sprintf(found, args...)}
 }
@@ -169,7 +171,7 @@ func controllers(h Host) Finding {
 	case c.V2Mounted:
 		mode = "hybrid"
 	}
-	have = append(slices.Clone(have), alias(have)...)
+	have = append(slices.Clone(have), v2Names(have)...)
 	var missing, optional []string
 	for _, w := range usedControllers {
 		switch {
@@ -201,8 +203,8 @@ func controllers(h Host) Finding {
 	return ok("cgroups", "%s", found)
 }
 
-// alias returns the cgroup v2 names of v1 controllers that were renamed.
-func alias(v1 []string) []string {
+// v2Names returns the cgroup v2 names of v1 controllers that were renamed.
+func v2Names(v1 []string) []string {
 	if slices.Contains(v1, "blkio") {
 		return []string{"io"}
 	}
@@ -217,7 +219,7 @@ func memorySize(h Host) Finding {
 	if h.Memory >= small {
 		return ok("memory", "%d MiB", h.Memory>>20)
 	}
-	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods uses about 150 MiB", h.inPlace("add memory or swap", "raise --memory", "raise the container's limit")}
+	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods uses about 150 MiB", h.byEnvironment("add memory or swap", "raise --memory", "raise the container's limit")}
 }
 
 func swap(h Host) Finding {

@@ -7,8 +7,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
-// inPlace returns the remedy that fits a host, a container of Docker or Podman, or a system container.
-func (h Host) inPlace(host, application, system string) string {
+// byEnvironment returns the one of three texts that fits where the node runs: directly on a host, in an
+// application container (Docker, Podman), or in a system container (Proxmox, Incus).
+func (h Host) byEnvironment(host, application, system string) string {
 	switch h.Container {
 	case container.Application:
 		return application
@@ -21,14 +22,14 @@ func (h Host) inPlace(host, application, system string) string {
 
 // privilegeRemedy returns the remedy for a step that is not permitted. host is the remedy outside a container.
 func (h Host) privilegeRemedy(host string) string {
-	return h.inPlace(host,
+	return h.byEnvironment(host,
 		"create the container with --privileged, and with an engine that runs as root",
 		"allow nesting: nesting=1,keyctl=1 in Proxmox, security.nesting=true in Incus")
 }
 
 // diskRemedy returns the remedy for a root directory that cannot store images. host is the remedy outside a container.
 func (h Host) diskRemedy(host string) string {
-	return h.inPlace(host,
+	return h.byEnvironment(host,
 		"put the root directory on a volume: -v holdfast:"+h.Root,
 		"give the container a disk with ext4, xfs, btrfs or ZFS 2.2 or later, and mount it at "+h.Root)
 }
@@ -36,7 +37,7 @@ func (h Host) diskRemedy(host string) string {
 // moduleRemedy returns the remedy for a missing kernel module.
 func (h Host) moduleRemedy(module string) string {
 	outside := "run modprobe " + module + " on the host"
-	return h.inPlace("modprobe "+module+", or a kernel that has it", outside, outside)
+	return h.byEnvironment("modprobe "+module+", or a kernel that has it", outside, outside)
 }
 
 // enclosure reports the container in which the node would run, if there is one.
@@ -44,7 +45,7 @@ func enclosure(h Host) Finding {
 	if h.Container == container.None {
 		return Finding{}
 	}
-	found := []string{h.inPlace("", "an application container", "a system container")}
+	found := []string{h.byEnvironment("", "an application container", "a system container")}
 	if h.Limits.Memory > 0 {
 		found = append(found, fmt.Sprintf("%d MiB", h.Limits.Memory>>20))
 	}
@@ -82,7 +83,7 @@ func cniState(h Host) Finding {
 	mount := "mount a writable directory or a tmpfs on " + cniStateDir
 	return Finding{
 		"cni-state", Error, fmt.Sprintf("%s is not writable: %v", cniStateDir, h.Tries.CNIState), "containerd records the network of each pod there",
-		h.inPlace(mount, "create the container without --read-only", mount),
+		h.byEnvironment(mount, "create the container without --read-only", mount),
 	}
 }
 

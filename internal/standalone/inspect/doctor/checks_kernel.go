@@ -30,7 +30,7 @@ func storage(h Host) Finding {
 	case d.NoExec:
 		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", h.diskRemedy("mount -o remount,exec, or --root-dir with another directory")}
 	case d.NoDev || d.NoSUID:
-		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.inPlace(allowDevices, "add the options to the volume: -v holdfast:"+h.Root+":dev,suid", allowDevices)}
+		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.byEnvironment(allowDevices, "add the options to the volume: -v holdfast:"+h.Root+":dev,suid", allowDevices)}
 	case d.Free < minDisk:
 		return Finding{"disk", Error, found, "the store alone preallocates 64 MiB", "free some space, or --root-dir on another disk"}
 	case d.Free < lowDisk:
@@ -58,16 +58,16 @@ func inodes(h Host) Finding {
 	return ok("inodes", "%d free", h.Disk.FreeFiles)
 }
 
-// noUpper lists the filesystems that overlayfs does not support as its upper directory
+// unsupportedUpper lists the filesystems that overlayfs does not support as its upper directory
 // (Documentation/filesystems/overlayfs in the kernel's sources).
-var noUpper = []string{"overlay", "nfs", "cifs", "fuse", "vfat", "ecryptfs", "squashfs"}
+var unsupportedUpper = []string{"overlay", "nfs", "cifs", "fuse", "vfat", "ecryptfs", "squashfs"}
 
 func overlay(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{} // an external runtime stores its images elsewhere
 	}
 	const otherDisk = "--root-dir on ext4, xfs or btrfs"
-	if kind := cmp.Or(h.ImageFS, h.Disk.Type); slices.Contains(noUpper, kind) {
+	if kind := cmp.Or(h.ImageFS, h.Disk.Type); slices.Contains(unsupportedUpper, kind) {
 		return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", h.diskRemedy(otherDisk)}
 	}
 	if err := h.Tries.Overlay; err != nil {
@@ -107,7 +107,7 @@ func appArmor(h Host) Finding {
 	case h.AppArmor:
 		return ok("apparmor", "on")
 	case h.KernelAppArmor:
-		return Finding{"apparmor", Note, "on in the kernel, but containerd cannot use it", unconfined, h.inPlace("install apparmor_parser", "", "")}
+		return Finding{"apparmor", Note, "on in the kernel, but containerd cannot use it", unconfined, h.byEnvironment("install apparmor_parser", "", "")}
 	}
 	return Finding{"apparmor", Note, "off", unconfined, ""}
 }
@@ -120,14 +120,14 @@ func userNamespaces(h Host) Finding {
 }
 
 func inotify(h Host) Finding {
-	const watches, instances = 8192, 128
+	const minWatches, minInstances = 8192, 128
 	switch {
 	case h.InotifyWatches < 0:
 		return Finding{"inotify", Warning, "the kernel has no inotify", "new files are noticed only by periodic scans", "a kernel with CONFIG_INOTIFY_USER"}
-	case h.InotifyWatches < watches || h.InotifyInstances < instances:
+	case h.InotifyWatches < minWatches || h.InotifyInstances < minInstances:
 		return Finding{
 			"inotify", Warning, fmt.Sprintf("%d watches, %d instances", h.InotifyWatches, h.InotifyInstances),
-			"they are shared by everything that root runs, in pods too", fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", 8*watches, 8*instances),
+			"they are shared by everything that root runs, in pods too", fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", 8*minWatches, 8*minInstances),
 		}
 	}
 	return ok("inotify", "%d watches, %d instances", h.InotifyWatches, h.InotifyInstances)

@@ -8,7 +8,9 @@ import (
 )
 
 func port(p Port) Finding {
-	id := "port-" + strings.TrimSuffix(strings.TrimPrefix(p.Name, "--"), "-port")
+	// The flag --api-port has the ID port-api.
+	flag := strings.TrimPrefix(p.Name, "--")
+	id := "port-" + strings.TrimSuffix(flag, "-port")
 	switch {
 	case p.Owner == "":
 		return ok(id, "%d is free", p.Number)
@@ -38,7 +40,7 @@ func iptables(h Host) Finding {
 		return Finding{
 			"iptables", Error, fmt.Sprintf("%s: %v", h.Iptables.Path, h.Iptables.Err),
 			"it implements NAT and host ports for pods",
-			h.inPlace("load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
+			h.byEnvironment("load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
 				h.moduleRemedy("nf_tables")+"; "+h.privilegeRemedy(""), h.moduleRemedy("nf_tables")),
 		}
 	}

@@ -32,17 +32,28 @@ type Finding struct {
 
 // Config describes the node that the host is checked for.
 type Config struct {
-	Root        string    // the root directory; need not exist
-	NodePID     int       // of the running node; 0 if there is none
-	RuntimeDir  string    // the directory of containerd, runc and the CNI plugins; empty if not found
-	RuntimeErr  error     // why it was not found
-	Programs    []string  // the binaries that RuntimeDir must contain
-	Endpoint    string    // an external runtime, used instead of RuntimeDir
-	APIPort     int       // 0 for any free port
-	KubeletPort int       // 0 for any free port
-	Handlers    []Program // the names and paths of the configured runtime handlers
-	DatabaseErr error     // the result of checking the private containerd's database
-	PodsRun     bool      // containers of the private containerd are running
+	// Root is the root directory. It need not exist.
+	Root string
+	// NodePID is the process ID of the running agent, or 0 if there is none.
+	NodePID int
+	// RuntimeDir is the directory of containerd, runc and the CNI plugins. If it was not found, it is
+	// empty and RuntimeErr says why.
+	RuntimeDir string
+	RuntimeErr error
+	// Programs are the binaries that RuntimeDir must contain.
+	Programs []string
+	// Endpoint is the socket of an external runtime, which is used instead of RuntimeDir. It is empty if
+	// the node runs its private containerd.
+	Endpoint string
+	// APIPort and KubeletPort are 0 if the node may use any free port.
+	APIPort     int
+	KubeletPort int
+	// Handlers have the names and paths of the configured runtime handlers.
+	Handlers []Program
+	// DatabaseErr is the result of checking the private containerd's database.
+	DatabaseErr error
+	// PodsRun is whether containers of the private containerd are running.
+	PodsRun bool
 }
 
 // Examine reads the host and evaluates it.

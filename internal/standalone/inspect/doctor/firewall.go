@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Firewall describes the firewall rules that a node's own do not override.
+// Firewall describes the host's firewall rules that block pods and that a node's own rules do not override.
 type Firewall struct {
 	Blocks []hostfirewall.Block
 	// JoinsZone is whether firewalld runs and a node will add its bridge to a zone.

@@ -18,17 +18,18 @@ type Host struct {
 	EUID         int
 	Capabilities uint64 // effective, as in /proc/PID/status
 	Programs     []Program
-	Runtime      Endpoint // of Config.Endpoint
+	// Runtime is the response of the external runtime at Config.Endpoint.
+	Runtime Endpoint
 
 	Container container.Kind
 	Limits    container.Limits
-	// These need root, and only Read sets them.
+	// Tries and LowersOOMScore need root, and only Read sets them.
 	Tries          Tries
 	LowersOOMScore bool
 
 	Kernel  Kernel
 	Cgroups Cgroups
-	// Hybrid lists the controllers that are in cgroup v2 although others are in v1.
+	// Hybrid lists the controllers that are in cgroup v2 on a host whose other controllers are in v1.
 	Hybrid string
 	Memory int64 // bytes
 	Swap   int64 // bytes
@@ -42,21 +43,21 @@ type Host struct {
 
 	Forwarding    string // /proc/sys/net/ipv4/ip_forward
 	Iptables      Program
-	ForwardPolicy string // of the FORWARD chain: ACCEPT or DROP
+	ForwardPolicy string // the FORWARD chain's policy: ACCEPT or DROP
 	Firewall      Firewall
 	Neighbours    []string // processes that may compete for ports or firewall rules: "dockerd (PID 12)"
 
-	Filesystems      string
+	Filesystems      string // /proc/filesystems
 	Modules          string // the kernel's built-in and loadable modules
 	Seccomp          bool
-	SharedRoot       bool // the mount at /
-	KernelAppArmor   bool
-	AppArmor         bool  // containerd would use it
-	UserNamespaces   int64 // user.max_user_namespaces
-	InotifyWatches   int64
-	InotifyInstances int64 // fs.inotify.max_user_instances
-	PIDs             int64 // kernel.pid_max
-	OpenFiles        uint64
+	SharedRoot       bool   // whether the mount at / has shared propagation
+	KernelAppArmor   bool   // whether the kernel has AppArmor enabled
+	AppArmor         bool   // whether containerd would use AppArmor
+	UserNamespaces   int64  // user.max_user_namespaces
+	InotifyWatches   int64  // fs.inotify.max_user_watches
+	InotifyInstances int64  // fs.inotify.max_user_instances
+	PIDs             int64  // kernel.pid_max
+	OpenFiles        uint64 // the hard limit RLIMIT_NOFILE
 	Nameservers      []string
 }
 
@@ -79,7 +80,7 @@ type Cgroups struct {
 	V1, V2    []string // controllers
 	V2Only    bool     // /sys/fs/cgroup is the unified hierarchy
 	V2Mounted bool     // the unified hierarchy is mounted anywhere
-	Known     bool
+	Known     bool     // a hierarchy of either version is mounted
 }
 
 // A Disk describes the filesystem of the root directory.
@@ -117,7 +118,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	}
 	queryVersions(ctx, h.Programs)
 	h.Handlers = probeHandlers(ctx, cfg.Handlers)
-	listeners := listening()
+	listeners := portOwners()
 	for _, p := range []Port{{Name: "--api-port", Number: cfg.APIPort}, {Name: "--kubelet-port", Number: cfg.KubeletPort}} {
 		if p.Number == 0 {
 			continue
@@ -128,7 +129,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 		}
 		h.Ports = append(h.Ports, p)
 	}
-	h.Iptables, h.ForwardPolicy = firewall(ctx, h.Iptables)
+	h.Iptables, h.ForwardPolicy = probeIptables(ctx, h.Iptables)
 	if cfg.Endpoint == "" {
 		h.Firewall = readFirewall(ctx, cfg)
 	}
@@ -140,32 +141,32 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 // process, and leaves an external runtime and the ports unchecked.
 func ReadFiles(cfg Config, now time.Time) Host {
 	h := Host{Config: cfg, EUID: os.Geteuid(), Now: now}
-	h.Capabilities = capabilities(text("/proc/self/status"))
+	h.Capabilities = capabilities(readText("/proc/self/status"))
 	if cfg.Endpoint == "" {
 		h.Programs = runtimePrograms(cfg.RuntimeDir, cfg.Programs)
 	}
 	h.Container = container.Detect()
 	h.Limits = container.ReadLimits()
-	h.SharedRoot = isRootShared(text("/proc/self/mountinfo"))
+	h.SharedRoot = isRootShared(readText("/proc/self/mountinfo"))
 	h.Kernel = probeKernel()
-	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
-	h.Hybrid = strings.TrimSpace(text("/sys/fs/cgroup/unified/cgroup.controllers"))
-	h.Memory, h.Swap = memory(text("/proc/meminfo"))
+	h.Cgroups = cgroups(readText("/proc/self/mountinfo"), readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
+	h.Hybrid = strings.TrimSpace(readText("/sys/fs/cgroup/unified/cgroup.controllers"))
+	h.Memory, h.Swap = memory(readText("/proc/meminfo"))
 	h.Unsynced = unsynced()
 	h.Disk = disk(cfg.Root)
 	h.ImageFS = disk(filepath.Join(cfg.Root, "containerd")).Type
-	h.Forwarding = strings.TrimSpace(text("/proc/sys/net/ipv4/ip_forward"))
+	h.Forwarding = strings.TrimSpace(readText("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables = findIptables()
-	h.Filesystems = text("/proc/filesystems")
+	h.Filesystems = readText("/proc/filesystems")
 	h.Modules = modules()
-	h.Seccomp = text("/proc/sys/kernel/seccomp/actions_avail") != ""
-	h.KernelAppArmor = strings.HasPrefix(text("/sys/module/apparmor/parameters/enabled"), "Y")
+	h.Seccomp = readText("/proc/sys/kernel/seccomp/actions_avail") != ""
+	h.KernelAppArmor = strings.HasPrefix(readText("/sys/module/apparmor/parameters/enabled"), "Y")
 	h.AppArmor = h.KernelAppArmor && containerdUsesAppArmor()
-	h.UserNamespaces = number("/proc/sys/user/max_user_namespaces")
-	h.InotifyWatches = number("/proc/sys/fs/inotify/max_user_watches")
-	h.InotifyInstances = number("/proc/sys/fs/inotify/max_user_instances")
-	h.PIDs = number("/proc/sys/kernel/pid_max")
+	h.UserNamespaces = readNumber("/proc/sys/user/max_user_namespaces")
+	h.InotifyWatches = readNumber("/proc/sys/fs/inotify/max_user_watches")
+	h.InotifyInstances = readNumber("/proc/sys/fs/inotify/max_user_instances")
+	h.PIDs = readNumber("/proc/sys/kernel/pid_max")
 	h.OpenFiles = openFiles()
-	h.Nameservers = nameservers(text("/etc/resolv.conf"))
+	h.Nameservers = nameservers(readText("/etc/resolv.conf"))
 	return h
 }

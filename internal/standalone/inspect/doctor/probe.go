@@ -44,17 +44,18 @@ func queryVersions(ctx context.Context, programs []Program) {
 	for i := range programs {
 		p := &programs[i]
 		if flag, ok := versionFlags[p.Name]; ok && p.Err == nil {
-			p.Version, p.Err = output(ctx, p.Path, flag)
+			p.Version, p.Err = firstOutputLine(ctx, p.Path, flag)
 		}
 	}
 }
 
-// probeHandlers returns the handlers with their versions. Shims have no common flag for that.
+// probeHandlers returns the handlers with their versions. It does not run shims, which have no common
+// version flag.
 func probeHandlers(ctx context.Context, handlers []Program) (probed []Program) {
 	for _, p := range handlers {
 		p.Err = executable(p.Path)
 		if p.Err == nil && !strings.HasPrefix(filepath.Base(p.Path), "containerd-shim-") {
-			p.Version, p.Err = output(ctx, p.Path, "--version")
+			p.Version, p.Err = firstOutputLine(ctx, p.Path, "--version")
 		}
 		probed = append(probed, p)
 	}
@@ -72,8 +73,8 @@ func executable(path string) error {
 	return nil
 }
 
-// output runs a binary and returns the first line of its output.
-func output(ctx context.Context, path string, args ...string) (string, error) {
+// firstOutputLine runs a binary and returns the first line of its output.
+func firstOutputLine(ctx context.Context, path string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput()
@@ -96,16 +97,17 @@ func findIptables() Program {
 	return p
 }
 
-// firewall checks that p, which is iptables, works, and reads the FORWARD policy.
-func firewall(ctx context.Context, p Program) (_ Program, policy string) {
+// probeIptables runs the iptables binary p, and returns p with its version or its error. As root, it also
+// reads the policy of the FORWARD chain.
+func probeIptables(ctx context.Context, p Program) (_ Program, policy string) {
 	if p.Err != nil {
 		return p, ""
 	}
-	p.Version, p.Err = output(ctx, p.Path, "--version")
+	p.Version, p.Err = firstOutputLine(ctx, p.Path, "--version")
 	if p.Err != nil || os.Geteuid() != 0 {
 		return p, ""
 	}
-	line, err := output(ctx, p.Path, "-w", "5", "-S", "FORWARD")
+	line, err := firstOutputLine(ctx, p.Path, "-w", "5", "-S", "FORWARD")
 	if err != nil && xtables.IsIncompatible(errors.New(line)) {
 		return p, "" // the chain has a native nftables rule, which does not stop the node
 	}

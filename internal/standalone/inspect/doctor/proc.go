@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// text returns the content of a file, or "" if it cannot be read.
-func text(file string) string {
+// readText returns the content of a file, or "" if it cannot be read.
+func readText(file string) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return ""
@@ -22,9 +22,9 @@ func text(file string) string {
 	return string(data)
 }
 
-// number returns the number in a file, or -1 if there is none.
-func number(file string) int64 {
-	n, err := strconv.ParseInt(strings.TrimSpace(text(file)), 10, 64)
+// readNumber returns the number in a file, or -1 if there is none.
+func readNumber(file string) int64 {
+	n, err := strconv.ParseInt(strings.TrimSpace(readText(file)), 10, 64)
 	if err != nil {
 		return -1
 	}
@@ -60,7 +60,8 @@ func memory(meminfo string) (mem, swap int64) {
 	return mem, swap
 }
 
-// cgroups determines which controllers are in which hierarchy.
+// cgroups determines which controllers are in which hierarchy. Its arguments are the contents of
+// /proc/self/mountinfo, /proc/cgroups and /sys/fs/cgroup/cgroup.controllers.
 func cgroups(mountTable, controllers, unified string) Cgroups {
 	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {
@@ -139,19 +140,20 @@ var competitors = []string{"dockerd", "containerd", "kubelet", "k3s", "k0s", "mi
 func neighbours(root string) []string {
 	var list []string
 	for _, pid := range processes() {
-		ours := strings.Contains(text(filepath.Join("/proc", strconv.Itoa(pid), "cmdline")), root+"/")
-		if !ours && slices.Contains(competitors, command(pid)) {
+		cmdline := readText(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
+		belongsToNode := strings.Contains(cmdline, root+"/")
+		if !belongsToNode && slices.Contains(competitors, command(pid)) {
 			list = append(list, describe(pid))
 		}
 	}
 	return list
 }
 
-// listening maps each listening TCP port to its owner's PID, or to 0 if the owner is not visible.
-func listening() map[int]int {
+// portOwners maps each listening TCP port to its owner's PID, or to 0 if the owner is not visible.
+func portOwners() map[int]int {
 	sockets := map[string]int{} // inode → port
 	for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		maps.Copy(sockets, listeners(text(file)))
+		maps.Copy(sockets, listeners(readText(file)))
 	}
 	owners := map[int]int{}
 	for _, port := range sockets {
@@ -202,7 +204,7 @@ func processes() []int {
 }
 
 func command(pid int) string {
-	return strings.TrimSpace(text(filepath.Join("/proc", strconv.Itoa(pid), "comm")))
+	return strings.TrimSpace(readText(filepath.Join("/proc", strconv.Itoa(pid), "comm")))
 }
 
 // describe names a process.
@@ -213,18 +215,18 @@ func describe(pid int) string {
 	return fmt.Sprintf("%s (PID %d)", command(pid), pid)
 }
 
-// modules lists the running kernel's built-in, loaded and loadable modules.
+// modules lists the running kernel's built-in, loaded and loadable modules. It returns "" if they are unknown.
 func modules() string {
 	var release unix.Utsname
 	if unix.Uname(&release) != nil {
 		return ""
 	}
 	dir := filepath.Join("/lib/modules", unix.ByteSliceToString(release.Release[:]))
-	builtin := text(filepath.Join(dir, "modules.builtin"))
+	builtin := readText(filepath.Join(dir, "modules.builtin"))
 	if builtin == "" {
-		return "" // the loaded modules alone prove nothing
+		return "" // Without this list, a module that is not loaded may still be built in.
 	}
-	return builtin + text(filepath.Join(dir, "modules.dep")) + text("/proc/modules")
+	return builtin + readText(filepath.Join(dir, "modules.dep")) + readText("/proc/modules")
 }
 
 func openFiles() uint64 {

@@ -46,8 +46,8 @@ func try(h Host) Tries {
 	return t
 }
 
-// withScratchDir calls use with a new directory in the part of a path that exists. A full disk is no
-// error, because the check of the disk reports it.
+// withScratchDir calls use with a temporary directory in path, or in the nearest ancestor of path that
+// exists. A full disk is not an error here, because the storage check reports it.
 func withScratchDir(path string, use func(dir string) error) error {
 	dir, err := os.MkdirTemp(disk(path).Path, ".holdfast-doctor-")
 	if err == nil {
@@ -60,14 +60,16 @@ func withScratchDir(path string, use func(dir string) error) error {
 	return err
 }
 
-// inNamespaces calls f on a thread with a private mount namespace, and the further ones in flags. The
-// namespaces end with that thread.
+// inNamespaces calls f on a thread that has a private mount namespace, and the other new namespaces that
+// flags selects. The namespaces end with that thread.
 func inNamespaces(flags int, f func() error) error {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // for good, so that the thread ends with the goroutine
+		// The thread stays locked, so that it ends with the goroutine.
+		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// The main thread would not end, and /proc/self would show its namespaces.
+			// The main thread would not end, and /proc/self would show its namespaces. While this
+			// goroutine occupies the main thread, the second call gets another thread.
 			defer runtime.UnlockOSThread()
 			result <- inNamespaces(flags, f)
 			return
@@ -102,7 +104,8 @@ func tryOverlay(dir string) error {
 			return err
 		}
 		const options = "lowerdir=lower,upperdir=upper,workdir=work"
-		err := unix.Mount("overlay", "merged", "overlay", 0, options+",userxattr") // as in a user namespace
+		// The option userxattr is tried first, because it is used in a user namespace.
+		err := unix.Mount("overlay", "merged", "overlay", 0, options+",userxattr")
 		if err != nil {
 			err = unix.Mount("overlay", "merged", "overlay", 0, options)
 		}
@@ -150,23 +153,25 @@ func tryControllers(c Cgroups) error {
 		return nil
 	}
 
-	if kind := strings.TrimSpace(text(top + "/cgroup.type")); kind != "" && kind != "domain" {
+	if kind := strings.TrimSpace(readText(top + "/cgroup.type")); kind != "" && kind != "domain" {
 		return fmt.Errorf("the container's cgroup has the type %q, and cannot pass the memory controller on", kind)
 	}
 	return withScratchCgroup(top, func(dir string) error {
-		available := strings.Fields(text(filepath.Join(dir, "cgroup.controllers")))
+		available := strings.Fields(readText(filepath.Join(dir, "cgroup.controllers")))
 		if len(available) == 0 || container.HasCrowdedCgroup() {
-			// The node enables them at the top, which this check must not change.
+			// The node would enable the controllers in the top cgroup. This check must not change that
+			// cgroup, so it only tests the permission.
 			return tryOpen(top + "/cgroup.subtree_control")
 		}
-		return os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+strings.Join(available, " +")), 0)
+		enableAll := "+" + strings.Join(available, " +")
+		return os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte(enableAll), 0)
 	})
 }
 
 func withScratchCgroup(parent string, use func(dir string) error) error {
 	dir, err := os.MkdirTemp(parent, "holdfast-doctor-")
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the check of the hierarchy reports that
+		return nil // The controllers check reports a missing hierarchy.
 	}
 	if err != nil {
 		return err
