@@ -29,7 +29,7 @@ type collection[T any] struct {
 	json, proto, cells func([]byte, T) []byte
 	columns            []metav1.TableColumnDefinition
 	// onSent, if not nil, is called for each item that is sent.
-	served func(*query, T)
+	onSent func(*query, T)
 }
 
 func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) error {
