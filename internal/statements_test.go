@@ -14,7 +14,11 @@ import (
 
 // statementRules are the rules for statements that no linter checks. Each returns what is wrong with a
 // node, or "".
-var statementRules = []func(ast.Node) string{assignsSeveralFields, mixesAndWithOr}
+var statementRules = []func(ast.Node) string{assignsSeveralFields, mixesAndWithOr, assignsInIf}
+
+// constructorList is the file that creates the components of a node. It reads best with one line for
+// each component, so the rules do not apply to it.
+const constructorList = "standalone/node.go"
 
 // TestStatements applies statementRules to the product's code.
 func TestStatements(t *testing.T) {
@@ -22,6 +26,9 @@ func TestStatements(t *testing.T) {
 	check := func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
+		}
+		if path == constructorList {
+			return nil
 		}
 		file, err := parser.ParseFile(files, path, nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil || ast.IsGenerated(file) {
@@ -72,6 +79,26 @@ func mixesAndWithOr(node ast.Node) string {
 	for _, operand := range []ast.Expr{or.X, or.Y} {
 		if and, ok := operand.(*ast.BinaryExpr); ok && and.Op == token.LAND {
 			return "name the parts of a condition that mixes && and ||, or put them in brackets"
+		}
+	}
+	return ""
+}
+
+// assignsInIf rejects "if a.x, err = f(); err != nil", which hides a change of outer state in a
+// condition. It allows declarations, and an assignment to err alone.
+func assignsInIf(node ast.Node) string {
+	statement, ok := node.(*ast.IfStmt)
+	if !ok {
+		return ""
+	}
+	assign, ok := statement.Init.(*ast.AssignStmt)
+	if !ok || assign.Tok == token.DEFINE {
+		return ""
+	}
+	for _, target := range assign.Lhs {
+		name := types.ExprString(target)
+		if name != "err" && name != "_" {
+			return "assign " + name + " in a statement before the if"
 		}
 	}
 	return ""

@@ -127,7 +127,8 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 	}
 
 	configs := admissionConfig{podSecurity: s.cfg.Security.PodSecurity, kubelet: NodeUser(s.cfg.NodeName)}
-	if cfg.AdmissionControl, err = chain.NewFromPlugins(order, configs, initializers, admission.Decorators{}); err != nil {
+	cfg.AdmissionControl, err = chain.NewFromPlugins(order, configs, initializers, admission.Decorators{})
+	if err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
 	return nil
@@ -150,7 +151,8 @@ func admissionInitializers(cfg *genericapiserver.Config, a *api) (admission.Plug
 func initLazyPlugin(plugins *admission.Plugins, name string, common admission.PluginInitializer, cfg *genericapiserver.Config, a *api) (_ admission.Interface, err error) {
 	var evaluators quota.Configuration
 	if name == resourcequota.PluginName {
-		if evaluators, err = quotainstall.NewQuotaConfigurationForAdmission(a.informers, cfg.MergedResourceConfig); err != nil {
+		evaluators, err = quotainstall.NewQuotaConfigurationForAdmission(a.informers, cfg.MergedResourceConfig)
+		if err != nil {
 			return nil, fmt.Errorf("create the quota evaluators: %w", err)
 		}
 	}

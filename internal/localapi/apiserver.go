@@ -87,10 +87,12 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 
 	a := &api{stop: ctx.Done(), loopback: s.loopbackConfig()}
 	var err error
-	if a.secure, err = s.secureServing(); err != nil {
+	a.secure, err = s.secureServing()
+	if err != nil {
 		return nil, err
 	}
-	if a.client, err = kubernetes.NewForConfig(a.loopback); err != nil {
+	a.client, err = kubernetes.NewForConfig(a.loopback)
+	if err != nil {
 		return nil, fmt.Errorf("create the loopback client: %w", err)
 	}
 
@@ -98,7 +100,8 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 		informers.NewSharedInformerFactoryWithOptions(a.client, informerResync, informers.WithTransform(dropManagedFields)), a.stop,
 	}
 	a.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(a.client.Discovery()))
-	if a.endpointSlices, err = proxy.NewEndpointSliceIndexerGetter(a.informers.Discovery().V1().EndpointSlices()); err != nil {
+	a.endpointSlices, err = proxy.NewEndpointSliceIndexerGetter(a.informers.Discovery().V1().EndpointSlices())
+	if err != nil {
 		return nil, fmt.Errorf("index EndpointSlices: %w", err)
 	}
 

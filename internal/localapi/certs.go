@@ -34,7 +34,8 @@ func NodeUser(node string) string { return "system:node:" + node }
 
 func (s *Server) prepareCertificates() error {
 	var err error
-	if s.pki, err = pki.Open(pki.Config{Dir: s.cfg.PKIDir, Lifetime: s.cfg.CertificateLifetime, Now: s.cfg.Now}); err != nil {
+	s.pki, err = pki.Open(pki.Config{Dir: s.cfg.PKIDir, Lifetime: s.cfg.CertificateLifetime, Now: s.cfg.Now})
+	if err != nil {
 		return err
 	}
 	if err := s.pki.ClockErr(); err != nil {
@@ -51,7 +52,8 @@ func (s *Server) prepareCertificates() error {
 		&s.certs.toKubelet:  {File: "apiserver-kubelet-client", User: "kube-apiserver-kubelet-client", Groups: []string{user.SystemPrivilegedGroup}},
 		&s.certs.frontProxy: {File: frontProxyUser, User: frontProxyUser},
 	} {
-		if *leaf, err = s.pki.Issue(request); err != nil {
+		*leaf, err = s.pki.Issue(request)
+		if err != nil {
 			return err
 		}
 	}

@@ -57,7 +57,8 @@ func rewriteIfStale(ctx context.Context, store kubernetes.Interface, transformer
 		if err != nil || !stale {
 			return err
 		}
-		if data, err = transformer.TransformToStorage(ctx, data, value.DefaultContext(kv.Key)); err != nil {
+		data, err = transformer.TransformToStorage(ctx, data, value.DefaultContext(kv.Key))
+		if err != nil {
 			return err
 		}
 		result, err := store.OptimisticPut(ctx, string(kv.Key), data, kv.ModRevision, kubernetes.PutOptions{GetOnFailure: true})

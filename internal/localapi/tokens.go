@@ -69,7 +69,8 @@ func (s *Server) prepareTokens() error {
 	}
 
 	s.tokens = tokens{issuer: cmp.Or(s.cfg.TokenIssuer, defaultIssuer), key: keys[0], issuers: append(issuers, defaultIssuer)}
-	if s.tokens.publicKeys, err = serviceaccount.StaticPublicKeysGetter(public); err != nil {
+	s.tokens.publicKeys, err = serviceaccount.StaticPublicKeysGetter(public)
+	if err != nil {
 		return fmt.Errorf("load the token keys: %w", err)
 	}
 	return nil

@@ -165,7 +165,8 @@ func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []stri
 		return nil, nil, err
 	}
 	if len(silent) > 0 {
-		if hung, err = w.cfg.shimsAt(silent); err != nil {
+		hung, err = w.cfg.shimsAt(silent)
+		if err != nil {
 			return nil, refused, err
 		}
 	}

@@ -293,7 +293,8 @@ func (h *Host) ensure(ctx context.Context, hash string) (p *daemon.Process, prev
 	if err := h.repairDatabase(); err != nil {
 		return nil, previous, err
 	}
-	if p, err = h.start(hash); err != nil {
+	p, err = h.start(hash)
+	if err != nil {
 		return nil, previous, fmt.Errorf("start containerd: %w", err)
 	}
 	h.cfg.Log.Info("started the container runtime", "pid", p.PID)

@@ -37,7 +37,7 @@ type node struct {
 	imageLists *imagedir.Lists
 	snapshots  *backup.Snapshotter
 	backups    *offsite.Scheduler // nil unless configured
-	holds      *freeze.Server
+	freezes    *freeze.Server
 
 	monitor        *monitor.Monitor
 	replacements   *replacements.Checker
@@ -91,7 +91,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.backups, err = newBackupScheduler(env); err != nil {
 		return nil, err
 	}
-	n.holds = newHoldServer(env, n.kubelet, n.storage)
+	n.freezes = newFreezeServer(env, n.kubelet, n.storage)
 
 	// These report on the whole node.
 	n.replacements = replacements.New(n.api.DryRunPod)
@@ -130,7 +130,7 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("network policies", func(ctx context.Context) error { return network.ReportUnenforced(ctx, n.cfg, n.api.admin, n.status) })
 	}
 	g.Add(componentKubelet, n.status.Track(componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
-	g.Add("claim holds", n.holds.Run) // stops first, so that no pod stays frozen
+	g.Add("claim freezes", n.freezes.Run) // stops first, so that no pod stays frozen
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))

@@ -67,7 +67,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(kubeletProblems...)
 	r.AddProblems(n.storage.problems(pods)...)
 	r.AddProblems(n.sources.repositoryProblems()...)
-	r.AddProblems(n.holds.Problems()...)
+	r.AddProblems(n.freezes.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)

@@ -16,14 +16,14 @@ func newSnapshotter(env *environment, api *apiServer, storage *storage) *backup.
 	})
 }
 
-// newHoldServer creates the component that freezes pods while a command copies the data of their claim.
-func newHoldServer(env *environment, kubelet *nodeKubelet, storage *storage) *freeze.Server {
+// newFreezeServer creates the component that freezes pods while a command copies the data of their claim.
+func newFreezeServer(env *environment, kubelet *nodeKubelet, storage *storage) *freeze.Server {
 	return freeze.NewServer(freeze.ServerConfig{
 		Instance: env.in,
 		Freezer:  kubelet.Freezer(),
 		Ready:    kubelet.Synced(),
 		Sweep:    storage.gate.Sweep,
 		Refresh:  storage.provisioner.Refresh,
-		Log:      env.logger("holds"),
+		Log:      env.logger("freezes"),
 	})
 }

@@ -31,7 +31,8 @@ func Open(pid int) (*Process, error) {
 		return nil, fmt.Errorf("open process %d: %w", pid, err)
 	}
 	p := &Process{PID: pid, file: os.NewFile(uintptr(fd), "pidfd")}
-	if p.raw, err = p.file.SyscallConn(); err != nil {
+	p.raw, err = p.file.SyscallConn()
+	if err != nil {
 		p.Close()
 		return nil, err
 	}

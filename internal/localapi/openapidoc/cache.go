@@ -118,7 +118,8 @@ func (c *cache) read(it item, buffer []byte) ([]byte, error) {
 			return nil, fs.ErrNotExist
 		}
 		var err error
-		if compressed, err = os.ReadFile(filepath.Join(c.dir, it.fileName())); err != nil {
+		compressed, err = os.ReadFile(filepath.Join(c.dir, it.fileName()))
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -115,7 +115,8 @@ func fragmentToProtobuf(data []byte) ([]byte, error) {
 		return nil, err
 	}
 	for i, e := range entries {
-		if entries[i].Data, err = entryToProtobuf(e); err != nil {
+		entries[i].Data, err = entryToProtobuf(e)
+		if err != nil {
 			return nil, fmt.Errorf("convert %s to protobuf: %w", e.Key.Name, err)
 		}
 	}

@@ -116,7 +116,8 @@ func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte
 
 	template := r.template()
 	template.Subject.SerialNumber = generation
-	if template.SerialNumber, err = newSerial(); err != nil {
+	template.SerialNumber, err = newSerial()
+	if err != nil {
 		return nil, nil, err
 	}
 
@@ -130,7 +131,8 @@ func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte
 	if err != nil {
 		return nil, nil, fmt.Errorf("sign certificate %q: %w", r.File, err)
 	}
-	if keyPEM, err = encodeKey(key); err != nil {
+	keyPEM, err = encodeKey(key)
+	if err != nil {
 		return nil, nil, err
 	}
 	certPEM = encode("CERTIFICATE", der)

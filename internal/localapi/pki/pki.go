@@ -85,7 +85,8 @@ func Open(cfg Config) (*Authority, error) {
 	cert, key, err := a.load("ca")
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if key, err = newKey(); err != nil {
+		key, err = newKey()
+		if err != nil {
 			return nil, err
 		}
 		if err := a.sign(key); err != nil {
@@ -135,7 +136,8 @@ func (a *Authority) sign(key *ecdsa.PrivateKey) error {
 		return fmt.Errorf("sign the CA certificate: %w", err)
 	}
 
-	if a.cert, err = x509.ParseCertificate(der); err != nil {
+	a.cert, err = x509.ParseCertificate(der)
+	if err != nil {
 		return fmt.Errorf("parse the CA certificate: %w", err)
 	}
 	a.key = key

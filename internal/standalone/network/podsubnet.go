@@ -19,7 +19,8 @@ func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	}
 	if next.IPv4 != in.Subnet {
 		cfg.Log.Warn("pod subnet changed", "from", in.Subnet, "to", next.IPv4)
-		if in, err = in.Move(next.IPv4); err != nil {
+		in, err = in.Move(next.IPv4)
+		if err != nil {
 			return in, err
 		}
 	}
@@ -47,15 +48,18 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	}
 
 	choice := podnet.Choice{Configured: configured.IPv4, Claims: claimedRanges(others)}
-	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
+	choice.Routes, err = podnet.UsedSubnets(in.Bridge())
+	if err != nil {
 		return next, err
 	}
-	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
+	choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses()
+	if err != nil {
 		return next, err
 	}
 
 	choice.Current = in.Subnet
-	if next.IPv4, err = choice.Choose(); err != nil {
+	next.IPv4, err = choice.Choose()
+	if err != nil {
 		return next, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 	if err := cfg.Kubelet.CheckMaxPods(next.IPv4); err != nil {

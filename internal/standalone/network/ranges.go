@@ -31,7 +31,8 @@ func FirstSubnet(cfg nodeconfig.Config, others []*instance.Instance) (netip.Pref
 // the updated instance, even after an error. The registry of instances must be locked.
 func SettleRanges(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (_ *instance.Instance, err error) {
 	if cfg.ContainerRuntimeEndpoint == "" {
-		if in, err = settleSubnets(ctx, cfg, in, others); err != nil {
+		in, err = settleSubnets(ctx, cfg, in, others)
+		if err != nil {
 			return in, err
 		}
 	}

@@ -45,7 +45,8 @@ func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 		// Without the setting, the stored IPv6 range is retained.
 		next.IPv6 = current.IPv6
 	}
-	if next.IPv4, err = chooseIPv4Range(ctx, cfg, in, others, configured, current); err != nil {
+	next.IPv4, err = chooseIPv4Range(ctx, cfg, in, others, configured, current)
+	if err != nil {
 		return current, next, err
 	}
 	if next.IPv6.Overlaps(in.SubnetIPv6) {

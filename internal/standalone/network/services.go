@@ -74,14 +74,17 @@ func NewServices(cfg ServicesConfig) (*Services, error) {
 
 	s := &Services{cfg: cfg, client: client, informers: factory, settled: make(chan struct{})}
 	s.state.Store(last)
-	if s.proxies, err = s.newProxies(); err != nil {
+	s.proxies, err = s.newProxies()
+	if err != nil {
 		return nil, err
 	}
-	if s.policies, s.runtime, err = newEnforcer(cfg, client); err != nil {
+	s.policies, s.runtime, err = newEnforcer(cfg, client)
+	if err != nil {
 		return nil, err
 	}
 
-	if s.dns, s.records, err = newDNS(cfg, factory, s.setDNS); err != nil {
+	s.dns, s.records, err = newDNS(cfg, factory, s.setDNS)
+	if err != nil {
 		return nil, err
 	}
 	return s, nil

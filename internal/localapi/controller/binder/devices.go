@@ -20,7 +20,8 @@ func (b *Binder) Notify() { b.backoff.expired.Notify() }
 // for the sake of a device.
 func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap *snapshot) (err error) {
 	if snap.devices == nil {
-		if snap.devices, err = deviceclaims.Load(ctx, b.client, snap.node); err != nil {
+		snap.devices, err = deviceclaims.Load(ctx, b.client, snap.node)
+		if err != nil {
 			return err
 		}
 	}

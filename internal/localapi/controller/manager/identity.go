@@ -37,7 +37,8 @@ type client struct {
 
 func (m *Manager) newClient(id identity) (c client, err error) {
 	c.config = m.cfg.As(id.program, id.username)
-	if c.Clientset, err = kubernetes.NewForConfig(c.config); err != nil {
+	c.Clientset, err = kubernetes.NewForConfig(c.config)
+	if err != nil {
 		return client{}, err
 	}
 	c.metadata, err = metadata.NewForConfig(c.config)

@@ -132,7 +132,8 @@ func (m *Manager) Run(ctx context.Context) error {
 		for {
 			changed := m.cfg.Usage.Changed()
 			var err error
-			if pending, err = m.startTriggered(groupCtx, group, pending); err != nil {
+			pending, err = m.startTriggered(groupCtx, group, pending)
+			if err != nil {
 				return err
 			}
 			setReady()

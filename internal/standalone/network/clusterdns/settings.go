@@ -184,7 +184,8 @@ func (b *zoneBuilder) addRewrite(name, target string) error {
 
 func (b *zoneBuilder) addForwardZone(name string, resolvers Addresses) (err error) {
 	if name != "." {
-		if name, err = canonicalName(name); err != nil {
+		name, err = canonicalName(name)
+		if err != nil {
 			return err
 		}
 	}

@@ -143,7 +143,8 @@ func (s *Supervisor) ensure(ctx context.Context) (*daemon.Process, error) {
 			}
 			return nil, fmt.Errorf("start %s: %w", BinaryName, err)
 		}
-		if p, info, err = probe(ctx, s.cfg.Dir); err != nil {
+		p, info, err = probe(ctx, s.cfg.Dir)
+		if err != nil {
 			return nil, err
 		}
 		s.cfg.Log.Info("started the DNS server", "pid", p.PID, "address", info.Address)

@@ -197,7 +197,8 @@ func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 		return err
 	}
 	if e.session == nil {
-		if e.session, err = startSession(ctx, e.cfg, e.changed.Notify); err != nil {
+		e.session, err = startSession(ctx, e.cfg, e.changed.Notify)
+		if err != nil {
 			return err
 		}
 	}

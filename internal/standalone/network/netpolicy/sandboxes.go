@@ -57,7 +57,8 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 		isNewOrChanged := previous == nil || previous.GetState() != item.GetState()
 		mayHaveReleased := !ready && len(s.addresses) > 0
 		if isNewOrChanged || mayHaveReleased {
-			if s.addresses, err = sandboxAddresses(ctx, runtime, item.GetId()); err != nil {
+			s.addresses, err = sandboxAddresses(ctx, runtime, item.GetId())
+			if err != nil {
 				return nil, err
 			}
 		}

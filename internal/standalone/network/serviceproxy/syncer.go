@@ -76,7 +76,8 @@ func (s *syncer) inspect(ctx context.Context) error {
 	}
 
 	s.natOccupants = network.natOccupants(tables["nat"], served)
-	if s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6()); err != nil {
+	s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6())
+	if err != nil {
 		return err
 	}
 	if len(s.host.published) == 0 {
@@ -187,7 +188,8 @@ func (s *syncer) nextSocketScan() <-chan time.Time {
 func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	network := s.cfg.Network
 	if time.Since(s.sockets.at) >= socketScanInterval {
-		if s.sockets.occupants, s.sockets.owners, err = network.socketOccupants(s.sorted, s.sockets.owners); err != nil {
+		s.sockets.occupants, s.sockets.owners, err = network.socketOccupants(s.sorted, s.sockets.owners)
+		if err != nil {
 			return err
 		}
 		s.sockets.at = time.Now()

@@ -65,7 +65,8 @@ func (f *forwarder) forward(ctx context.Context, to upstream, network string, qu
 	for i := range to.resolvers {
 		index := (first + i) % len(to.resolvers)
 		var response *dns.Msg
-		if response, err = roundTrip(ctx, network, to.resolvers[index], query, timeout); err != nil {
+		response, err = roundTrip(ctx, network, to.resolvers[index], query, timeout)
+		if err != nil {
 			f.first.Store(to.zone, to.resolvers[(index+1)%len(to.resolvers)])
 			continue
 		}

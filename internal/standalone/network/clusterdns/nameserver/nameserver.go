@@ -106,7 +106,8 @@ func (s *Server) inherit(ctx context.Context) (*os.Process, error) {
 		return nil, err
 	}
 
-	if s.udp, s.tcp, err = client.Sockets(ctx); err != nil {
+	s.udp, s.tcp, err = client.Sockets(ctx)
+	if err != nil {
 		return nil, err
 	}
 	if s.Address().Addr() != s.cfg.Address.Addr() {
@@ -161,14 +162,16 @@ func (s *Server) listenControl() (err error) {
 	if err := s.dir.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if s.control, err = net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(s.cfg.Dir, next)}); err != nil {
+	s.control, err = net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(s.cfg.Dir, next)})
+	if err != nil {
 		return err
 	}
 	s.control.SetUnlinkOnClose(false)
 	if err := s.dir.Chmod(next, 0o600); err != nil {
 		return err
 	}
-	if s.controlInfo, err = s.dir.Stat(next); err != nil {
+	s.controlInfo, err = s.dir.Stat(next)
+	if err != nil {
 		return err
 	}
 	return s.dir.Rename(next, handover.SocketName)
