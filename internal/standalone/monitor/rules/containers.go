@@ -22,6 +22,9 @@ const (
 	// runSlack allows for the runs of a crash loop to differ in length. A run is the time from one start of
 	// a container to its exit.
 	runSlack = 10 * time.Second
+	// startGrace is how long after the agent's start a container may still show the exit that the node's
+	// stop caused.
+	startGrace = time.Minute
 
 	// startError is containerd's reason for a container whose process it could not start.
 	startError = "StartError"
@@ -154,7 +157,9 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 
 	running := s.State.Running
 	if running == nil {
-		if exit.ExitCode != 0 {
+		// After a reboot every container is terminated for a moment, until the kubelet starts it again.
+		awaitsStart := interrupted && e.Now.Sub(e.Started) < startGrace
+		if exit.ExitCode != 0 && !awaitsStart {
 			return health.Error
 		}
 		return ""

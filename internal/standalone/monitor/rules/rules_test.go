@@ -190,6 +190,26 @@ func TestNodeRestartsAreNoCrashLoop(t *testing.T) {
 	}
 }
 
+// A problem that was reported for a moment after a reboot would count as an ongoing crash loop.
+func TestExitAtRebootIsNoCrash(t *testing.T) {
+	const crashed = "error CrashLoop: container c exited with code 255, 3 restarts"
+	for name, tc := range map[string]struct {
+		uptime     time.Duration
+		from, want string
+	}{
+		"about to start again":   {uptime: 20 * time.Second, from: "11:50:00"},
+		"does not start again":   {uptime: 2 * time.Minute, from: "11:50:00", want: crashed},
+		"crashed after the boot": {uptime: 20 * time.Second, from: "11:59:45", want: crashed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := fmt.Sprintf("restartCount: 3, state: {terminated: {exitCode: 255, startedAt: %s, finishedAt: %s}}", at(tc.from), at("11:59:50"))
+			in := input(t, pod("p", "", ready+", "+container(state)))
+			in.Started = now.Add(-tc.uptime)
+			expect(t, in, withObject(tc.want, "Pod ns/p"))
+		})
+	}
+}
+
 func TestCrashLoopOutlastsAgentRestart(t *testing.T) {
 	const oom = "reason: OOMKilled, exitCode: 137"
 	for name, tc := range map[string]struct {
