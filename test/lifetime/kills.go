@@ -47,7 +47,11 @@ func killImport(m *model, arg string) []string {
 func killRestoreClaim(m *model, arg string) []string {
 	name, point, _ := strings.Cut(arg, ":")
 	a := appNamed(name)
-	return m.replaceData(a, []string{backUp + nightlyCommand}, killedAt(point, restoreClaimCommand(a, "$backup")), maybeRolledBack)
+	commands := m.replaceData(a, []string{backUp + nightlyCommand}, killedAt(point, restoreClaimCommand(a, "$backup")), maybeRolledBack)
+	if m.schedulesBackups {
+		commands = append(commands, acceptUnfinishedRestore)
+	}
+	return commands
 }
 
 // killRestore starts the node after a restore that was killed, without repeating the restore.

@@ -15,6 +15,10 @@ const (
 
 const backUpNow = "holdfast backup --now"
 
+// acceptUnfinishedRestore is the remedy that status prints after a killed restore of a claim. Until the
+// operator follows it, every scheduled backup omits that claim and is reported as incomplete.
+const acceptUnfinishedRestore = "rm -f " + rootDir + "/.restore-claims-unfinished"
+
 // backupSettings returns the section backups. Its runs are so frequent that they meet all other steps.
 func (m *model) backupSettings() string {
 	if !m.schedulesBackups {
@@ -30,7 +34,7 @@ func scheduleBackups(m *model, _ string) []string {
 		return []string{backUpNow}
 	}
 	m.schedulesBackups = true
-	return []string{writeFile(passwordFile, "correct horse\n"), m.writeConfig(), "holdfast restart", backUpNow}
+	return []string{acceptUnfinishedRestore, writeFile(passwordFile, "correct horse\n"), m.writeConfig(), "holdfast restart", backUpNow}
 }
 
 func repositoryOutages(m *model) []string {
