@@ -7,10 +7,10 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -200,46 +200,53 @@ func (m *Manager) recordExpiry(ctx context.Context, name string, expires time.Ti
 	return nil
 }
 
-// List returns all accounts, sorted by name. Role is empty if the binding was deleted.
+// List returns all accounts, sorted by name. Role is empty if the binding was deleted. An account is
+// also listed if only its binding is left, because that binding would apply to a new account of the name.
 func (m *Manager) List(ctx context.Context) ([]Account, error) {
 	opts := metav1.ListOptions{LabelSelector: accountLabel}
-	list, err := m.api.CoreV1().ServiceAccounts(Namespace).List(ctx, opts)
+	serviceAccounts, err := m.api.CoreV1().ServiceAccounts(Namespace).List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list accounts: %w", err)
 	}
-	roles, err := m.api.RbacV1().RoleBindings(metav1.NamespaceAll).List(ctx, opts)
+	bindings, err := m.api.RbacV1().RoleBindings(metav1.NamespaceAll).List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list the accounts' roles: %w", err)
 	}
-	clusterRoles, err := m.api.RbacV1().ClusterRoleBindings().List(ctx, opts)
+	clusterBindings, err := m.api.RbacV1().ClusterRoleBindings().List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list the accounts' roles: %w", err)
 	}
 
-	found := make([]Account, 0, len(list.Items))
-	for _, item := range list.Items {
+	byName := map[string]Account{}
+	for _, item := range serviceAccounts.Items {
 		a := Account{Name: item.Name, Created: item.CreationTimestamp.Time}
 		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero if unknown
-		for _, b := range roles.Items {
-			if b.Labels[accountLabel] == a.Name {
-				a.Role = b.RoleRef.Name
-				a.Namespace = b.Namespace
-			}
-		}
-		for _, b := range clusterRoles.Items {
-			if b.Labels[accountLabel] == a.Name {
-				a.Role = b.RoleRef.Name
-				a.Namespace = ""
-			}
-		}
-		found = append(found, a)
+		byName[a.Name] = a
 	}
-	slices.SortFunc(found, func(a, b Account) int { return cmp.Compare(a.Name, b.Name) })
+	addBinding := func(binding metav1.ObjectMeta, role rbacv1.RoleRef) {
+		name := binding.Labels[accountLabel]
+		a := byName[name]
+		a.Name = name
+		a.Role = role.Name
+		a.Namespace = binding.Namespace
+		byName[name] = a
+	}
+	for _, b := range bindings.Items {
+		addBinding(b.ObjectMeta, b.RoleRef)
+	}
+	for _, b := range clusterBindings.Items {
+		addBinding(b.ObjectMeta, b.RoleRef)
+	}
+
+	found := make([]Account, 0, len(byName))
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		found = append(found, byName[name])
+	}
 	return found, nil
 }
 
 // Revoke deletes an account's binding and then the account, which invalidates all its tokens. The API's
-// cache still authenticates the tokens for ten seconds, but they have no permissions.
+// cache still authenticates the tokens for ten seconds, but they no longer have the role.
 func (m *Manager) Revoke(ctx context.Context, name string) error {
 	all, err := m.List(ctx)
 	if err != nil {

@@ -139,3 +139,25 @@ func TestShortToken(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestLeftoverBindingIsNotInherited(t *testing.T) {
+	k, api := newManager(t)
+	ctx := t.Context()
+	if _, err := k.Grant(ctx, Account{Name: "ci", Role: "edit"}, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	if err := api.CoreV1().ServiceAccounts(Namespace).Delete(ctx, "ci", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+
+	viewer := Account{Name: "ci", Role: "view"}
+	if _, err := k.Grant(ctx, viewer, time.Hour); err == nil || !strings.Contains(err.Error(), "revoke it first") {
+		t.Fatalf("got %v, want the account rejected", err)
+	}
+	if err := k.Revoke(ctx, "ci"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := k.Grant(ctx, viewer, time.Hour); err != nil {
+		t.Errorf("after following the remedy: %v", err)
+	}
+}
