@@ -28,6 +28,7 @@ type podStatus struct {
 func unavailable(reasons []string) string {
 	var parts []string
 	for _, reason := range reasons {
+		// The second prefix is that of "pod has unbound immediate PersistentVolumeClaims".
 		concernsVolumeClaim := strings.HasPrefix(reason, "persistentvolumeclaim ") || strings.HasPrefix(reason, "pod has ")
 		concernsResourceClaim := strings.HasPrefix(reason, "resourceclaim")
 		if !concernsVolumeClaim && !concernsResourceClaim {
@@ -62,8 +63,10 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 	if i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodScheduled }); i >= 0 {
 		old := pod.Status.Conditions[i]
 		isUnchanged := old.Reason == condition.Reason && old.Message == status.message
-		if !wasReported && isUnchanged {
-			b.reported[pod.UID] = status // reported before a restart
+		isNominated := pod.Status.NominatedNodeName != ""
+		if !wasReported && isUnchanged && isNominated == status.nominated {
+			// The binder reported this status before it was restarted.
+			b.reported[pod.UID] = status
 			return nil
 		}
 		if old.Status == condition.Status {
@@ -90,7 +93,8 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 	return nil
 }
 
-// patchStatus merges fields into the pod's status. It fails for another pod of the same name.
+// patchStatus merges fields into the pod's status. The patch names the pod's UID, so it fails if the
+// pod has been replaced by a new pod of the same name.
 func (b *Binder) patchStatus(ctx context.Context, pod *corev1.Pod, fields map[string]any) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": pod.UID}, "status": fields})
 	if err != nil {
