@@ -63,8 +63,8 @@ func New(cfg Config) *Gate {
 func (g *Gate) Changed() <-chan struct{} { return g.changed }
 
 // Delay returns the keys of the edits that must wait, each with the problem of its last failed pull
-// or nil. It never blocks. edits maps each key to the active document and its replacement, and must
-// be complete: the pulls of other edits are cancelled.
+// or nil. It never blocks. edits maps each key to the active document and its replacement. It must
+// contain all pending edits, because Delay cancels the pulls of any edit that it lacks.
 func (g *Gate) Delay(edits map[manifest.Key]manifest.Edit) map[manifest.Key]*manifest.Problem {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -143,6 +143,7 @@ func (g *Gate) pullAll(ctx context.Context, p *pull) {
 		}
 		if err == nil {
 			remaining = remaining[1:]
+			failures = 0
 		}
 		g.mu.Lock()
 		p.done = len(remaining) == 0
