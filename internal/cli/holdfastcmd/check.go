@@ -61,13 +61,13 @@ could not be read.`,
 				var err error
 				cfg.CRDs, err = installedCRDs(cmd.Context(), g)
 				if err != nil {
-					return &exitError{exitUsage, err}
+					return &exitError{exitCannotRun, err}
 				}
 			}
 			if slices.Contains(args, "-") {
 				text, err := readInput(cmd.InOrStdin(), "-")
 				if err != nil {
-					return &exitError{exitUsage, err}
+					return &exitError{exitCannotRun, err}
 				}
 				// Stdin must not be nil even if the input is empty, because nil means that there is no such input.
 				cfg.Stdin = append([]byte{}, text...)
@@ -76,10 +76,10 @@ could not be read.`,
 
 			found, err := inspect.Check(cmd.Context(), cfg)
 			if err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			if err := nodeview.PrintCheck(cmd.OutOrStdout(), found, format); err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			if len(found.Problems) > 0 {
 				return &exitError{code: exitFailed}
@@ -92,7 +92,7 @@ could not be read.`,
 	cmd.Flags().BoolVar(&fromNode, "crds-from-node", false, "also use the CustomResourceDefinitions of the running node")
 	cmd.Flags().BoolVar(&cfg.SkipUnknownKinds, "skip-unknown-kinds", false, "skip custom resources whose definition is missing")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitUsage, err} })
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitCannotRun, err} })
 	return cmd
 }
 
@@ -121,11 +121,11 @@ func installedCRDs(ctx context.Context, g *global) ([]apiextensionsv1.CustomReso
 	return list.Items, nil
 }
 
-// withUsageExit makes the errors of an argument validator exit with exitUsage.
+// withUsageExit makes the errors of an argument validator exit with exitCannotRun.
 func withUsageExit(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := check(cmd, args); err != nil {
-			return &exitError{exitUsage, errors.New(err.Error() + " (see \"" + cmd.CommandPath() + " --help\")")}
+			return &exitError{exitCannotRun, errors.New(err.Error() + " (see \"" + cmd.CommandPath() + " --help\")")}
 		}
 		return nil
 	}

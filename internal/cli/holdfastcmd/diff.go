@@ -23,15 +23,17 @@ the effect on its pod. A static pod whose content changes is a new pod unless
 the manifest sets its UID, so the old pod terminates before the new one starts.
 A change that erases data says so. Values of Secrets are masked.
 
-A directory stands for the whole manifest directory: objects that it lacks are
-removed, and those in an invalid file are retained. Files replace the documents
-that define the same objects, and remove nothing else. Without arguments it
-compares the node's own manifest directory, showing edits that are not applied.
+A directory stands for the whole manifest directory, so applied objects that it
+lacks count as removed. If a file is invalid, its applied objects are retained.
+Files replace the documents that define the same objects, and remove nothing
+else. Without arguments, diff compares the node's own manifest directory, which
+shows the edits that are not applied.
 
 The applied state is read from the root directory, so the node need not be
-running. If it is, diff also reports the edits that the node would not apply,
-for an immutable field or a missing Secret, key or claim, and new pods whose
-name conflicts with a pod from another source. It pulls no image.
+running. On a running node, diff also reports the edits that the node would not
+apply because of an immutable field or a missing Secret, key or claim. It also
+reports new pods whose name conflicts with a pod from another source. It pulls
+no image.
 
 The exit code is 0 if there is no difference, 1 if there is one or a document
 would be rejected, and 2 if the comparison failed.`,
@@ -43,15 +45,15 @@ would be rejected, and 2 if the comparison failed.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("repository") && (workTree == "" || len(args) > 0) {
-				return &exitError{exitUsage, errors.New("--repository needs the directory of a work tree, and takes no other arguments")}
+				return &exitError{exitCannotRun, errors.New("--repository needs the directory of a work tree, and takes no other arguments")}
 			}
 			in, err := g.open()
 			if err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			report, err := fetchReport(cmd.Context(), in)
 			if err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			var found control.Difference
 			if workTree != "" {
@@ -60,12 +62,13 @@ would be rejected, and 2 if the comparison failed.`,
 				found, err = inspect.Diff(cmd.Context(), in, args, *report)
 			}
 			if err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			if err := nodeview.PrintDiff(cmd.OutOrStdout(), found, format); err != nil {
-				return &exitError{exitUsage, err}
+				return &exitError{exitCannotRun, err}
 			}
 			if !found.None() {
+				// As for diff(1), the exit code 1 reports a difference.
 				return &exitError{code: exitFailed}
 			}
 			return nil
@@ -74,6 +77,6 @@ would be rejected, and 2 if the comparison failed.`,
 	}
 	cmd.Flags().StringVar(&workTree, "repository", "", "work tree of the manifest repository, to compare with the applied commit")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitUsage, err} })
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitCannotRun, err} })
 	return cmd
 }

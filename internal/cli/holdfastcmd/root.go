@@ -21,8 +21,8 @@ import (
 // Exit codes.
 const (
 	exitFailed = 1
-	// exitUsage means that check or diff could not run. For these commands, 1 reports a finding.
-	exitUsage = 2
+	// exitCannotRun means that check or diff could not run. For these commands, 1 reports a finding.
+	exitCannotRun = 2
 	// exitNotRunning means that the node is not running. systemctl has the same code for an inactive unit.
 	exitNotRunning = 3
 	// exitProblems means that a command such as status or doctor has found problems.

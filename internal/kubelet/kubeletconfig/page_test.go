@@ -22,8 +22,8 @@ const pageHead = `<!-- Generated from the rules by "go generate ./internal/kubel
 # Kubelet configuration
 
 ` + "`holdfast kubelet`" + ` reads upstream's ` + "`KubeletConfiguration`" + ` (` + "`kubelet.config.k8s.io/v1beta1`" + `) and upstream's flags:
-[Cluster kubelet](../cluster/kubelet.md). A supported field behaves as in the upstream kubelet. Any other setting may have its
-default value. Otherwise it is rejected if a workload would depend on it, and accepted with one warning if none does.
+[Cluster kubelet](../cluster/kubelet.md). A supported field behaves as in the upstream kubelet. An unsupported field is
+accepted at its default value. Another value is rejected if a workload would depend on it, and otherwise causes a warning.
 `
 
 const pageGates = `

@@ -14,7 +14,7 @@ const (
 	BackupCheckFailed Code = "BackupCheckFailed"
 	// BackupRetentionFailed means that expired backups cannot be removed, so the repository keeps growing.
 	BackupRetentionFailed Code = "BackupRetentionFailed"
-	// NoBackup means that claims have held data for a day, and have had no backup of any kind for a week.
+	// NoBackup means that claims have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
 	// ClaimFrozen means that the pods of a claim are frozen, and respond to nothing, while a backup or an export reads the claim.
 	ClaimFrozen Code = "ClaimFrozen"

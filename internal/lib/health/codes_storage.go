@@ -4,7 +4,7 @@ package health
 const (
 	// VolumeStale means that a PersistentVolume comes from an older backup, an export or another node, so its volume is neither mounted nor wiped.
 	VolumeStale Code = "VolumeStale"
-	// VolumeHeld means that a disk or directory holds the data of a claim that no longer has it, and waits to be recovered or wiped.
+	// VolumeHeld means that a disk or directory contains the data of a claim that no longer has it, and waits to be recovered or wiped.
 	VolumeHeld Code = "VolumeHeld"
 	// VolumeVanished means that the disk or directory of a PersistentVolume is missing.
 	VolumeVanished Code = "VolumeVanished"

@@ -6,7 +6,7 @@ const (
 	VolumeFull Code = "VolumeFull"
 	// VolumeFilling means that a claim has grown steadily and will be full within hours.
 	VolumeFilling Code = "VolumeFilling"
-	// VolumeOverSize means that a claim holds more than its size, which nothing enforces.
+	// VolumeOverSize means that a claim contains more than its size, which nothing enforces.
 	VolumeOverSize Code = "VolumeOverSize"
 	// NodeDiskFilling means that the node's disk is near its first eviction threshold, or will reach it within hours.
 	NodeDiskFilling Code = "NodeDiskFilling"

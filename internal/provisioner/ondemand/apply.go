@@ -27,7 +27,7 @@ const finalizer = helpers.PVDeletionProtectionFinalizer
 // errStale is returned when the state on which a step was decided is out of date.
 var errStale = errors.New("the volume changed concurrently")
 
-// apply executes a step.
+// apply executes a step. See [step] for what each step means.
 func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*pool) error {
 	if s == purge {
 		return p.purges.ensure(ctx, v.pool.Pool(), v.dirName)
@@ -37,13 +37,14 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	switch s {
 	case provision:
 		return p.provision(ctx, v, pools)
-	case confirm:
+	case updateRecord:
 		return p.resyncOnSuccess(v.pool.Pool().Update(v.dirName, v.updatedRecord()))
 	case attach:
 		return p.resyncOnSuccess(v.pool.Pool().Attach(v.dirName))
 	case relocate:
 		return p.relocate(ctx, v)
-	case withhold:
+	case markStale:
+		// v.stale says why the PersistentVolume no longer describes its directory.
 		return errors.Join(v.stale, p.setCondition(ctx, v.pv, lifecycle.ReasonStale))
 	case expire:
 		return p.expire(v)
@@ -58,6 +59,7 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	case report:
 		return v.damage()
 	default:
+		// Nothing is wrong with the volume, so a condition from an earlier problem is cleared.
 		return p.setCondition(ctx, v.pv, "")
 	}
 }
@@ -123,7 +125,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	case adoptPath != "":
 		pv = asAdopted(pv, adoptPath)
 		detail = "adopted " + adoptPath
-		// An adopted directory has no record, so only this annotation exposes a copy of the node.
+		// A node that was restored from this node's backup must not take the directory for its own. An
+		// adopted directory has no record on the disk, so the PersistentVolume names its owner.
 		if id := p.tenancy.ID; id != "" {
 			pv.Annotations[localpv.AnnNodeID] = id
 		}
@@ -174,6 +177,7 @@ func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (a
 		return path, nil
 	}
 
+	// The directory is created only if the other claims of a pod that waits for it fit on this node too.
 	if err := p.admitPod(ctx, v, pools); err != nil {
 		return "", err
 	}
@@ -251,6 +255,8 @@ func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
 func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
 	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
+	// A pending directory has never had a PV. Whether an unmounted image file is empty is unknown, but no
+	// pod can have written to it without a PV.
 	isNew := v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached)
 	if isNew && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
@@ -291,8 +297,8 @@ func (v *volume) size() int64 {
 	return v.dir.Bytes
 }
 
-// expand raises the limit, then the PersistentVolume's capacity, then the claim's. There is no
-// filesystem to grow, so the kubelet is not involved.
+// expand raises the limit, then the PersistentVolume's capacity, then the claim's. The kubelet
+// is not involved: the pool itself grows an image file and its filesystem.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.size())
 	// An adopted directory has no limit.
@@ -375,16 +381,17 @@ func (p *Provisioner) updateStatus(ctx context.Context, claim *corev1.Persistent
 	return nil
 }
 
-// discard moves a volume to the trash or, without a trash period, to the purging directory. That
-// may be irrevocable, so discard first verifies with the API server that the informer's copy of the
+// discard moves a volume to the trash. Without a trash period, or if the disk is too full for that, it
+// moves the volume to the purging directory instead. That is irrevocable,
+// so discard first verifies with the API server that the informer's copy of the
 // PersistentVolume, or its absence, is current.
 func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) error {
 	live, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, v.name, metav1.GetOptions{})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("get the PersistentVolume: %w", err)
 	}
-	// The PersistentVolume of that name may belong to another directory, of which this directory is a
-	// copy.
+	// The PersistentVolume of that name may refer to another path, as when this directory is in a copy
+	// of a pool. Such a PersistentVolume is not this directory's.
 	exists := err == nil && live.Spec.Local != nil && live.Spec.Local.Path == v.hostPath()
 	isCached := v.pv != nil
 	if exists != isCached {
@@ -399,7 +406,8 @@ func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) err
 		return err
 	}
 	if period := p.trashPeriod(v); period > 0 {
-		err := v.pool.Pool().Delete(v.dirName, v.dirName, period)
+		nameInTrash := v.dirName
+		err := v.pool.Pool().Delete(v.dirName, nameInTrash, period)
 		// If the disk is too full to record the deletion, the volume is purged at once to free space.
 		isDiskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		if !isDiskFull {

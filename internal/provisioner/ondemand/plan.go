@@ -147,7 +147,7 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 
 // A step is the next action for a volume.
 //
-//	claim ─provision─► directory and PV ─confirm─► in use ◄─► expand
+//	claim ─provision─► directory and PV ─────────► in use ◄─► expand
 //	                     │ claim gone, no PV         │ released, Delete  │ PV deleted, Retain
 //	                     └─────► discard ◄───────────┘                   ▼
 //	                                ▼                             removeFinalizer
@@ -160,19 +160,28 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 type step string
 
 const (
-	noAction        step = "keep"
-	provision       step = "provision" // create the directory and the PersistentVolume, as needed
-	confirm         step = "confirm"   // record on disk what has become of the PersistentVolume
-	attach          step = "attach"    // mount the image file
-	relocate        step = "relocate"  // replace the PersistentVolume by one with the directory's new path
-	withhold        step = "hold"      // the PersistentVolume is stale
-	expire          step = "expire"    // move a volume from the trash to the purging directory
-	expand          step = "expand"
-	discard         step = "discard" // move the directory to the trash or the purging directory
-	purge           step = "purge"   // erase the directory for good
+	noAction step = "keep"
+	// provision creates the directory and the PersistentVolume, whichever is missing.
+	provision step = "provision"
+	// updateRecord writes to the volume's record what has become of the PersistentVolume.
+	updateRecord step = "confirm"
+	// attach mounts the image file.
+	attach step = "attach"
+	// relocate replaces the PersistentVolume by one with the directory's new path.
+	relocate step = "relocate"
+	// markStale marks a PersistentVolume that no longer describes its directory.
+	markStale step = "hold"
+	// expire moves a volume from the trash to the purging directory.
+	expire step = "expire"
+	expand step = "expand"
+	// discard moves the directory to the trash or the purging directory.
+	discard step = "discard"
+	// purge erases the directory for good.
+	purge           step = "purge"
 	deletePV        step = "deletePV"
 	removeFinalizer step = "letGo"
-	report          step = "report" // the PersistentVolume has no usable directory
+	// report reports that the PersistentVolume has no usable directory.
+	report step = "report"
 )
 
 // erases reports whether the step brings a directory closer to its deletion.
@@ -222,16 +231,16 @@ func decideWithPV(v *volume) step {
 	case v.stale != nil && deleting:
 		return removeFinalizer
 	case v.stale != nil:
-		return withhold
+		return markStale
 	case v.moved && readable:
 		return relocate
 	case reclaimable(v.pv) && v.dir != nil && !v.moved:
 		return discard
 	case readable && v.dir.Detached && !deleting:
-		// This comes before confirm, whose write a full disk would prevent.
+		// This comes before updateRecord, whose write a full disk would prevent.
 		return attach
 	case readable && !reflect.DeepEqual(v.updatedRecord(), v.dir.Record):
-		return confirm
+		return updateRecord
 	case deleting:
 		return removeFinalizer
 	case reclaimable(v.pv) && v.pool != nil && v.pool.err == nil && !v.moved:

@@ -85,8 +85,8 @@ func TestDecide(t *testing.T) {
 		{"unbound, no PV, pending, empty", provision},
 		{"no claim, no PV, pending, empty", discard},
 		{"no claim, no PV, pending", noAction},
-		{"pending", confirm},
-		{"kept", confirm},
+		{"pending", updateRecord},
+		{"kept", updateRecord},
 		{"kept, no claim, no PV", noAction},
 		{"adopted", noAction},
 		{"adopted, larger", expand},
@@ -111,9 +111,9 @@ func TestDecide(t *testing.T) {
 		{"released, purging, PV deleted", purge},
 		{"released, no directory", deletePV},
 		{"released, no directory, PV deleted", removeFinalizer},
-		{"released, retained", confirm},
+		{"released, retained", updateRecord},
 		{"released, retained, recorded", noAction},
-		{"released, retained, PV deleted", confirm},
+		{"released, retained, PV deleted", updateRecord},
 		{"released, retained, recorded, PV deleted", removeFinalizer},
 		{"ephemeral, no PV, no claim", discard},
 		{"ephemeral, released, retained, recorded, no PV", noAction},
@@ -121,7 +121,7 @@ func TestDecide(t *testing.T) {
 		{"pool moved", relocate},
 		{"pool moved, released", relocate},
 		{"being moved, no PV, no claim", relocate},
-		{"being moved", confirm},
+		{"being moved", updateRecord},
 	} {
 		t.Run(tc.changes, func(t *testing.T) {
 			v := inUse()

@@ -33,7 +33,7 @@ func (p *Provisioner) reportFailure(s step, v *volume, err error) {
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonProvisionFailed, err.Error())
 	case s == expand:
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonResizeFailed, err.Error())
-	case s == withhold:
+	case s == markStale:
 		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonStale, err.Error())
 	case s == report:
 		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonVanished, err.Error())
@@ -73,7 +73,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	}
 
 	switch {
-	case s == withhold:
+	case s == markStale:
 		status.Code = health.VolumeStale
 		status.Reason = v.stale.Cause
 		status.Hint = v.stale.Hint

@@ -71,15 +71,15 @@ func forwardingReporter(cfg ServicesConfig) func(handover.Stats) {
 
 func outageProblem(node nodeconfig.Config, outage handover.Outage) health.Problem {
 	p := health.Problem{Code: health.DNSForwardingFailing, Severity: health.Error, Since: outage.Since}
-	names := "outside the node"
+	whichNames := "outside the node"
 	source := "dns.forwardZones"
 	if zone := strings.TrimSuffix(outage.Zone, "."); zone != "" {
-		names = "in " + zone
+		whichNames = "in " + zone
 		p.Field = fmt.Sprintf("dns.forwardZones[%q]", zone)
 	} else if node.DNS.ForwardZones["."] == nil {
 		source = cmp.Or(node.Kubelet.ResolvConf, hostResolvConf)
 	}
-	p.Message = fmt.Sprintf("pods cannot resolve names %s: %s: %s", names, outage.Resolvers, outage.Cause)
+	p.Message = fmt.Sprintf("pods cannot resolve names %s: %s: %s", whichNames, outage.Resolvers, outage.Cause)
 	p.Hint = "check the host's network, and the resolvers in " + source
 	return p
 }

@@ -108,7 +108,7 @@ type entry struct {
 // choose returns the credentials that match an image: more specific patterns first and, for equal
 // patterns, in provider order.
 func choose(all []entry, repository string) []criconfig.Credential {
-	// In reverse order, a pattern precedes its prefixes, which are less specific.
+	// Descending lexical order puts "example.com/app" before the less specific "example.com".
 	slices.SortStableFunc(all, func(a, b entry) int { return strings.Compare(b.pattern, a.pattern) })
 	var out []criconfig.Credential
 	for _, e := range all {
@@ -249,7 +249,7 @@ func (p *provider) check(resp *credentialproviderapi.CredentialProviderResponse,
 	}
 	for _, a := range resp.Auth {
 		if a.Password == id.token {
-			// The token would be served to the account's other pods, and after it has expired.
+			// The cache would hand this pod's token to the account's other pods, even after it has expired.
 			return errors.New("response uses the service account token as a password, which requires tokenAttributes.cacheType: Token")
 		}
 	}

@@ -30,7 +30,7 @@ func (s *Store) polls(ref podvolumes.Ref) bool {
 	return isStorage && s.cfg.PollClaims
 }
 
-// poll reads an object that the node may not watch, and waits until the next poll is due.
+// poll reads an object that the node has no permission to watch, and waits until the next poll is due.
 func (t *tracker) poll(ctx context.Context) error {
 	s := t.store
 	e := t.entry
@@ -54,7 +54,9 @@ func (t *tracker) poll(ctx context.Context) error {
 func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Object, error) {
 	s := t.store
 	e := t.entry
-	if awaited := s.beginRead(e); awaited || stored == nil {
+	// A caller that waits for this read needs the current version, which the cache may not have.
+	callerWaits := s.beginRead(e)
+	if callerWaits || stored == nil {
 		return s.read(ctx, e.ref)
 	}
 	cached, err := s.client(e.ref).get(ctx, metav1.GetOptions{ResourceVersion: "0"})
@@ -98,7 +100,8 @@ func (s *Store) rereadVolume(before, after runtime.Object) {
 	}
 }
 
-// sameBinding reports whether two versions of a claim have the same volume, of the same size.
+// sameBinding reports whether two versions of a claim have the same UID, phase and capacity. A
+// bound claim cannot change its volume.
 func sameBinding(a, b *v1.PersistentVolumeClaim) bool {
 	sameSize := a.Status.Capacity.Storage().Equal(*b.Status.Capacity.Storage())
 	return a.UID == b.UID && a.Status.Phase == b.Status.Phase && sameSize
@@ -111,7 +114,7 @@ func pollInterval(object runtime.Object, sameReads int) time.Duration {
 	// as when an expansion fails.
 	changing := retry.JitteredBackoff(sameReads, waitingPoll, idlePoll)
 	switch o := object.(type) {
-	case nil:
+	case nil: // The object does not exist yet.
 		return retry.Jitter(waitingPoll)
 	case *v1.PersistentVolumeClaim:
 		if o.Status.Phase == v1.ClaimPending {

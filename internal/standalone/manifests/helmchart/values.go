@@ -23,8 +23,8 @@ type values struct {
 	digest string
 }
 
-// identity returns the parts of the documents whose change causes an upgrade. Their
-// encoding must stay the same, or the next version of Holdfast upgrades every release.
+// identity returns the parts of a HelmChart and its HelmChartConfig whose change causes an upgrade.
+// Their encoding must stay the same, or the next version of Holdfast upgrades every release.
 func (c *chart) identity() []any {
 	return []any{c.spec, c.config, c.doc.Meta().GetAnnotations()[retryAnnotation], c.waits()}
 }
@@ -64,6 +64,8 @@ func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) 
 	return v, err
 }
 
+// loadValuesSecret returns the listed keys of a Secret. As in k3s, IgnoreUpdates also makes the Secret
+// and its keys optional.
 func (c *Controller) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) ([][]byte, error) {
 	const field = "spec.valuesSecrets"
 	secret, err := c.core.Secrets(namespace).Get(ctx, ref.Name, metav1.GetOptions{})
@@ -96,13 +98,17 @@ func digestOf(parts ...any) (string, error) {
 }
 
 var (
+	// typedValue matches a string that Helm's --set turns into a boolean or null.
 	typedValue = regexp.MustCompile(`^(?i:true|false|null)$`)
-	escaped    = regexp.MustCompile(`(?s)\\(.?)`)
-	listValue  = regexp.MustCompile(`^\{[^":{}]*\}$`)
+	// escaped matches a backslash and the character after it.
+	escaped = regexp.MustCompile(`(?s)\\(.?)`)
+	// listValue matches a string such as {a,b}, which Helm's --set turns into a list.
+	listValue = regexp.MustCompile(`^\{[^":{}]*\}$`)
 )
 
 // valueFlags writes the values into the workspace, and returns Helm's flags for them.
-// Strings go into files too, because any user can read a command line.
+// Strings go into files too, because any user can read a command line. The exceptions are the strings
+// that Helm must parse: booleans, null and lists.
 func (w *workspace) valueFlags(v values, set map[string]any) []string {
 	var flags []string
 	for _, file := range v.files {
@@ -125,6 +131,6 @@ func (w *workspace) valueFlags(v values, set map[string]any) []string {
 	return flags
 }
 
-// unescape returns a string of spec.set as k3s passes it to a chart: a backslash stands for the character
-// after it, and a comma needs none.
+// unescape returns a string of spec.set as k3s passes it to a chart. A backslash escapes the character
+// after it. A comma may be escaped, but need not be.
 func unescape(text string) string { return escaped.ReplaceAllString(text, "$1") }

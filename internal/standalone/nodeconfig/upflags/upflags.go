@@ -16,8 +16,8 @@ import (
 
 // Flags are the flags of one start. Call Bind or BindSettings before any other method.
 type Flags struct {
-	// RootDir is the value of the global flag --root-dir. Unless RootDirGiven is set, it is that
-	// flag's default, which the configuration file overrides.
+	// RootDir is the value of the global flag --root-dir. If RootDirGiven is false, RootDir has
+	// that flag's default value, and the configuration file can override it.
 	RootDir      string
 	RootDirGiven bool
 
@@ -69,16 +69,16 @@ func (f *Flags) Bind(flags *pflag.FlagSet) {
 	flags.BoolVarP(&f.Verbose, "verbose", "v", false, "enable debug logging")
 }
 
-// BindSettings adds the flags that configure the node to all.
-func (f *Flags) BindSettings(all *pflag.FlagSet) {
+// BindSettings adds the flags that configure the node to a flag set.
+func (f *Flags) BindSettings(set *pflag.FlagSet) {
 	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	flags.StringVar(&f.configPath, "config", "", "configuration file (kind NodeConfiguration); flags override it")
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
 	flags.StringVar(&f.repository.URL, "manifest-repository", "", "git repository to read manifests from: https://, ssh:// or USER@HOST:PATH (default none)")
-	flags.StringVar(&f.repository.Ref, "manifest-repository-ref", "", "its branch, tag or commit (default its default branch)")
-	flags.StringSliceVar(&f.repository.Paths, "manifest-repository-paths", nil, "its directories to read, with {node} for the node's name (default all)")
-	flags.StringVar(&f.repository.TokenFile, "manifest-repository-token-file", "", "file with its token, for https:// (default none)")
+	flags.StringVar(&f.repository.Ref, "manifest-repository-ref", "", "branch, tag or commit of the repository (default its default branch)")
+	flags.StringSliceVar(&f.repository.Paths, "manifest-repository-paths", nil, "directories of the repository to read, with {node} for the node's name (default all)")
+	flags.StringVar(&f.repository.TokenFile, "manifest-repository-token-file", "", "file with the repository's token, for https:// (default none)")
 	flags.StringVar(&f.repository.SSHKeyFile, "manifest-repository-ssh-key-file", "", "file with the private key, for SSH")
 	flags.StringVar(&f.repository.KnownHostsFile, "manifest-repository-known-hosts-file", "", "file with the server's host keys, for SSH")
 	flags.StringVar(&f.nodeName, "node-name", "", "name of the node, fixed at its first start (default the host name)")
@@ -91,14 +91,16 @@ func (f *Flags) BindSettings(all *pflag.FlagSet) {
 	flags.StringVar(&f.providerConfig, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
 	flags.StringVar(&f.providerBinDir, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
 	f.set = flags
-	all.AddFlagSet(flags)
+	set.AddFlagSet(flags)
 }
 
 // ConfigFile returns the path of the configuration file, or "".
 func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.configPath) }
 
-// NamedAddresses returns the addresses on which the start would expose the API, even if its
-// configuration file is invalid.
+// NamedAddresses returns the addresses on which the owner asks this start to expose the API. Those are
+// the value of --bind-address or, without that flag, the addresses in both the configuration file and
+// the environment. It works even if the file is invalid, so that a start with the last good settings
+// can omit an address that the owner has since removed.
 func (f *Flags) NamedAddresses() []string {
 	if f.set.Changed("bind-address") {
 		return f.bindAddress
