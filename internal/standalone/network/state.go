@@ -21,14 +21,14 @@ import (
 // stateVersion is the format of state/network.json.
 const stateVersion = 1
 
-// A state is the content of state/network.json. A node that 0.3.0 or later created has no such file
-// until it differs from the zero value.
+// A state is the content of state/network.json. A node that 0.3.0 or later created writes the file
+// only once the state differs from the zero value.
 type state struct {
 	Version int `json:"version"`
 	// IgnorePolicies and Unpinned are exemptions for an upgraded node. Version 0.2.0 stored NetworkPolicies
 	// and the requested addresses of LoadBalancers without applying them, and applying them now could cut
-	// running pods off. IgnorePolicies leaves all policies unenforced. Unpinned lists the LoadBalancers that
-	// are still served on all addresses.
+	// running pods off. IgnorePolicies leaves all policies unenforced. Unpinned maps each LoadBalancer that
+	// is still served on all addresses to the addresses that it requests.
 	IgnorePolicies bool              `json:"ignorePolicies,omitempty"`
 	Unpinned       serviceproxy.Pins `json:"unpinned,omitempty"`
 	// LoadBalancersReleased is whether the host's addresses have been removed from the status of
@@ -42,7 +42,8 @@ func (s state) equal(o state) bool {
 
 func statePath(in *instance.Instance) string { return in.Path("state", "network.json") }
 
-// loadState returns nil at the first start after an upgrade from 0.2.0 or earlier.
+// loadState returns the state that the last start saved. It returns nil at the first start after an
+// upgrade from 0.2.0 or earlier, which saved none.
 func loadState(in *instance.Instance) (*state, error) {
 	data, err := os.ReadFile(statePath(in))
 	switch {
@@ -56,7 +57,12 @@ func loadState(in *instance.Instance) (*state, error) {
 
 	var s state
 	if err := json.Unmarshal(data, &s); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w (remove it; the next start recreates it)", statePath(in), err)
+		remedy := "remove it; the next start recreates it"
+		if !in.HasStrictDefaults() {
+			// Without the file, this node counts as just upgraded, and ignores the policies that exist.
+			remedy = "if the node enforced NetworkPolicies, set network.enforcePolicies to true; then " + remedy
+		}
+		return nil, fmt.Errorf("%s is damaged: %w (%s)", statePath(in), err, remedy)
 	}
 	if s.Version > stateVersion {
 		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", statePath(in), s.Version, stateVersion, instance.ErrNewer)

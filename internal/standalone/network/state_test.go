@@ -2,6 +2,7 @@ package network
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -14,6 +15,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
+
+func TestRemedyForDamagedStateRetainsEnforcement(t *testing.T) {
+	for defaults, wantSetting := range map[int]bool{0: true, instance.StrictDefaults: false} {
+		in := &instance.Instance{Root: t.TempDir(), Defaults: defaults}
+		if err := os.Mkdir(in.Path("state"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(statePath(in), []byte("{"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := loadState(in)
+		if err == nil || strings.Contains(err.Error(), "network.enforcePolicies") != wantSetting {
+			t.Errorf("defaults %d: got %v; want the setting named: %t", defaults, err, wantSetting)
+		}
+	}
+}
 
 func TestStateAcrossStarts(t *testing.T) {
 	policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "deny"}}
