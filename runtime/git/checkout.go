@@ -64,7 +64,8 @@ func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string
 	return c.omitted, nil
 }
 
-// describeWriteError returns a rejection if a path of the commit has caused the error. Any other error is the host's.
+// describeWriteError turns an error that a path of the commit has caused into a rejection, which blames
+// the commit and not the host. It wraps any other error.
 func describeWriteError(err error) error {
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, syscall.ENAMETOOLONG) {
 		return rejectf("the commit has a path that is too long, or exists twice: %v", err)
@@ -121,6 +122,7 @@ func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
 		c.omitted[name] = omittedLFS
 		return nil
 	default:
+		// The node only reads these files, so none is executable.
 		return c.root.WriteFile(name, content, 0o600)
 	}
 }

@@ -1,12 +1,14 @@
 // Package treetar copies directory trees exactly: to and from tar streams, and to reflinked clones.
 // Owners, modes, modification times, extended attributes (and so ACLs and capabilities), hard links,
-// holes, devices and FIFOs survive. Sockets and the content of other mounts do not.
+// holes, devices and FIFOs survive. Sockets, the content of other mounts and the directory of an
+// unfinished replacement (.holdfast-import) do not.
 //
 // A tree belongs to a pod, and the caller is root, so no link in a tree or a stream is ever
 // followed out of it. Memory grows with the depth of a tree and its hard links, not with its size.
 //
-// An Inventory, a Ledger and a Capture serve an incremental archiver such as restic. They find the
-// files that have changed since its last copy, so that only those are copied while the tree stands still.
+// Three types serve an incremental archiver such as restic, so that only changed files are copied while
+// the tree's writers are frozen. An [Inventory] lists the files of a tree. A [Ledger] records which
+// version of each file the archiver's last copy has. A [Capture] contains the files that differ from it.
 //
 // The streams are PAX archives that GNU tar reads and writes. archive/tar alone cannot write holes.
 //
@@ -78,7 +80,7 @@ func (e *entry) openContent() (*os.File, error) {
 	return e.open(unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK)
 }
 
-// A Tree is a directory, without some of what is inside it.
+// A Tree is a directory with its content, except for other mounts and the paths in Foreign.
 type Tree struct {
 	Dir string
 	// Foreign lists paths, relative to Dir, whose content is not part of the tree. Like a mount point,
@@ -92,8 +94,8 @@ type walker struct {
 	visit func(*entry) error
 	// visitMount, if not nil, is called with the path of each mount point inside the tree.
 	visitMount func(path string)
-	// inUse tolerates files that vanish. Otherwise that is an error, or a copy of a tree that is
-	// being deleted would look complete.
+	// inUse tolerates files that vanish. Without it, a vanished file is an error, because the copy of a
+	// tree that is being deleted must not look complete.
 	inUse bool
 
 	// walk sets these fields from the tree.
@@ -120,6 +122,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	// stageDir contains the files of an unfinished replacement, which are not part of the tree.
 	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir {
 		return nil
 	}

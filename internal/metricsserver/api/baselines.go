@@ -14,7 +14,7 @@ import (
 const (
 	// baselineAge is how long a client has to start a watch after a list or another watch.
 	baselineAge = 30 * time.Second
-	// baselineBudget bounds the objects in all baselines: 8 MB. Each baseline counts as at least
+	// baselineBudget bounds the number of objects in all baselines, which then take about 8 MB. Each baseline counts as at least
 	// baselineMinimum.
 	baselineBudget  = 200_000
 	baselineMinimum = 200
@@ -25,7 +25,7 @@ const (
 // to resume from. A watch instead resends the current objects, and reports the other objects of its baseline
 // as deleted.
 type baselines struct {
-	// version starts at the time in microseconds, so that it differs from the versions of other replicas.
+	// version starts at the time in microseconds, so that other replicas are unlikely to issue the same versions.
 	version atomic.Uint64
 
 	mu     sync.Mutex // guards the fields below
@@ -42,8 +42,8 @@ type baseline struct {
 
 // A baselineKey includes the selection, so that a client learns only names that it may list.
 type baselineKey struct {
-	// selection identifies the kind, names and selectors of the query. It is a digest, because the budget does
-	// not count long selectors.
+	// selection identifies the kind, names and selectors of the query. It is a digest, so that long
+	// selectors cannot take memory beyond the budget.
 	selection [sha256.Size]byte
 	version   uint64
 }

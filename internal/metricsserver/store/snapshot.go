@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// settledReports is the number of reports after which a node's usage is complete. The second report
-// comes early and may repeat samples of the first.
+// settledReports is the number of reports after which a node's usage is complete. A new node's
+// second report is requested before a full period has passed, so it may repeat samples of the first.
 const settledReports = 3
 
 // A Snapshot is the usage of one node and its pods, plus the state needed to compute the next one.
@@ -19,10 +19,12 @@ type Snapshot struct {
 	Clock    time.Time     // the node's time of the response; see Report.Clock
 	Latency  time.Duration // upper bound on the time from reading Clock to Received
 	ClockSet time.Time     // when Clock last jumped, by the server's clock; zero if never
-	OldClock int64         // the latest Unix millisecond that Clock can have shown before a jump
-	Reports  int           // number of reports so far, capped at settledReports
-	// Detailed is when each Detail and Network was received, by the server's clock. If it is zero,
-	// so are they.
+	// OldClock is the latest time, in Unix milliseconds, that Clock can have shown before it jumped. A
+	// sample with a later timestamp was certainly taken after the jump.
+	OldClock int64
+	Reports  int // number of reports so far, capped at settledReports
+	// Detailed is the time, by the server's clock, of the last report that had details. If it is zero,
+	// every Detail and Network in the snapshot is zero too.
 	Detailed time.Time
 	Node     Series
 	Network  Network // the node's own traffic
@@ -35,7 +37,7 @@ type Snapshot struct {
 type Pod struct {
 	Namespace, Name string
 	Containers      []Container // the containers that have a Usage, sorted by name
-	Pending         []Container // the containers that have no Usage, sorted by name
+	Pending         []Container // the containers that have no Usage yet or any more, sorted by name
 	Network         Network
 	Activity        Activity
 }
@@ -192,7 +194,8 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 	return s
 }
 
-// pods applies the samples of containers to the pods of prev.
+// pods applies the samples of containers to the pods of prev. The samples must be sorted by namespace,
+// pod and container.
 func (u *update) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 	pods := make([]Pod, 0, countPods(samples))
 	all := make([]Container, 0, len(samples)) // one allocation for all pods

@@ -25,7 +25,8 @@ type saved struct {
 	// Config has the ports that were in use, even if the settings had port 0.
 	Config
 
-	// Started stores Config.Invocation, which Config omits from its JSON.
+	// Started says how the node was started. It is Config.Invocation, which is no setting and so is not
+	// in the JSON of a Config.
 	Started Invocation `json:"invocation,omitzero"`
 }
 
@@ -78,7 +79,7 @@ func SaveFile(path string, cfg Config) error {
 }
 
 // Differences lists the settings in which next differs from last, a saved configuration. Port 0
-// matches any port.
+// matches any port, and the root directory is not compared.
 func Differences(last, next Config) ([]string, error) {
 	if last.RootDir == "" {
 		return nil, nil // no start has saved its configuration

@@ -14,36 +14,37 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// classTimeout bounds how long a delivery waits for its pods' RuntimeClasses.
+// classTimeout bounds how long a set of manifests waits for its pods' RuntimeClasses before it is
+// delivered to the kubelet.
 const classTimeout = 5 * time.Second
 
 // classes provides the API's RuntimeClasses.
 type classes interface {
-	// AcquireRuntimeClasses caches exactly these classes for a user, which is notified of their
+	// AcquireRuntimeClasses caches exactly these classes for a subscriber, which is notified of their
 	// changes.
-	AcquireRuntimeClasses(user types.UID, names []string)
+	AcquireRuntimeClasses(subscriber types.UID, names []string)
 	// GetRuntimeClass returns a class. For a missing one the error satisfies apierrors.IsNotFound.
 	GetRuntimeClass(ctx context.Context, name string) (*nodev1.RuntimeClass, error)
 }
 
-// ObjectChanged must be called with the user of each RuntimeClass that is first read or has
+// ObjectChanged must be called with the subscriber of each RuntimeClass that is first read or has
 // changed.
-func (s *Static) ObjectChanged(user types.UID) {
-	if user == s.user() {
+func (s *Static) ObjectChanged(subscriber types.UID) {
+	if subscriber == s.subscriberID() {
 		s.docs.repeat()
 	}
 }
 
-// user returns the ID under which the source acquires RuntimeClasses, in place of the UID of a pod.
-func (s *Static) user() types.UID { return types.UID("source " + s.cfg.Source) }
+// subscriberID returns the ID under which the source acquires RuntimeClasses, in place of the UID of a pod.
+func (s *Static) subscriberID() types.UID { return types.UID("source " + s.cfg.Source) }
 
 // resolveClasses looks up the RuntimeClasses that the pods in docs reference. A class defined in
 // docs takes precedence, because it is about to be applied to the API. A class deleted from the API
-// is retained while a pod references it, because that pod's overhead still applies.
+// is retained in memory while a pod references it, because that pod's overhead still applies.
 func (s *Static) resolveClasses(ctx context.Context, docs []manifest.Document) {
 	names, defined := classesIn(docs)
 	if len(names) > 0 || s.usesClasses {
-		s.cfg.Classes.AcquireRuntimeClasses(s.user(), names)
+		s.cfg.Classes.AcquireRuntimeClasses(s.subscriberID(), names)
 	}
 	s.usesClasses = len(names) > 0
 	ctx, cancel := context.WithTimeout(ctx, classTimeout)

@@ -92,13 +92,13 @@ func TestRuntimeClasses(t *testing.T) {
 			api.memory["safe"] = memory
 		}
 		api.mu.Unlock()
-		f.ObjectChanged(f.user())
+		f.ObjectChanged(f.subscriberID())
 	}
 
-	f.ObjectChanged(f.user()) // no delivery: the active documents are not known yet
+	f.ObjectChanged(f.subscriberID()) // no delivery: the active documents are not known yet
 	f.Update(documents(t, classyPod))
 	step("no class", "0")
-	if user := <-api.changes; user != f.user() {
+	if user := <-api.changes; user != f.subscriberID() {
 		t.Errorf("acquired for %q", user)
 	}
 	change("64Mi")

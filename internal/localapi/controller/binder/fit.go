@@ -50,7 +50,8 @@ type snapshot struct {
 
 	// nominated are the pending pods that reserve their resources against the pods considered after them.
 	nominated []*corev1.Pod
-	// devices is loaded when a pod needs it. It is reset to nil after a write, which makes it outdated.
+	// devices is loaded when a pod needs it. Writing an allocation makes it outdated, so it is then
+	// reset to nil.
 	devices *deviceclaims.Inventory
 	// provided are the extended resources that the pod under consideration gets as devices.
 	provided []corev1.ResourceName
@@ -67,8 +68,9 @@ func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
 	return &trial
 }
 
-// filter returns why pod cannot run on the node, or else the plan for its volumes. The pod must fit both
-// with and without the nominated pods, because those pods may never be bound.
+// filter returns why pod cannot run on the node, or else the plan for its volumes. The pod must fit with
+// the nominated pods, which reserve resources. It must also fit without them: they may never be bound, so
+// they cannot satisfy its pod affinity.
 func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
 	reasons := fit(pod, snap)
 	if len(reasons) == 0 && len(snap.nominated) > 0 {
@@ -118,16 +120,17 @@ func taintReasons(pod *corev1.Pod, node *corev1.Node) []string {
 	return nil
 }
 
-// pressureTaints maps node conditions to their taints. It omits DiskPressure, which does not always block
-// pods. While disk pressure blocks pods, the kubelet itself taints the Node.
+// pressureTaints maps node conditions to their taints. It omits DiskPressure, because the kubelet
+// decides whether disk pressure blocks new pods, and then taints the Node itself.
 var pressureTaints = map[corev1.NodeConditionType]string{
 	corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure,
 	corev1.NodePIDPressure:    corev1.TaintNodePIDPressure,
 }
 
 // conditionTaints returns the taints that a cluster's node lifecycle controller
-// derives from the node's conditions. They apply only to pods that have a
-// controller, which would replace each pod that the kubelet rejects, without end.
+// derives from the node's conditions. They apply only to the pods of a workload, such
+// as a Deployment. If such a pod were bound, the kubelet would reject it and the
+// workload would replace it, again and again.
 // A bare pod is bound, and fails at once with the kubelet's reason.
 func conditionTaints(node *corev1.Node) []corev1.Taint {
 	var derived []corev1.Taint

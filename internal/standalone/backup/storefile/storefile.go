@@ -39,16 +39,18 @@ type Contents struct {
 	// Objects counts the workloads, and the objects that configure them, outside kube-system. It is
 	// 0 for a new node.
 	Objects int
-	// Digest changes with any object, but not with the heartbeats and events of an idle node.
+	// Digest changes with any object, except those that change on an idle node too: events, Leases,
+	// heartbeats, and published capacities and devices.
 	Digest string
 	// EncryptionKeys are the sorted names of the keys that encrypted objects need.
 	EncryptionKeys []string
 
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
-	// HostPaths are the paths of the host that pods and workloads may write to through no claim, sorted.
+	// HostPaths are the writable hostPath volumes in the specs of pods and workloads, sorted.
 	HostPaths []string
-	// ClaimsOfPods has the claims, as NAMESPACE/NAME, of each pod that has several.
+	// ClaimsOfPods has the claims, as NAMESPACE/NAME, of each pod that has more than one. A backup
+	// reads the claims of one pod at the same instant.
 	ClaimsOfPods [][]string
 }
 
@@ -193,7 +195,8 @@ func isUserObject(resource, name string) bool {
 	case "services":
 		return strings.HasPrefix(name, "specs/") && name != "specs/default/kubernetes"
 	default:
-		// Of the rest, only custom resources count. Their keys begin with their API group.
+		// Of the rest, only custom resources outside Kubernetes' own groups count. Their keys begin with
+		// their API group.
 		return strings.Contains(resource, ".") && !strings.HasSuffix(resource, ".k8s.io")
 	}
 }

@@ -36,9 +36,9 @@ type zone struct {
 	// names maps names in lower case to their records. A name that only has names below it maps to
 	// no records.
 	names map[string][]zonefile.Record
-	// anyNamespace is set if the file does not list the namespaces.
+	// anyNamespace is set if the file does not list the namespaces. Every namespace is then assumed to exist.
 	anyNamespace bool
-	// forward maps each forward zone to its resolvers.
+	// forward maps each domain whose queries are forwarded to the upstream servers that receive them.
 	forward map[string][]netip.AddrPort
 }
 
@@ -189,7 +189,7 @@ func resourceRecords(name string, records []zonefile.Record, qtype uint16) []dns
 			out = append(out, &dns.TXT{Hdr: header, Txt: []string{r.Value}})
 		case typeSOA:
 			out = append(out, authority(name))
-		case zonefile.Rewrite: // the resolver follows it
+		case zonefile.Rewrite: // A rewrite is no record. The server looks up its target instead.
 		}
 	}
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
@@ -198,7 +198,8 @@ func resourceRecords(name string, records []zonefile.Record, qtype uint16) []dns
 
 // authority returns the SOA record of the zone that contains name.
 func authority(name string) dns.RR {
-	owner := name // a name from the settings is a zone of its own
+	// A name outside the cluster's zones comes from the owner's DNS settings, and is a zone of its own.
+	owner := name
 	for _, parent := range []string{apex, reverseApex} {
 		if dns.IsSubDomain(parent, name) {
 			owner = parent
