@@ -225,6 +225,9 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 	}
 	addBinding := func(binding metav1.ObjectMeta, role rbacv1.RoleRef) {
 		name := binding.Labels[accountLabel]
+		if binding.Name != bindingPrefix+name {
+			return // A copy under another name is not the account's own binding.
+		}
 		a := byName[name]
 		a.Name = name
 		a.Role = role.Name
