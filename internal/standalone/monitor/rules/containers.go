@@ -158,7 +158,8 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 	running := s.State.Running
 	if running == nil {
 		// After a reboot every container is terminated for a moment, until the kubelet starts it again.
-		awaitsStart := interrupted && e.Now.Sub(e.Started) < startGrace
+		hasJustStarted := e.Now.Sub(e.Started) < startGrace
+		awaitsStart := interrupted && hasJustStarted && exit.Reason != startError
 		if exit.ExitCode != 0 && !awaitsStart {
 			return health.Error
 		}
