@@ -43,30 +43,19 @@ func switchStrategy(ctx context.Context, client metadata.ResourceInterface, obj 
 	spec := mapping(obj.Object, "spec")
 	strategyType := mapping(spec, field)["type"]
 	strategy := map[string]any{"type": strategyType, "rollingUpdate": nil}
-	patch := map[string]any{"spec": map[string]any{field: strategy}}
-	// A resource version in obj is a precondition (see yieldReplicas). The update must meet it, and
-	// the apply must then expect the version that the update created.
-	precondition := obj.GetResourceVersion()
-	if precondition != "" {
-		patch["metadata"] = map[string]any{"resourceVersion": precondition}
-	}
-	switched, err := merge(patch)
-	if err != nil {
-		return nil, err
-	}
-	if precondition != "" {
-		obj.SetResourceVersion(switched.ResourceVersion)
-	}
-
-	now, err := serverSideApply(ctx, client, obj)
+	switched, err := merge(map[string]any{"spec": map[string]any{field: strategy}})
 	if err != nil {
 		return nil, err
 	}
 
-	// The update became a second owner of the type. Unless that ownership is dropped, the type would
-	// remain set after it is removed from the document.
-	owners := slices.DeleteFunc(now.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+	// The update became an owner of the type, so the type would remain set after it is removed from the
+	// document. That ownership is dropped before the apply, because a failed apply is retried without
+	// this function. The apply does fail once if obj has a resource version (see yieldReplicas).
+	owners := slices.DeleteFunc(switched.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
 		return m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationUpdate
 	})
-	return merge(map[string]any{"metadata": map[string]any{"managedFields": owners}})
+	if _, err := merge(map[string]any{"metadata": map[string]any{"managedFields": owners}}); err != nil {
+		return nil, err
+	}
+	return serverSideApply(ctx, client, obj)
 }
