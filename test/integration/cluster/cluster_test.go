@@ -271,7 +271,9 @@ func (c *cluster) refused() []string {
 			bad[key] = fmt.Sprintf("%s %s of %s: %s", e.Verb, e.RequestURI, e.User.Username, e.ResponseStatus.Message)
 		case e.ResponseStatus.Code < http.StatusMultipleChoices:
 			delete(bad, key)
-			if e.Verb == "list" && e.ObjectRef != nil { // a request by name retries an earlier get
+			// A list by name retries an earlier get. So does a watch, which streams the list.
+			isList := e.Verb == "list" || e.Verb == "watch"
+			if isList && e.ObjectRef != nil {
 				delete(bad, key+"/"+e.ObjectRef.Name)
 			}
 		}
