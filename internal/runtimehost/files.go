@@ -2,6 +2,7 @@ package runtimehost
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	_ "embed" // the template
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"text/template"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
@@ -92,6 +94,9 @@ func (c Config) checkBinaries() error {
 	return nil
 }
 
+// defaultLayerStatsPeriod is the default of Config.LayerStatsPeriod.
+const defaultLayerStatsPeriod = 6 * time.Hour
+
 //go:embed config.toml.tmpl
 var configTemplate string
 
@@ -113,6 +118,8 @@ func (c Config) render(restrictOOMScore bool) ([]byte, error) {
 		oomScore = 0
 	}
 
+	layerStatsPeriod := cmp.Or(c.LayerStatsPeriod, defaultLayerStatsPeriod)
+
 	var buf bytes.Buffer
 	err = t.Execute(&buf, map[string]any{
 		"Root":       string(c.store()),
@@ -131,8 +138,9 @@ func (c Config) render(restrictOOMScore bool) ([]byte, error) {
 		"SELinux":    c.selinux,
 		"Handlers":   c.Handlers,
 
-		"DefaultHandler":  c.defaultHandler(),
-		"GroupAnnotation": shimgroup.Annotation,
+		"DefaultHandler":    c.defaultHandler(),
+		"GroupAnnotation":   shimgroup.Annotation,
+		"LayerStatsSeconds": int(layerStatsPeriod.Seconds()),
 	})
 	return buf.Bytes(), err
 }

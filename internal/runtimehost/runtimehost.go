@@ -97,6 +97,9 @@ type Config struct {
 	Handlers []Handler
 	// PodsPerShim is how many pods may share a shim; see Interceptors. Default: DefaultPodsPerShim.
 	PodsPerShim int
+	// LayerStatsPeriod is how often containerd measures the files of every container. Default: 6h, which
+	// suits only a kubelet that measures them itself through [NewSnapshotter].
+	LayerStatsPeriod time.Duration
 	// Registries and Proxy control access to registries. Default: direct, or through the proxy in the
 	// environment.
 	Registries registries.Access

@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"syscall"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -56,6 +57,8 @@ func runRuntime(ctx context.Context, text string) error {
 	host := runtimehost.New(runtimehost.Config{
 		RootDir: in.Root, RunDir: in.Run(), InstanceID: in.ID, RuntimeDir: cfg.RuntimeDir,
 		Bridge: in.Bridge(), Subnet: in.Subnet, CgroupParent: in.CgroupParent(), Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		// In a cluster the kubelet relies on the runtime's measurements. This is containerd's default.
+		LayerStatsPeriod: 10 * time.Second,
 	})
 	if cfg.Remove {
 		notes, err := host.Remove(ctx)

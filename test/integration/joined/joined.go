@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"k8s.io/client-go/kubernetes"
 
@@ -176,6 +177,8 @@ func hostConfig(in *instance.Instance, log *slog.Logger) runtimehost.Config {
 	return runtimehost.Config{
 		RootDir: in.Root, RunDir: in.Run(), InstanceID: in.ID,
 		Bridge: in.Bridge(), Subnet: in.Subnet, CgroupParent: in.CgroupParent(), Log: log,
+		// In a cluster the kubelet relies on the runtime's measurements. This is containerd's default.
+		LayerStatsPeriod: 10 * time.Second,
 	}
 }
 
