@@ -18,11 +18,16 @@ const prefix = "github.com/holdfast-dev/holdfast/internal/"
 var layers = [][]string{
 	{"cli"},
 	{"standalone", "clusternode"},
+	{"apps", "backup", "network"},
 	{"kubelet", "provisioner", "metricsserver", "localapi", "runtimehost"},
 	{"kube"},
 	{"linux"},
 	{"lib", "version"},
 }
+
+// nodeModel lists the packages that describe a standalone node: its root directory, its settings
+// and its status. The layer below standalone consists of that node's parts, and may import them.
+var nodeModel = []string{"standalone/instance", "standalone/nodeconfig", "standalone/control"}
 
 // kubeletImports lists what a group of internal/kubelet may import besides
 // itself and model.
@@ -64,6 +69,9 @@ func checkImport(from, to string) error {
 	}
 	fromDir, fromRest, _ := strings.Cut(from, "/")
 	toDir, toRest, _ := strings.Cut(to, "/")
+	if layer(fromDir) == layer("standalone")+1 && slices.Contains(nodeModel, to) {
+		return nil
+	}
 	if fromDir != toDir {
 		if layer(toDir) <= layer(fromDir) {
 			return fmt.Errorf("%s is not in a lower layer than %s", toDir, fromDir)
@@ -109,9 +117,13 @@ func TestImportRule(t *testing.T) {
 		{"cli/top", "kube/resourcemetrics", true},
 		{"standalone", "kubelet/cri", true},
 		{"standalone", "clusternode", false},
-		{"localapi/applier", "provisioner/dirpool", false},
-		{"standalone/backup", "provisioner/claimdata", true},
-		{"standalone/backup", "provisioner/dirpool", false},
+		{"apps/applier", "provisioner/dirpool", false},
+		{"backup", "standalone/instance", true},
+		{"backup", "standalone/monitor", false},
+		{"backup", "apps/applier", false},
+		{"kubelet", "standalone/instance", false},
+		{"backup", "provisioner/claimdata", true},
+		{"backup", "provisioner/dirpool", false},
 		{"cli/provisionercmd", "linux/treetar", false},
 		{"lib/retry", "kube/manifest", false},
 		{"kubelet", "kubelet/pods/podsync", true},

@@ -24,7 +24,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
+	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 )
 
 // isolated is set in the environment of the process that has its own namespace.

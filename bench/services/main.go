@@ -28,7 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 )
 
 // isolated is set in the environment of the process that has its own namespace.

@@ -15,7 +15,7 @@ import (
 	"runtime/debug"
 	"syscall"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/nameserver"
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/nameserver"
 )
 
 // nobody is the conventional user and group without privileges.

@@ -6,7 +6,8 @@
 //
 // Start with node.go, which creates the node's groups of components and lists them in start order.
 // Each group has a file and is complete when its constructor returns. agent.go is the process
-// around the node. The directories are:
+// around the node. Applications, backups and networking are in internal/apps, internal/backup and
+// internal/network. The directories here are:
 //
 //	instance       the root directory, its identity, its lock and how its last agent ended
 //	nodeconfig     the configuration
@@ -14,12 +15,9 @@
 //	upgrade        holdfast install, and the fallback to the last good programs
 //	supervisor     starting, replacing and stopping the agent from another process
 //	serving        the listeners and TLS of the API and the kubelet
-//	network        address ranges, Services, DNS and NetworkPolicies
-//	manifests      what the manifest directory may hold beyond pods, and the manifest repository
 //	control        the control socket and the status report
 //	monitor        the list of problems, its history and notifications
 //	inspect        reports that need no running node: check, diff, doctor
-//	backup         backups, snapshots and restore
 //	clusterexport  holdfast export
 //	encryption     encryption at rest and its keys
 //	oneshot        holdfast run

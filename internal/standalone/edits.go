@@ -8,11 +8,11 @@ import (
 
 	"k8s.io/client-go/metadata"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/editguard"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
 // newCluster returns the access to the node with which edits of manifests are checked before they are

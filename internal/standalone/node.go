@@ -4,22 +4,22 @@ import (
 	"context"
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
+	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/replacements"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
 
 // A node holds the groups of components of a running node.

@@ -1,8 +1,8 @@
 package standalone
 
 import (
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 )
 
 // newSnapshotter creates the component that backs the node up periodically.

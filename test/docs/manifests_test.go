@@ -9,9 +9,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 )
 
 // check fails if text, a manifest, has a problem or a pod that a node rejects.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup"
 )
 
 // awaitSnapshotOfNow returns a snapshot that was begun after the call.

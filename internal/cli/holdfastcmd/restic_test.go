@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 )
 
 func TestPostponedCheck(t *testing.T) {

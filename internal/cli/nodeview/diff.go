@@ -6,9 +6,9 @@ import (
 	"io"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 )
 
 // PrintDiff writes each changed object with its fields, then the documents that would be rejected.

@@ -1,8 +1,8 @@
 package control
 
 import (
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 )
 
 // A Check is the result of validating manifests without a node.

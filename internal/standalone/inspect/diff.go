@@ -12,20 +12,20 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -5,11 +5,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -8,13 +8,13 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/editguard"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
 // predict returns the edits that the running node would hold if desired replaced applied. others are

@@ -3,11 +3,11 @@ package inspect
 import (
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 )
 
 // CheckRevision reads a commit, and finds the problems that "holdfast check --skip-unknown-kinds" would.

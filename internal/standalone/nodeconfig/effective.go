@@ -5,8 +5,8 @@ import (
 
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 )
 
 // EffectiveKubelet returns the kubelet's configuration in upstream's type, as /configz shows it:

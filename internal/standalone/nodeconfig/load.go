@@ -16,9 +16,9 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 )
 
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field

@@ -12,15 +12,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
+	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

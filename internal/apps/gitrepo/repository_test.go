@@ -1,0 +1,513 @@
+//go:build full
+
+package gitrepo_test
+
+import (
+	"bytes"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+type files = map[string]string
+
+func configMap(name string) string {
+	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}}\n"
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func overHTTPS(s *gitserver.Server) gitrepo.Settings {
+	return gitrepo.Settings{URL: s.URL, TokenFile: s.TokenFile, CAFile: s.CAFile}
+}
+
+func overSSH(s *gitserver.Server) gitrepo.Settings {
+	return gitrepo.Settings{URL: s.SSHURL, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile}
+}
+
+// A follower is a Repository with the real holdfast-git.
+type follower struct {
+	*gitrepo.Repository
+	t         *testing.T
+	dir       string
+	published atomic.Pointer[manifestdir.Revision]
+	stop      func()
+}
+
+func follow(t *testing.T, settings gitrepo.Settings) *follower {
+	t.Helper()
+	f := &follower{t: t, dir: t.TempDir(), stop: func() {}}
+	f.restart(settings)
+	return f
+}
+
+func (f *follower) stateFile() string { return filepath.Join(f.dir, "state.json") }
+
+func (f *follower) restart(settings gitrepo.Settings) {
+	f.t.Helper()
+	f.stop()
+	must(f.t, settings.Validate())
+	binary := filepath.Join(testenv.RuntimeDir(f.t), gitrepo.BinaryName)
+	parser := manifest.New()
+	f.Repository = gitrepo.New(gitrepo.Config{
+		Settings: settings, Node: "edge-1", Parser: parser,
+		FindBinary: func() (string, error) { return binary, nil },
+		StateFile:  f.stateFile(), CheckoutDir: filepath.Join(f.dir, "checkout"),
+		Check: func(c gitrepo.Checkout) (manifestdir.Set, error) {
+			return c.Read(manifestdir.ReadConfig{Parser: parser, Kustomize: kustomize.Build})
+		},
+		HasObjects: func() bool { return false },
+		Publish:    func(r manifestdir.Revision) { f.published.Store(&r) },
+		Log:        slog.New(slog.DiscardHandler),
+	})
+	f.stop = sync.OnceFunc(testkit.Run(f.t, f.Run))
+}
+
+func (f *follower) fetch() gitrepo.Status {
+	f.t.Helper()
+	must(f.t, f.Fetch(f.t.Context(), ""))
+	status, _ := f.Status()
+	return status
+}
+
+// accepts fetches, and checks that a commit is applied with the named objects.
+func (f *follower) accepts(commit string, names ...string) {
+	f.t.Helper()
+	status := f.fetch()
+	if status.Rejected != nil || status.Applied == nil || status.Applied.Name != commit {
+		f.t.Fatalf("got applied %+v and the problems %v, want commit %s", status.Applied, status.Problems, commit)
+	}
+	f.provides(names...)
+}
+
+func (f *follower) provides(names ...string) {
+	f.t.Helper()
+	var got []string
+	for _, d := range f.published.Load().Documents {
+		got = append(got, d.Key.Name)
+	}
+	if diff := cmp.Diff(got, names); diff != "" {
+		f.t.Fatalf("objects (-got +want):\n%s", diff)
+	}
+}
+
+// rejects fetches, and checks that a commit is rejected and changes nothing.
+func (f *follower) rejects(commit, reason string) {
+	f.t.Helper()
+	before := f.published.Load()
+	status := f.fetch()
+	if status.Rejected == nil || status.Rejected.Name != commit || !strings.Contains(status.Reason, reason) {
+		f.t.Fatalf("got rejected %+v for %q, want %s for %q", status.Rejected, status.Reason, commit, reason)
+	}
+	if !health.Has(status.Problems, health.RevisionRejected) || f.published.Load() != before {
+		f.t.Fatalf("got the problems %v and the revision %+v, want a rejection that changes nothing", status.Problems, f.published.Load())
+	}
+}
+
+func (f *follower) fails(cause string) {
+	f.t.Helper()
+	err := f.Fetch(f.t.Context(), "")
+	if err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "s3cr3t") {
+		f.t.Fatalf("got error %v, want %q and no credentials", err, cause)
+	}
+}
+
+func TestRefs(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		access   func(*gitserver.Server) gitrepo.Settings
+		version0 bool
+	}{
+		{"https", overHTTPS, false},
+		{"ssh", overSSH, false},
+		{"https, version 0", overHTTPS, true},
+		{"ssh, version 0", overSSH, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			s := gitserver.Start(t)
+			s.Version0.Store(test.version0)
+			settings := test.access(s)
+			f := follow(t, settings)
+			f.fails("no default branch")
+
+			first := s.Commit("a", files{"a.yaml": configMap("a")})
+			f.accepts(first, "a")
+			second := s.Commit("b", files{"b.yaml": configMap("b")})
+			f.accepts(second, "a", "b")
+			forced := s.Commit("c", files{"b.yaml": configMap("c")}, "--amend")
+			f.accepts(forced, "a", "c")
+
+			settings.Ref = "stable"
+			f.restart(settings)
+			f.fails(`no branch or tag "stable"`)
+			f.provides("a", "c")
+			for _, commit := range []string{forced, first} {
+				s.Git("tag", "--force", "--annotate", "--message", "release", "stable", commit)
+				s.Git("push", "--force", "origin", "refs/tags/stable")
+				if got := f.fetch().Applied.Name; got != commit {
+					t.Fatalf("got %s, want the tag's commit %s", got, commit)
+				}
+			}
+			s.Git("push", "origin", forced+":refs/heads/stable")
+			f.accepts(forced, "a", "c") // a branch precedes a tag
+
+			if test.version0 {
+				return // such a server offers only the commits of its refs
+			}
+			s.Git("push", "origin", ":refs/tags/stable")
+			settings.Ref = first
+			f.restart(settings)
+			f.accepts(first, "a")
+			settings.Ref = strings.Repeat("12", 20)
+			f.restart(settings)
+			f.fails("not our ref")
+		})
+	}
+}
+
+func TestAccess(t *testing.T) {
+	s := gitserver.Start(t)
+	s.Commit("a", files{"a.yaml": configMap("a")})
+	other := gitserver.Start(t)
+	write := func(text string) string {
+		path := filepath.Join(t.TempDir(), "file")
+		must(t, os.WriteFile(path, []byte(text), 0o600))
+		return path
+	}
+	knownHosts, err := os.ReadFile(s.KnownHostsFile)
+	must(t, err)
+	otherHosts, err := os.ReadFile(other.KnownHostsFile)
+	must(t, err)
+	host, _, _ := strings.Cut(string(knownHosts), " ")
+	_, otherKey, _ := strings.Cut(string(otherHosts), " ")
+	webPage := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>Log in") }))
+	defer webPage.Close()
+	moved := httptest.NewServer(http.RedirectHandler(webPage.URL+"/info/refs?s3cr3t", http.StatusFound))
+	defer moved.Close()
+
+	for _, test := range []struct {
+		name   string
+		access func(*gitserver.Server) gitrepo.Settings
+		change func(*gitrepo.Settings)
+		want   string
+	}{
+		{"no token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = "" }, "set manifestRepository.tokenFile"},
+		{"wrong token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = write("old-s3cr3t") }, "has not expired"},
+		{"missing token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile += ".none" }, "no such file"},
+		{"unknown CA", overHTTPS, func(s *gitrepo.Settings) { s.CAFile = "" }, "set manifestRepository.caFile"},
+		{"wrong path", overHTTPS, func(s *gitrepo.Settings) { s.URL += "x" }, "404"},
+		{"login page", overHTTPS, func(s *gitrepo.Settings) { *s = gitrepo.Settings{URL: webPage.URL} }, "not from a git server"},
+		{"redirect", overHTTPS, func(s *gitrepo.Settings) { *s = gitrepo.Settings{URL: moved.URL} }, "without TLS"},
+		{"wrong key", overSSH, func(s *gitrepo.Settings) { s.SSHKeyFile = other.SSHKeyFile }, "rejects the key"},
+		{"unknown host", overSSH, func(s *gitrepo.Settings) { s.KnownHostsFile = other.KnownHostsFile }, "has no key of"},
+		{"changed host key", overSSH, func(s *gitrepo.Settings) { s.KnownHostsFile = write(host + " " + otherKey) }, "differs from the key"},
+		{"wrong path over SSH", overSSH, func(s *gitrepo.Settings) { s.URL += "x" }, "does not appear to be a git repository"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			settings := test.access(s)
+			test.change(&settings)
+			f := follow(t, settings)
+			f.fails(test.want)
+			if status, _ := f.Status(); !health.Has(status.Problems, health.RepositoryUnreachable) {
+				t.Errorf("got %v, want a warning, because the node has no revision", status.Problems)
+			}
+		})
+	}
+}
+
+func TestProxy(t *testing.T) {
+	s := gitserver.Start(t)
+	commit := s.Commit("a", files{"a.yaml": configMap("a")})
+	var tunnels atomic.Int64
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Proxy-Authorization") != "Basic dTpzM2NyM3Q=" {
+			w.WriteHeader(http.StatusProxyAuthRequired)
+			return
+		}
+		server, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.Host)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer server.Close()
+		client, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer client.Close()
+		tunnels.Add(1)
+		_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+		go func() { _, _ = io.Copy(client, server) }()
+		_, _ = io.Copy(server, client)
+	}))
+	defer proxy.Close()
+
+	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+		settings.Proxy = strings.Replace(proxy.URL, "//", "//u:wrong-s3cr3t@", 1)
+		f := follow(t, settings)
+		f.fails("Proxy Authentication Required")
+
+		before := tunnels.Load()
+		settings.Proxy = strings.Replace(proxy.URL, "//", "//u:s3cr3t@", 1)
+		f.restart(settings)
+		f.accepts(commit, "a")
+		if tunnels.Load() == before {
+			t.Errorf("%s bypassed the proxy", settings.URL)
+		}
+	}
+}
+
+func TestRejections(t *testing.T) {
+	s := gitserver.Start(t)
+	settings := overHTTPS(s)
+	settings.Paths = []string{"common", "nodes/{node}"}
+	settings.MaxBytes = new(resource.MustParse("1Mi"))
+	const lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"
+	link := func(name, target string) { must(t, os.Symlink(target, filepath.Join(s.Work, name))) }
+	outside := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(outside, "kustomization.yaml"), []byte("configMapGenerator: [{name: host}]\n"), 0o644))
+
+	// What is outside the node's paths does not matter.
+	link("outside", "/etc")
+	s.Commit("first", files{
+		"common/a.yaml": configMap("a"), "nodes/edge-2/broken.yaml": "{", "docs/video.mp4": lfsPointer,
+		"base/kustomization.yaml": "resources: [b.yaml]\n", "base/b.yaml": configMap("b"), "shared/c.yaml": configMap("c"),
+		"nodes/edge-1/app/kustomization.yaml": "namePrefix: one-\nresources: [../../../base]\n",
+	})
+	link("nodes/edge-1/shared", "../../shared")
+	good := s.Commit("good", nil)
+	f := follow(t, settings)
+	f.accepts(good, "a", "one-b", "c")
+
+	commit := func(changes files) func() string { return func() string { return s.Commit("bad", changes) } }
+	const overlay = "nodes/edge-1/app/kustomization.yaml"
+	for _, test := range []struct {
+		push func() string
+		want string
+	}{
+		{commit(files{"common/new.yaml": configMap("new"), "common/a.yaml": "kind: [\n"}), "git:common/a.yaml:"},
+		{commit(files{"common/again.yaml": configMap("c")}), "duplicate"},
+		{commit(files{"common/a.yaml": ""}), "git:common: the commit lacks this path"},
+		{commit(files{"common/big.yaml": lfsPointer}), "Git LFS"},
+		{commit(files{"docs/zeros": strings.Repeat("0", 2<<20)}), "larger than 1 MiB"},
+		{commit(files{"x": strings.Repeat("0", 600<<10), "y": strings.Repeat("0", 600<<10)}), "larger than 1 MiB"},
+		{commit(files{overlay: "resources: [" + strings.Repeat("../", 20) + outside + "]\n"}), "outside the repository"},
+		{commit(files{overlay: "resources: [../../../outside]\n"}), "leaves the repository"},
+		{commit(files{"base/b.yaml": ""}), "lstat base/b.yaml: no such file"},
+		{func() string {
+			link("common/passwd.yaml", "/etc/passwd")
+			return s.Commit("bad", nil)
+		}, "git:common/passwd.yaml: it is a symlink that leaves"},
+		{func() string {
+			link("common/top", "..")
+			link("common/up", "top/..")
+			return s.Commit("bad", nil)
+		}, "git:common/up: it is a symlink that leaves"},
+		{func() string {
+			s.Git("update-index", "--add", "--cacheinfo", "160000,"+good+",common/vendor")
+			s.Git("commit", "--message", "bad")
+			return s.Push()
+		}, "submodule"},
+	} {
+		f.rejects(test.push(), test.want)
+		s.Git("reset", "--hard", good)
+	}
+	f.accepts(s.Push(), "a", "one-b", "c")
+	if left, _ := filepath.Glob(filepath.Join(f.dir, "*")); !cmp.Equal(left, []string{f.stateFile()}) {
+		t.Errorf("got %v, want only the state file", left)
+	}
+}
+
+func TestRemovalOfEverything(t *testing.T) {
+	s := gitserver.Start(t)
+	f := follow(t, overHTTPS(s))
+	f.accepts(s.Commit("empty", files{"README": "text"}))
+	f.accepts(s.Commit("a", files{"a.yaml": configMap("a")}), "a")
+
+	older := s.Commit("remove", files{"a.yaml": ""})
+	empty := s.Commit("again", nil)
+	must(t, f.Fetch(t.Context(), older[:7]))
+	f.provides("a")
+	f.rejects(empty, "would remove all objects")
+	must(t, f.Fetch(t.Context(), empty[:7]))
+	f.accepts(empty)
+
+	f.accepts(s.Commit("a", files{"a.yaml": configMap("a")}), "a")
+	f.accepts(s.Commit("remove", files{"a.yaml": "", gitrepo.AllowEmptyFile: "\n"}))
+}
+
+func TestSignatures(t *testing.T) {
+	testenv.Need(t, "ssh-keygen")
+	s := gitserver.Start(t)
+	s.Git("config", "gpg.format", "ssh")
+	dir := t.TempDir()
+	public := map[string]string{}
+	for _, kind := range []string{"ed25519", "ecdsa", "rsa"} {
+		must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", kind, "-f", filepath.Join(dir, kind)).Run())
+		key, err := os.ReadFile(filepath.Join(dir, kind+".pub"))
+		must(t, err)
+		public[kind] = string(key)
+	}
+	signedBy := func(kind string) string {
+		return s.Commit(kind, files{"a.yaml": configMap(kind)}, "--gpg-sign="+filepath.Join(dir, kind))
+	}
+	settings := overHTTPS(s)
+	settings.AllowedSignersFile = filepath.Join(dir, "signers")
+	signers := public["ed25519"] + `ann@example.com namespaces="git" ` + public["rsa"]
+	must(t, os.WriteFile(settings.AllowedSignersFile, []byte(signers), 0o644))
+	f := follow(t, settings)
+
+	f.accepts(signedBy("ed25519"), "ed25519")
+	f.accepts(signedBy("rsa"), "rsa")
+	forged := filepath.Join(dir, "forged")
+	must(t, os.WriteFile(forged, []byte(s.Git("cat-file", "commit", "HEAD")+" and more\n"), 0o644))
+	s.Git("reset", "--hard", s.Git("hash-object", "-w", "-t", "commit", forged))
+	f.rejects(s.Push(), "signature is invalid")
+	f.rejects(s.Commit("unsigned", nil), "not signed")
+
+	unlisted := signedBy("ecdsa")
+	f.rejects(unlisted, "does not list")
+	must(t, os.WriteFile(settings.AllowedSignersFile, []byte("bob@example.com "+public["ecdsa"]), 0o644))
+	f.accepts(unlisted, "ecdsa")
+
+	must(t, os.Remove(settings.AllowedSignersFile))
+	f.fails("allowedSignersFile")
+}
+
+func TestStoredRevision(t *testing.T) {
+	s := gitserver.Start(t)
+	commit := s.Commit("a", files{"one/a.yaml": configMap("apple"), "two/b.yaml": configMap("b")})
+	settings := overHTTPS(s)
+	f := follow(t, settings)
+	f.accepts(commit, "apple", "b")
+
+	s.Away.Store(true)
+	f.restart(settings)
+	f.provides("apple", "b")
+
+	f.stop()
+	stored, err := os.ReadFile(f.stateFile())
+	must(t, err)
+	for _, damaged := range [][]byte{nil, stored[:len(stored)/2], bytes.Replace(stored, []byte("apple"), []byte("ample"), 1)} {
+		must(t, os.WriteFile(f.stateFile(), damaged, 0o600))
+		f.restart(settings)
+		if got := f.published.Load(); !got.Unknown || !got.Lost {
+			t.Fatalf("got %+v from a damaged file, want a lost revision", got)
+		}
+	}
+	s.Away.Store(false)
+	f.accepts(commit, "apple", "b")
+
+	settings.Paths = []string{"two"}
+	f.restart(settings)
+	f.accepts(commit, "b")
+
+	f.restart(gitrepo.Settings{})
+	f.provides("b")
+	if status, _ := f.Status(); !health.Has(status.Problems, health.RepositoryDetached) {
+		t.Errorf("got %v, want RepositoryDetached", status.Problems)
+	}
+	must(t, f.Forget(t.Context()))
+	f.provides()
+	if _, exists := f.Status(); exists {
+		t.Error("a forgotten repository has a status")
+	}
+}
+
+func TestTimeout(t *testing.T) {
+	s := gitserver.Start(t)
+	commit := s.Commit("a", files{"a.yaml": configMap("a")})
+	s.Stall.Store(true)
+	settings := overHTTPS(s)
+	settings.Timeout = &metav1.Duration{Duration: time.Second}
+	f := follow(t, settings)
+	f.fails("did not finish within 1s")
+
+	s.Stall.Store(false)
+	f.restart(overHTTPS(s))
+	f.accepts(commit, "a")
+}
+
+// TestPolls checks that neither an applied nor a rejected commit is downloaded or written again.
+func TestPolls(t *testing.T) {
+	s := gitserver.Start(t)
+	s.Commit("a", files{"a.yaml": configMap("a")})
+	settings := overHTTPS(s)
+	settings.Interval = &metav1.Duration{Duration: time.Second}
+	f := follow(t, settings)
+	awaitPolls := func(n int64) {
+		goal := s.Connections.Load() + n
+		testkit.Until(t, "the node polls", func() bool { return s.Connections.Load() >= goal })
+	}
+	testkit.Until(t, "the commit is applied", func() bool { return !f.published.Load().Unknown })
+	before, err := os.Stat(f.stateFile())
+	must(t, err)
+
+	awaitPolls(2)
+	s.Commit("bad", files{"a.yaml": "{\n"})
+	awaitPolls(4)
+	after, err := os.Stat(f.stateFile())
+	must(t, err)
+	if got := s.Downloads.Load(); got != 2 || !os.SameFile(before, after) {
+		t.Errorf("got %d downloads, want 2; the state file is the same: %t", got, os.SameFile(before, after))
+	}
+}
+
+// TestTraffic checks that a poll is small, however many refs the repository has.
+func TestTraffic(t *testing.T) {
+	s := gitserver.Start(t)
+	commit := s.Commit("a", files{"a.yaml": configMap("a")})
+	push := []string{"push", "--quiet", "origin"}
+	for i := range 500 {
+		push = append(push, commit+":refs/pull/"+strconv.Itoa(i)+"/head")
+	}
+	s.Git(push...)
+
+	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+		settings.Ref = "main"
+		f := follow(t, settings)
+		f.accepts(commit, "a")
+		f.fetch() // the first poll of the loop may follow the first fetch
+		const polls = 10
+		bytes := s.Bytes.Load()
+		for range polls {
+			f.fetch()
+		}
+		perPoll := (s.Bytes.Load() - bytes) / polls
+		t.Logf("%s: %d bytes a poll", settings.URL, perPoll)
+		if perPoll > 8000 {
+			t.Errorf("%s: got %d bytes a poll, want at most 8000", settings.URL, perPoll)
+		}
+		f.stop()
+	}
+}

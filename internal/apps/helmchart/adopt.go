@@ -1,0 +1,130 @@
+package helmchart
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// foreignObject matches the error with which Helm rejects an existing object. Helm returns it before it
+// creates a revision, and names one object at a time.
+var foreignObject = regexp.MustCompile(`(\w+) "([^"]+)" in namespace "([^"]*)" exists and cannot be imported`)
+
+const claimKind = "PersistentVolumeClaim"
+
+// retainedKinds maps the kinds of the objects that outlive their release to their resources.
+var retainedKinds = map[string]schema.GroupVersionResource{
+	claimKind:                  corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims"),
+	"PersistentVolume":         corev1.SchemeGroupVersion.WithResource("persistentvolumes"),
+	"Secret":                   corev1.SchemeGroupVersion.WithResource("secrets"),
+	"Namespace":                corev1.SchemeGroupVersion.WithResource("namespaces"),
+	"CustomResourceDefinition": {Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"},
+}
+
+// helmAdopting runs a Helm command. If the chart has a claim that exists without an owner, such as a claim
+// that was created to import data, the release adopts the claim and the command runs again. The release
+// also adopts the objects that a removed release has left, as after a rename.
+func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
+	adopted := map[health.Object]bool{}
+	for {
+		cause := o.helm(ctx, "", args...)
+		if cause == nil {
+			return nil
+		}
+		match := foreignObject.FindStringSubmatch(cause.Error())
+		if match == nil {
+			return cause
+		}
+		object := health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
+		if _, isRetained := retainedKinds[object.Kind]; !isRetained || adopted[object] {
+			return cause
+		}
+		isAdopted, err := o.adopt(ctx, object)
+		if err != nil {
+			return err
+		}
+		if !isAdopted {
+			return cause
+		}
+		adopted[object] = true
+	}
+}
+
+// adopt marks an object as part of the release, if that is allowed. It reports whether it has done so.
+func (o *operation) adopt(ctx context.Context, object health.Object) (bool, error) {
+	client := o.metadata.Resource(retainedKinds[object.Kind]).Namespace(object.Namespace)
+	obj, err := client.Get(ctx, object.Name, metav1.GetOptions{})
+	if err != nil {
+		return false, fmt.Errorf("get %s: %w", object, err)
+	}
+	if obj.DeletionTimestamp != nil {
+		return false, terminatingError(object.String())
+	}
+
+	releases, err := o.histories(ctx, "")
+	if err != nil {
+		return false, err
+	}
+
+	isOtherRelease := func(release types.NamespacedName) bool {
+		return release != o.release && releases[release].isInstalled()
+	}
+	isDefined := slices.ContainsFunc(o.desired.Load().others, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
+	owner := ownerOf(obj, isDefined, isOtherRelease)
+	isOrphanOfRelease := owner == "" && applier.ReleaseOf(obj).Name != ""
+	switch {
+	case object.Kind != claimKind && !isOrphanOfRelease:
+		// An object other than a claim is adopted only if a removed release has left it.
+		return false, nil
+	case owner != "":
+		return false, &fieldError{
+			field:   "spec.takeOwnership",
+			message: fmt.Sprintf("the chart has the claim %s/%s, which belongs to %s", object.Namespace, object.Name, owner),
+			hint:    "give the chart's claim another name; or, if this release is to have that data, set the field to true",
+		}
+	}
+
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"resourceVersion": obj.ResourceVersion, // the patch fails if the object has changed since the check
+		"labels":          map[string]string{"app.kubernetes.io/managed-by": "Helm"},
+		"annotations":     map[string]string{"meta.helm.sh/release-name": o.release.Name, "meta.helm.sh/release-namespace": o.release.Namespace},
+	}})
+	if err != nil {
+		return false, err
+	}
+
+	if _, err := client.Patch(ctx, object.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "helm"}); err != nil {
+		return false, fmt.Errorf("adopt %s: %w", object, err)
+	}
+	o.cfg.Log.Info("a release has adopted an object", "name", o.release.String(), "object", object.String())
+	return true, nil
+}
+
+// ownerOf describes the owner of an object, or returns "". isDefined is whether a file has the object. A
+// removed release owns nothing, although the objects that it leaves have its annotations.
+func ownerOf(obj metav1.Object, isDefined bool, isOtherRelease func(types.NamespacedName) bool) string {
+	release := applier.ReleaseOf(obj)
+	owners := obj.GetOwnerReferences()
+	switch {
+	case isOtherRelease(release):
+		return "release " + release.String()
+	case len(owners) > 0:
+		return owners[0].Kind + " " + owners[0].Name
+	case isDefined:
+		return "the manifest directory"
+	default:
+		return ""
+	}
+}

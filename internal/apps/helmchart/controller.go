@@ -1,0 +1,185 @@
+package helmchart
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// Config configures a Controller. All fields are required.
+type Config struct {
+	// API is a client configuration with full access.
+	API *rest.Config
+	// Applier applies the rules of the manifest directory to the objects of releases.
+	Applier *applier.Applier
+	// FindHelm returns the path of Helm. It is not called while there is nothing to do.
+	FindHelm func() (string, error)
+	// LookupLocal resolves the chart repositories that are Services, or names in the DNS settings.
+	LookupLocal LocalLookup
+	// ManifestDir is the directory to which the files of problems are relative.
+	ManifestDir string
+	// CacheDir contains downloaded charts, and WorkDir contains temporary files with credentials.
+	// Both are created when they are needed.
+	CacheDir, WorkDir string
+	// Cluster and Parser are used for the checks and trials of upgrades.
+	Cluster *rollout.Cluster
+	Parser  *manifest.Parser
+	// Automatic enables those checks and trials for charts that have no rollback policy.
+	Automatic bool
+	// Report receives all problems after each reconcile. The problems in others have a code and a
+	// severity, and may have log lines. Report is called from Run.
+	Report func(problems []manifest.Problem, others []health.Problem)
+	// Log receives the start and the result of each Helm command.
+	Log *slog.Logger
+}
+
+// A Controller installs, upgrades and removes Helm releases.
+type Controller struct {
+	cfg       Config
+	transport http.RoundTripper
+	core      corev1client.CoreV1Interface
+	metadata  metadata.Interface
+	secrets   metadata.Getter
+
+	desired atomic.Pointer[desiredState]
+	// changed signals a new revision or a deleted object, and inputChanged an edit of a document or Secret.
+	changed, inputChanged notify.Signal
+	results               chan result
+	workloads             workloadIndex
+	deletions             deletions
+
+	// The fields below are owned by Run.
+
+	releases map[types.NamespacedName]*releaseState // nil before the first reconcile
+	// unusedSince maps each archive in CacheDir that no chart uses to the time when that was noticed.
+	unusedSince map[string]time.Time
+	sweeper     rollout.Sweeper
+	running     sync.WaitGroup
+}
+
+type desiredState struct {
+	chartSet
+	// others are the directory's documents of other kinds, and invalid are the directory's problems.
+	others  []manifest.Document
+	invalid []manifest.Problem
+	prune   bool
+}
+
+// New returns a Controller. It starts nothing.
+func New(cfg Config) (*Controller, error) {
+	api := rest.CopyConfig(cfg.API)
+	api.QPS = -1                                      // no client-side rate limit
+	api.WarningHandlerWithContext = rest.NoWarnings{} // a release may have deprecated kinds
+	client, err := rest.HTTPClientFor(api)
+	if err != nil {
+		return nil, fmt.Errorf("create the API client: %w", err)
+	}
+
+	core, err := corev1client.NewForConfigAndClient(api, client)
+	if err != nil {
+		return nil, fmt.Errorf("create the API client: %w", err)
+	}
+
+	meta, err := metadata.NewForConfigAndClient(api, client)
+	if err != nil {
+		return nil, fmt.Errorf("create the metadata client: %w", err)
+	}
+
+	return &Controller{
+		cfg:          cfg,
+		transport:    client.Transport,
+		core:         core,
+		metadata:     meta,
+		secrets:      meta.Resource(corev1.SchemeGroupVersion.WithResource("secrets")),
+		changed:      notify.NewSignal(),
+		inputChanged: notify.NewSignal(),
+		results:      make(chan result),
+		sweeper:      rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
+	}, nil
+}
+
+// Update sets the documents and the problems of the manifest directory. It never blocks. If prune is
+// true, the releases that have no document are uninstalled, so docs must be complete.
+func (c *Controller) Update(docs []manifest.Document, problems []manifest.Problem, prune bool) {
+	charts, others := Split(docs)
+	desired := &desiredState{chartSet: newChartSet(charts), invalid: problems, prune: prune}
+	if len(charts) > 0 {
+		desired.others = others
+	}
+	old := c.desired.Swap(desired)
+	if old == nil || old.prune != prune {
+		c.inputChanged.Notify()
+		return
+	}
+
+	// A node without charts is not woken by the edits of other files.
+	hadCharts := len(old.charts) > 0 || len(old.warnings) > 0
+	if hadCharts || len(charts) > 0 {
+		c.inputChanged.Notify()
+	}
+}
+
+// OnImagesImported repeats the upgrades that wait for images.
+func (c *Controller) OnImagesImported() {
+	if desired := c.desired.Load(); desired != nil && len(desired.charts) > 0 {
+		c.inputChanged.Notify()
+	}
+}
+
+// Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil.
+func (c *Controller) Run(ctx context.Context) error {
+	if err := filetree.Remove(c.cfg.WorkDir); err != nil {
+		c.cfg.Log.Warn("cannot remove Helm's temporary files", "dir", c.cfg.WorkDir, "err", err)
+	}
+	defer c.running.Wait()
+	secrets := secretWatch{Controller: c}
+	objects := objectWatches{Controller: c}
+	var due <-chan time.Time
+	failures := 0
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.inputChanged:
+			c.retryAll()
+		case r := <-c.results:
+			c.finish(r)
+		case <-c.changed:
+		case <-due:
+		}
+
+		r := &round{Controller: c, desired: c.desired.Load(), now: time.Now()}
+		secrets.setActive(ctx, len(r.desired.charts) > 0)
+		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Log.Warn("cannot reconcile Helm releases", "err", err)
+			failures++
+			r.wakeAfter(retry.Backoff(failures, minBackoff, time.Minute))
+		} else {
+			failures = 0
+		}
+		objects.update(ctx)
+
+		due = nil
+		if r.next > 0 {
+			due = time.After(r.next)
+		}
+	}
+}

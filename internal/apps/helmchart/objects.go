@@ -1,0 +1,192 @@
+package helmchart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// repairTimeout bounds the time for which the objects of one release can delay the other releases.
+const repairTimeout = 30 * time.Second
+
+// objectState is what is known of the objects of a release's deployed revision.
+type objectState struct {
+	// revision is the number of the revision that keys were read from. It is 0 before the first read.
+	revision  int
+	keys      []manifest.Key
+	resources []schema.GroupVersionResource
+
+	// verified is set once all objects have been found, until the deletion of an object is observed.
+	verified bool
+	missing  []missingObject
+
+	// repairs and lastRepair limit how often objects are created again, in case another client
+	// deletes them repeatedly.
+	repairs    int
+	lastRepair time.Time
+}
+
+// A missingObject is an object of a release that does not exist.
+type missingObject struct {
+	key manifest.Key
+	// err is why it cannot be created. It is nil for an object that the node does not create again.
+	err error
+}
+
+// syncObjects compares the deployed revision with its objects, if one of them may be missing.
+func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseState) error {
+	objects := &state.objects
+	deployed, isDeployed := op.history.lastWith(statusDeployed)
+	if !isDeployed {
+		*objects = objectState{}
+		return nil
+	}
+
+	if objects.revision != deployed.number {
+		if err := r.loadObjects(ctx, op, deployed, objects); err != nil {
+			return err
+		}
+	}
+
+	// After a failed upgrade the objects may be those of either revision, and the failure is reported.
+	isChanging := state.isRunning() && state.step != stepProve
+	if isChanging || op.history.last().number != deployed.number {
+		return nil
+	}
+	if !objects.verified {
+		if err := r.verify(ctx, op, objects); err != nil {
+			return fmt.Errorf("compare release %s with its objects: %w", op.release, err)
+		}
+	}
+
+	if !objects.verified {
+		r.wakeAfter(max(objects.backoffLeft(r.now), minBackoff))
+	}
+	return nil
+}
+
+func (r *round) loadObjects(ctx context.Context, op *operation, deployed revision, objects *objectState) error {
+	c, err := op.contentOf(ctx, deployed)
+	if err != nil {
+		return err
+	}
+	keys, err := c.keys(op.release.Namespace)
+	if err != nil {
+		return fmt.Errorf("decode release %s: %w", op.release, err)
+	}
+	// A Job that is gone has probably expired, and must not run again.
+	keys = slices.DeleteFunc(keys, rollout.IsJob)
+	*objects = objectState{revision: deployed.number, keys: keys, resources: objects.resources}
+	r.workloads.setDeployed(op.release, c.workloads(r.cfg.Parser, op.chart))
+	return nil
+}
+
+func (s *objectState) backoffLeft(now time.Time) time.Duration {
+	if s.repairs == 0 {
+		return 0
+	}
+	return retry.Backoff(s.repairs, time.Second, time.Minute) - now.Sub(s.lastRepair)
+}
+
+// verify looks the objects up, and creates the missing ones.
+func (r *round) verify(ctx context.Context, op *operation, objects *objectState) error {
+	if objects.backoffLeft(r.now) > 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
+	defer cancel()
+	inventory, err := r.cfg.Applier.InspectRelease(ctx, op.release, objects.keys)
+	if err != nil {
+		return err
+	}
+
+	objects.resources = inventory.Resources
+	objects.missing = nil
+	if len(inventory.Missing) == 0 {
+		objects.verified = true
+		return nil
+	}
+
+	if r.now.Sub(objects.lastRepair) > maxBackoff {
+		objects.repairs = 0
+	}
+	objects.repairs++
+	objects.lastRepair = r.now
+	objects.missing, err = r.repair(ctx, op, inventory.Missing)
+	return err
+}
+
+// repair creates missing objects from the last revision, and returns those that are still missing.
+func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) ([]missingObject, error) {
+	c, err := op.contentOf(ctx, op.history.last())
+	if err != nil {
+		return nil, err
+	}
+
+	all, err := c.objects(op.release.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	var missing []missingObject
+	for _, obj := range all {
+		key := keyOf(obj)
+		if !slices.Contains(keys, key) {
+			continue
+		}
+		// Without automatic rollbacks, as on an upgraded node, the operator may have deleted a restricting
+		// object on purpose. See restricts.
+		staysDeleted := restricts(key) && !r.isGuarded(op.chart)
+		if storesData(key) || staysDeleted {
+			missing = append(missing, missingObject{key: key})
+			continue
+		}
+		if err := r.cfg.Applier.CreateForHelm(ctx, op.release, obj, c.isServerSide()); err != nil {
+			missing = append(missing, missingObject{key: key, err: err})
+			continue
+		}
+		r.cfg.Log.Info("created a missing object of a release", "name", op.release.String(), "object", key.String())
+	}
+	return missing, nil
+}
+
+// storesData reports whether an object has data, which would be missing if the object were created again.
+func storesData(key manifest.Key) bool {
+	return key.Group == "" && (key.Kind == "PersistentVolumeClaim" || key.Kind == "PersistentVolume")
+}
+
+// restricts reports whether an object can block running workloads. On an upgraded node, the operator may
+// have deleted the object for that reason.
+func restricts(key manifest.Key) bool {
+	return key.Group == "admissionregistration.k8s.io" || slices.Contains([]string{"NetworkPolicy", "ResourceQuota", "LimitRange"}, key.Kind)
+}
+
+// problem returns the problem of a missing object, at the document of its chart.
+func (m missingObject) problem(doc manifest.Document) health.Problem {
+	const upgrade = "change the annotation " + retryAnnotation
+	p := doc.Warning(health.HelmObjectMissing, "", fmt.Sprintf("%s of the release does not exist", m.key), "")
+	switch {
+	case m.err != nil:
+		p.Severity = health.Error
+		p.Message += ", and cannot be created: " + m.err.Error()
+		p.Hint = "retrying"
+		if errors.Is(m.err, applier.ErrKindNotServed) {
+			p.Hint = "apply the CRD of that kind again; Helm creates those in a chart's crds/ only at its installation"
+		}
+	case storesData(m.key):
+		p.Hint = "restore it from a backup; or, for a new and empty one, " + upgrade
+	default:
+		p.Hint = "to create it, " + upgrade + `; with "automaticRollback: true" in its configuration, the node does that by itself`
+	}
+	return p
+}

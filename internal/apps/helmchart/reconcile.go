@@ -1,0 +1,281 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+)
+
+const (
+	// sweepInterval is the time between the sweeps of a rollout in progress.
+	sweepInterval = 5 * time.Second
+	// returnWindow is how long a missing document can return to find its release as it was.
+	returnWindow = 5 * time.Minute
+)
+
+// A round is one reconcile.
+type round struct {
+	*Controller
+	desired *desiredState
+	now     time.Time
+
+	// leaving contains the releases that still have objects, although their documents are gone.
+	leaving map[types.NamespacedName]peer
+
+	report report
+	// next is the delay until the next reconcile. It is 0 if none is scheduled.
+	next time.Duration
+}
+
+func (r *round) wakeAfter(d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	if r.next == 0 || d < r.next {
+		r.next = d
+	}
+}
+
+// reconcile starts the next step of every release, and reports the problems.
+func (r *round) reconcile(ctx context.Context) error {
+	histories, err := r.histories(ctx, "")
+	if err != nil {
+		return err
+	}
+
+	r.track(histories)
+	r.noteDeletions()
+	r.report.problems = slices.Clone(r.desired.problems)
+	r.report.others = slices.Clone(r.desired.warnings)
+
+	// Removals come first, so that a chart that is renamed or moved can wait for its predecessor.
+	var errs []error
+	r.leaving = map[types.NamespacedName]peer{}
+	releases := r.sortedReleases()
+	for _, release := range releases {
+		hasDocument := r.desired.charts[release] != nil
+		if hasDocument || !r.desired.prune {
+			continue
+		}
+		op := r.newOperation(release, histories[release])
+		errs = append(errs, r.syncRemoval(ctx, op))
+	}
+
+	for _, release := range releases {
+		ch := r.desired.charts[release]
+		if ch == nil || ch.invalid {
+			continue
+		}
+		op := r.newOperation(release, histories[release])
+		errs = append(errs, r.syncChart(ctx, op))
+	}
+	r.cfg.Report(r.report.problems, r.report.others)
+	r.trimCache(r.desired.chartSet)
+
+	again, err := r.sweep(ctx, r.desired)
+	if again {
+		r.wakeAfter(sweepInterval)
+	}
+	errs = append(errs, err)
+	return errors.Join(errs...) // the releases and the sweep are independent
+}
+
+func (r *round) sortedReleases() []types.NamespacedName {
+	return slices.SortedFunc(maps.Keys(r.releases), compareNames)
+}
+
+func compareNames(a, b types.NamespacedName) int { return cmp.Compare(a.String(), b.String()) }
+
+func (r *round) newOperation(release types.NamespacedName, h history) *operation {
+	return &operation{Controller: r.Controller, release: release, history: h, chart: r.desired.charts[release]}
+}
+
+// track gives a state to exactly the releases that exist, are desired or are being changed.
+func (r *round) track(histories map[types.NamespacedName]history) {
+	first := r.releases == nil
+	if first {
+		r.releases = map[types.NamespacedName]*releaseState{}
+	}
+
+	releases := slices.Collect(maps.Keys(histories))
+	releases = slices.AppendSeq(releases, maps.Keys(r.desired.charts))
+	for _, release := range releases {
+		if r.releases[release] == nil {
+			r.releases[release] = &releaseState{}
+		}
+		// After a start and after each operation, no Helm process of the node is working on the release.
+		if state := r.releases[release]; first || state.idleRevision < 0 {
+			state.idleRevision = histories[release].last().number
+		}
+	}
+
+	for release, state := range r.releases {
+		if r.desired.charts[release] != nil {
+			continue
+		}
+		r.workloads.forget(release)
+		state.objects = objectState{}
+		if !state.isRunning() && histories[release] == nil {
+			delete(r.releases, release)
+		}
+	}
+}
+
+// syncRemoval plans the step of a release without a document, and starts it if it is due.
+func (r *round) syncRemoval(ctx context.Context, op *operation) error {
+	state := r.releases[op.release]
+	defer r.report.addRemoval(op, state)
+	state.setDigest("")
+	if state.absentSince.IsZero() {
+		state.absentSince = r.now
+	}
+
+	// Some releases are never removed, however long their documents are missing.
+	longAbsence := absence{mayReturn: false}
+	if planRemoval(op.history, longAbsence) == stepNone {
+		return nil
+	}
+
+	left := returnWindow - r.now.Sub(state.absentSince)
+	a := absence{mayReturn: left > 0}
+	if op.history.isInstalled() {
+		// An unreadable revision delays the removal only during returnWindow. After that, the removal
+		// itself reports the error.
+		if err := state.departure.load(ctx, op); err != nil && a.mayReturn {
+			return err
+		}
+		a.hasDeleteHooks = state.departure.hasDeleteHooks
+		a.hasInstallHooks = state.departure.hasInstallHooks && !state.blockedByImmutable
+		deferral := a.deferral(op.history)
+		r.leaving[op.release] = peer{leavingChart: state.departure.chart, isDeferred: deferral != ""}
+		if deferral != "" {
+			r.report.addDeferredRemoval(op, deferral)
+		}
+	}
+
+	if state.isRunning() {
+		return nil
+	}
+	r.wakeAfter(left)
+
+	op.step = planRemoval(op.history, a)
+	// The remedy for an immutable field is to remove the file for a moment. The release is then
+	// installed afresh, because a restore would bring the old objects back.
+	op.restorable = op.history.last().status == statusDeployed && !state.blockedByImmutable
+	r.startIfDue(ctx, op, state)
+	return nil
+}
+
+// syncChart plans the step of a release with a document, starts it if it is due, and repairs missing objects.
+func (r *round) syncChart(ctx context.Context, op *operation) error {
+	state := r.releases[op.release]
+	defer r.report.addChart(op, state)
+	state.absentSince = time.Time{}
+	state.departure = departure{}
+
+	var err error
+	op.values, err = r.loadValues(ctx, op.chart)
+	if err != nil {
+		if !r.now.Before(state.notBefore) {
+			state.fail(err)
+		}
+		r.wakeAfter(state.notBefore.Sub(r.now))
+		return r.syncObjects(ctx, op, state)
+	}
+	state.setDigest(op.values.digest)
+	state.blockedByImmutable = op.isBlockedByImmutable(state.err)
+
+	if !state.isRunning() || state.step == stepProve {
+		if err := r.planChart(ctx, op, state); err != nil {
+			return err
+		}
+	}
+	return r.syncObjects(ctx, op, state)
+}
+
+func (r *round) planChart(ctx context.Context, op *operation, state *releaseState) error {
+	g := goal{digest: op.values.digest, retries: op.chart.retries(), overridesObstacles: op.chart.policy() == rollout.Always}
+	isAbandoned := op.history.last().number <= state.idleRevision
+	op.step = plan(g, op.history, isAbandoned)
+	if err := r.markDocument(ctx, op); err != nil {
+		return err
+	}
+	if op.step != stepUpgrade {
+		r.workloads.setPlanned(op.release, nil)
+	}
+
+	if state.isRunning() {
+		if op.step != stepProve {
+			state.cancel() // the operator has requested a rollback, or has run Helm
+		}
+		return nil
+	}
+
+	usesValues := op.step == stepInstall || op.step == stepUpgrade || op.step == stepClear
+	if file := r.invalidConfigOf(op.chart); usesValues && file != "" {
+		r.report.addInvalidConfig(op, file)
+		op.step = stepNone
+	}
+	r.startIfDue(ctx, op, state)
+	return nil
+}
+
+// markDocument records on the last revision whether the document is exempt from pruning. It also forgets a
+// failure once its edit has been undone, so that the edit can be made again.
+func (r *round) markDocument(ctx context.Context, op *operation) error {
+	last := op.history.last()
+	if last.origin == "" || op.step == stepWait {
+		return nil
+	}
+	f := last.failure
+	if op.step == stepNone && f.Digest != op.values.digest {
+		f = failure{}
+	}
+	return r.mark(ctx, op.release.Namespace, last, applier.Exempt(op.chart.doc.Meta()), f)
+}
+
+func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseState) {
+	if op.step == stepNone || op.step == stepWait {
+		state.forgetFailures()
+		return
+	}
+	// A rollback and a trial do not wait for the backoff of the upgrade before them.
+	isUrgentRollback := op.step == stepRollback && !op.history.last().failure.Passing
+	isUrgentStep := op.step == stepProve || isUrgentRollback
+	isUrgent := isUrgentStep && state.err == nil
+	if left := state.notBefore.Sub(r.now); left > 0 && !isUrgent {
+		r.wakeAfter(left)
+		return
+	}
+	if op.step == stepProve || r.mayStart(op) {
+		r.start(ctx, op, state)
+	}
+}
+
+func (r *round) start(ctx context.Context, planned *operation, state *releaseState) {
+	r.cfg.Log.Info("starting an operation on a release", "op", planned.step, "name", planned.release.String())
+	op := *planned // the goroutine needs a copy, because the round still reads planned
+	op.failures = state.failures
+	op.previousStep = state.previousStep
+	op.isRepeating = state.isRepeating
+	opCtx, cancel := context.WithCancel(ctx)
+	state.step = op.step
+	state.started = r.now
+	state.cancel = cancel
+	c := r.Controller
+	c.running.Go(func() {
+		err := op.run(opCtx)
+		select {
+		case c.results <- result{release: op.release, err: err, cancelled: opCtx.Err() != nil}:
+		case <-ctx.Done():
+		}
+	})
+}

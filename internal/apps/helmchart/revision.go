@@ -1,0 +1,282 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// The metadata that is added to the Secret of a revision. Helm copies the labels to the
+// next revision, and drops the annotations whenever it rewrites the Secret.
+const (
+	// originLabel is originCreated or originAdopted.
+	originLabel = "holdfast.dev/chart"
+	// digestLabel identifies the documents and values that the revision was made from.
+	digestLabel = "holdfast.dev/chart-digest"
+	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
+	exemptLabel = applier.PruneAnnotation
+	// replacesLabel is set on the revision of an upgrade, to the number of the last good revision. It supplies
+	// failure.Replaces if the agent stops after Helm has ended and before the failure annotation is written.
+	replacesLabel = "holdfast.dev/chart-replaces"
+	// restorableLabel is "true" on an uninstalled revision that the return of its document restores.
+	restorableLabel = "holdfast.dev/chart-restorable"
+
+	// failureAnnotation contains a failure as JSON, on the last revision.
+	failureAnnotation = "holdfast.dev/chart-failure"
+	// trialAnnotation contains the trial of an upgrade as JSON, until the upgrade has proved itself.
+	trialAnnotation = "holdfast.dev/chart-trial"
+	// removedAnnotation marks the end of a removal, and lists the claims that were retained.
+	removedAnnotation = "holdfast.dev/chart-removed"
+
+	originCreated = "created"
+	originAdopted = "adopted" // the release existed before its document
+)
+
+// Helm's statuses of a revision. All others start with "pending-".
+const (
+	statusDeployed     = "deployed"
+	statusSuperseded   = "superseded"
+	statusFailed       = "failed"
+	statusRollingBack  = "pending-rollback"
+	statusUninstalling = "uninstalling"
+	statusUninstalled  = "uninstalled"
+)
+
+// A revision is one version of a release.
+type revision struct {
+	// secret is the name of the Secret in which Helm stores the revision.
+	secret string
+	number int
+	status string
+
+	// origin is originCreated or originAdopted. It is "" if no document has been applied to the release.
+	origin string
+	digest string
+	// exempt is set if the release is exempt from pruning.
+	exempt  bool
+	failure failure
+	// trial is a [rollout.Trial] as JSON, or "".
+	trial string
+
+	// The fields below are valid if the status is statusUninstalled.
+
+	// restorable is set if the return of the document restores the revision.
+	restorable bool
+	// removed is set once the removal is complete, including the deletion of the hooks' Jobs.
+	removed bool
+	// retainedClaims lists the claims that the removal has retained, as namespace/name separated by commas.
+	retainedClaims string
+}
+
+func (r revision) isPending() bool { return strings.HasPrefix(r.status, "pending-") }
+
+// A failure records the attempts to deploy one digest.
+type failure struct {
+	Digest   string `json:"digest"`
+	Attempts int    `json:"attempts"`
+	Message  string `json:"message"`
+	// Log contains the last lines of a container that has crashed.
+	Log health.Log `json:"log,omitzero"`
+
+	// Passing is set if the cause is transient and will pass, such as an unreachable webhook.
+	Passing bool `json:"passing,omitempty"`
+	// Unfinished is set on a deployed revision that is the copy of a failed revision (see
+	// [operation.adoptFailed]). The copy counts as failed even if its pods are ready.
+	Unfinished bool `json:"unfinished,omitempty"`
+
+	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
+	// overruled that.
+	Obstacle  string `json:"obstacle,omitempty"`
+	Requested bool   `json:"requested,omitempty"`
+	// RolledBack is set on the revision that a rollback of a guarded chart has created.
+	RolledBack bool `json:"rolledBack,omitempty"`
+	// LastGood is the number of the last revision that worked, if the deployed revision has failed.
+	LastGood int `json:"lastGood,omitempty"`
+	// Replaces is set on a deployed revision that has yet to prove itself, to the number of the last revision
+	// that worked. Nothing has failed then, and the only other fields in use are Attempts and Inherited.
+	Replaces int `json:"replaces,omitempty"`
+	// Inherited is the obstacle of an earlier failed revision. A rollback would undo that revision too.
+	Inherited string `json:"inherited,omitempty"`
+}
+
+func (f failure) encode() string {
+	text, _ := json.Marshal(f) // it has no field that can fail
+	return string(text)
+}
+
+// A history is the revisions of a release, oldest first.
+type history []revision
+
+// last returns the newest revision, or zero.
+func (h history) last() revision {
+	if len(h) == 0 {
+		return revision{}
+	}
+	return h[len(h)-1]
+}
+
+// lastWith returns the newest revision that has one of the statuses.
+func (h history) lastWith(statuses ...string) (revision, bool) {
+	for _, r := range slices.Backward(h) {
+		if slices.Contains(statuses, r.status) {
+			return r, true
+		}
+	}
+	return revision{}, false
+}
+
+// isInstalled reports whether the release exists, and has not been uninstalled.
+func (h history) isInstalled() bool { return len(h) > 0 && h.last().status != statusUninstalled }
+
+// wasDeployed reports whether the release has ever got past its installation.
+func (h history) wasDeployed() bool {
+	_, ok := h.lastWith(statusDeployed, statusSuperseded)
+	return ok
+}
+
+// lastGood returns the revision to which a rollback returns, or zero. That is the deployed revision, unless
+// the failure of that revision or of a later revision names another.
+func (h history) lastGood() revision {
+	deployed, _ := h.lastWith(statusDeployed)
+	for _, r := range slices.Backward(h) {
+		good, ok := h.numbered(r.failure.LastGood)
+		if ok && r.number >= deployed.number {
+			return good
+		}
+	}
+	return deployed
+}
+
+// rollbackCause returns the failure that a rollback passes on to its revision, or zero. An interrupted
+// rollback has no record, so the failure is that of the revision before it.
+func (h history) rollbackCause() failure {
+	for _, r := range slices.Backward(h) {
+		if r.failure.Digest != "" {
+			return r.failure
+		}
+		if r.status != statusRollingBack {
+			break
+		}
+	}
+	return failure{}
+}
+
+// numbered returns the revision that has the number.
+func (h history) numbered(number int) (revision, bool) {
+	for _, r := range h {
+		if r.number == number {
+			return r, true
+		}
+	}
+	return revision{}, false
+}
+
+// obstacle returns why a failed revision since the last good one was not rolled back, or "".
+func (h history) obstacle() string {
+	deployed, _ := h.lastWith(statusDeployed)
+	for _, r := range slices.Backward(h) {
+		if r.number >= deployed.number && r.failure.Obstacle != "" {
+			return r.failure.Obstacle
+		}
+	}
+	return ""
+}
+
+// histories returns the history of every release in a namespace, or in all.
+func (c *Controller) histories(ctx context.Context, namespace string) (map[types.NamespacedName]history, error) {
+	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: "owner=helm"})
+	if err != nil {
+		return nil, fmt.Errorf("list Helm releases: %w", err)
+	}
+	all := map[types.NamespacedName]history{}
+	for _, secret := range list.Items {
+		if r, ok := revisionOf(&secret.ObjectMeta); ok {
+			release := types.NamespacedName{Namespace: secret.Namespace, Name: secret.Labels["name"]}
+			all[release] = append(all[release], r)
+		}
+	}
+	for _, h := range all {
+		slices.SortFunc(h, func(a, b revision) int { return cmp.Compare(a.number, b.number) })
+	}
+	return all, nil
+}
+
+// revisionOf reads the metadata of a Secret, and reports whether it is that of a revision.
+func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
+	labels := secret.Labels
+	annotations := secret.Annotations
+	number, err := strconv.Atoi(labels["version"])
+	if err != nil {
+		return revision{}, false
+	}
+
+	r := revision{
+		secret:     secret.Name,
+		number:     number,
+		status:     labels["status"],
+		origin:     labels[originLabel],
+		digest:     labels[digestLabel],
+		exempt:     labels[exemptLabel] == "false",
+		trial:      annotations[trialAnnotation],
+		restorable: labels[restorableLabel] == "true",
+	}
+	r.retainedClaims, r.removed = annotations[removedAnnotation]
+	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
+
+	replaces, _ := strconv.Atoi(labels[replacesLabel]) // usually absent
+	lacksAnnotation := r.status == statusDeployed && r.failure == (failure{})
+	if replaces > 0 && lacksAnnotation {
+		// The agent has stopped between the end of Helm and the write of the annotation.
+		r.failure.Replaces = replaces
+		if replaces < number-1 {
+			// There are other revisions between the last good revision and this revision.
+			r.failure.Inherited = "an earlier attempt may have changed data"
+		}
+	}
+	return r, true
+}
+
+// mark sets the exemption and the failure of a revision. It writes nothing if both are unchanged.
+func (c *Controller) mark(ctx context.Context, namespace string, r revision, exempt bool, f failure) error {
+	if r.exempt == exempt && r.failure == f {
+		return nil
+	}
+	labels := map[string]any{exemptLabel: nil, replacesLabel: nil}
+	if exempt {
+		labels[exemptLabel] = "false"
+	}
+	annotations := map[string]any{failureAnnotation: f.encode()}
+	if f == (failure{}) {
+		annotations = map[string]any{failureAnnotation: nil, trialAnnotation: nil}
+	}
+	return c.patchRevision(ctx, namespace, r, labels, annotations)
+}
+
+// patchRevision sets labels and annotations of a revision, and removes those whose value is nil.
+func (c *Controller) patchRevision(ctx context.Context, namespace string, r revision, labels, annotations map[string]any) error {
+	metadata := map[string]any{}
+	if labels != nil {
+		metadata["labels"] = labels
+	}
+	if annotations != nil {
+		metadata["annotations"] = annotations
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
+	if err != nil {
+		return err
+	}
+	if _, err := c.secrets.Namespace(namespace).Patch(ctx, r.secret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return fmt.Errorf("mark revision %d: %w", r.number, err)
+	}
+	return nil
+}

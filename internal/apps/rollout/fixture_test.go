@@ -1,0 +1,115 @@
+package rollout
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+var (
+	epoch         = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	webObject     = health.Object{Kind: kindDeployment, Namespace: "default", Name: "web"}
+	siblingObject = health.Object{Kind: kindStatefulSet, Namespace: "default", Name: "sibling"}
+)
+
+func parse(t *testing.T, texts ...string) []manifest.Document {
+	t.Helper()
+	if len(texts) == 0 {
+		return nil
+	}
+	result := apikinds.NewParser().Parse("app.yaml", []byte("---\n"+strings.Join(texts, "\n---\n")+"\n"))
+	if len(result.Problems) > 0 {
+		t.Fatal(result.Problems)
+	}
+	return result.Documents
+}
+
+// web returns a Deployment with additional fields of its container and its pod.
+func web(image, container, pod string) string {
+	return fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: %q, %s}], %s}}}}`, image, container, pod)
+}
+
+func settings(data string) string {
+	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {" + data + "}}"
+}
+
+const usesGreeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
+
+// podIn returns a pod of one container in a named state. A container that has run did so at the time now.
+func podIn(state, name string, now time.Time) *v1.Pod {
+	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{
+		Namespace: "default", Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(epoch), Labels: map[string]string{"app": "web"},
+	}}
+	pod.Status.StartTime = new(metav1.NewTime(epoch))
+	ready := v1.PodCondition{Type: v1.PodReady, Status: v1.ConditionFalse, LastTransitionTime: metav1.NewTime(epoch)}
+	status := v1.ContainerStatus{Name: "c", ContainerID: name + "-run"}
+	exit := &v1.ContainerStateTerminated{ExitCode: 1, StartedAt: metav1.NewTime(now)}
+	switch state {
+	case "ready":
+		ready.Status = v1.ConditionTrue
+		status.Ready = true
+		status.State.Running = &v1.ContainerStateRunning{}
+	case "slow":
+		status.State.Running = &v1.ContainerStateRunning{}
+	case "recovering":
+		ready.LastTransitionTime = metav1.NewTime(epoch.Add(time.Hour))
+		status.State.Running = &v1.ContainerStateRunning{}
+	case "lost":
+		exit.Reason = unknownExit
+		status.State.Terminated = exit
+	case "ready after a reboot":
+		exit.Reason = unknownExit
+		fallthrough
+	case "ready after a crash":
+		ready.Status = v1.ConditionTrue
+		status.Ready = true
+		status.RestartCount = 1
+		status.State.Running = &v1.ContainerStateRunning{}
+		status.LastTerminationState.Terminated = exit
+	case "creating":
+		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ContainerCreating"}
+	case "no-image":
+		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ImagePullBackOff"}
+	case "no-command":
+		exit.Reason = startError
+		fallthrough
+	case "crashing":
+		status.RestartCount = crashRuns
+		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}
+		status.LastTerminationState.Terminated = exit
+	case "other-node":
+		pod.Spec.NodeName = "typo"
+		return pod
+	case "other-scheduler":
+		pod.Spec.SchedulerName = "typo"
+		return pod
+	case "unscheduled":
+		pod.Spec.SchedulerName = v1.DefaultSchedulerName
+		return pod
+	case "too-large", "no-port", "no-volume":
+		message := map[string]string{"too-large": "Insufficient memory", "no-port": "no free ports", "no-volume": "pod has unbound immediate PersistentVolumeClaims"}[state]
+		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: v1.PodReasonUnschedulable, Message: message}}
+		return pod
+	default:
+		panic("unknown state " + state)
+	}
+	pod.Status.Conditions = []v1.PodCondition{ready}
+	pod.Status.ContainerStatuses = []v1.ContainerStatus{status}
+	return pod
+}
+
+// snapshotOf returns the state of a node whose Deployment web has one pod of its present template.
+func snapshotOf(generation int64, pod *v1.Pod, now time.Time) *snapshot {
+	w := &workload{namespace: "default", generation: generation, desired: 1, deadline: DefaultDeadline, current: []*v1.Pod{pod}}
+	return &snapshot{now: now, pods: []*v1.Pod{pod}, workloads: map[health.Object]*workload{webObject: w}}
+}

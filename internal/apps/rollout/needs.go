@@ -1,0 +1,262 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/configuse"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// The kinds that a pod needs.
+const (
+	kindConfigMap      = "ConfigMap"
+	kindSecret         = "Secret"
+	kindClaim          = "PersistentVolumeClaim"
+	kindServiceAccount = "ServiceAccount"
+)
+
+func keyOf(ref podvolumes.Ref) manifest.Key {
+	return manifest.Key{Kind: string(ref.Kind), Namespace: ref.Namespace, Name: ref.Name}
+}
+
+// ConfigOf returns the ConfigMaps and Secrets whose values the pods of a document get, each once.
+func ConfigOf(d manifest.Document) []manifest.Key {
+	template, _ := d.Pod()
+	if template == nil {
+		return nil
+	}
+	pod := *template
+	pod.Namespace = d.Key.Namespace
+	pod.Spec.ImagePullSecrets = nil
+
+	var keys []manifest.Key
+	for _, ref := range podvolumes.Refs(&pod) {
+		if ref.Kind == podvolumes.RefConfigMap || ref.Kind == podvolumes.RefSecret {
+			keys = append(keys, keyOf(ref))
+		}
+	}
+	return keys
+}
+
+// A need is an object, or one key of it, without which the pods of a document cannot start.
+type need struct {
+	// field is the path of the reference in the document.
+	field  string
+	object manifest.Key
+	key    string // "" for the whole object
+}
+
+// needsOf returns the needs of a document's pods.
+func needsOf(d manifest.Document) []need {
+	pod, prefix := d.Pod()
+	if pod == nil {
+		return nil
+	}
+
+	list := needList{namespace: d.Key.Namespace}
+	if name := pod.Spec.ServiceAccountName; name != "" && name != "default" {
+		list.addObject(prefix+"spec.serviceAccountName", kindServiceAccount, name)
+	}
+
+	for i, c := range pod.Spec.InitContainers {
+		list.addContainer(fmt.Sprintf("%sspec.initContainers[%d]", prefix, i), &c)
+	}
+	for i, c := range pod.Spec.Containers {
+		list.addContainer(fmt.Sprintf("%sspec.containers[%d]", prefix, i), &c)
+	}
+
+	for i, volume := range pod.Spec.Volumes {
+		field := fmt.Sprintf("%sspec.volumes[%d]", prefix, i)
+		switch {
+		case hasClaimTemplate(d, volume.Name): // the controller replaces the volume
+		case volume.PersistentVolumeClaim != nil:
+			list.addObject(field, kindClaim, volume.PersistentVolumeClaim.ClaimName)
+		default:
+			list.addConfig(field, v1.PodSpec{Volumes: []v1.Volume{volume}})
+		}
+	}
+	return list.needs
+}
+
+func hasClaimTemplate(d manifest.Document, name string) bool {
+	set, ok := d.Object.(*appsv1.StatefulSet)
+	if !ok {
+		return false
+	}
+	return slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(claim v1.PersistentVolumeClaim) bool { return claim.Name == name })
+}
+
+type needList struct {
+	namespace string
+	needs     []need
+}
+
+func (l *needList) addObject(field, kind, name string) {
+	l.needs = append(l.needs, need{field: field, object: manifest.Key{Kind: kind, Namespace: l.namespace, Name: name}})
+}
+
+func (l *needList) addContainer(prefix string, c *v1.Container) {
+	for i := range c.EnvFrom {
+		part := v1.Container{EnvFrom: c.EnvFrom[i : i+1]}
+		l.addConfig(fmt.Sprintf("%s.envFrom[%d]", prefix, i), v1.PodSpec{Containers: []v1.Container{part}})
+	}
+	for i := range c.Env {
+		part := v1.Container{Env: c.Env[i : i+1]}
+		l.addConfig(fmt.Sprintf("%s.env[%d].valueFrom", prefix, i), v1.PodSpec{Containers: []v1.Container{part}})
+	}
+}
+
+// addConfig adds the ConfigMaps, Secrets and keys that one field of a pod requires. It finds the objects by
+// checking the field as if no object existed, and the keys by checking it as if all objects were empty.
+func (l *needList) addConfig(field string, part v1.PodSpec) {
+	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: l.namespace}, Spec: part}
+	absent := func(ref podvolumes.Ref) (runtime.Object, error) {
+		return nil, apierrors.NewNotFound(v1.Resource(string(ref.Kind)), ref.Name)
+	}
+	for _, gap := range configuse.Missing(pod, absent) {
+		l.needs = append(l.needs, need{field: field, object: keyOf(gap.Object)})
+	}
+	empty := func(podvolumes.Ref) (runtime.Object, error) { return &v1.ConfigMap{}, nil }
+	for _, gap := range configuse.Missing(pod, empty) {
+		for _, key := range gap.Keys {
+			l.needs = append(l.needs, need{field: field, object: keyOf(gap.Object), key: key})
+		}
+	}
+}
+
+// Data is the content of a ConfigMap or Secret. It is nil if the object does not exist. For an existing
+// object of another kind, it is empty.
+type Data map[string][]byte
+
+// DataOf returns the content of an object.
+func DataOf(obj any) Data {
+	data := Data{}
+	var text map[string]string
+	switch obj := obj.(type) {
+	case *v1.ConfigMap:
+		maps.Copy(data, obj.BinaryData)
+		text = obj.Data
+	case *v1.Secret:
+		maps.Copy(data, obj.Data)
+		text = obj.StringData
+	}
+	for key, value := range text {
+		data[key] = []byte(value)
+	}
+	return data
+}
+
+// after returns the content that an object will have once the edit is applied. data is its present content.
+// The result retains the keys that another client has added, as server-side apply does.
+func (data Data) after(e Edit, key manifest.Key) Data {
+	old, wasDefined := Find(e.Before, key)
+	d, isDefined := Find(e.After, key)
+	switch {
+	case !wasDefined && !isDefined:
+		return data
+	case !isDefined:
+		// The edit removes the document. The object survives if it moves to another file or is never pruned.
+		_, hasMoved := Find(e.Others, key)
+		isNeverPruned := key.Kind == kindClaim || applier.Exempt(old.Meta())
+		if hasMoved || isNeverPruned {
+			return data
+		}
+		return nil
+	}
+
+	result := Data{}
+	maps.Copy(result, data)
+	for name := range DataOf(old.Object) {
+		delete(result, name)
+	}
+	maps.Copy(result, DataOf(d.Object))
+	return result
+}
+
+// lacks returns why an object with this content does not meet a need, or "".
+func (data Data) lacks(n need) string {
+	_, hasKey := data[n.key]
+	switch {
+	case data == nil:
+		return n.object.String() + " does not exist"
+	case n.key != "" && !hasKey:
+		return fmt.Sprintf("%s has no key %q", n.object, n.key)
+	default:
+		return ""
+	}
+}
+
+// CanStartWith reports whether config has all ConfigMaps, Secrets and keys that the pods of a document
+// require. config maps each object of [ConfigOf] to its content.
+func CanStartWith(d manifest.Document, config map[manifest.Key]Data) bool {
+	for _, n := range needsOf(d) {
+		data, isConfig := config[n.object]
+		if isConfig && data.lacks(n) != "" {
+			return false
+		}
+	}
+	return true
+}
+
+// Data returns the content of an object in the API that pods may need.
+func (c *Cluster) Data(ctx context.Context, key manifest.Key) (Data, error) {
+	core := c.Client.CoreV1()
+	var obj metav1.Object
+	var err error
+	switch key.Kind {
+	case kindConfigMap:
+		obj, err = core.ConfigMaps(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	case kindSecret:
+		obj, err = core.Secrets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	case kindClaim:
+		obj, err = core.PersistentVolumeClaims(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	default:
+		obj, err = core.ServiceAccounts(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	}
+
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("read %s: %w", key, err)
+	default:
+		return DataOf(obj), nil
+	}
+}
+
+// KeysNeededBy returns the keys of a ConfigMap or Secret without which the pods of the documents cannot start.
+func KeysNeededBy(docs []manifest.Document, object manifest.Key) []string {
+	var keys []string
+	for _, d := range docs {
+		for _, n := range needsOf(d) {
+			if n.object == object && n.key != "" {
+				keys = append(keys, n.key)
+			}
+		}
+	}
+	return keys
+}
+
+// ObjectsUsedBy returns the ConfigMaps, Secrets, claims and service accounts with which the pods of the documents
+// start. A key may be repeated.
+func ObjectsUsedBy(docs []manifest.Document) []manifest.Key {
+	var keys []manifest.Key
+	for _, d := range docs {
+		keys = append(keys, ConfigOf(d)...) // includes the optional references
+		for _, n := range needsOf(d) {
+			keys = append(keys, n.object)
+		}
+	}
+	return keys
+}

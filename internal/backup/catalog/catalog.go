@@ -1,0 +1,209 @@
+// Package catalog knows how scheduled backups are laid out in a restic repository, which of them a
+// restore uses, and which of them retention may remove.
+//
+// Each claim, each host directory and the images have snapshots of their own. A run ends with a snapshot
+// of the node's state, whose tags name the snapshots that belong to the run. Only what a run names is ever
+// restored, so an interrupted run is invisible. Runs are ordered by number, because the clock may be
+// wrong.
+//
+// Everything here is a value or a pure function.
+package catalog
+
+import (
+	"cmp"
+	"net/url"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
+)
+
+// The paths in snapshots.
+const (
+	StatePath  = "/holdfast/state.tar"
+	ImagesPath = "/holdfast/images.tar"
+	// DraftDir precedes the path of a draft in its list of paths. A draft is a snapshot of a volume that
+	// is in use. It is no backup, and only saves the real snapshot from reading the same files again.
+	DraftDir = "/holdfast/drafts"
+)
+
+// VolumePath returns the path of a claim, given as NAMESPACE/NAME, or of a host directory.
+func VolumePath(name string) string {
+	if path.IsAbs(name) {
+		return path.Join("/holdfast/host", name)
+	}
+	return path.Join("/holdfast/claims", name)
+}
+
+// The tags of snapshots. The tags of data do not change from run to run, so that restic can group by them.
+const (
+	// Tag is on all snapshots.
+	Tag = "holdfast"
+	// EmptyTag puts the snapshots of an empty claim into a group of their own, so that they do not cause the
+	// snapshots with data to expire.
+	EmptyTag = "empty"
+
+	stateTag = "state"
+	dataTag  = "data"
+	draftTag = "draft"
+
+	nodeKey  = "node="
+	storeKey = "store="
+	claimKey = "claim="
+	runKey   = "run="
+	partKey  = "part="
+)
+
+// DataTags returns the tags of a node's data. claimUID is "" for all but claims.
+func DataTags(node, claimUID string) []string {
+	tags := []string{Tag, nodeKey + node, dataTag}
+	if claimUID != "" {
+		tags = append(tags, claimKey+claimUID)
+	}
+	return tags
+}
+
+// DraftTags returns the tags of a node's drafts.
+func DraftTags(node string) []string { return []string{Tag, nodeKey + node, draftTag} }
+
+// StateTags returns the tags that all states of one store of a node have.
+func StateTags(node, store string) []string {
+	return []string{Tag, nodeKey + node, stateTag, storeKey + store}
+}
+
+// A Part is the snapshot of a claim, a host directory or the images that belongs to a run.
+type Part struct {
+	// Snapshot is the ID of the snapshot, or a prefix of that ID.
+	Snapshot string
+	Name     string // NAMESPACE/NAME, an absolute path, or ImagesName
+	// Identity is the UID of a claim, or a digest of the images.
+	Identity string
+	// Origin is a digest of where a volume's data is. If it differs between two runs, the later run may have
+	// other data under the same identity, such as a directory that an application has initialised again.
+	Origin string
+}
+
+// ImagesName is the name of the part with the images.
+const ImagesName = "images"
+
+// shortID is the length of a snapshot's ID in a tag.
+const shortID = 12
+
+func short(id string) string { return id[:min(len(id), shortID)] }
+
+// A Run is a complete scheduled backup.
+type Run struct {
+	// Snapshot is the snapshot of the node's state, with which the run ends.
+	restic.Snapshot
+	Node   string // the node's ID
+	Store  string // the UID of the node's store, which is new after "restore --empty"
+	Number int
+	Parts  []Part
+}
+
+// AllTags returns the tags of the run's state.
+func (r Run) AllTags() []string {
+	tags := append(StateTags(r.Node, r.Store), runKey+strconv.Itoa(r.Number))
+	for _, p := range r.Parts {
+		// restic splits tags at commas.
+		name := strings.ReplaceAll(url.PathEscape(p.Name), "%2F", "/")
+		snapshot := short(p.Snapshot)
+		if p.Origin != "" {
+			snapshot += "/" + p.Origin
+		}
+		tags = append(tags, partKey+snapshot+":"+p.Identity+":"+name)
+	}
+	return tags
+}
+
+// Part returns the part with a name.
+func (r Run) Part(name string) (Part, bool) {
+	i := slices.IndexFunc(r.Parts, func(p Part) bool { return p.Name == name })
+	if i < 0 {
+		return Part{}, false
+	}
+	return r.Parts[i], true
+}
+
+// parseRun is the inverse of [Run.AllTags].
+func parseRun(s restic.Snapshot) Run {
+	r := Run{Snapshot: s}
+	for _, tag := range s.Tags {
+		key, value, _ := strings.Cut(tag, "=")
+		switch key + "=" {
+		case nodeKey:
+			r.Node = value
+		case storeKey:
+			r.Store = value
+		case runKey:
+			r.Number, _ = strconv.Atoi(value) // a run without a number is the oldest
+		case partKey:
+			if fields := strings.SplitN(value, ":", 3); len(fields) == 3 {
+				name, _ := url.PathUnescape(fields[2]) // no claim has the empty name
+				snapshot, origin, _ := strings.Cut(fields[0], "/")
+				r.Parts = append(r.Parts, Part{Snapshot: snapshot, Identity: fields[1], Name: name, Origin: origin})
+			}
+		}
+	}
+	return r
+}
+
+// A Catalog is the content of a repository.
+type Catalog struct {
+	runs      []Run                      // the highest number first
+	snapshots map[string]restic.Snapshot // by short ID
+}
+
+// New returns the catalog of the snapshots that have Tag.
+func New(snapshots []restic.Snapshot) *Catalog {
+	c := &Catalog{snapshots: map[string]restic.Snapshot{}}
+	for _, s := range snapshots {
+		c.snapshots[short(s.ID)] = s
+		if slices.Contains(s.Tags, stateTag) {
+			c.runs = append(c.runs, parseRun(s))
+		}
+	}
+	slices.SortFunc(c.runs, func(a, b Run) int { return cmp.Or(cmp.Compare(b.Number, a.Number), b.Time.Compare(a.Time)) })
+	return c
+}
+
+// Has reports whether a snapshot exists.
+func (c *Catalog) Has(id string) bool {
+	_, ok := c.snapshots[short(id)]
+	return ok
+}
+
+// IsEmpty reports whether a snapshot is of a volume without files.
+func (c *Catalog) IsEmpty(id string) bool {
+	return slices.Contains(c.snapshots[short(id)].Tags, EmptyTag)
+}
+
+// Runs returns the runs of a node, the newest first.
+func (c *Catalog) Runs(node string) []Run {
+	return slices.DeleteFunc(slices.Clone(c.runs), func(r Run) bool { return r.Node != node })
+}
+
+// LastWith returns the newest run of a node that has a part with the given name and identity, and the
+// part.
+func (c *Catalog) LastWith(node, name, identity string) (Run, Part, bool) {
+	for _, r := range c.Runs(node) {
+		p, ok := r.Part(name)
+		if ok && p.Identity == identity && c.Has(p.Snapshot) {
+			return r, p, true
+		}
+	}
+	return Run{}, Part{}, false
+}
+
+// Drafts returns the IDs of a node's drafts.
+func (c *Catalog) Drafts(node string) (ids []string) {
+	for _, s := range c.snapshots {
+		if slices.Contains(s.Tags, draftTag) && slices.Contains(s.Tags, nodeKey+node) {
+			ids = append(ids, s.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}

@@ -1,0 +1,279 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// ClaimConfig says how a command treats claims of a node, which may be running or stopped.
+type ClaimConfig struct {
+	Instance *instance.Instance
+	// Overwrite permits replacing the data of claims.
+	Overwrite bool
+	// DryRun makes all checks, and changes nothing.
+	DryRun   bool
+	Progress claimdata.Progress
+}
+
+// Export writes the data of the claim NAMESPACE/NAME to w as a tar archive. The archive has its end
+// marker only if it is complete and of one instant.
+func Export(ctx context.Context, c ClaimConfig, claim string, w io.Writer) error {
+	return withNode(c.Instance, func(a access) error {
+		return a.withClaims(ctx, c.Progress, streamFiles(w), func(session *claimdata.Session) error {
+			objects, err := a.objects(ctx)
+			if err != nil {
+				return err
+			}
+			session.SetObjects(objects)
+			v, err := objects.Find(claim)
+			if err != nil {
+				return err
+			}
+			omitted, err := session.Survey(ctx, v)
+			if err != nil {
+				return err
+			}
+			for _, o := range omitted {
+				c.Progress.Step("Skipped: " + o.String())
+			}
+
+			buffered := bufio.NewWriterSize(w, streamBuffer)
+			archive := session.NewWriter(buffered)
+			if err := session.Read(ctx, v, archive, "."); err != nil {
+				return err
+			}
+			if err := archive.Close(); err != nil {
+				return err
+			}
+			if err := buffered.Flush(); err != nil {
+				return err
+			}
+			offsite.RecordCopies(a.in, []types.UID{v.ClaimUID}, time.Now())
+			return nil
+		})
+	})
+}
+
+// Import fills the claim NAMESPACE/NAME from a tar archive. No pod may use its directory.
+func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error {
+	f := filling{ClaimConfig: c, claims: []fillingClaim{{name: claim}}, source: newExportStream(r), backups: streamFiles(r)}
+	err := f.run(ctx)
+	// The caller names the claim.
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
+		return refused.Causes[0]
+	}
+	return err
+}
+
+// RestoreClaims fills claims from a backup with volumes, and creates the claims that a running node lacks.
+// No pod may use their directories. It returns the backup's index.
+func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source Source) (Index, error) {
+	source.KeyFile = cmp.Or(source.KeyFile, KeyFileOf(c.Instance.Root))
+	backup, err := source.open()
+	if err != nil {
+		return Index{}, err
+	}
+	defer backup.close()
+	for _, claim := range claims {
+		if backup.volume(claim) == nil {
+			return backup.Index, errNotInBackup(backup.Index, claim)
+		}
+	}
+	if err := backup.verifyAhead(ctx, c.Progress); err != nil {
+		return backup.Index, err
+	}
+	if err := backup.skipFiles(); err != nil {
+		return backup.Index, err
+	}
+
+	data := source.data(backup, c.Progress)
+	defer data.Close()
+	f := filling{
+		ClaimConfig: c,
+		source:      data,
+		backups:     source.files(),
+		isRestore:   true,
+		unverified:  !backup.verified,
+	}
+	for _, v := range backup.Volumes {
+		if slices.Contains(claims, v.Claim) {
+			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, need: needOf(v)})
+		}
+	}
+	return backup.Index, f.run(ctx)
+}
+
+func errNotInBackup(index Index, claim string) error {
+	for _, o := range index.Omitted {
+		isWholeClaim := o.Claim == claim && o.Path == ""
+		if isWholeClaim && index.Version == volumesVersion {
+			return fmt.Errorf("the backup omits %s", o)
+		}
+	}
+	if len(index.Volumes) == 0 {
+		return errors.New(`the backup holds the data of no claim; only "holdfast backup --volumes" includes it`)
+	}
+	names := make([]string, len(index.Volumes))
+	for i, v := range index.Volumes {
+		names[i] = v.Claim
+	}
+	return fmt.Errorf("the backup lacks claim %s, and holds only the claims %s", claim, strings.Join(names, ", "))
+}
+
+// A filling is one import or restore of some claims. It gives the claims new data, and does not replace
+// the node's store.
+type filling struct {
+	ClaimConfig
+	claims []fillingClaim // in the order of the source
+	source dataSource
+	// backups are the paths of backup files, which are not replaced if they are inside a volume.
+	backups []string
+	// isRestore indicates that the source is a backup, which the next backup might replace.
+	isRestore bool
+	// unverified indicates that the source is a backup whose checksum is known only at its end.
+	unverified bool
+}
+
+// A fillingClaim is a claim that gets new data.
+type fillingClaim struct {
+	name string
+	// spec is used to create the claim if the node lacks it. If spec is nil, the claim must exist.
+	spec *corev1.PersistentVolumeClaimSpec
+	// need is what the new data occupies. It is zero for an import, whose size is unknown.
+	need claimdata.Usage
+}
+
+func (f filling) names() (names []string) {
+	for _, claim := range f.claims {
+		names = append(names, claim.name)
+	}
+	return names
+}
+
+func (f filling) run(ctx context.Context) error {
+	return withNode(f.Instance, func(a access) error {
+		return a.withClaims(ctx, f.Progress, f.backups, func(session *claimdata.Session) error {
+			// Pods are excluded before a claim is bound, so that a pod that waits for the claim does not start on the
+			// empty volume.
+			return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
+		})
+	})
+}
+
+func (f filling) fill(ctx context.Context, a access, session *claimdata.Session) error {
+	// The claims that have a volume are checked first, so that a rejected command creates no volume.
+	plan, unbound, err := f.plan(ctx, a, session)
+	if err != nil {
+		return err
+	}
+
+	if f.DryRun {
+		announce(f.Progress, plan, true)
+		for _, claim := range unbound {
+			f.Progress.Step(claim.name + ": it would get a new volume, with the data of the backup")
+		}
+		if err := f.source.Verify(ctx, f.names()); err != nil {
+			return err
+		}
+		return f.source.Finish(ctx)
+	}
+
+	if len(unbound) > 0 {
+		if err := bind(ctx, a, session, unbound); err != nil {
+			return err
+		}
+		plan, unbound, err = f.plan(ctx, a, session)
+		if err != nil {
+			return err
+		}
+		if len(unbound) > 0 {
+			return fmt.Errorf(`claim %s is not bound to its volume yet: see "holdfast status"`, unbound[0].name)
+		}
+	}
+
+	announce(f.Progress, plan, false)
+	if plan.Early { // A volume is changed before the source has been read to its end.
+		if err := f.source.Verify(ctx, filledClaims(plan)); err != nil {
+			return err
+		}
+	}
+	if f.isRestore {
+		return applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
+	}
+	if err := plan.Apply(ctx, f.source); err != nil {
+		return err
+	}
+	return markClaimsFinished(a.in.Root, plan)
+}
+
+// plan checks the claims that have a volume, and returns the claims that have none as unbound.
+func (f filling) plan(ctx context.Context, a access, session *claimdata.Session) (_ *claimdata.Plan, unbound []fillingClaim, _ error) {
+	objects, err := a.objects(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	session.SetObjects(objects)
+	var targets []claimdata.Target
+	for _, claim := range f.claims {
+		v, err := objects.Find(claim.name)
+		hasNoVolume := errors.Is(err, claimdata.ErrNoVolume)
+		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
+		switch {
+		case err == nil:
+			targets = append(targets, claimdata.Target{Volume: v, Need: claim.need})
+			continue
+		case hasNoVolume && !a.running:
+			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)
+		case hasNoVolume && canBeBound:
+			unbound = append(unbound, claim)
+			continue
+		}
+		return nil, nil, &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
+	}
+
+	options := claimdata.PlanOptions{Conflict: claimdata.Reject}
+	if f.Overwrite {
+		options.Conflict = claimdata.Overwrite
+	}
+	plan, err := session.Plan(ctx, targets, options)
+	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
+		return nil, nil, fmt.Errorf("%w: give --overwrite to replace it", hasData)
+	}
+	if err == nil && plan.Early && f.unverified {
+		return nil, nil, errMustVerify
+	}
+	return plan, unbound, err
+}
+
+// bind gives each of the claims a volume, and first creates the claims that the node lacks.
+func bind(ctx context.Context, a access, session *claimdata.Session, claims []fillingClaim) error {
+	config, err := a.in.AdminConfig()
+	if err != nil {
+		return err
+	}
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	for _, claim := range claims {
+		if err := session.Bind(ctx, client, a.config.NodeName, claim.name, claim.spec); err != nil {
+			return &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,394 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// RestoreConfig says which backup to restore, and where.
+type RestoreConfig struct {
+	Source
+	RootDir string // default: /var/lib/holdfast
+	// NewIdentity chooses a new ID and subnet instead of the backup's.
+	NewIdentity bool
+	// Conflict says what happens to a claim that already has data on this host.
+	Conflict claimdata.Conflict
+	// Exclude names the claims whose data is not restored, as NAMESPACE/NAME.
+	Exclude []string
+	// DryRun makes all checks, and changes nothing. The node may be running.
+	DryRun bool
+
+	Progress claimdata.Progress
+}
+
+// Restored is the result of Restore.
+type Restored struct {
+	Index Index
+	Root  string // the root directory, as an absolute path
+	ID    string // the node's ID; "" if its first start will choose one
+	// IsCopy indicates that the node is confined to its root directory, because its original may run
+	// on this host.
+	IsCopy bool
+	// Aside is the directory into which the replaced files were moved, or "" if there were none.
+	Aside string
+	Start Start
+
+	// Retained are the claims that retain the data that they have on this host.
+	Retained []string
+	// Deferred are the claims on disks, which only RestoreClaims can restore.
+	Deferred []string
+	// Inherited are the pools that the node has taken over from the node that it replaces.
+	Inherited []string
+	// LeftHostPaths are the host directories in the backup that were not restored.
+	LeftHostPaths []LeftHostPath
+}
+
+// ErrIdentityInUse is returned when another node on this host has the backup's identity.
+var ErrIdentityInUse = errors.New("another node on this host has this identity")
+
+// Restore restores a backup into a root directory that is empty or whose node is stopped. Nothing is
+// changed until the backup is verified, the store is built and every claim is checked. The volumes are
+// then replaced, and last the node's state, atomically.
+func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
+	if r.DryRun {
+		return r.dryRun(ctx)
+	}
+	root, release, err := lockRoot(r.RootDir)
+	if err != nil {
+		return done, err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+
+	stage, err := NewStage(root)
+	if err != nil {
+		return done, err
+	}
+	job := &restoration{RestoreConfig: r, stage: stage}
+	if err := job.run(ctx); err != nil {
+		return job.done, errors.Join(err, stage.Discard())
+	}
+
+	r.Progress.Step("replacing the contents of " + root)
+	aside, err := stage.Commit(instance.ReplacedByRestore(), time.Now())
+	if exists(aside) {
+		job.done.Aside = aside
+	}
+	return job.done, err
+}
+
+// dryRun stages the backup outside the root directory, which it neither creates nor locks.
+func (r RestoreConfig) dryRun(ctx context.Context) (Restored, error) {
+	root, err := filepath.Abs(r.RootDir)
+	if err != nil {
+		return Restored{}, fmt.Errorf("root directory: %w", err)
+	}
+	stage, err := newDryRunStage(root)
+	if err != nil {
+		return Restored{}, err
+	}
+	job := &restoration{RestoreConfig: r, stage: stage}
+	present := &instance.Instance{Root: root}
+	_, job.running = present.Running()
+	if job.running {
+		r.Progress.Step(`The node is running: a restore needs "holdfast down" first.`)
+	}
+	err = job.run(ctx)
+	return job.done, errors.Join(err, stage.Discard())
+}
+
+// A restoration is one call of Restore, up to the replacement of the node's state.
+type restoration struct {
+	RestoreConfig
+	// stage is the directory in which the restored state is assembled.
+	stage *Stage
+	// running indicates that the node is running, which only a dry run permits.
+	running bool
+
+	backup *reader
+	// in is the restored node. Its ID is empty if the first start will choose an ID.
+	in *instance.Instance
+	// config has the settings of the restored node.
+	config nodeconfig.Config
+	done   Restored
+}
+
+func (r *restoration) run(ctx context.Context) (err error) {
+	r.done.Root = r.stage.root
+	keyFile := cmp.Or(r.KeyFile, KeyFileOf(r.stage.root))
+	r.KeyFile, err = filepath.Abs(keyFile)
+	if err != nil {
+		return err
+	}
+
+	r.Progress.Step("reading " + r.name())
+	r.backup, err = r.open()
+	if err != nil {
+		return err
+	}
+	defer r.backup.close()
+	if err := r.stageFiles(); err != nil {
+		return err
+	}
+
+	store, err := readStore(r.stage.Path(backupStore))
+	if err != nil {
+		return err
+	}
+	restored := objectsOf(store)
+	present := r.presentObjects()
+	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)
+	r.done.Inherited = gate.Inherited()
+
+	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.files()}
+	if r.running {
+		cfg.Agent = freeze.Client{Instance: r.in}
+	}
+	session := gate.Open(cfg)
+	defer func() { err = errors.Join(err, session.Close()) }()
+	session.SetObjects(restored, present)
+
+	plan, err := r.check(ctx, session)
+	if err != nil {
+		return err
+	}
+	announce(r.Progress, plan, r.DryRun)
+	source := r.data(r.backup, r.Progress)
+	defer source.Close()
+
+	// An early plan changes a volume before the source has been read to its end.
+	if r.DryRun || plan.Early {
+		if err := source.Verify(ctx, filledClaims(plan)); err != nil {
+			return err
+		}
+	}
+	if err := r.stageImages(ctx); err != nil {
+		return fmt.Errorf("read the images: %w", err)
+	}
+	if r.DryRun {
+		if err := r.restoreHostPaths(ctx, session, source); err != nil {
+			return err
+		}
+		return source.Finish(ctx)
+	}
+
+	r.Progress.Step("building the store")
+	update := func(pv *corev1.PersistentVolume) bool { return gate.UpdateRestored(pv, r.backup.ID, present) }
+	if err := r.buildStore(ctx, update); err != nil {
+		return err
+	}
+
+	// Nothing outside the stage has been changed so far. The steps below replace data.
+	if err := applyVolumes(ctx, r.stage.root, plan, source); err != nil {
+		return err
+	}
+	if err := markClaimsFinished(r.stage.root, plan); err != nil {
+		return err
+	}
+	if err := r.restoreHostPaths(ctx, session, source); err != nil {
+		return err
+	}
+	if err := gate.Inherit(); err != nil {
+		return err
+	}
+	return gate.AddMounts(r.mountsOfUnrestored(plan))
+}
+
+// stageFiles assembles the restored state in the stage, except for the store.
+func (r *restoration) stageFiles() (err error) {
+	index := r.backup.Index
+	r.done.Index = index
+	if index.StoreFormat > etcdstore.Format {
+		return fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
+			etcdstore.ErrNewerFormat, index.StoreFormat, etcdstore.Format, index.Holdfast)
+	}
+
+	if err := r.backup.extractFiles(r.stage.Path()); err != nil {
+		return err
+	}
+	r.done.ID, err = chooseIdentity(r.stage, r.NewIdentity)
+	if err != nil {
+		return err
+	}
+	r.in = &instance.Instance{Root: r.stage.root, ID: r.done.ID}
+	r.done.IsCopy, err = hasOriginal(index, r.done.ID, r.stage.root)
+	if err != nil {
+		return err
+	}
+
+	for _, file := range instance.DroppedByRestore() {
+		if err := os.Remove(r.stage.Path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	for _, file := range instance.PreservedByRestore() {
+		if err := r.stage.copyPresent(file); err != nil {
+			return err
+		}
+	}
+
+	if err := r.adoptKey(); err != nil {
+		return err
+	}
+	if err := r.stageKey(); err != nil {
+		return err
+	}
+	if err := r.stageSettings(); err != nil {
+		return err
+	}
+	return r.stageManifests()
+}
+
+// presentObjects returns the objects of the store that is replaced, as far as it can be read.
+func (r *restoration) presentObjects() claimdata.Objects {
+	database := etcdstore.DatabaseFile(r.in.Path("etcd"))
+	if r.running || !exists(database) {
+		return claimdata.Objects{}
+	}
+	store, _ := readStore(database) // a damaged store is the usual reason for a restore
+	return objectsOf(store)
+}
+
+// check verifies the backup, and that all of its volumes can be restored.
+func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*claimdata.Plan, error) {
+	for _, claim := range r.Exclude {
+		if r.backup.volume(claim) == nil {
+			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
+		}
+	}
+	claims := Selection{Except: r.Exclude}
+	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true}
+
+	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
+	// plan has the exact sizes, which the verification has measured.
+	plan, err := planVolumes(ctx, session, r.backup, claims, options)
+	if err != nil {
+		return nil, err
+	}
+	mayHavePodsWithoutAgent := r.in.ID != "" && !r.running
+	if plan.TouchesVolumes() && mayHavePodsWithoutAgent {
+		if err := freeze.CheckNoPods(ctx, r.in); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.backup.verifyAhead(ctx, r.Progress); err != nil {
+		return nil, err
+	}
+	plan, err = planVolumes(ctx, session, r.backup, claims, options)
+	if err != nil {
+		return nil, err
+	}
+	if plan.Early && !r.backup.verified {
+		return nil, errMustVerify
+	}
+	r.done.Retained = plan.Claims(claimdata.Leave)
+	r.done.Deferred = plan.Claims(claimdata.Defer)
+	return plan, nil
+}
+
+// mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
+func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
+	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
+		isHostPath := r.remote != nil && r.backup.part(m.Path) != nil
+		isPlanned := slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
+		return isHostPath || isPlanned
+	})
+}
+
+// buildStore converts the staged snapshot into an etcd data directory, after passing each of its
+// PersistentVolumes to edit.
+func (r *restoration) buildStore(ctx context.Context, edit func(*corev1.PersistentVolume) (changed bool)) error {
+	snapshot := r.stage.Path(backupStore)
+	if err := storefile.EditVolumes(snapshot, edit); err != nil {
+		return err
+	}
+	if err := etcdstore.Restore(ctx, r.stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	return os.Remove(snapshot)
+}
+
+// EmptyStore moves a stopped node's store aside and returns its new path. The next start creates an
+// empty store.
+func EmptyStore(in *instance.Instance) (aside string, err error) {
+	root, release, err := lockRoot(in.Root)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	if _, err := os.Stat(in.Path("etcd")); err != nil {
+		return "", fmt.Errorf("there is no store to move aside: %w", err)
+	}
+	return Aside(root, "etcd", time.Now())
+}
+
+// lockRoot creates the root directory if needed, locks it, and completes any committed restore that
+// was interrupted.
+func lockRoot(root string) (abs string, release func() error, err error) {
+	abs, err = filepath.Abs(root)
+	if err != nil {
+		return "", nil, fmt.Errorf("root directory: %w", err)
+	}
+	if err := os.MkdirAll(abs, 0o755); err != nil {
+		return "", nil, fmt.Errorf("create the root directory: %w", err)
+	}
+
+	in := &instance.Instance{Root: abs}
+	release, err = in.Lock()
+	if errors.Is(err, instance.ErrRunning) {
+		err = fmt.Errorf("%w: stop it first, with \"holdfast down\"", err)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	if err := Finish(abs); err != nil {
+		return "", nil, errors.Join(err, release())
+	}
+	return abs, release, nil
+}
+
+// chooseIdentity returns the ID of the restored node, or "" if its first start will choose an ID. It
+// removes the backup's identity from the stage if that is not used. An existing identity wins, because the
+// bridge and the containers of the existing node are named after it.
+func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
+	inBackup, err := instance.Open(stage.Path())
+	if err != nil {
+		return "", err
+	}
+	existing, err := instance.Open(stage.root)
+	switch {
+	case err == nil:
+		return existing.ID, os.Remove(stage.Path(backupInstance))
+	case !errors.Is(err, instance.ErrNone):
+		return "", err
+	case newIdentity:
+		return "", os.Remove(stage.Path(backupInstance))
+	}
+
+	others, err := instance.DefaultRegistry.Others(stage.root)
+	if err != nil {
+		return "", err
+	}
+	for _, other := range others {
+		if other.ID == inBackup.ID {
+			return "", fmt.Errorf("%w: the one in %s (uninstall that, or restore with --new-identity)", ErrIdentityInUse, other.Root)
+		}
+	}
+	return inBackup.ID, nil
+}

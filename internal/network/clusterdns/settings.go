@@ -1,0 +1,224 @@
+package clusterdns
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+)
+
+const dnsPort = 53
+
+// Settings are the section dns of the node's configuration. The names in Hosts and Rewrites may
+// start with "*.", which stands for exactly one label.
+type Settings struct {
+	// Hosts maps names to their addresses. Default: none.
+	Hosts map[string]Addresses `json:"hosts,omitempty"`
+	// Rewrites maps names to the Service, as NAME.NAMESPACE, whose addresses they get. Default: none.
+	Rewrites map[string]string `json:"rewrites,omitempty"`
+	// ForwardZones maps domains to the resolvers, as ADDRESS or ADDRESS:PORT, of the names in them.
+	// The zone "." replaces the host's resolvers. Default: none.
+	ForwardZones map[string]Addresses `json:"forwardZones,omitempty"`
+}
+
+// Addresses is a list. A list of one address may be written as a plain string.
+type Addresses []string
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (a *Addresses) UnmarshalJSON(data []byte) error {
+	var one string
+	if json.Unmarshal(data, &one) == nil {
+		*a = strings.Fields(one)
+		return nil
+	}
+	if json.Unmarshal(data, (*[]string)(a)) != nil {
+		return fmt.Errorf("dns: %s is neither an address nor a list of addresses", data)
+	}
+	return nil
+}
+
+// IsSet reports whether s has any entry.
+func (s Settings) IsSet() bool { return len(s.Hosts)+len(s.Rewrites)+len(s.ForwardZones) > 0 }
+
+// LocalNames returns the absolute names that a pod in the namespace would query for host, in order,
+// except those that the server would forward to the host's resolvers.
+func (s Settings) LocalNames(namespace, host string) []string {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return nil
+	}
+	name, isAbsolute := strings.CutSuffix(strings.ToLower(host), ".")
+	if strings.HasSuffix(name, "."+Domain) {
+		return []string{name + "."}
+	}
+
+	var names []string
+	if !isAbsolute {
+		for _, domain := range []string{namespace + ".svc." + Domain, "svc." + Domain, Domain} {
+			names = append(names, name+"."+domain+".")
+		}
+	}
+
+	if s.covers(name + ".") {
+		names = append(names, name+".")
+	}
+	return names
+}
+
+// covers reports whether a host, a rewrite or a forward zone other than "." applies to an absolute name.
+func (s Settings) covers(name string) bool {
+	zone, _ := s.zone() // the settings have been checked
+	_, parent, _ := strings.Cut(name, ".")
+	for _, record := range zone.Records {
+		if record.Name == name || record.Name == "*."+parent {
+			return true
+		}
+	}
+	for domain := range zone.Forward {
+		if strings.HasSuffix("."+name, "."+domain) {
+			return true
+		}
+	}
+	return false
+}
+
+// Check returns all errors in s.
+func (s Settings) Check() error {
+	_, err := s.zone()
+	return err
+}
+
+// zone returns the part of the zone file that comes from the settings.
+func (s Settings) zone() (zonefile.Zone, error) {
+	b := zoneBuilder{sections: map[string]string{}}
+	for _, name := range slices.Sorted(maps.Keys(s.Hosts)) {
+		b.addError("hosts", name, b.addHost(name, s.Hosts[name]))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Rewrites)) {
+		b.addError("rewrites", name, b.addRewrite(name, s.Rewrites[name]))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.ForwardZones)) {
+		b.addError("forwardZones", name, b.addForwardZone(name, s.ForwardZones[name]))
+	}
+	return b.zone, errors.Join(b.errs...)
+}
+
+type zoneBuilder struct {
+	zone zonefile.Zone
+	// sections maps each name that is defined so far to its section, "hosts" or "rewrites".
+	sections map[string]string
+	errs     []error
+}
+
+// addError records err, unless it is nil, as the error of one entry in a section of the settings.
+func (b *zoneBuilder) addError(section, name string, err error) {
+	if err != nil {
+		b.errs = append(b.errs, fmt.Errorf("dns.%s[%q]: %w", section, name, err))
+	}
+}
+
+// define records the name of a host or a rewrite, and returns its canonical form. A name may be defined
+// only once.
+func (b *zoneBuilder) define(section, name string) (string, error) {
+	parent, wildcard := strings.CutPrefix(name, "*.")
+	name, err := canonicalName(parent)
+	if err != nil {
+		return "", err
+	}
+	if wildcard {
+		name = "*." + name
+	}
+	if other, ok := b.sections[name]; ok {
+		return "", fmt.Errorf("the name is already in dns.%s", other)
+	}
+	b.sections[name] = section
+	return name, nil
+}
+
+func (b *zoneBuilder) addHost(name string, addresses Addresses) error {
+	name, err := b.define("hosts", name)
+	if err != nil {
+		return err
+	}
+	if len(addresses) == 0 {
+		return errors.New("want at least one IP address")
+	}
+
+	for _, address := range addresses {
+		addr, err := netip.ParseAddr(address)
+		if err != nil || addr.Zone() != "" {
+			return fmt.Errorf("%q is not an IP address (for a Service, use dns.rewrites)", address)
+		}
+		b.zone.Records = append(b.zone.Records, addressRecord(name, addr.Unmap()))
+		if !strings.HasPrefix(name, "*.") {
+			b.zone.Records = append(b.zone.Records, pointerRecord(addr.Unmap(), name))
+		}
+	}
+	return nil
+}
+
+func (b *zoneBuilder) addRewrite(name, target string) error {
+	name, err := b.define("rewrites", name)
+	if err != nil {
+		return err
+	}
+	short := strings.TrimSuffix(strings.ToLower(target), ".")
+	short = strings.TrimSuffix(strings.TrimSuffix(short, "."+Domain), ".svc")
+	service, namespace, _ := strings.Cut(short, ".")
+	isValidService := len(validation.IsDNS1123Label(service)) == 0
+	isValidNamespace := len(validation.IsDNS1123Label(namespace)) == 0
+	if !isValidService || !isValidNamespace {
+		return fmt.Errorf("%q is not a Service: want NAME.NAMESPACE, such as traefik.kube-system", target)
+	}
+	value := serviceName(types.NamespacedName{Namespace: namespace, Name: service})
+	b.zone.Records = append(b.zone.Records, zonefile.Record{Name: name, Type: zonefile.Rewrite, Value: value})
+	return nil
+}
+
+func (b *zoneBuilder) addForwardZone(name string, resolvers Addresses) (err error) {
+	if name != "." {
+		name, err = canonicalName(name)
+		if err != nil {
+			return err
+		}
+	}
+
+	if len(resolvers) == 0 {
+		return errors.New("want at least one resolver")
+	}
+	if b.zone.Forward == nil {
+		b.zone.Forward = map[string][]netip.AddrPort{}
+	}
+
+	for _, resolver := range resolvers {
+		address, err := netip.ParseAddrPort(resolver)
+		if addr, errAddr := netip.ParseAddr(resolver); errAddr == nil {
+			address = netip.AddrPortFrom(addr, dnsPort)
+			err = nil
+		}
+		if err != nil || address.Port() == 0 {
+			return fmt.Errorf("%q is not a resolver: want an IP address, with or without a port", resolver)
+		}
+		b.zone.Forward[name] = append(b.zone.Forward[name], address)
+	}
+	return nil
+}
+
+// canonicalName returns a name outside the cluster domain in lower case, with a final dot.
+func canonicalName(name string) (string, error) {
+	name = strings.TrimSuffix(strings.ToLower(name), ".")
+	if len(validation.IsDNS1123SubdomainWithUnderscore(name)) > 0 {
+		return "", errors.New("not a domain name")
+	}
+	if strings.HasSuffix("."+name, "."+Domain) {
+		return "", fmt.Errorf("names in %s come from Services: create one", Domain)
+	}
+	return name + ".", nil
+}

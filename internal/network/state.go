@@ -1,0 +1,138 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// stateVersion is the format of state/network.json.
+const stateVersion = 1
+
+// A state is the content of state/network.json. A node that 0.3.0 or later created writes the file
+// only once the state differs from the zero value.
+type state struct {
+	Version int `json:"version"`
+	// IgnorePolicies and Unpinned are exemptions for an upgraded node. Version 0.2.0 stored NetworkPolicies
+	// and the requested addresses of LoadBalancers without applying them, and applying them now could cut
+	// running pods off. IgnorePolicies leaves all policies unenforced. Unpinned maps each LoadBalancer that
+	// is still served on all addresses to the addresses that it requests.
+	IgnorePolicies bool              `json:"ignorePolicies,omitempty"`
+	Unpinned       serviceproxy.Pins `json:"unpinned,omitempty"`
+	// LoadBalancersReleased is whether the host's addresses have been removed from the status of
+	// LoadBalancers, which now belongs to another controller.
+	LoadBalancersReleased bool `json:"loadBalancersReleased,omitempty"`
+}
+
+func (s state) equal(o state) bool {
+	return s.IgnorePolicies == o.IgnorePolicies && maps.Equal(s.Unpinned, o.Unpinned) && s.LoadBalancersReleased == o.LoadBalancersReleased
+}
+
+func statePath(in *instance.Instance) string { return in.Path("state", "network.json") }
+
+// loadState returns the state that the last start saved. It returns nil at the first start after an
+// upgrade from 0.2.0 or earlier, which saved none.
+func loadState(in *instance.Instance) (*state, error) {
+	data, err := os.ReadFile(statePath(in))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && in.HasStrictDefaults():
+		return &state{}, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+
+	var s state
+	if err := json.Unmarshal(data, &s); err != nil {
+		remedy := "remove it; the next start recreates it"
+		if !in.HasStrictDefaults() {
+			// Without the file, this node counts as just upgraded, and ignores the policies that exist.
+			remedy = "if the node enforced NetworkPolicies, set network.enforcePolicies to true; then " + remedy
+		}
+		return nil, fmt.Errorf("%s is damaged: %w (%s)", statePath(in), err, remedy)
+	}
+	if s.Version > stateVersion {
+		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", statePath(in), s.Version, stateVersion, instance.ErrNewer)
+	}
+	return &s, nil
+}
+
+func saveState(in *instance.Instance, s state) error {
+	s.Version = stateVersion
+	data, err := json.MarshalIndent(s, "", "  ")
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(statePath(in), append(data, '\n'), 0o600)
+}
+
+// nextState returns the state for this start. Exemptions begin only at the first start after the upgrade, when
+// last is nil. An exemption ends permanently once it is not needed. If there are no exemptions, the API is
+// not queried.
+func nextState(ctx context.Context, client kubernetes.Interface, settings nodeconfig.Network, last *state) (state, error) {
+	isJustUpgraded := last == nil
+	wasReleased := !isJustUpgraded && last.LoadBalancersReleased
+	next := state{LoadBalancersReleased: wasReleased && !settings.ServesLoadBalancers()}
+
+	mayIgnorePolicies := isJustUpgraded || last.IgnorePolicies
+	isEnforcedBySetting := settings.EnforcePolicies != nil && *settings.EnforcePolicies
+	if mayIgnorePolicies && !isEnforcedBySetting {
+		policies, err := client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll).List(ctx, metav1.ListOptions{Limit: 1})
+		if err != nil {
+			return next, fmt.Errorf("list NetworkPolicies: %w", err)
+		}
+		next.IgnorePolicies = len(policies.Items) > 0
+	}
+
+	if !isJustUpgraded && len(last.Unpinned) == 0 {
+		return next, nil
+	}
+	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return next, fmt.Errorf("list Services: %w", err)
+	}
+
+	next.Unpinned = serviceproxy.Pins{}
+	for _, service := range services.Items {
+		requested := serviceproxy.RequestedAddresses(&service)
+		if requested == "" || !serviceproxy.IsDefaultLoadBalancer(&service) {
+			continue
+		}
+		// A Service loses its exemption when it requests other addresses.
+		if isJustUpgraded || last.Unpinned[service.UID] == requested {
+			next.Unpinned[service.UID] = requested
+		}
+	}
+	return next, nil
+}
+
+// releaseLoadBalancers clears the status that the Service proxy has written.
+func releaseLoadBalancers(ctx context.Context, client kubernetes.Interface) error {
+	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list Services: %w", err)
+	}
+	for _, service := range services.Items {
+		if !serviceproxy.IsDefaultLoadBalancer(&service) || len(service.Status.LoadBalancer.Ingress) == 0 {
+			continue
+		}
+		service.Status.LoadBalancer.Ingress = nil
+		if _, err := client.CoreV1().Services(service.Namespace).UpdateStatus(ctx, &service, metav1.UpdateOptions{}); err != nil {
+			return fmt.Errorf("clear the status of Service %s/%s: %w", service.Namespace, service.Name, err)
+		}
+	}
+	return nil
+}
