@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.4.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.5.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
 	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
@@ -24,7 +24,7 @@ LINT        := $(BIN)/tools/golangci-lint
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0)
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -289,9 +289,12 @@ $(BIN)/tools/v0.2.0:
 $(BIN)/tools/v0.3.0:
 	@$(call from-history,v0.3.0,78c9920c)
 
+$(BIN)/tools/v0.4.0:
+	@$(call from-history,v0.4.0,9cc9fd2c)
+
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.3.0
+$(BIN)/tools/released: $(BIN)/tools/v0.4.0
 $(BIN)/tools/first-release $(BIN)/tools/released:
 	@rm -rf $@ && ln -s $(<F) $@
 
