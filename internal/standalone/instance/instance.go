@@ -54,8 +54,10 @@ type Instance struct {
 const (
 	// StrictDefaults is the generation of 0.3.0.
 	StrictDefaults = 1
-	// CautiousDefaults is the generation since 0.4.0.
+	// CautiousDefaults is the generation of 0.4.0.
 	CautiousDefaults = 2
+	// ApplicationDefaults is the generation since 0.5.0.
+	ApplicationDefaults = 3
 )
 
 // HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
@@ -122,7 +124,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: CautiousDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: ApplicationDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}
