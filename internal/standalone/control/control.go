@@ -52,6 +52,8 @@ type Report struct {
 	Images      []Image          `json:"images"`
 	Problems    []health.Problem `json:"faults"`
 
+	Applications []Application `json:"applications,omitempty"`
+
 	Workloads []Workload `json:"workloads,omitempty"`
 	Services  []Service  `json:"services,omitempty"`
 	// Warnings and Silenced do not change the exit code.

@@ -35,6 +35,8 @@ type ServerConfig struct {
 	// another version was active. It is called concurrently.
 	Rollback func(ctx context.Context, file string) (bool, error)
 
+	// Applications returns the node's applications, or an error while the node starts. It may be nil.
+	Applications func() (Applications, error)
 	// FetchRepository and ForgetRepository serve the Client's methods of the same names. They are called
 	// concurrently.
 	FetchRepository  func(ctx context.Context, confirm string) error
@@ -92,6 +94,9 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("POST /rollback", s.rollback)
 	mux.HandleFunc("POST /repository/fetch", s.fetchRepository)
 	mux.HandleFunc("POST /repository/forget", s.forgetRepository)
+	if s.cfg.Applications != nil {
+		mux.HandleFunc("POST /applications/{verb}", s.applications)
+	}
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)

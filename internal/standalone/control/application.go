@@ -1,0 +1,187 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// An Application is a group of manifests that changes as a whole.
+type Application struct {
+	Name string `json:"name"`
+	// State is Good, Checking, Held, OnTrial, Failed, RollingBack, RolledBack, Paused or Stopped.
+	State string `json:"state"`
+	// Message is the cause of the states Held, Failed and RolledBack. It quotes no log.
+	Message string `json:"message,omitempty"`
+	// Pending is set while the outcome of the latest change is not known.
+	Pending bool `json:"pending,omitempty"`
+	Stopped bool `json:"stopped,omitempty"`
+	// Revision is the number of the applied revision, or 0.
+	Revision int `json:"revision,omitempty"`
+	// Files are named as in problems.
+	Files []string `json:"files"`
+
+	Workloads []health.Object `json:"workloads,omitempty"`
+	Services  []health.Object `json:"services,omitempty"`
+	// Hosts are the host names of the application's Ingresses and routes.
+	Hosts []string `json:"hosts,omitempty"`
+	// Claims are the claims that the application defines or mounts, as NAMESPACE/NAME.
+	Claims []string `json:"claims,omitempty"`
+	// HostPaths are the hostPath volumes that its pods can write to.
+	HostPaths []string `json:"hostPaths,omitempty"`
+
+	History []Revision `json:"history,omitempty"` // the oldest first
+}
+
+// A Revision is a version of an application that has been applied.
+type Revision struct {
+	Number int       `json:"number"`
+	Time   time.Time `json:"time"`
+	Commit string    `json:"commit,omitempty"`
+	// Images are references as they are written, followed by "@" and a digest if they are pinned.
+	Images []string `json:"images,omitempty"`
+	// Outcome is OnTrial, Good, Failed, RolledBack, or Replaced if another revision ended its trial.
+	Outcome string `json:"outcome"`
+	// Message is the cause of a failure.
+	Message string `json:"message,omitempty"`
+}
+
+// An ImageUpdate is a tag that resolves to another image than the pinned one.
+type ImageUpdate struct {
+	Image string `json:"image"`
+	From  string `json:"from"`
+	To    string `json:"to"`
+}
+
+// Applications changes the applications of a node. Its methods are called concurrently, and are
+// described at the Client.
+type Applications interface {
+	List(ctx context.Context) ([]Application, error)
+	Stop(ctx context.Context, name string) error
+	Start(ctx context.Context, name string) error
+	Pause(ctx context.Context, name string) error
+	Resume(ctx context.Context, name string) error
+	Restart(ctx context.Context, name string) error
+	RollBack(ctx context.Context, name string, revision int) (int, error)
+	UpdateImages(ctx context.Context, name string, dryRun bool) ([]ImageUpdate, error)
+}
+
+// Applications returns the applications, sorted by name. Their states take into account every edit
+// that was written, and every commit that was fetched, before the call.
+func (c *Client) Applications(ctx context.Context) ([]Application, error) {
+	return callApplications[[]Application](ctx, c, "list", nil)
+}
+
+// StopApplication removes the workloads of an application, and returns when their pods are gone.
+// Its other objects are retained, and its Jobs run to their end.
+func (c *Client) StopApplication(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "stop", name)
+}
+
+// StartApplication undoes StopApplication. It does not wait for the pods.
+func (c *Client) StartApplication(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "start", name)
+}
+
+// PauseApplication makes the node leave the objects of an application as they are.
+func (c *Client) PauseApplication(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "pause", name)
+}
+
+// ResumeApplication undoes PauseApplication.
+func (c *Client) ResumeApplication(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "resume", name)
+}
+
+// RestartApplication begins to replace the pods of an application, with the same images.
+func (c *Client) RestartApplication(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "restart", name)
+}
+
+// RollBackApplication returns an application to a good revision, or with 0 to the last good revision
+// before the applied one. It returns that revision's number, and does not wait for the pods.
+func (c *Client) RollBackApplication(ctx context.Context, name string, revision int) (int, error) {
+	return callApplications[int](ctx, c, "rollback", url.Values{"name": {name}, "revision": {strconv.Itoa(revision)}})
+}
+
+// UpdateApplication resolves the tags of an application again, and returns those that have moved.
+// Unless dryRun is set, it pulls their images and applies them as a revision.
+func (c *Client) UpdateApplication(ctx context.Context, name string, dryRun bool) ([]ImageUpdate, error) {
+	return callApplications[[]ImageUpdate](ctx, c, "update", url.Values{"name": {name}, "dryRun": {strconv.FormatBool(dryRun)}})
+}
+
+func (c *Client) changeApplication(ctx context.Context, verb, name string) error {
+	_, err := callApplications[any](ctx, c, verb, url.Values{"name": {name}})
+	return err
+}
+
+type applicationsResponse[T any] struct {
+	Result T      `json:"result"`
+	Error  string `json:"error,omitempty"`
+}
+
+func callApplications[T any](ctx context.Context, c *Client, verb string, query url.Values) (result T, err error) {
+	body, err := c.do(ctx, http.MethodPost, "/applications/"+verb+"?"+query.Encode())
+	if err != nil {
+		return result, err
+	}
+	defer body.Close()
+
+	var response applicationsResponse[T]
+	if err := json.NewDecoder(body).Decode(&response); err != nil {
+		return result, fmt.Errorf("read the node's response: %w", err)
+	}
+	if response.Error != "" {
+		return result, errors.New(response.Error)
+	}
+	return response.Result, nil
+}
+
+func (s *Server) applications(w http.ResponseWriter, r *http.Request) {
+	result, err := s.callApplications(r)
+	response := applicationsResponse[any]{Result: result}
+	if err != nil {
+		response.Error = err.Error()
+	}
+	_ = json.NewEncoder(w).Encode(response) // fails only if the client has disconnected
+}
+
+func (s *Server) callApplications(r *http.Request) (any, error) {
+	apps, err := s.cfg.Applications()
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, name := r.Context(), r.FormValue("name")
+	switch verb := r.PathValue("verb"); verb {
+	case "list":
+		return apps.List(ctx)
+	case "stop":
+		return nil, apps.Stop(ctx, name)
+	case "start":
+		return nil, apps.Start(ctx, name)
+	case "pause":
+		return nil, apps.Pause(ctx, name)
+	case "resume":
+		return nil, apps.Resume(ctx, name)
+	case "restart":
+		return nil, apps.Restart(ctx, name)
+	case "rollback":
+		revision, err := strconv.Atoi(r.FormValue("revision"))
+		if err != nil {
+			return nil, fmt.Errorf("parse the revision: %w", err)
+		}
+		return apps.RollBack(ctx, name, revision)
+	case "update":
+		return apps.UpdateImages(ctx, name, r.FormValue("dryRun") == "true")
+	default:
+		return nil, fmt.Errorf("unknown request %q", verb)
+	}
+}
