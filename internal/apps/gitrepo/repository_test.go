@@ -323,7 +323,7 @@ func TestRejections(t *testing.T) {
 		{commit(files{"x": strings.Repeat("0", 600<<10), "y": strings.Repeat("0", 600<<10)}), "larger than 1 MiB"},
 		{commit(files{overlay: "resources: [" + strings.Repeat("../", 20) + outside + "]\n"}), "outside the repository"},
 		{commit(files{overlay: "resources: [../../../outside]\n"}), "leaves the repository"},
-		{commit(files{"base/b.yaml": ""}), "lstat base/b.yaml: no such file"},
+		{commit(files{"base/b.yaml": ""}), "base/b.yaml does not exist"},
 		{func() string {
 			link("common/passwd.yaml", "/etc/passwd")
 			return s.Commit("bad", nil)

@@ -8,9 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"sigs.k8s.io/kustomize/api/konfig"
@@ -18,7 +18,9 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // building serializes builds, because kustomize stores its schema in global variables.
@@ -42,27 +44,28 @@ func build(dir string, inputs manifestdir.Inputs, log *slog.Logger) (objects []b
 	defer building.Unlock()
 	defer func() {
 		// Malformed input can make kustomize panic, which must not stop the node.
-		if r := recover(); r != nil {
-			err = fmt.Errorf("kustomize failed: %v", r)
+		if recover() != nil {
+			err = errWithheld
 		}
 	}()
 
 	deprecations := &deprecations{log: log}
 	defer deprecations.restoreStderr()
 
-	files := &localFS{FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs, deprecations: deprecations}
+	files := &localFS{FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs, deprecations: deprecations, sources: map[string]source{}}
 	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(files, dir)
+	if err == nil {
+		objects, err = built.AsYaml()
+	}
 	switch {
 	case files.rejected != nil: // kustomize replaces this error with a misleading error
 		return nil, files.rejected
 	case files.component:
 		return nil, nil
 	case err != nil:
-		message := strings.ReplaceAll(err.Error(), dir+"/", "")
-		oneLine := strings.Join(strings.Fields(message), " ")
-		return nil, errors.New(oneLine)
+		return nil, files.explain(err)
 	}
-	return built.AsYaml()
+	return objects, nil
 }
 
 // localFS routes kustomize's file access through inputs, and withholds files that
@@ -73,16 +76,34 @@ type localFS struct {
 	inputs       manifestdir.Inputs
 	deprecations *deprecations
 
+	// sources are the files that generators list, by absolute path.
+	sources map[string]source
+	// manifests are the other files that kustomize has read.
+	manifests []input
 	// component is set if the kustomization in root has the kind Component.
 	component bool
 	// rejected is why a file was withheld, or nil.
 	rejected error
 }
 
+// An input is a file of a build. Its name is relative to the build's directory.
+type input struct {
+	name string
+	data []byte
+}
+
 // CleanedAbs resolves the symlinks in a path before kustomize reads it.
 func (f *localFS) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
 	f.inputs.Track(path)
-	return f.FileSystem.CleanedAbs(path)
+	dir, name, err := f.FileSystem.CleanedAbs(path)
+	if s, ok := f.sources[path]; ok {
+		if err != nil || name == "" {
+			f.rejected = s.notFound
+			return "", "", f.rejected
+		}
+		f.sources[dir.Join(name)] = s
+	}
+	return dir, name, err
 }
 
 // ReadFile reads a kustomization, or a file that a kustomization refers to.
@@ -91,23 +112,62 @@ func (f *localFS) ReadFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	name, _ := filepath.Rel(f.root, path) // both are absolute
+
 	if slices.Contains(konfig.RecognizedKustomizationFileNames(), filepath.Base(path)) {
-		var k types.Kustomization
-		if err := k.Unmarshal(data); err != nil {
-			return data, nil //nolint:nilerr // kustomize decodes it the same way, and reports the error
-		}
-		if filepath.Dir(path) == f.root && k.Kind == types.ComponentKind {
-			f.component = true
-		}
-		f.deprecations.report(path, &k)
-		err = checkKustomization(&k)
-	} else {
-		err = checkPlugins(data)
+		err = f.loadKustomization(path, input{name, data})
+	} else if data, err = f.loadFile(path, input{name, data}); err != nil {
+		err = fmt.Errorf("%s: %w", name, err)
 	}
 	if err != nil {
-		name, _ := filepath.Rel(f.root, path) // both are absolute
-		f.rejected = fmt.Errorf("%s: %w", name, err)
-		return nil, f.rejected
+		f.rejected = err
+		return nil, err
 	}
 	return data, nil
+}
+
+// loadKustomization checks a kustomization file, and records the files of its generators.
+func (f *localFS) loadKustomization(path string, in input) error {
+	// The strict reader only explains errors, because kustomize accepts more, such as keys in any case.
+	positions, problems := manifest.ReadConfidentialSettings[types.Kustomization](in.name, in.data)
+	var k types.Kustomization
+	if err := k.Unmarshal(in.data); err != nil {
+		if len(problems) == 0 {
+			return fmt.Errorf("%s: %w", in.name, errWithheld)
+		}
+		return errors.New(problems[0].String())
+	}
+
+	if filepath.Dir(path) == f.root && k.Kind == types.ComponentKind {
+		f.component = true
+	}
+	f.deprecations.report(path, &k)
+	if err := checkKustomization(&k); err != nil {
+		return fmt.Errorf("%s: %w", in.name, err)
+	}
+	for _, g := range generatorsOf(&k, in.name, positions) {
+		if err := g.checkLiterals(); err != nil {
+			return err
+		}
+		maps.Copy(f.sources, g.sources(filepath.Dir(path)))
+	}
+	return nil
+}
+
+// loadFile checks a file that a kustomization refers to, and returns the content for kustomize.
+func (f *localFS) loadFile(path string, in input) ([]byte, error) {
+	if err := textfile.CheckGitCrypt(in.data); err != nil {
+		return nil, err
+	}
+	if err := checkPlugins(in.data); err != nil {
+		return nil, err
+	}
+	s, listed := f.sources[path]
+	if s.env {
+		return decodeEnvFile(in.data)
+	}
+	if !listed {
+		f.manifests = append(f.manifests, in)
+	}
+	return in.data, nil
 }

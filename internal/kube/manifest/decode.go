@@ -29,6 +29,8 @@ type decoder struct {
 	inherit  typeMeta // the default type of the enclosing list's items
 	key      Key      // the object's key, as far as it is known yet
 	problems []Problem
+	// confidential is set if any value of the document may be a secret, whatever its kind.
+	confidential bool
 }
 
 // typeMeta is an object's apiVersion and kind as written.
@@ -39,6 +41,9 @@ type typeMeta struct{ apiVersion, kind string }
 func (d *decoder) report(line, col int, reason Reason, path, message, suggestion, hint string) {
 	if len(d.problems) >= maxProblems {
 		return
+	}
+	if d.isConfidential(path) {
+		path = withoutMalformedKey(path)
 	}
 	d.problems = append(d.problems, Problem{
 		Line: line, Column: col, Reason: reason,
@@ -145,7 +150,7 @@ func (d *decoder) sort() {
 // or unsupported.
 func (d *decoder) identify(root *value) (Kind, bool) {
 	if root.shape != mapping {
-		d.report(root.line, root.col, ReasonSyntax, "", "expected an object, got "+root.describe(), "", "begin with `apiVersion:` and `kind:`")
+		d.report(root.line, root.col, ReasonSyntax, "", "expected an object, got "+root.describeKind(), "", "begin with `apiVersion:` and `kind:`")
 		return Kind{}, false
 	}
 	meta := root.get("metadata")
@@ -299,6 +304,9 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 	for _, e := range validationErrors(k, obj) {
 		line, col := root.locate(e.Field)
 		suggestion, hint := advise(e)
+		if d.isConfidential(e.Field) && !strings.HasPrefix(e.Field, "metadata") {
+			e.BadValue = field.OmitValueType{}
+		}
 		d.report(line, col, ReasonInvalid, e.Field, ErrorMessage(e), suggestion, hint)
 	}
 }

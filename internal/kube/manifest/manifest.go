@@ -196,6 +196,21 @@ func (p *Parser) ParseGenerated(file string, data []byte) Result {
 	return r
 }
 
+// CheckSyntax returns the syntax errors and duplicate keys of a YAML or JSON file with any content. The
+// problems quote no value.
+func CheckSyntax(file string, text []byte) []Problem {
+	var r Result
+	for _, chunk := range split(file, text) {
+		root, problems := chunk.tree()
+		d := decoder{problems: problems, confidential: true}
+		if root != nil {
+			d.allDuplicates(root, "")
+		}
+		r.addProblems(file, chunk.explain(d.problems))
+	}
+	return r.Problems
+}
+
 // maxFileProblems limits the problems reported for one file.
 const maxFileProblems = 50
 

@@ -23,6 +23,9 @@ type Settings struct {
 // Line returns the line of a field such as `a.b[0]`, or of the nearest enclosing field that is
 // present. Lines start at 1.
 func (s Settings) Line(field string) int {
+	if s.root == nil {
+		return 1
+	}
 	line, _ := s.root.locate(field)
 	return line
 }
@@ -40,8 +43,18 @@ func (s Settings) Has(field string) bool {
 // of T and appear once, and every value must have the field's type. The file name appears in
 // problems and selects JSON or YAML.
 func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
+	return readSettings[T](decoder{file: file}, data)
+}
+
+// ReadConfidentialSettings is like [ReadSettings] for a file that may contain secrets. Its problems
+// quote no value.
+func ReadConfidentialSettings[T any](file string, data []byte) (Settings, []Problem) {
+	return readSettings[T](decoder{file: file, confidential: true}, data)
+}
+
+func readSettings[T any](d decoder, data []byte) (Settings, []Problem) {
 	var s Settings
-	d := decoder{file: file}
+	file := d.file
 	data, err := textfile.DecodeConfig(data)
 	if err != nil {
 		d.problems = append(d.problems, textProblem(err, 0))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"regexp"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -57,15 +56,6 @@ func (c *checker) wrongType(v *value, path, want, hint string) {
 		got = v.describeKind()
 	}
 	c.report(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("expected %s, got %s", want, got), "", hint)
-}
-
-// envPath matches a container's environment, one of its items, or an item's value.
-var envPath = regexp.MustCompile(`\.env(\[\d+\](\.value)?)?$`)
-
-// isConfidential reports whether the value at path may be a secret. Problems end up in logs and events,
-// which more users can read than Secrets.
-func (c *checker) isConfidential(path string) bool {
-	return c.key.Kind == "Secret" || envPath.MatchString(path)
 }
 
 // duplicates reports the keys that a mapping has more than once.
@@ -123,7 +113,11 @@ func (c *checker) object(v *value, t reflect.Type, path string) {
 			continue
 		}
 		suggestion, hint := c.advise(m, t, path)
-		c.report(m.line, m.col, ReasonUnknownField, child(path, m.name), "unknown field", suggestion, hint)
+		name := m.name
+		if c.isConfidential(path) && m.value.isNull() && suggestion == "" {
+			name = withheld // in a flow mapping, the text after a comma in a value is such a key
+		}
+		c.report(m.line, m.col, ReasonUnknownField, child(path, name), "unknown field", suggestion, hint)
 	}
 }
 
@@ -245,13 +239,13 @@ func (c *checker) unmarshaler(v *value, t reflect.Type, path string) {
 	}
 	switch t {
 	case reflect.TypeFor[resource.Quantity]():
-		c.wrongType(v, path, "a quantity", "such as 500m, 2 or 64Mi")
+		c.wrongType(v, path, "a quantity", "such as 500m, 2 or 64Mi; a size has no B and no space")
 	case reflect.TypeFor[intstr.IntOrString]():
 		c.wrongType(v, path, "a number or string", "such as 80 or \"http\"")
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():
 		c.wrongType(v, path, "a time", "such as 2026-01-02T15:04:05Z")
 	case reflect.TypeFor[metav1.Duration]():
-		c.wrongType(v, path, "a duration", "such as 30s or 1m30s, with its unit")
+		c.wrongType(v, path, "a duration", "such as 30s or 1m30s, with its unit; the largest unit is h, so 30 days are 720h")
 	default:
 		c.wrongType(v, path, "a "+t.Name(), "")
 	}

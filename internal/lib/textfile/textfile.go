@@ -39,6 +39,9 @@ var (
 // The result may share memory with data. A legacy 8-bit encoding cannot be
 // identified, and is an [*Error] like any other malformed text.
 func Decode(data []byte) ([]byte, error) {
+	if err := CheckGitCrypt(data); err != nil {
+		return nil, err
+	}
 	text, failure := toUTF8(data)
 	if bytes.IndexByte(text, '\r') >= 0 {
 		text = lineEnding.ReplaceAllLiteral(text, []byte("\n"))
@@ -50,6 +53,14 @@ func Decode(data []byte) ([]byte, error) {
 		text = leadingBOM.ReplaceAllLiteral(text, nil)
 	}
 	return bytes.TrimRight(text, dosEOF), nil
+}
+
+// CheckGitCrypt returns an [*Error] if data is the ciphertext that git-crypt commits in place of a file.
+func CheckGitCrypt(data []byte) error {
+	if bytes.HasPrefix(data, []byte("\x00GITCRYPT\x00")) {
+		return &Error{Line: 1, Message: "the file is encrypted with git-crypt", Hint: "use the decrypted file, or a Secret that SOPS has encrypted"}
+	}
+	return nil
 }
 
 // DecodeConfig is [Decode] followed by [CheckPasted].
