@@ -356,6 +356,26 @@ func TestFailed(t *testing.T) {
 	}
 }
 
+// A failed NodeUnstageVolume may have unmounted the volume, so the next pod stages it again.
+func TestFailedUnstage(t *testing.T) {
+	for name, volume := range map[string]func(pod, pv string) *podvolumes.Volume{"filesystem": persistent, "device": raw} {
+		t.Run(name, func(t *testing.T) {
+			w := start(t, nil)
+			old, next := volume("a", "pv"), volume("b", "pv")
+			w.setUp(old)
+			w.driver.FailAfter("NodeUnstageVolume", 1, errTrouble)
+			wantErr(t, w.host.TearDown(t.Context(), old.PodUID, old.ID), "trouble")
+			w.driver.Forget()
+
+			w.setUp(next)
+			w.tearDown(old)
+			w.wantCalls("stage handle-of-pv", "publish handle-of-pv", "unpublish handle-of-pv")
+			w.tearDown(next)
+			w.wantNothing()
+		})
+	}
+}
+
 // After a crash before or after any call, the next process can complete the setup or the teardown.
 func TestKilled(t *testing.T) {
 	calls := []string{"NodeStageVolume", "NodePublishVolume", "SetGroup", "NodeUnpublishVolume", "NodeUnstageVolume"}

@@ -104,6 +104,13 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 	if err != nil || shared {
 		return err
 	}
+
+	// A call that fails may still have unmounted the volume. The next pod must therefore stage it
+	// again, or it would get the empty staging directory.
+	h.mu.Lock()
+	delete(h.mu.staged, staging)
+	delete(h.mu.grown, vol)
+	h.mu.Unlock()
 	if d.stages() && (!id.Block || exists(staging)) {
 		err := h.call(ctx, d, "NodeUnstageVolume", func(ctx context.Context, c spec.NodeClient) error {
 			_, err := c.NodeUnstageVolume(ctx, &spec.NodeUnstageVolumeRequest{VolumeId: vol.handle, StagingTargetPath: staging})
@@ -114,10 +121,6 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 		}
 	}
 
-	h.mu.Lock()
-	delete(h.mu.staged, staging)
-	delete(h.mu.grown, vol)
-	h.mu.Unlock()
 	if err := removeTarget(staging); err != nil {
 		return err
 	}
