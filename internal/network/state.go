@@ -2,17 +2,15 @@ package network
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -45,38 +43,28 @@ func statePath(in *instance.Instance) string { return in.Path("state", "network.
 // loadState returns the state that the last start saved. It returns nil at the first start after an
 // upgrade from 0.2.0 or earlier, which saved none.
 func loadState(in *instance.Instance) (*state, error) {
-	data, err := os.ReadFile(statePath(in))
+	s, err := statefile.Load[state](statePath(in), stateVersion)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && in.HasStrictDefaults():
 		return &state{}, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
-	case err != nil:
-		return nil, err
-	}
-
-	var s state
-	if err := json.Unmarshal(data, &s); err != nil {
+	case errors.Is(err, statefile.ErrDamaged):
 		remedy := "remove it; the next start recreates it"
 		if !in.HasStrictDefaults() {
 			// Without the file, this node counts as just upgraded, and ignores the policies that exist.
 			remedy = "if the node enforced NetworkPolicies, set network.enforcePolicies to true; then " + remedy
 		}
-		return nil, fmt.Errorf("%s is damaged: %w (%s)", statePath(in), err, remedy)
-	}
-	if s.Version > stateVersion {
-		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", statePath(in), s.Version, stateVersion, instance.ErrNewer)
+		return nil, fmt.Errorf("%w (%s)", err, remedy)
+	case err != nil:
+		return nil, err
 	}
 	return &s, nil
 }
 
 func saveState(in *instance.Instance, s state) error {
 	s.Version = stateVersion
-	data, err := json.MarshalIndent(s, "", "  ")
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(statePath(in), append(data, '\n'), 0o600)
+	return statefile.SaveIndented(statePath(in), s, 0o600)
 }
 
 // nextState returns the state for this start. Exemptions begin only at the first start after the upgrade, when

@@ -1,7 +1,6 @@
 package gitrepo
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -68,30 +67,17 @@ func save(path string, r *revision) error {
 	for _, d := range r.documents {
 		state.Documents = append(state.Documents, savedDocument{d.File, d.Line, d.Written})
 	}
-	var data bytes.Buffer
-	encoder := json.NewEncoder(&data)
-	encoder.SetEscapeHTML(false) // Written must round-trip byte for byte
-	if err := encoder.Encode(state); err != nil {
-		return err
-	}
-	return keyring.WriteState(path, data.Bytes())
+	return keyring.SaveState(path, state)
 }
 
 // load returns the stored revision, or nil if there is none.
 func load(path string, parser *manifest.Parser) (*revision, error) {
-	data, err := keyring.ReadState(path)
+	state, err := keyring.LoadState[stateFile](path, stateVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
-	}
-	var state stateFile
-	if err := json.Unmarshal(data, &state); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w", path, err)
-	}
-	if state.Version != stateVersion {
-		return nil, fmt.Errorf("%s has version %d, and this release reads %d", path, state.Version, stateVersion)
 	}
 
 	r := &revision{origin: state.origin}

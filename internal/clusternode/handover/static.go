@@ -1,7 +1,6 @@
 package handover
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // StaticConfig describes a node's static pods.
@@ -52,21 +51,13 @@ type state struct {
 // NewStaticPods reads the state file. A damaged one is logged and later replaced.
 func NewStaticPods(cfg StaticConfig, log *slog.Logger) (*StaticPods, error) {
 	s := &StaticPods{cfg: cfg, log: log, adopted: map[types.UID]types.UID{}}
-	data, err := os.ReadFile(cfg.StateFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read the UIDs of adopted static pods: %w", err)
-	}
-
-	var saved state
-	err = json.Unmarshal(data, &saved)
+	saved, err := statefile.Load[state](cfg.StateFile, stateVersion)
 	switch {
-	case saved.Version > stateVersion:
-		return nil, fmt.Errorf("%s has version %d, and this release reads %d: run the release that wrote it", cfg.StateFile, saved.Version, stateVersion)
-	case err != nil:
+	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, statefile.ErrDamaged):
 		log.Warn("cannot decode the UIDs of adopted static pods; computing them again", "path", cfg.StateFile, "err", err)
+	case err != nil:
+		return nil, fmt.Errorf("read the UIDs of adopted static pods: %w", err)
 	case saved.UIDs != nil:
 		s.adopted = saved.UIDs
 	}
@@ -125,9 +116,5 @@ func isFile(path string) bool {
 }
 
 func (s *StaticPods) saveLocked() error {
-	data, err := json.Marshal(state{Version: stateVersion, UIDs: s.adopted})
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(s.cfg.StateFile, data, 0o600)
+	return statefile.Save(s.cfg.StateFile, state{Version: stateVersion, UIDs: s.adopted})
 }

@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,17 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // The errors of LockRootDir, for errors.Is.
 var (
 	// ErrUpstream is returned for a directory with an upstream kubelet's volume of an unsupported kind.
 	ErrUpstream = errors.New("an upstream kubelet has mounted a volume that Holdfast does not support")
-	// ErrNewer is returned for a directory that a newer Holdfast used.
-	ErrNewer = errors.New("written by a newer Holdfast")
 	// ErrRunning is returned for a directory that another kubelet is using.
 	ErrRunning = errors.New("another node agent is running here")
 )
@@ -88,11 +85,7 @@ func markRootDir(dir string) error {
 	if err != nil || marked {
 		return err
 	}
-	data, err := json.Marshal(mark{version})
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(dir, markFile), append(data, '\n'), 0o644)
+	return statefile.SaveIndented(filepath.Join(dir, markFile), mark{version}, 0o644)
 }
 
 // inspect validates dir and reports whether it has Holdfast's marker.
@@ -115,14 +108,11 @@ func inspect(dir string) (marked bool, err error) {
 
 // readMark returns an error if data, the content of markFile, is damaged or has a newer version.
 func readMark(path string, data []byte) error {
-	var m mark
-	if err := json.Unmarshal(data, &m); err != nil || m.Version < 1 {
-		return fmt.Errorf("%s is damaged (%.60q): write {\"version\":%d} into it if Holdfast alone has used this directory", path, data, version)
+	_, err := statefile.Decode[mark](path, data, version)
+	if errors.Is(err, statefile.ErrDamaged) {
+		return fmt.Errorf(`%w: write {"version":%d} into it if Holdfast alone has used this directory`, err, version)
 	}
-	if m.Version > version {
-		return fmt.Errorf("%s has version %d and this binary reads up to %d: %w (use that newer version)", path, m.Version, version, ErrNewer)
-	}
-	return nil
+	return err
 }
 
 // checkVolumes returns an error for each volume in dir whose kind Holdfast does not implement.

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 func write(t *testing.T, dir, path string) {
@@ -37,7 +39,7 @@ func TestLockRootDir(t *testing.T) {
 		"an iSCSI volume": {files: []string{"pods/1234/volumes/kubernetes.io~iscsi/pv/file"}, want: ErrUpstream, says: "volume pv of the pod with UID 1234 is of kind kubernetes.io/iscsi"},
 		"Holdfast's":      {files: []string{"pods/1234/etc-hosts", "plugins_registry/x.sock"}, mark: `{"version":1}`},
 		"Holdfast's, then a Fibre Channel device": {files: []string{"pods/1234/volumeDevices/kubernetes.io~fc/pv"}, mark: `{"version":1}`, want: ErrUpstream, says: "kubernetes.io/fc"},
-		"a newer one's": {mark: `{"version":2}`, want: ErrNewer, says: "use that newer version"},
+		"a newer one's": {mark: `{"version":2}`, want: statefile.ErrNewer, says: "use that newer version"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -1,24 +1,18 @@
 package keyring
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 const (
 	settingsFile    = "encryption.json"
 	settingsVersion = 1
 )
-
-// ErrNewer is returned for settings that a newer release wrote.
-var ErrNewer = errors.New("run the release that wrote it")
 
 // Settings say how a node encrypts. The zero value is a node that has nothing encrypted.
 type Settings struct {
@@ -38,22 +32,11 @@ type savedSettings struct {
 
 // ReadSettings returns the settings in a state directory, or the zero value if there are none.
 func ReadSettings(stateDir string) (Settings, error) {
-	path := filepath.Join(stateDir, settingsFile)
-	data, err := os.ReadFile(path)
+	saved, err := statefile.Load[savedSettings](filepath.Join(stateDir, settingsFile), settingsVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Settings{}, nil
 	}
-	if err != nil {
-		return Settings{}, err
-	}
-	var saved savedSettings
-	if err := json.Unmarshal(data, &saved); err != nil {
-		return Settings{}, fmt.Errorf("%s is damaged: %w", path, err)
-	}
-	if saved.Version > settingsVersion {
-		return Settings{}, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, saved.Version, settingsVersion, ErrNewer)
-	}
-	return saved.Settings, nil
+	return saved.Settings, err
 }
 
 // WriteSettings stores the settings of a state directory. The zero value removes them.
@@ -62,9 +45,5 @@ func WriteSettings(stateDir string, s Settings) error {
 	if s == (Settings{}) {
 		return filetree.Remove(path)
 	}
-	data, err := json.Marshal(savedSettings{settingsVersion, s})
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, append(data, '\n'), 0o600)
+	return statefile.Save(path, savedSettings{settingsVersion, s})
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // A state file is a JSON object whose lists contain saved manifests. An entry is one element of such a
@@ -24,6 +25,25 @@ const (
 	// Secret.
 	bodyMember = "body"
 )
+
+// LoadState is [statefile.Load] for a file that may have Secrets. See [ReadState].
+func LoadState[T any](path string, newest int) (T, error) {
+	data, err := ReadState(path)
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return statefile.Decode[T](path, data, newest)
+}
+
+// SaveState is [statefile.Save] for a value that may have Secrets. See [WriteState].
+func SaveState(path string, value any) error {
+	data, err := statefile.Encode(path, value)
+	if err != nil {
+		return err
+	}
+	return WriteState(path, data)
+}
 
 // ReadState reads a state file and decrypts its Secrets. It omits the entries that it cannot
 // decrypt, for example because the key file is missing.

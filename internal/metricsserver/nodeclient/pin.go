@@ -3,7 +3,6 @@ package nodeclient
 import (
 	"crypto/sha256"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
@@ -38,15 +37,7 @@ func pinOf(t *store.Target, c *x509.Certificate) pin {
 func (d pinDir) file(node string) string { return filepath.Join(string(d), url.PathEscape(node)) }
 
 func (d pinDir) read(node string) (pin, error) {
-	data, err := os.ReadFile(d.file(node))
-	if err != nil {
-		return pin{}, err
-	}
-	var p pin
-	if json.Unmarshal(data, &p) != nil || p.Version != pinVersion {
-		return pin{}, fmt.Errorf("%s is not a pin of version %d", d.file(node), pinVersion)
-	}
-	return p, nil
+	return statefile.Load[pin](d.file(node), pinVersion)
 }
 
 // check fails if the node is pinned to another key, or if the pin cannot be read.
@@ -68,11 +59,7 @@ func (d pinDir) record(t *store.Target, c *x509.Certificate) error {
 	if pinned, err := d.read(t.Name); err == nil && pinned == offered {
 		return nil
 	}
-	data, err := json.Marshal(offered)
-	if err == nil {
-		err = atomicfile.Write(d.file(t.Name), append(data, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statefile.Save(d.file(t.Name), offered); err != nil {
 		return failure(v1alpha1.PinUnavailable, "%v", err)
 	}
 	return nil

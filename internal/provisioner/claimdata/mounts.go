@@ -2,7 +2,6 @@ package claimdata
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,8 +11,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
@@ -315,34 +314,17 @@ func (g *Gate) readMounts() ([]Mount, error) {
 	return records, nil
 }
 
-func readMountFile(file string) (Mount, error) {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return Mount{}, err
-	}
-	var m Mount
-	if err := json.Unmarshal(data, &m); err != nil {
-		return Mount{}, fmt.Errorf("%s is damaged: %w", file, err)
-	}
-	if m.Version != mountVersion {
-		return Mount{}, fmt.Errorf("%s has format version %d, and this release reads %d", file, m.Version, mountVersion)
-	}
-	return m, nil
-}
+func readMountFile(file string) (Mount, error) { return statefile.Load[Mount](file, mountVersion) }
 
 func (g *Gate) writeMount(m Mount) error {
 	m.Version = mountVersion
 	if present, err := readMountFile(g.mountFile(m)); err == nil && present == m {
 		return nil
 	}
-	data, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
 	if err := os.MkdirAll(g.mountsDir(), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(g.mountFile(m), append(data, '\n'), 0o600)
+	return statefile.Save(g.mountFile(m), m)
 }
 
 func (g *Gate) removeMount(path string) error {

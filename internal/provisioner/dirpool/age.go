@@ -1,10 +1,10 @@
 package dirpool
 
 import (
-	"encoding/json"
-	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // ageFile records how long a deleted volume has been in the trash. The record's times cannot say
@@ -26,21 +26,14 @@ func (r *Record) TrashPeriod() time.Duration { return r.Expires.Sub(r.Deleted) }
 // SaveAge records the Age of the deleted volume v, which has that name.
 func (p Pool) SaveAge(name string, v *Volume) error {
 	age := savedAge{Version: recordVersion, Deleted: v.Deleted, Seconds: int64(v.Age / time.Second)}
-	return writeJSON(filepath.Join(p.deleted(name), ageFile), age)
+	return statefile.Save(filepath.Join(p.deleted(name), ageFile), age)
 }
 
 // readAge returns the saved age of the deleted volume in dir. Without a valid file the age is 0,
 // which can only prolong the volume's time in the trash.
 func readAge(dir string, deleted time.Time) time.Duration {
-	data, err := os.ReadFile(filepath.Join(dir, ageFile))
-	if err != nil {
-		return 0
-	}
-	var age savedAge
-	if err := json.Unmarshal(data, &age); err != nil {
-		return 0
-	}
-	if age.Version != recordVersion || !age.Deleted.Equal(deleted) {
+	age, err := statefile.Load[savedAge](filepath.Join(dir, ageFile), recordVersion)
+	if err != nil || !age.Deleted.Equal(deleted) {
 		return 0
 	}
 	return max(0, time.Duration(age.Seconds)*time.Second)

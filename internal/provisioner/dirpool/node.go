@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -78,23 +78,13 @@ func (n Node) registrationFile(p Pool) string {
 	return filepath.Join(n.StateDir, "pools", fmt.Sprintf("%x.json", sum[:8]))
 }
 
-// readJSON decodes a file into value, and checks its format. version points to the field of value that
-// receives the format's version. If the file does not exist, value is left unchanged.
-func readJSON(path string, value any, version *int) error {
-	data, err := os.ReadFile(path)
+// loadOptional reads a file of this package into value. A missing file yields the zero value.
+func loadOptional[T any](path string, value *T) (err error) {
+	*value, err = statefile.Load[T](path, recordVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	if err = json.Unmarshal(data, value); err == nil && *version != recordVersion {
-		err = errVersion(*version)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return nil
+	return err
 }
 
 // filesystem returns the name of a pool's filesystem. The filesystem of StateDir gets a fixed name,
@@ -117,13 +107,13 @@ type ownership struct {
 // read reads the marker, the filesystem's name and the registration of a pool. The three are
 // independent: after an error, the result still has those that could be read.
 func (n Node) read(p Pool) (o ownership, err error) {
-	err = readJSON(p.markerFile(), &o.marker, &o.marker.Version)
+	err = loadOptional(p.markerFile(), &o.marker)
 	if n.StateDir == "" {
 		return o, err
 	}
 	var errFilesystem error
 	o.filesystem, errFilesystem = n.filesystem(p)
-	errRegistration := readJSON(n.registrationFile(p), &o.registration, &o.registration.Version)
+	errRegistration := loadOptional(n.registrationFile(p), &o.registration)
 	return o, errors.Join(err, errFilesystem, errRegistration)
 }
 
@@ -167,7 +157,7 @@ func (n Node) Check(p Pool) error {
 // Owner returns the ID of the node that the pool's marker names, or "" if that is unknown.
 func (p Pool) Owner() string {
 	var m marker
-	_ = readJSON(p.markerFile(), &m, &m.Version) // Check reports a damaged marker
+	_ = loadOptional(p.markerFile(), &m) // Check reports a damaged marker
 	return m.Node
 }
 
@@ -212,7 +202,7 @@ func (n Node) write(p Pool, o ownership, owner string) error {
 	if err := os.MkdirAll(filepath.Dir(n.registrationFile(p)), 0o700); err != nil {
 		return err
 	}
-	return writeJSON(n.registrationFile(p), next)
+	return statefile.Save(n.registrationFile(p), next)
 }
 
 // mark writes the pool's marker, and creates the pool if necessary.
@@ -220,7 +210,7 @@ func (p Pool) mark(m marker) error {
 	if err := os.MkdirAll(string(p), 0o700); err != nil {
 		return err
 	}
-	return writeJSON(p.markerFile(), m)
+	return statefile.Save(p.markerFile(), m)
 }
 
 // Release lets the next node use a pool that has passed Check. The registration remains as long as

@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 const (
@@ -62,15 +62,7 @@ type Record struct {
 // packages do not know.
 func (r *Record) write(dir string) error {
 	r.Version = recordVersion
-	return writeJSON(filepath.Join(dir, recordFile), r)
-}
-
-func writeJSON(path string, value any) error {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, append(data, '\n'), 0o600)
+	return statefile.Save(filepath.Join(dir, recordFile), r)
 }
 
 func readRecord(dir string) (Record, error) {
@@ -87,19 +79,12 @@ func readRecord(dir string) (Record, error) {
 }
 
 func parseRecord(data []byte) (Record, error) {
-	var r Record
-	switch err := json.Unmarshal(data, &r); {
+	switch r, err := statefile.Decode[Record]("the record", data, recordVersion); {
 	case err != nil:
 		return Record{}, err
-	case r.Version != recordVersion:
-		return Record{}, errVersion(r.Version)
 	case r.Bytes <= 0:
 		return Record{}, fmt.Errorf("bytes: %d is not a valid size", r.Bytes)
 	default:
 		return r, nil
 	}
-}
-
-func errVersion(version int) error {
-	return fmt.Errorf("format version %d is not supported, only %d (use the Holdfast version that wrote it)", version, recordVersion)
 }

@@ -1,7 +1,6 @@
 package dirpool
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // A volume is replaced by another that was built elsewhere in the pool. The names in .swap/NAME
@@ -89,7 +89,7 @@ func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced
 		if err := os.MkdirAll(p.swap(name), 0o700); err != nil {
 			return err
 		}
-		if err := writeJSON(p.swap(name, swapFile), plan); err != nil {
+		if err := statefile.Save(p.swap(name, swapFile), plan); err != nil {
 			return err
 		}
 		if err := p.rename(built, p.swap(name, swapNew)); err != nil {
@@ -164,13 +164,9 @@ func (p Pool) finishSwap(name string) error {
 	}
 
 	if exists(p.swap(name, swapOld)) {
-		data, err := os.ReadFile(p.swap(name, swapFile))
+		plan, err := statefile.Load[swapPlan](p.swap(name, swapFile), recordVersion)
 		if err != nil {
 			return err
-		}
-		var plan swapPlan
-		if err := json.Unmarshal(data, &plan); err != nil {
-			return fmt.Errorf("%s: %w", p.swap(name, swapFile), err)
 		}
 		if err := p.retire(p.swap(name, swapOld), plan.As, plan.Period); err != nil {
 			return err

@@ -437,7 +437,7 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := New(Config{Dir: w.dir, StateFile: w.state, Runtime: w.runtime, Log: slog.New(slog.DiscardHandler)})
-	if err := d.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "has version 2, but this release supports 1") {
+	if err := d.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "newer Holdfast") {
 		t.Errorf("got %v", err)
 	}
 	if data, err := os.ReadFile(w.state); err != nil || string(data) != newer {

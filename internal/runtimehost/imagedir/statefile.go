@@ -1,14 +1,13 @@
 package imagedir
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"os"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // stateVersion is the version of the state file.
@@ -29,15 +28,15 @@ func (d *Dir) restore() error {
 
 	var s stateFile
 	if err == nil {
-		err = json.Unmarshal(data, &s)
+		s, err = statefile.Decode[stateFile](d.cfg.StateFile, data, stateVersion)
 	}
 
 	switch {
+	case errors.Is(err, statefile.ErrNewer):
+		return err
 	case err != nil:
 		d.log.Warn("cannot read the record of imported archives; importing them again", "err", err)
 		return nil
-	case s.Version > stateVersion:
-		return fmt.Errorf("%s has version %d, but this release supports %d: start the release that wrote it, or delete the file", d.cfg.StateFile, s.Version, stateVersion)
 	}
 
 	maps.Copy(d.records, s.Archives)
@@ -47,7 +46,7 @@ func (d *Dir) restore() error {
 
 // save writes the state file if it changed. A failure is logged, and the next step retries.
 func (d *Dir) save() {
-	data, err := json.Marshal(stateFile{stateVersion, d.records})
+	data, err := statefile.Encode(d.cfg.StateFile, stateFile{stateVersion, d.records})
 	if err == nil && string(data) == d.saved {
 		return
 	}

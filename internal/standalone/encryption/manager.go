@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -84,7 +85,7 @@ func stateDir(in *instance.Instance) string { return in.Path("state") }
 // It returns nil for a node that neither has nor needs encryption.
 func New(cfg Config) (*Manager, error) {
 	stored, err := keyring.ReadSettings(stateDir(cfg.Instance))
-	if errors.Is(err, keyring.ErrNewer) {
+	if errors.Is(err, statefile.ErrNewer) {
 		return nil, err
 	}
 	if err != nil { // Only an encrypted node has the file of settings, so the node is taken to be encrypted.

@@ -11,7 +11,6 @@ package instance
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,8 +18,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // DefaultRoot is the default root directory.
@@ -31,9 +30,6 @@ const RunRoot = "/run/holdfast"
 
 // ErrNone is returned by Open when the root directory contains no instance.
 var ErrNone = errors.New("no Holdfast instance here")
-
-// ErrNewer is returned by Open when a newer Holdfast wrote the root directory.
-var ErrNewer = errors.New("written by a newer Holdfast")
 
 // formatVersion is the version of instance.json and of the directory layout.
 const formatVersion = 1
@@ -76,7 +72,7 @@ type record struct {
 }
 
 // Open returns the instance in the directory root. It returns ErrNone if there is none, and
-// ErrNewer if its format is too new.
+// statefile.ErrNewer if its format is too new.
 func Open(root string) (*Instance, error) {
 	root, err := DefaultRegistry.Resolve(root)
 	if err != nil {
@@ -84,23 +80,18 @@ func Open(root string) (*Instance, error) {
 	}
 
 	path := filepath.Join(root, IdentityFile)
-	data, err := os.ReadFile(path)
+	r, err := statefile.Load[record](path, formatVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w (start one with \"holdfast up --root-dir %s\")", root, ErrNone, root)
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, errNeedsRoot(root)
 	}
+	if errors.Is(err, statefile.ErrDamaged) {
+		return nil, fmt.Errorf("%w (restore it from a backup, or remove %s and start again)", err, root)
+	}
 	if err != nil {
 		return nil, err
-	}
-
-	var r record
-	if err := json.Unmarshal(data, &r); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w (restore it from a backup, or remove %s and start again)", path, err, root)
-	}
-	if r.Version > formatVersion {
-		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w (use that newer version)", path, r.Version, formatVersion, ErrNewer)
 	}
 	if r.ID == "" || !r.Subnet.IsValid() {
 		return nil, fmt.Errorf("%s is damaged: it lacks an id or a subnet (restore it from a backup)", path)
@@ -147,11 +138,7 @@ func (in *Instance) MoveIPv6(subnet netip.Prefix) (*Instance, error) {
 
 func (in *Instance) write() error {
 	r := record{Version: formatVersion, ID: in.ID, Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, Defaults: in.Defaults}
-	data, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(in.Path(IdentityFile), append(data, '\n'), 0o644)
+	return statefile.SaveIndented(in.Path(IdentityFile), r, 0o644)
 }
 
 func newID() string {

@@ -68,7 +68,7 @@ func TestMoveKeepsTheIdentity(t *testing.T) {
 func TestOpenRejects(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
 		"no JSON":        {"{", "is damaged"},
-		"nothing in it":  {"{}", "lacks an id or a subnet"},
+		"nothing in it":  {`{"version": 1}`, "lacks an id or a subnet"},
 		"a newer format": {`{"version": 2, "id": "abc"}`, "use that newer version"},
 	} {
 		t.Run(name, func(t *testing.T) {

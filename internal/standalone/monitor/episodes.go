@@ -2,9 +2,7 @@ package monitor
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -142,31 +140,17 @@ type file struct {
 }
 
 func load(path string) (episodes, error) {
-	data, err := os.ReadFile(path)
+	f, err := statefile.Load[file](path, fileVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return episodes{}, nil
 	}
-	if err != nil {
-		return episodes{}, err
-	}
-	var f file
-	if err := json.Unmarshal(data, &f); err != nil {
-		return episodes{}, fmt.Errorf("parse %s: %w", path, err)
-	}
-	if f.Version != fileVersion {
-		return episodes{}, fmt.Errorf("%s has the unknown version %d", path, f.Version)
-	}
-	return episodes{list: f.Problems}, nil
+	return episodes{list: f.Problems}, err
 }
 
 func store(path string, list []control.PastProblem) error {
 	excess := max(len(list)-maxEpisodes, 0)
-	data, err := json.Marshal(file{Version: fileVersion, Problems: list[excess:]})
-	if err != nil {
-		return err
-	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, data, 0o600)
+	return statefile.Save(path, file{Version: fileVersion, Problems: list[excess:]})
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -47,22 +47,15 @@ func SavedAt(in *instance.Instance) time.Time {
 
 // LoadSavedFile is LoadSaved for a file that SaveFile has written.
 func LoadSavedFile(path string) (Config, error) {
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	s, err := statefile.Load[saved](path, savedVersion)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return Config{}, nil
-	}
-	if err != nil {
-		return Config{}, err
-	}
-	var s saved
-	if err := json.Unmarshal(data, &s); err != nil {
-		return Config{}, fmt.Errorf("%s is damaged: %w (remove it; the next start recreates it)", path, err)
-	}
-	if s.Version > savedVersion {
-		return Config{}, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", path, s.Version, savedVersion, instance.ErrNewer)
+	case errors.Is(err, statefile.ErrDamaged):
+		return Config{}, fmt.Errorf("%w (remove it; the next start recreates it)", err)
 	}
 	s.Invocation = s.Started
-	return s.Config, nil
+	return s.Config, err
 }
 
 // Save persists cfg for LoadSaved.
@@ -71,11 +64,7 @@ func Save(in *instance.Instance, cfg Config) error { return SaveFile(savedPath(i
 // SaveFile is Save with another path.
 func SaveFile(path string, cfg Config) error {
 	file := saved{Version: savedVersion, Config: cfg, Started: cfg.Invocation}
-	data, err := json.MarshalIndent(file, "", "  ")
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, append(data, '\n'), 0o600)
+	return statefile.SaveIndented(path, file, 0o600)
 }
 
 // Differences lists the settings in which next differs from last, a saved configuration. Port 0

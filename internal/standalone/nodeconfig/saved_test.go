@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -69,7 +70,7 @@ func TestSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := LoadSaved(in)
-			if err == nil || !strings.Contains(err.Error(), test.want) || errors.Is(err, instance.ErrNewer) != test.newer {
+			if err == nil || !strings.Contains(err.Error(), test.want) || errors.Is(err, statefile.ErrNewer) != test.newer {
 				t.Errorf("got %v, want %q in it", err, test.want)
 			}
 		})

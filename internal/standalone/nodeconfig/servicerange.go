@@ -1,7 +1,6 @@
 package nodeconfig
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
@@ -44,25 +43,21 @@ func serviceRangePath(in *instance.Instance) string { return in.Path("state", "s
 // A store without the file has the API's default range.
 func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 	path := serviceRangePath(in)
-	data, err := os.ReadFile(path)
+	f, err := statefile.Load[serviceRangeFile](path, serviceRangeVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		if HasStore(in) {
 			return CIDRs{IPv4: netip.MustParsePrefix(localapi.DefaultServiceCIDR)}, nil
 		}
 		return CIDRs{}, nil
 	}
+	if errors.Is(err, statefile.ErrDamaged) {
+		return CIDRs{}, fmt.Errorf("%w (restore it from a backup)", err)
+	}
 	if err != nil {
 		return CIDRs{}, err
 	}
 
-	var f serviceRangeFile
-	err = json.Unmarshal(data, &f)
-	if f.Version > serviceRangeVersion {
-		return CIDRs{}, fmt.Errorf("%s has format %d and this version reads up to %d: %w", path, f.Version, serviceRangeVersion, instance.ErrNewer)
-	}
-	if err == nil {
-		err = serviceproxy.CheckRange(f.Range)
-	}
+	err = serviceproxy.CheckRange(f.Range)
 	if err == nil && f.IPv6.IsValid() {
 		err = podnet.CheckIPv6(f.IPv6)
 	}
@@ -75,16 +70,12 @@ func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 // SaveServiceRange records the Service range of an instance. It must precede the store's creation.
 func SaveServiceRange(in *instance.Instance, r CIDRs) error {
 	file := serviceRangeFile{Version: serviceRangeVersion, Range: r.IPv4, IPv6: r.IPv6}
-	data, err := json.MarshalIndent(file, "", "  ")
-	if err != nil {
-		return err
-	}
 
 	path := serviceRangePath(in)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, append(data, '\n'), 0o600)
+	return statefile.SaveIndented(path, file, 0o600)
 }
 
 // HasStore reports whether the instance's API has been started before.

@@ -14,11 +14,12 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // DefaultState is the guard's directory on a host.
-const DefaultState State = "/var/lib/holdfast-upgrade"
+const DefaultState State = statefile.UpgradeDir
 
 // A State is the directory in which the guard retains the last good programs. It is outside the root
 // directory, because programs belong to the host and not into a backup.

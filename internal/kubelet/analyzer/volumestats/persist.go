@@ -1,17 +1,15 @@
 package volumestats
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 const (
@@ -69,14 +67,7 @@ func (a *Analyzer) load() {
 }
 
 func parse(data []byte) (record, error) {
-	var r record
-	if err := json.Unmarshal(data, &r); err != nil {
-		return record{}, fmt.Errorf("file is corrupt: %w", err)
-	}
-	if r.Version != fileVersion {
-		return record{}, fmt.Errorf("unsupported format version %d (want %d)", r.Version, fileVersion)
-	}
-	return r, nil
+	return statefile.Decode[record]("the file", data, fileVersion)
 }
 
 // save persists the stats if they have changed.
@@ -101,11 +92,7 @@ func (a *Analyzer) save() {
 	}
 	a.mu.Unlock()
 
-	data, err := json.Marshal(r)
-	if err == nil {
-		err = atomicfile.Write(a.cfg.File, append(data, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statefile.Save(a.cfg.File, r); err != nil {
 		a.cfg.Log.Warn("cannot persist volume stats", "file", a.cfg.File, "err", err)
 	}
 }

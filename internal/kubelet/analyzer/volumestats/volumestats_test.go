@@ -386,8 +386,8 @@ func TestAbnormal(t *testing.T) {
 
 func TestLoadRejects(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
-		"damaged": {"{", "file is corrupt"},
-		"newer":   {`{"version": 2}`, "unsupported format version 2 (want 1)"},
+		"damaged": {"{", "is damaged"},
+		"newer":   {`{"version": 2}`, "newer Holdfast"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld()

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -322,8 +323,8 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 		Dir: dir, StateFile: file, Parser: manifest.New(), Log: slog.New(slog.DiscardHandler),
 		Publish: func(context.Context, Set) { t.Error("a set was published") },
 	})
-	if err := d.Run(t.Context()); !errors.Is(err, errNewer) || !strings.Contains(err.Error(), file) {
-		t.Errorf("Run: %v, want errNewer that names the file", err)
+	if err := d.Run(t.Context()); !errors.Is(err, statefile.ErrNewer) || !strings.Contains(err.Error(), file) {
+		t.Errorf("Run: %v, want statefile.ErrNewer that names the file", err)
 	}
 	if data, err := os.ReadFile(file); err != nil || string(data) != newer {
 		t.Errorf("the file now holds %q, %v", data, err)
@@ -437,7 +438,7 @@ func FuzzLoad(f *testing.F) {
 		must(t, os.WriteFile(file, data, 0o600))
 		d := New(Config{Dir: t.TempDir(), StateFile: file, Parser: parser, Log: slog.New(slog.DiscardHandler)})
 		if err := d.restore(); err != nil {
-			if !errors.Is(err, errNewer) {
+			if !errors.Is(err, statefile.ErrNewer) {
 				t.Fatalf("restore: %v", err)
 			}
 			return

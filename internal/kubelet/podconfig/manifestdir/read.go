@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
 // ReadConfig configures [Read].
@@ -74,7 +75,7 @@ func (c ReadConfig) read() (scanResult, error) {
 		Kustomize: c.Kustomize,
 	})
 	if c.Dir != "" {
-		if saved, err := readState(c.StateFile); err == nil {
+		if saved, err := keyring.LoadState[stateFile](c.StateFile, stateVersion); err == nil {
 			s.restored = c.Active
 			s.kustomizations = saved.Kustomize
 		}

@@ -3,12 +3,12 @@ package manifestdir
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // stateVersion is the version of the state file.
@@ -29,7 +29,7 @@ type savedDocument struct {
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
 // cannot be restored, because valid files provide them again. The only error it returns is
-// errNewer.
+// statefile.ErrNewer.
 func (d *Dir) restore() error {
 	if d.cfg.StateFile == "" {
 		return nil
@@ -39,7 +39,7 @@ func (d *Dir) restore() error {
 	case err == nil:
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case errors.Is(err, errNewer):
+	case errors.Is(err, statefile.ErrNewer):
 		return err
 	default:
 		d.log.Warn("cannot restore the saved manifests", "err", err)
@@ -61,9 +61,6 @@ func (d *Dir) restore() error {
 	return nil
 }
 
-// errNewer is returned for a state file written by a newer release.
-var errNewer = errors.New("run the release that wrote it, or delete the file if all manifests are valid")
-
 // Saved returns the documents in a state file, or nil if the file does not exist. On error it also
 // returns the documents that could be restored.
 func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
@@ -77,7 +74,7 @@ func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 // load reads a state file. On error it also returns the documents that could be restored, or nil if
 // the file is unusable.
 func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeState, error) {
-	s, err := readState(path)
+	s, err := keyring.LoadState[stateFile](path, stateVersion)
 	if err != nil {
 		return nil, kustomizeState{}, err
 	}
@@ -92,24 +89,6 @@ func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeS
 		docs = append(docs, doc)
 	}
 	return docs, s.Kustomize, errors.Join(errs...)
-}
-
-func readState(path string) (stateFile, error) {
-	var s stateFile
-	data, err := keyring.ReadState(path)
-	if err != nil {
-		return s, err
-	}
-	err = json.Unmarshal(data, &s) // fills in Version even if the rest has another shape
-	switch {
-	case s.Version > stateVersion:
-		return s, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, s.Version, stateVersion, errNewer)
-	case err != nil:
-		return s, fmt.Errorf("%s: %w", path, err)
-	case s.Version < stateVersion:
-		return s, fmt.Errorf("%s has unsupported version %d", path, s.Version)
-	}
-	return s, nil
 }
 
 // save writes the active documents if they changed. A failure is logged and retried after the next
@@ -128,11 +107,7 @@ func (d *Dir) save() {
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, savedDocument{doc.File, doc.Line, doc.Written})
 	}
-	data, err := json.Marshal(s)
-	if err == nil {
-		err = keyring.WriteState(d.cfg.StateFile, data)
-	}
-	if err != nil {
+	if err := keyring.SaveState(d.cfg.StateFile, s); err != nil {
 		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}

@@ -473,11 +473,11 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 	must(t, os.WriteFile(file, []byte(`{"version":2}`), 0o600))
 	u, err := New(Config{Source: Source{URL: "http://localhost:1"}, StateFile: file, Parser: parser, Log: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "run the release that wrote it") {
+	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "newer Holdfast") {
 		t.Errorf("got %v", err)
 	}
 	must(t, os.WriteFile(file, []byte(content), 0o600))
-	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "run the release that wrote it") {
+	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "newer Holdfast") {
 		t.Errorf("got %v", err)
 	}
 	if got, _ := os.ReadFile(file); string(got) != content {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // stateVersion is the version of the state file.
@@ -35,11 +36,8 @@ type savedDocument struct {
 	Signed  *int            `json:"signed,omitempty"` // index into stateFile.Signed
 }
 
-// errNewer is returned for a state file written by a newer release.
-var errNewer = errors.New("run the release that wrote it, or delete the file if the URL is reachable")
-
 // restore loads the saved documents. If they are unusable it logs the error, and the set stays
-// unknown until the URL responds. The only error it returns is errNewer.
+// unknown until the URL responds. The only error it returns is statefile.ErrNewer.
 func (u *URL) restore() error {
 	if u.cfg.StateFile == "" {
 		return nil
@@ -48,7 +46,7 @@ func (u *URL) restore() error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case errors.Is(err, errNewer):
+	case errors.Is(err, statefile.ErrNewer):
 		return err
 	case err != nil:
 		u.log.Warn("cannot use the saved manifests; running pods are left unchanged until the URL responds", "err", err)
@@ -78,7 +76,7 @@ func (u *URL) restore() error {
 // Saved returns the content of a state file, for a node that is not running. If the file does not
 // exist, the set is unknown.
 func Saved(path string, parser *manifest.Parser) (State, error) {
-	s, err := read(path)
+	s, err := keyring.LoadState[stateFile](path, stateVersion)
 	if errors.Is(err, fs.ErrNotExist) {
 		return State{}, nil
 	}
@@ -96,34 +94,9 @@ func Saved(path string, parser *manifest.Parser) (State, error) {
 	return saved, nil
 }
 
-func read(path string) (stateFile, error) {
-	var s stateFile
-	data, err := keyring.ReadState(path)
-	if err != nil {
-		return s, err
-	}
-	// The version determines the format of the rest.
-	var head struct {
-		Version int `json:"version"`
-	}
-	if err := json.Unmarshal(data, &head); err != nil {
-		return s, fmt.Errorf("%s: %w", path, err)
-	}
-	if head.Version > stateVersion {
-		return s, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, head.Version, stateVersion, errNewer)
-	}
-	if head.Version < 1 {
-		return s, fmt.Errorf("%s has unsupported version %d", path, head.Version)
-	}
-	if err := json.Unmarshal(data, &s); err != nil {
-		return s, fmt.Errorf("%s: %w", path, err)
-	}
-	return s, nil
-}
-
 // load restores all documents of the state file, or none.
 func (u *URL) load() (stateFile, map[manifest.Key]entry, error) {
-	s, err := read(u.cfg.StateFile)
+	s, err := keyring.LoadState[stateFile](u.cfg.StateFile, stateVersion)
 	if err != nil {
 		return s, nil, err
 	}
@@ -239,11 +212,7 @@ func (u *URL) writeIfChanged(s stateFile) error {
 	}
 
 	s.WrittenAt = time.Now().UTC().Truncate(time.Second)
-	data, err := json.Marshal(s)
-	if err != nil {
-		return err
-	}
-	if err := keyring.WriteState(u.cfg.StateFile, data); err != nil {
+	if err := keyring.SaveState(u.cfg.StateFile, s); err != nil {
 		return err
 	}
 	u.saved = content

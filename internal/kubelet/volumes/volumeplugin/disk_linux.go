@@ -2,7 +2,6 @@ package volumeplugin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,7 +17,7 @@ import (
 	utilexec "k8s.io/utils/exec"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
@@ -279,8 +278,8 @@ func (h *Host) formatWasInterrupted(pv string, dev *blockdev.Device) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	var mark formatMark
-	if err := json.Unmarshal(data, &mark); err != nil || mark.Version != formatMarkVersion {
+	mark, err := statefile.Decode[formatMark](pv, data, formatMarkVersion)
+	if err != nil {
 		return false, nil // a marker that is truncated or of another version does not show that the device was blank
 	}
 	return mark.Device.Same(dev.Identity()), nil
@@ -288,15 +287,11 @@ func (h *Host) formatWasInterrupted(pv string, dev *blockdev.Device) (bool, erro
 
 // beginFormatting durably records that the device was blank, now or at an earlier attempt.
 func (h *Host) beginFormatting(pv string, dev *blockdev.Device) error {
-	data, err := json.Marshal(formatMark{formatMarkVersion, dev.Identity()})
-	if err != nil {
-		return err
-	}
 	path := h.layout.Formatting(pv)
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, append(data, '\n'), 0o600)
+	return statefile.Save(path, formatMark{formatMarkVersion, dev.Identity()})
 }
 
 // forgetFormatting removes the marker that beginFormatting wrote, if there is one.

@@ -11,7 +11,6 @@ package ledger
 import (
 	"cmp"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -224,12 +224,9 @@ func (l *Ledger) load(dir string, removeOutdated bool) error {
 }
 
 func decode(data []byte) (*stored, error) {
-	var s stored
-	if err := json.Unmarshal(data, &s); err != nil {
+	s, err := statefile.Decode[stored]("the record", data, version)
+	if err != nil {
 		return nil, err
-	}
-	if s.Version != version {
-		return nil, fmt.Errorf("has version %d, not %d: run the release that wrote it", s.Version, version)
 	}
 	switch s.Phase {
 	case lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseUsed, lifecycle.PhaseWiping, lifecycle.PhaseWiped, lifecycle.PhaseUnsure:
@@ -321,14 +318,10 @@ func (s *stored) supersede(old *stored) error {
 }
 
 func (s *stored) write() error {
-	data, err := json.Marshal(s)
-	if err != nil {
-		return err
-	}
 	if err := createPrivate(filepath.Dir(s.file)); err != nil {
 		return err
 	}
-	return atomicfile.Write(s.file, data, 0o600)
+	return statefile.Save(s.file, s)
 }
 
 // Delete removes a record, if it exists.
