@@ -14,6 +14,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
 
 // A StoredImage is one name of an image in the runtime. Its JSON keys are a public interface.
@@ -92,6 +93,11 @@ func (h *Host) LoadImages(ctx context.Context, r io.Reader) (ociimage.Archive, e
 		return archive, err
 	}
 	return archive, h.Import(ctx, file, archive.Images)
+}
+
+// LookUpTag returns the image that a pull would get; see [registries.Access.LookUp].
+func (h *Host) LookUpTag(ctx context.Context, q registries.Query) (registries.Target, error) {
+	return h.cfg.Registries.LookUp(ctx, h.cfg.certsDir(), q)
 }
 
 // SaveImages writes the images with the given names to an OCI archive.

@@ -71,16 +71,21 @@ func (m Mirror) withoutRepeats() Mirror {
 	unique := Mirror{Registry: m.Registry}
 	seen := map[string]bool{}
 	for _, e := range m.Endpoints {
-		api := strings.TrimRight(e.URL, "/")
-		if !e.OverridePath && !strings.HasSuffix(api, "/v2") {
-			api += "/v2"
-		}
-		if !seen[api] {
+		if api := e.api(); !seen[api] {
 			seen[api] = true
 			unique.Endpoints = append(unique.Endpoints, e)
 		}
 	}
 	return unique
+}
+
+// api returns the URL below which an endpoint serves its repositories.
+func (e Endpoint) api() string {
+	api := strings.TrimRight(e.URL, "/")
+	if !e.OverridePath && !strings.HasSuffix(api, "/v2") {
+		api += "/v2"
+	}
+	return api
 }
 
 // mirrorOf returns the mirror that is configured under a name, or the zero value.
@@ -91,12 +96,17 @@ func (a Access) mirrorOf(registry string) Mirror {
 	return Mirror{}
 }
 
+// configuredEndpoints returns the endpoints of the mirror that applies to a registry.
+func (a Access) configuredEndpoints(registry string) []Endpoint {
+	if own := a.mirrorOf(registry).Endpoints; own != nil {
+		return own
+	}
+	return a.mirrorOf("*").Endpoints
+}
+
 // endpoints returns the servers that containerd tries for a registry, in order.
 func (a Access) endpoints(registry string) []Endpoint {
-	all := a.mirrorOf(registry).Endpoints
-	if all == nil {
-		all = a.mirrorOf("*").Endpoints
-	}
+	all := a.configuredEndpoints(registry)
 	if len(all) > 0 {
 		endsWithRegistry := sameHost(all[len(all)-1].host(), registry)
 		if a.cfg.DisableFallback || endsWithRegistry {
