@@ -130,6 +130,8 @@ type Config struct {
 	// LocalImageFallback lets containers start from a local image when their pull fails; see
 	// podsync.Config.
 	LocalImageFallback bool
+	// ImagePins makes containers start from the digests in their pod's annotation; see package imagepin.
+	ImagePins bool
 	// FingerprintKey, if not nil, makes containers record which values of ConfigMaps and Secrets they
 	// start with; see package configuse. NextStartProblems requires it.
 	FingerprintKey func() []byte

@@ -2,13 +2,9 @@ package kubelet
 
 import (
 	"cmp"
-	"context"
-	"crypto/rand"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
@@ -31,14 +27,6 @@ func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Problem {
 
 // ImageGate returns the gate that delays edits in the manifest directory until their images are present.
 func (k *Kubelet) ImageGate() *imagegate.Gate { return k.sources.imageGate }
-
-// PrefetchImage makes a container's image available to a pod that does not exist yet, as its pull policy says.
-func (k *Kubelet) PrefetchImage(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
-	candidate := *pod
-	// The syncer tracks pulls by pod UID, so the pod needs a UID of its own.
-	candidate.UID = types.UID(rand.Text())
-	return k.pods.syncer.Prefetch(ctx, &candidate, c)
-}
 
 // SetURLManifests is SetManifests for the manifest URL. Each document's File is the URL that it
 // came from.

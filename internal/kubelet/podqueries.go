@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -49,14 +50,20 @@ func (g *podGroup) deviceUsers() (pods sets.Set[types.UID], known bool) {
 	return pods, true
 }
 
-// desiredImages returns the images of the desired pods. known is false until every source has
-// delivered its pods.
+// desiredImages returns the images of the desired pods, and the retained images. known is false until
+// every source has delivered its pods.
 func (g *podGroup) desiredImages() (names []string, known bool) {
 	if !g.workers.Synced() {
 		return nil, false
 	}
+	if g.retainedImages != nil {
+		if names, known = g.retainedImages(); !known {
+			return nil, false
+		}
+	}
 	for _, pod := range g.loop.Pods() {
 		names = append(names, criconfig.Images(pod)...)
+		names = append(names, imagepin.Names(imagepin.Of(pod))...)
 	}
 	return names, true
 }

@@ -48,6 +48,8 @@ type podGroup struct {
 	admission *podadmit.Chain
 	// changed is published when the set of pods changes.
 	changed *topic
+
+	retainedImages func() (names []string, known bool) // see Kubelet.RetainImages; may be nil
 }
 
 func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes *volumeGroup) (*podGroup, error) {
@@ -191,6 +193,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 // newSyncer adds the optional dependencies to cfg and returns its Syncer.
 func newSyncer(e *env, objects *objectGroup, cfg podsync.Config) *podsync.Syncer {
 	cfg.LocalImageFallback = e.LocalImageFallback
+	cfg.ImagePins = e.ImagePins
 	cfg.FingerprintKey = e.FingerprintKey
 	if e.checkpointer != nil {
 		cfg.Offline = e.checkpointer.Restored

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/imagegate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 )
 
 // sourceGroup delivers the desired pods to the sync loop.
@@ -56,7 +57,8 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 				if err != nil {
 					return err
 				}
-				return pods.syncer.Prefetch(ctx, static, c)
+				_, err = pods.syncer.Prefetch(ctx, podsync.Candidate{Pod: static, Container: *c})
+				return err
 			},
 			Log: e.logger("imagegate"),
 		}),

@@ -92,6 +92,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		custom("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
+		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
 		{validatingwebhook.PluginName, validatingwebhook.Register, "validatingwebhookconfigurations.admissionregistration.k8s.io"},
 		{resourcequota.PluginName, resourcequota.Register, "resourcequotas"},

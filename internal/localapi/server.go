@@ -148,6 +148,7 @@ type Server struct {
 	dialKubelet      utilnet.DialFunc
 	staticPods       claimprotection.StaticPods
 	enforcesPolicies func() bool
+	annotatePod      PodAnnotator
 	// Set by ConnectProvisioner; may be nil.
 	checkClaim binder.ClaimCheck
 

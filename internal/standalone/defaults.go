@@ -25,6 +25,12 @@ func (e *environment) rollsBackAutomatically() bool {
 	return ptr.Deref(e.cfg.AutomaticRollback, e.in.HasCautiousDefaults())
 }
 
+// pinsImages reports whether applications stay on the digests that their tags resolved to. The owner of
+// an upgraded node may rely on a restart to update an image.
+func (e *environment) pinsImages() bool {
+	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.ApplicationDefaults)
+}
+
 // followsContainerLimits reports whether a node in a container offers only what that container may use.
 func (e *environment) followsContainerLimits() bool {
 	return ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults())

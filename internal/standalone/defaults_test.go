@@ -8,9 +8,9 @@ import (
 )
 
 func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
-	type decisions struct{ preempts, label, rollsBack, followsLimits, warnsOfLimits bool }
+	type decisions struct{ preempts, label, rollsBack, followsLimits, warnsOfLimits, pins bool }
 	allSetTo := func(value bool) nodeconfig.Config {
-		return nodeconfig.Config{Preemption: &value, AutomaticRollback: &value, FollowContainerLimits: &value}
+		return nodeconfig.Config{Preemption: &value, AutomaticRollback: &value, FollowContainerLimits: &value, PinImages: &value}
 	}
 	for name, test := range map[string]struct {
 		generation int
@@ -28,15 +28,19 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 			generation: instance.CautiousDefaults,
 			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true},
 		},
+		"created by 0.5.0": {
+			generation: instance.ApplicationDefaults,
+			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true, pins: true},
+		},
 		"an upgraded node opts in": {
 			cfg:  allSetTo(true),
-			want: decisions{preempts: true, rollsBack: true, followsLimits: true},
+			want: decisions{preempts: true, rollsBack: true, followsLimits: true, pins: true},
 		},
 		"an upgraded node confirms its defaults": {
 			cfg: allSetTo(false),
 		},
 		"a new node opts out": {
-			generation: instance.CautiousDefaults,
+			generation: instance.ApplicationDefaults,
 			cfg:        allSetTo(false),
 			want:       decisions{label: true},
 		},
@@ -48,6 +52,7 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 			rollsBack:     e.rollsBackAutomatically(),
 			followsLimits: e.followsContainerLimits(),
 			warnsOfLimits: e.ignoresContainerLimitsByDefault(),
+			pins:          e.pinsImages(),
 		}
 		if got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)

@@ -6,9 +6,11 @@ import (
 	"slices"
 	"sync"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/editguard"
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -19,9 +21,12 @@ import (
 // applied, and watched while they roll out.
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
-		Client:   api.admin,
-		DryRun:   s.objects.DryRun,
-		Prefetch: s.kubelet.PrefetchImage,
+		Client: api.admin,
+		DryRun: s.objects.DryRun,
+		Prefetch: func(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
+			_, err := s.pins.Resolve(ctx, pinning.Request{Pod: pod, Container: *c})
+			return err
+		},
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()
@@ -37,6 +42,7 @@ func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser 
 	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
+	s.pins.Set(nil, nil) // The edit guard records no digests.
 	return editguard.New(editguard.Config{
 		Cluster:     cluster,
 		Applier:     s.objects,

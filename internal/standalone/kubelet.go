@@ -147,6 +147,7 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 		return err
 	}
 	cfg.LocalImageFallback = true
+	cfg.ImagePins = env.pinsImages()
 	if env.hasControlPlaneLabel() {
 		cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
 	}

@@ -82,7 +82,8 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.metricsAPI, err = newMetricsAPI(env, n.api, endpoint.Port()); err != nil {
 		return nil, err
 	}
-	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet); err != nil {
+	pins := newPinner(env, n.api, n.runtime, n.kubelet.Kubelet)
+	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins); err != nil {
 		return nil, err
 	}
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
@@ -136,6 +137,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))
 	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
+	g.Add("image pins", after(n.kubelet.Ready(), n.sources.pins.Run))
 	g.Add("image lists", after(n.kubelet.Ready(), n.imageLists.Run))
 	if n.runtime != nil {
 		g.Add("restored images", n.loadRestoredImages)

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -220,7 +221,8 @@ func newImageLists(env *environment, runtime *privateRuntime, s *sources) *image
 				ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: "image-list"},
 				Spec:       v1.PodSpec{Containers: []v1.Container{container}},
 			}
-			return s.kubelet.PrefetchImage(ctx, &pod, &container)
+			_, err := s.kubelet.PrefetchImage(ctx, podsync.Candidate{Pod: &pod, Container: container})
+			return err
 		},
 	}
 	if runtime != nil {

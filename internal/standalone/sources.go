@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -39,6 +40,7 @@ import (
 type sources struct {
 	env      *environment
 	kubelet  *kubelet.Kubelet
+	pins     *pinning.Pinner
 	services *network.Services // nil with an external runtime
 
 	dir        *manifestdir.Dir
@@ -62,12 +64,12 @@ type sources struct {
 	dirRead, urlRead chan bool
 }
 
-func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet) (*sources, error) {
+func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet, pins *pinning.Pinner) (*sources, error) {
 	rateLimitedClient, err := kubernetes.NewForConfig(api.AdminConfig())
 	if err != nil {
 		return nil, err
 	}
-	s := &sources{env: env, kubelet: k, services: services, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
+	s := &sources{env: env, kubelet: k, pins: pins, services: services, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = applier.NewRecorder(applier.RecorderConfig{
 		Node:   env.cfg.NodeName,
 		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),

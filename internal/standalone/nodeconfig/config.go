@@ -141,6 +141,10 @@ type Config struct {
 	// edit fails and no data is at risk. Default: true, but false on a node that was created before 0.4.0.
 	AutomaticRollback *bool `json:"automaticRollback,omitempty"`
 
+	// PinImages is whether the pods of an application run the digests that its tags resolved to at its
+	// rollout. Default: true, but false on a node that was created before 0.5.0.
+	PinImages *bool `json:"pinImages,omitempty"`
+
 	// FollowContainerLimits is whether a node in a container offers only the container's memory and CPU.
 	// Default: true, but false on a node that was created before 0.4.0.
 	FollowContainerLimits *bool `json:"followContainerLimits,omitempty"`

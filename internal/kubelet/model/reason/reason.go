@@ -54,6 +54,7 @@ const (
 	BackOff                          = "BackOff"
 	Pulling                          = "Pulling"
 	Pulled                           = "Pulled"
+	PinnedImageLost                  = "PinnedImageLost" // specific to Holdfast
 	UsingLocalImage                  = "UsingLocalImage" // specific to Holdfast
 	InspectFailed                    = "InspectFailed"
 	FailedToRetrieveImagePullSecret  = "FailedToRetrieveImagePullSecret"

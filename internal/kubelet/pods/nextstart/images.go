@@ -6,8 +6,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -42,7 +44,7 @@ func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool
 		return obstacle{}, false // the container falls back on that image if the pull fails
 	}
 
-	image, err := n.Image(ref)
+	image, err := n.nextImage(ref, imagepin.Of(pod)[c.Image])
 	switch {
 	case err != nil:
 		return obstacle{}, false // an image whose state cannot be read is assumed to be present
@@ -60,6 +62,19 @@ func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool
 			`load it again with "holdfast image load"; if a registry has it, restart the pod while that is reachable`,
 		}, true
 	}
+}
+
+// nextImage returns the local image of a pin, or of ref if the pin is "". It returns nil if there is none.
+func (n Node) nextImage(ref, pin string) (*runtimeapi.Image, error) {
+	if pin == "" {
+		return n.Image(ref)
+	}
+	for _, name := range []string{imagepin.Reference(ref, pin), pin} {
+		if image, err := n.Image(name); image != nil || err != nil {
+			return image, err
+		}
+	}
+	return n.Image(ref) // the tag replaces a pinned image that is lost
 }
 
 // hasImageOfLastRun reports whether the image with which a container last started is still present.

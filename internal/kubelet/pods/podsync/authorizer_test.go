@@ -70,7 +70,7 @@ func (w *authWorld) ensure(name, secret string, policy v1.PullPolicy) error {
 	}
 	c := &pod.Spec.Containers[0]
 	c.ImagePullPolicy = policy
-	_, err := w.puller.ensure(w.t.Context(), pod, c)
+	_, err := w.puller.ensure(w.t.Context(), request{pod: pod, c: c})
 	return err
 }
 

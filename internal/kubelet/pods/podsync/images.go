@@ -14,6 +14,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
@@ -41,6 +42,7 @@ type puller struct {
 	starts     *startMetrics
 	isRestored func(types.UID) bool // whether a pod was restored from the checkpoint; see Config.Offline
 	fallback   bool                 // Config.LocalImageFallback
+	pins       bool                 // Config.ImagePins
 
 	mu struct {
 		sync.Mutex
@@ -63,7 +65,7 @@ type failure struct {
 
 func newPuller(cfg Config, events events, starts *startMetrics) *puller {
 	p := &puller{
-		runtime: cfg.Runtime, events: events, isRestored: cfg.Offline, fallback: cfg.LocalImageFallback,
+		runtime: cfg.Runtime, events: events, isRestored: cfg.Offline, fallback: cfg.LocalImageFallback, pins: cfg.ImagePins,
 		backoff: newBackoff(cfg.PullBackoff, cfg.MaxPullBackoff, 2*cfg.MaxPullBackoff),
 		keyring: keyring{events: events, objects: cfg.Objects, node: cfg.ImageCredentials, providers: cfg.Providers},
 		gate:    newGate(cfg.Pulls), metrics: newImageMetrics(cfg.Metrics), starts: starts,
@@ -78,10 +80,14 @@ func newPuller(cfg Config, events events, starts *startMetrics) *puller {
 type request struct {
 	pod     *v1.Pod
 	c       *v1.Container
-	ref     string // the reference passed to the runtime
-	policy  v1.PullPolicy
 	sandbox *runtimeapi.PodSandboxConfig
 	past    history
+	pin     string       // the digest that replaces the image's tag, or ""
+	secrets []*v1.Secret // see Candidate.Secrets
+
+	// ensure sets the fields below.
+	ref    string // the reference passed to the runtime
+	policy v1.PullPolicy
 
 	// credentials returns the credentials to pull with. They are resolved lazily, because that may
 	// run a plugin or call the API server.
@@ -92,16 +98,18 @@ type request struct {
 	presentLabel, pullRequiredLabel string
 }
 
-// ensure is ensureForStart for a container that has no sandbox and has never run.
-func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container) (pulled, error) {
-	return p.ensureForStart(ctx, pod, c, nil, history{})
-}
+// prefersLocal reports whether a present image makes a pull unnecessary.
+func (q *request) prefersLocal() bool { return q.policy != v1.PullAlways || q.pin != "" }
 
-// ensureForStart returns a container's image, pulling it if the pull policy or the credential
-// verification requires that. past describes the container's earlier runs. The error is a *startError
-// or ctx's error.
-func (p *puller) ensureForStart(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig, past history) (pulled, error) {
-	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox, past: past}
+// ensure returns the requested image, pulling it if the pull policy or the credential verification
+// requires that. The error is a *startError or ctx's error.
+func (p *puller) ensure(ctx context.Context, req request) (pulled, error) {
+	q := &req
+	q.policy = criconfig.PullPolicy(q.c)
+	if q.pin != "" {
+		q.c = &v1.Container{Name: q.c.Name, Image: imagepin.Reference(q.c.Image, q.pin)}
+	}
+	pod, c := q.pod, q.c
 	defer p.metrics.count(q)
 	var err error
 	q.ref, err = criconfig.Image(c.Image)
@@ -111,8 +119,8 @@ func (p *puller) ensureForStart(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		return pulled{}, &startError{wait: reason.Wait{Reason: reason.InvalidImageName, Message: message}, event: reason.InvalidImageName, err: err}
 	}
 
-	q.credentials = sync.OnceValue(func() []criconfig.Credential { return p.keyring.credentials(ctx, pod, q.ref) })
-	if q.policy != v1.PullAlways {
+	q.credentials = sync.OnceValue(func() []criconfig.Credential { return p.keyring.credentials(ctx, pod, q.ref, q.secrets) })
+	if q.prefersLocal() {
 		image, err := p.usableLocalImage(ctx, q)
 		if err != nil || image != nil {
 			return toPulled(image), err
@@ -132,7 +140,7 @@ func (p *puller) ensureForStart(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		return pulled{}, err
 	}
 	defer release()
-	if waited && q.policy != v1.PullAlways {
+	if waited && q.prefersLocal() {
 		// The previous owner of the lock may have pulled the image.
 		image, err := p.usableLocalImage(ctx, q)
 		if err != nil || image != nil {
@@ -144,14 +152,14 @@ func (p *puller) ensureForStart(ctx context.Context, pod *v1.Pod, c *v1.Containe
 
 // usableLocalImage returns the image if the runtime has it and the pod may use it without a pull, or nil.
 func (p *puller) usableLocalImage(ctx context.Context, q *request) (*runtimeapi.Image, error) {
-	image, err := p.runtime.Image(ctx, q.ref)
+	image, allowed, err := p.localImage(ctx, q)
 	if err != nil {
 		message := fmt.Sprintf("Failed to inspect image %q: %v", q.c.Image, err)
 		p.events.container(q.pod, q.c.Name, v1.EventTypeWarning, reason.InspectFailed, message)
 		return nil, &startError{wait: reason.Wait{Reason: reason.ImageInspectError, Message: message}, event: reason.ImageInspectError, err: err}
 	}
 	q.presentLabel = fmt.Sprint(image != nil)
-	if image != nil && p.authorizer.allows(q, image) {
+	if allowed {
 		q.pullRequiredLabel = "false"
 		p.clearFailure(q.pod, q.c)
 		p.reportPresent(q)

@@ -173,7 +173,7 @@ func TestOnePullAtATime(t *testing.T) {
 		pod := w.pod.DeepCopy()
 		pod.Name, pod.UID = name, types.UID(name)
 		go func() {
-			_, err := w.puller.ensure(ctx, pod, &v1.Container{Name: "c", Image: other})
+			_, err := w.puller.ensure(ctx, request{pod: pod, c: &v1.Container{Name: "c", Image: other}})
 			done <- err
 		}()
 		return done

@@ -1,11 +1,14 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -33,9 +36,9 @@ type keyring struct {
 }
 
 // credentials returns all credentials for one image. A missing or invalid source only causes an
-// event, because the pull may succeed without it.
-func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string) []criconfig.Credential {
-	all := append(k.secrets(ctx, pod, ref), k.nodeCredentials(pod, ref)...)
+// event, because the pull may succeed without it. unapplied is Candidate.Secrets.
+func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) []criconfig.Credential {
+	all := append(k.secrets(ctx, pod, ref, unapplied), k.nodeCredentials(pod, ref)...)
 	provided, err := k.providers.Credentials(ctx, pod, ref)
 	if err != nil && ctx.Err() == nil {
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to get image credentials from a provider: %v", err)
@@ -44,14 +47,14 @@ func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string) []cri
 }
 
 // secrets returns the credentials for an image from the pod's pull secrets.
-func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string) []criconfig.Credential {
+func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) []criconfig.Credential {
 	var secrets []*v1.Secret
 	var missing []string
 	for _, s := range pod.Spec.ImagePullSecrets {
 		if s.Name == "" {
 			continue
 		}
-		secret, err := k.objects.GetSecret(ctx, pod.Namespace, s.Name)
+		secret, err := k.secret(ctx, pod, s.Name, unapplied)
 		if err != nil {
 			missing = append(missing, s.Name)
 			continue
@@ -66,6 +69,27 @@ func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string) []criconf
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to use some image pull secrets: %v", err)
 	}
 	return found
+}
+
+// secret returns one pull secret of a pod, as the API has it or will have it.
+func (k keyring) secret(ctx context.Context, pod *v1.Pod, name string, unapplied []*v1.Secret) (*v1.Secret, error) {
+	for _, s := range unapplied {
+		if s.Name != name || cmp.Or(s.Namespace, pod.Namespace) != pod.Namespace {
+			continue
+		}
+		// A pull record trusts a known Secret whatever it contains, so no two candidates share a UID.
+		secret := &v1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: name, UID: pod.UID},
+			Type:       s.Type,
+			Data:       map[string][]byte{},
+		}
+		maps.Copy(secret.Data, s.Data)
+		for key, value := range s.StringData {
+			secret.Data[key] = []byte(value)
+		}
+		return secret, nil
+	}
+	return k.objects.GetSecret(ctx, pod.Namespace, name)
 }
 
 // nodeCredentials returns the credentials for an image from the node's secrets, which every pod may use.

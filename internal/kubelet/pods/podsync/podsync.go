@@ -225,6 +225,8 @@ type Config struct {
 	// LocalImageFallback lets a container with the pull policy Always start from a local image when
 	// the pull fails, under the conditions in fallback.go. Upstream never does.
 	LocalImageFallback bool
+	// ImagePins makes containers start from the digests in their pod's annotation; see package imagepin.
+	ImagePins bool
 	// FingerprintKey makes containers record which values of ConfigMaps and Secrets they start with;
 	// see package configuse. Optional.
 	FingerprintKey func() []byte

@@ -2,22 +2,59 @@ package podsync
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
+	"fmt"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// Prefetch makes a container's image available to a pod that has no worker yet, with the pod's
-// credentials and pull policy. It makes one attempt and leaves backoff to the caller.
-func (s *Syncer) Prefetch(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
-	// A running version of the pod may have the same UID, and its pull state must not change.
-	candidate := *pod
-	candidate.UID += "-prefetch"
-	defer s.puller.forget(candidate.UID)
-	defer s.starts.forget(candidate.UID)
-	_, err := s.puller.ensure(ctx, &candidate, c)
+// A Candidate is a container of a pod that does not exist yet.
+type Candidate struct {
+	Pod       *v1.Pod
+	Container v1.Container
+	// Secrets are pull secrets that are not applied yet. They take precedence over those of the same
+	// name in the API.
+	Secrets []*v1.Secret
+	// Digest, if set, selects the image in place of its tag; see package imagepin.
+	Digest string
+}
+
+// Prefetch makes a candidate's image available, with the pod's credentials and pull policy, and returns
+// the image. It makes one attempt and leaves backoff to the caller.
+func (s *Syncer) Prefetch(ctx context.Context, c Candidate) (*runtimeapi.Image, error) {
+	// Pull state is tracked by UID, and must be shared neither with a running version of the pod nor
+	// with another call.
+	pod := *c.Pod
+	pod.UID = types.UID(rand.Text())
+	defer s.puller.forget(pod.UID)
+	defer s.starts.forget(pod.UID)
+
+	got, err := s.puller.ensure(ctx, request{pod: &pod, c: &c.Container, secrets: c.Secrets, pin: c.Digest})
 	if failed, ok := errors.AsType[*startError](err); ok {
-		return errors.New(failed.wait.Message)
+		return nil, errors.New(failed.wait.Message)
 	}
-	return err
+	if err != nil {
+		return nil, err
+	}
+
+	image, err := s.puller.runtime.Image(ctx, got.ref)
+	if err == nil && image == nil {
+		return nil, fmt.Errorf("image %q is gone after it was pulled", c.Container.Image)
+	}
+	return image, err
+}
+
+// Credentials returns the credentials with which Prefetch would pull, in order.
+func (s *Syncer) Credentials(ctx context.Context, c Candidate) []criconfig.Credential {
+	return s.puller.keyring.credentials(ctx, c.Pod, c.Container.Image, c.Secrets)
+}
+
+// ImportedImage returns the local image of a name if it was loaded or comes from an archive, or nil.
+func (s *Syncer) ImportedImage(ctx context.Context, name string) (*runtimeapi.Image, error) {
+	return s.puller.importedImage(ctx, name)
 }

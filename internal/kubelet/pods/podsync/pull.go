@@ -158,7 +158,7 @@ func (p *puller) fallBack(ctx context.Context, q *request, pullErr error) (pulle
 	}
 	allowed := p.authorizer.allows(q, image)
 	// The image may have been imported from an archive during the pull.
-	arrived := allowed && q.policy != v1.PullAlways
+	arrived := allowed && q.prefersLocal()
 	if arrived || p.ranWith(q.pod, q.c, image) {
 		p.clearFailure(q.pod, q.c)
 		p.reportPresent(q)

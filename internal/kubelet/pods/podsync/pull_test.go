@@ -133,7 +133,7 @@ func TestSerialPulls(t *testing.T) {
 				pod := w.pod.DeepCopy()
 				pod.Name, pod.UID = image, types.UID(image)
 				go func() {
-					_, err := w.puller.ensure(t.Context(), pod, &v1.Container{Name: "c", Image: image, ImagePullPolicy: v1.PullAlways})
+					_, err := w.puller.ensure(t.Context(), request{pod: pod, c: &v1.Container{Name: "c", Image: image, ImagePullPolicy: v1.PullAlways}})
 					done <- err
 				}()
 			}
@@ -194,7 +194,7 @@ func TestSlowProvider(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.Providers = slow })
 	ensure := func(image string) error {
 		w.fake.OfferImage(image)
-		_, err := w.puller.ensure(t.Context(), w.pod, &v1.Container{Name: "c", Image: image})
+		_, err := w.puller.ensure(t.Context(), request{pod: w.pod, c: &v1.Container{Name: "c", Image: image}})
 		return err
 	}
 	done := make(chan error)
