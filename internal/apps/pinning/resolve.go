@@ -37,11 +37,44 @@ func (p *Pinner) Resolve(ctx context.Context, r Request) (digest string, err err
 		_, err := p.cfg.Kubelet.PrefetchImage(ctx, r)
 		return "", err
 	}
+	if p.isUpdate(ctx, r) {
+		// A pull by digest would leave the local tag behind. A pod without a pin could then start the
+		// older version, on data that the newer version has migrated.
+		if _, err := p.cfg.Kubelet.PrefetchImage(ctx, byTag(r)); err != nil {
+			return "", err
+		}
+	}
 	local, err := p.cfg.Kubelet.PrefetchImage(ctx, r)
 	if err != nil {
 		return "", err
 	}
 	return cmp.Or(r.Digest, p.digestOf(image, local)), nil
+}
+
+// isUpdate reports whether r.Digest is not on the node yet, and is the digest of the tag in its registry.
+// It ignores errors, which the pull by digest reports.
+func (p *Pinner) isUpdate(ctx context.Context, r Request) bool {
+	if r.Digest == "" || neverPulled(&r.Container) {
+		return false
+	}
+	for _, name := range imagepin.Names(Digests{r.Container.Image: r.Digest}) {
+		if local, _ := p.cfg.Kubelet.LocalImage(ctx, name); local != nil {
+			return false
+		}
+	}
+	remote, _ := p.remoteDigest(ctx, r)
+	return remote == r.Digest
+}
+
+func neverPulled(c *v1.Container) bool {
+	return c.ImagePullPolicy == v1.PullNever || criconfig.IsLocal(c.Image)
+}
+
+// byTag returns a request that pulls the tag of r.
+func byTag(r Request) Request {
+	r.Digest = ""
+	r.Container.ImagePullPolicy = v1.PullAlways
+	return r
 }
 
 // Latest returns the digest that an image's tag has now, or "" if the image needs no pin. For an image
@@ -52,7 +85,7 @@ func (p *Pinner) Latest(ctx context.Context, r Request) (digest string, err erro
 	if !p.needsPin(image) {
 		return "", nil
 	}
-	if r.Container.ImagePullPolicy == v1.PullNever || criconfig.IsLocal(image) {
+	if neverPulled(&r.Container) {
 		digest, err := p.localDigest(ctx, image, image)
 		if err == nil && digest == "" {
 			return "", fmt.Errorf("image %q is not on the node, and is never pulled", image)
@@ -70,9 +103,7 @@ func (p *Pinner) Latest(ctx context.Context, r Request) (digest string, err erro
 
 	digest, err = p.remoteDigest(ctx, r)
 	if errors.Is(err, errors.ErrUnsupported) {
-		r.Digest = ""
-		r.Container.ImagePullPolicy = v1.PullAlways
-		return p.Resolve(ctx, r)
+		return p.Resolve(ctx, byTag(r))
 	}
 	return digest, err
 }
