@@ -52,6 +52,7 @@ var (
 	v1ThrottleNames  = []string{"nr_periods", "nr_throttled", "throttled_time"}
 	v2CPUDetailNames = []string{"nr_periods", "nr_throttled", "throttled_usec", "user_usec", "system_usec"}
 	oomKillNames     = []string{"oom_kill"}
+	v1CPUNames       = []string{"user", "system"}
 	v2EventNames     = []string{"oom_kill", "max", "high"}
 )
 
@@ -77,8 +78,13 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	cpu := t.dirs["cpu"]
 	memory := t.dirs["memory"]
 	io := t.dirs["blkio"]
-	d.UserCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_user")
-	d.SystemCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_sys")
+	// cpuacct.usage_user and usage_sys are sampled at timer ticks, and may exceed the exact total.
+	// The kernel scales only the values of cpuacct.stat to that total.
+	if stat := s.file(t.dirs["cpuacct"], group, "cpuacct.stat"); stat != nil {
+		values := s.stat(stat, v1CPUNames)
+		d.UserCPU = ticksToNanos(values[0])
+		d.SystemCPU = ticksToNanos(values[1])
+	}
 	d.Shares = s.number(cpu, group, "cpu.shares")
 	d.Quota = s.number(cpu, group, "cpu.cfs_quota_us") // -1 (unlimited) parses as unknown
 	d.Period = s.number(cpu, group, "cpu.cfs_period_us")
@@ -163,6 +169,9 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 	d.TaskLimit = s.number(dir, group, "pids.max")
 	d.Devices = parseV2IO(s.file(dir, group, "io.stat"), d.Devices)
 }
+
+// ticksToNanos converts from USER_HZ, which is 100 on all supported architectures.
+func ticksToNanos(v Value) Value { return Value{v.N * 1e7, v.Known} }
 
 func microsToNanos(v Value) Value { return Value{v.N * 1000, v.Known} }
 

@@ -16,8 +16,8 @@ func TestReadDetails(t *testing.T) {
 		want        Details
 	}{
 		"v1": {false, []string{"cpu", "cpuacct", "memory", "pids", "blkio"}, map[string]string{
-			"cpuacct/g/cpuacct.usage_user": "70\n", "cpuacct/g/cpuacct.usage_sys": "30\n",
-			"cpu/g/cpu.shares": "512\n", "cpu/g/cpu.cfs_quota_us": "30000\n", "cpu/g/cpu.cfs_period_us": "100000\n",
+			"cpuacct/g/cpuacct.stat": "user 70\nsystem 30\n",
+			"cpu/g/cpu.shares":       "512\n", "cpu/g/cpu.cfs_quota_us": "30000\n", "cpu/g/cpu.cfs_period_us": "100000\n",
 			"cpu/g/cpu.stat":       "nr_periods 10\nnr_throttled 4\nthrottled_time 5000\n",
 			"memory/g/memory.stat": "cache 1\nmapped_file 2\ntotal_cache 100\ntotal_mapped_file 20\n", "memory/g/memory.kmem.usage_in_bytes": "7\n",
 			"memory/g/memory.max_usage_in_bytes": "900\n", "memory/g/memory.failcnt": "3\n", "memory/g/memory.soft_limit_in_bytes": "9223372036854771712\n", "memory/g/memory.oom_control": "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n",
@@ -25,7 +25,7 @@ func TestReadDetails(t *testing.T) {
 			"blkio/g/blkio.throttle.io_service_bytes_recursive": "8:0 Read 4096\n8:0 Write 8192\n8:0 Sync 1\n253:1 Read 1\nTotal 12289\n",
 			"blkio/g/blkio.throttle.io_serviced_recursive":      "8:0 Read 1\n8:0 Write 2\nTotal 3\n",
 		}, Details{
-			UserCPU: known(70), SystemCPU: known(30), Shares: known(512), Quota: known(30000), Period: known(100000),
+			UserCPU: known(700e6), SystemCPU: known(300e6), Shares: known(512), Quota: known(30000), Period: known(100000),
 			Periods: known(10), ThrottledPeriods: known(4), ThrottledTime: known(5000),
 			Cache: known(100), Mapped: known(20), Kernel: known(7), MaxMemory: known(900), LimitHits: known(3), OOMKills: known(2), TaskLimit: known(64),
 			Devices: []DeviceIO{{Major: 8, ReadBytes: 4096, WriteBytes: 8192, Reads: 1, Writes: 2}, {Major: 253, Minor: 1, ReadBytes: 1}},
