@@ -67,6 +67,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		},
 		Log: e.logger("pluginregistry"),
 	})
+	e.Metrics.MustRegister(plugins)
 
 	host := volumehost.New(inTree, csiHost)
 	expander := volumeexpand.New(volumeexpand.Config{
@@ -96,6 +97,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Metrics:      e.Metrics,
 		Log:          e.logger("volumemanager"),
 	})
+	driversChanged.subscribe(manager.RetryCSI)
 	objects.store.Subscribe(manager.Trigger)
 	objects.certificates.Subscribe(manager.Trigger)
 

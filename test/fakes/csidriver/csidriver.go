@@ -23,6 +23,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+
+	"github.com/holdfast-dev/holdfast/test/faults/rpcfault"
 )
 
 // Config configures a Driver. Only Name and Dir are required.
@@ -41,8 +43,6 @@ type Config struct {
 	// Usage is the result of NodeGetVolumeStats. If nil, the driver reports the usage of the
 	// volume's filesystem, with a fixed total of 10 inodes.
 	Usage []*spec.VolumeUsage
-	// Offline allows a volume to be expanded only while it is not published.
-	Offline bool
 }
 
 // A Driver is an instance of the fake CSI driver.
@@ -52,6 +52,8 @@ type Driver struct {
 	spec.UnimplementedControllerServer
 	registration.UnimplementedRegistrationServer
 	cfg Config
+	// Faults applies to the calls that Fail, FailAfter and Hang leave alone.
+	Faults rpcfault.Injector
 
 	mu            sync.Mutex
 	calls         []Call
@@ -202,7 +204,7 @@ func (d *Driver) intercept(ctx context.Context, request any, info *grpc.UnarySer
 		return nil, status.Errorf(codes.InvalidArgument, "%s is not set", field)
 	}
 	if injected == nil {
-		return handler(ctx, request)
+		return d.Faults.Intercept(ctx, request, info, handler)
 	}
 	if injected.hang != nil {
 		select {

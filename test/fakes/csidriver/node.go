@@ -151,9 +151,6 @@ func (d *Driver) NodeExpandVolume(_ context.Context, r *spec.NodeExpandVolumeReq
 	if at, from := d.staged[r.GetVolumeId()], r.GetStagingTargetPath(); from != "" && from != at {
 		return nil, d.reject("%s is expanded with staging path %q, but staged at %q", r.GetVolumeId(), from, at)
 	}
-	if d.cfg.Offline && len(d.users[r.GetVolumeId()]) > 0 {
-		return nil, status.Errorf(codes.FailedPrecondition, "%s is in use", r.GetVolumeId())
-	}
 	d.sizes[r.GetVolumeId()] = r.GetCapacityRange().GetRequiredBytes()
 	return &spec.NodeExpandVolumeResponse{CapacityBytes: d.sizes[r.GetVolumeId()]}, nil
 }

@@ -21,6 +21,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/test/faults/rpcfault"
 )
 
 // Variable is the environment variable that holds the IDs of a container's devices.
@@ -39,7 +41,8 @@ type Config struct {
 // A Plugin serves devices.
 type Plugin struct {
 	pluginapi.UnimplementedDevicePluginServer
-	cfg Config
+	cfg    Config
+	Faults rpcfault.Injector
 
 	mu        sync.Mutex // guards the fields below
 	unhealthy map[string]bool
@@ -84,7 +87,7 @@ func (p *Plugin) serve(ctx context.Context) error {
 		return err
 	}
 	listener.(*net.UnixListener).SetUnlinkOnClose(false) // by then the path may belong to another listener
-	server := grpc.NewServer()
+	server := grpc.NewServer(grpc.UnaryInterceptor(p.Faults.Intercept))
 	pluginapi.RegisterDevicePluginServer(server, p)
 	var serving sync.WaitGroup
 	defer serving.Wait()

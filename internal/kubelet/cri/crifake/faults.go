@@ -20,6 +20,8 @@ type Fault struct {
 	Delay time.Duration      // added before the call succeeds or fails
 	Hang  bool               // block until the caller cancels or the fault is removed
 	Err   error              // returned to the caller; a non-status error gets the code Unknown
+	// Lost, if set, receives the work of a call that fails with Err. It may do that work at once or later.
+	Lost func(work func())
 }
 
 // faults contains the active faults and the call history.
@@ -110,7 +112,7 @@ func (f *faults) called(op string) {
 }
 
 // before records a call and applies its faults.
-func (f *faults) before(ctx context.Context, op string, req any) error {
+func (f *faults) before(ctx context.Context, op string, req any, work func()) error {
 	f.called(op)
 	for {
 		fault, changed, ok := f.find(op, req)
@@ -133,6 +135,9 @@ func (f *faults) before(ctx context.Context, op string, req any) error {
 		if fault.Err == nil {
 			return nil
 		}
+		if fault.Lost != nil {
+			fault.Lost(work)
+		}
 		if _, ok := status.FromError(fault.Err); ok {
 			return fault.Err
 		}
@@ -141,14 +146,15 @@ func (f *faults) before(ctx context.Context, op string, req any) error {
 }
 
 func (f *faults) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if err := f.before(ctx, path.Base(info.FullMethod), req); err != nil {
+	work := func() { _, _ = next(context.WithoutCancel(ctx), req) } // The result is lost.
+	if err := f.before(ctx, path.Base(info.FullMethod), req, work); err != nil {
 		return nil, err
 	}
 	return next(ctx, req)
 }
 
 func (f *faults) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if err := f.before(stream.Context(), path.Base(info.FullMethod), nil); err != nil {
+	if err := f.before(stream.Context(), path.Base(info.FullMethod), nil, func() {}); err != nil {
 		return err
 	}
 	return next(srv, stream)

@@ -1,6 +1,7 @@
 package podvolumes
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
@@ -79,7 +80,7 @@ func (r resolver) csiPersistent(out Volume, claim *v1.PersistentVolumeClaim, pv 
 		out.FSGroup = nil // fsGroup does not apply to devices
 	}
 	if !out.ReadOnly {
-		out.GrowTo = growTo(claim, pv)
+		out.GrowTo = cmp.Or(growTo(claim, pv), sharedSize(claim))
 	}
 	if r.host.Attaches == nil || r.host.Attaches(source.Driver) {
 		out.InUse = CSIUniqueName(source.Driver, source.VolumeHandle)
@@ -91,6 +92,19 @@ func (r resolver) csiPersistent(out Volume, claim *v1.PersistentVolumeClaim, pv 
 		StageSecret: source.NodeStageSecretRef, PublishSecret: source.NodePublishSecretRef, ExpandSecret: source.NodeExpandSecretRef,
 	}
 	return out
+}
+
+// nodeExpansionNotRequired is the annotation by which a resizer marks a claim that no node needs to expand.
+const nodeExpansionNotRequired = "volume.kubernetes.io/node-expansion-not-required"
+
+// sharedSize returns the size in bytes that a ReadWriteMany volume must have on every node, or 0. The
+// first node to expand such a volume updates the claim, so the others find no expansion pending.
+func sharedSize(claim *v1.PersistentVolumeClaim) int64 {
+	_, exempt := claim.Annotations[nodeExpansionNotRequired]
+	if exempt || !slices.Contains(claim.Spec.AccessModes, v1.ReadWriteMany) || claim.Status.AllocatedResourceStatuses[v1.ResourceStorage] != "" {
+		return 0
+	}
+	return claim.Status.Capacity.Storage().Value()
 }
 
 // CSIAppliesFSGroup reports whether the kubelet applies the pod's fsGroup to a volume whose driver

@@ -99,11 +99,19 @@ type Volume struct {
 	// OncePod restricts the volume to one pod at a time (ReadWriteOncePod).
 	OncePod bool
 	// GrowTo is the size in bytes to which the node must expand the volume, or 0 if no expansion is
-	// pending.
+	// pending. For a volume that every node must expand, it may be the size that the claim already shows.
 	GrowTo int64
 	// InUse is the volume's name in the node's status.volumesInUse, which prevents it from being
 	// detached. It is empty for volumes that are never attached.
 	InUse v1.UniqueVolumeName
+}
+
+// ClaimedSize returns the capacity in bytes that the status of the volume's claim shows, or 0.
+func (v *Volume) ClaimedSize() int64 {
+	if v.Claim == nil {
+		return 0
+	}
+	return v.Claim.Status.Capacity.Storage().Value()
 }
 
 // KindOf returns the kind of a pod's volume; ok is false if it is unsupported, or if it is a claim,
@@ -159,6 +167,7 @@ type Found struct {
 	PodUID   types.UID
 	Path     string
 	Name     string              // the volume's name in the pod's spec; empty if unknown
+	Driver   string              // CSI: the name of the driver; empty if unknown
 	Complete bool                // usable as is, even if its API objects are unavailable
 	PV       string              // name of the PersistentVolume, if any
 	InUse    v1.UniqueVolumeName // see Volume.InUse

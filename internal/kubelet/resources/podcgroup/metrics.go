@@ -24,3 +24,13 @@ func newDurations(to prometheus.Registerer) durations {
 func (d durations) observe(operation string, began time.Time) {
 	d.byOperation.WithLabelValues(operation).Observe(time.Since(began).Seconds())
 }
+
+// newVersionGauge returns upstream's gauge of the cgroup version. A hybrid host counts as version 1.
+func newVersionGauge(unified bool) prometheus.Gauge {
+	gauge := prometheus.NewGauge(prometheus.GaugeOpts{Name: "kubelet_cgroup_version", Help: "The host's cgroup version, 1 or 2."})
+	gauge.Set(1)
+	if unified {
+		gauge.Set(2)
+	}
+	return gauge
+}

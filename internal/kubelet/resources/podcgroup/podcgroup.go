@@ -119,6 +119,9 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
+	if cfg.Metrics != nil {
+		cfg.Metrics.MustRegister(newVersionGauge(t.unified))
+	}
 	m := &Manager{
 		cfg:       cfg,
 		tree:      t,

@@ -150,7 +150,7 @@ func TestRealDevice(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.restart()
-	want := podvolumes.Found{PodUID: "a", ID: v.ID, Path: link, Name: "data", PV: "pv", ReadOnly: true, Complete: true}
+	want := podvolumes.Found{PodUID: "a", ID: v.ID, Driver: driverName, Path: link, Name: "data", PV: "pv", ReadOnly: true, Complete: true}
 	if diff := cmp.Diff(w.found(v), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
@@ -199,7 +199,7 @@ func TestDeviceOfUpstream(t *testing.T) {
 		t.Fatalf("losetup: %v: %s", err, out)
 	}
 	w.restart()
-	want := podvolumes.Found{PodUID: "a", ID: v.ID, Path: link, PV: "pv"}
+	want := podvolumes.Found{PodUID: "a", ID: v.ID, Driver: driverName, Path: link, PV: "pv"}
 	if diff := cmp.Diff(w.found(v), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}

@@ -43,6 +43,13 @@ func isFinal(err error) bool {
 	}
 }
 
+// isUnknownVolume reports whether err means that the volume does not exist. The driver then has nothing
+// to undo, and would fail every retry. The caller must still check that nothing is mounted.
+func isUnknownVolume(err error) bool {
+	e, ok := errors.AsType[*callError](err)
+	return ok && e.s.Code() == codes.NotFound
+}
+
 // call makes one call to a driver, with a timeout. Like upstream, it uses a new connection each
 // time: calls are rare, and a restarted driver is reached immediately.
 func (h *Host) call(ctx context.Context, d *driver, name string, do func(ctx context.Context, c spec.NodeClient) error) (err error) {

@@ -13,6 +13,9 @@
 // idempotent. Directories and records match upstream's, so a node can switch between the two
 // kubelets. Secrets are read on demand and never stored.
 //
+// A call that fails may have taken effect. What a call undoes is therefore forgotten before the call,
+// and what it does is remembered only after its success.
+//
 // All methods are safe for concurrent use, and operations on the same volume are serialized. Every
 // call to a driver has a timeout. The package starts no goroutines.
 package csi
@@ -83,8 +86,8 @@ type Host struct {
 	mu struct {
 		sync.Mutex
 		drivers map[string]*driver // by name
-		staged  map[string]bool    // staging paths that this process has staged
-		grown   map[volume]int64   // size in bytes to which this process expanded a volume while staging it
+		staged  map[string]bool    // staging paths that this process has staged, and whether each was then a mount point
+		grown   map[volume]int64   // size in bytes to which this process expanded a volume
 		done    map[string]bool    // target paths that this process has published or verified
 		attach  map[string]bool    // last known attachRequired, by driver
 		locks   map[volume]*lock

@@ -17,6 +17,7 @@ func (h *Host) Found(f podvolumes.Found) podvolumes.Found {
 	if err != nil {
 		return f // TearDown reports the error
 	}
+	f.Driver = r.Driver
 	if r.ephemeral() {
 		f.Name = f.Dir
 	} else {

@@ -12,7 +12,7 @@ import (
 )
 
 // Grow asks the driver to expand a published volume to v.GrowTo. It does nothing if the driver has
-// no node expansion, or if the volume was expanded during staging. The error matches
+// no node expansion, or if the volume was expanded for another pod. The error matches
 // podvolumes.ErrCannotGrow if the driver rejects the size, and podvolumes.ErrGrowsLater if it
 // supports only offline expansion.
 func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
@@ -36,31 +36,17 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if d.stages() {
 		staging = h.layout.staging(vol, v.ID)
 	}
-	return h.expand(ctx, d, v, staging, h.layout.target(v.PodUID, v.ID))
-}
-
-// growStaged expands a volume after staging and before publishing, which is the only time at which some
-// drivers can expand it. A rejection is left for Grow to record in the claim.
-func (j *job) growStaged(ctx context.Context, vol volume, staging string) error {
-	if j.v.GrowTo == 0 || j.v.Block {
-		return nil
-	}
-	err := j.h.expand(ctx, j.d, j.v, staging, staging)
-	switch {
-	case errors.Is(err, podvolumes.ErrCannotGrow), errors.Is(err, podvolumes.ErrGrowsLater):
-		j.h.cfg.Log.Debug("volume was not expanded during staging", "podUID", j.v.PodUID, "volume", j.v.Dir, "err", err)
-		return nil
-	case err != nil:
+	if err := h.expand(ctx, d, v, staging); err != nil {
 		return err
 	}
-	j.h.mu.Lock()
-	j.h.mu.grown[vol] = j.v.GrowTo
-	j.h.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.grown[vol] = v.GrowTo
 	return nil
 }
 
-// expand calls NodeExpandVolume for the volume at path.
-func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, staging, path string) error {
+// expand calls NodeExpandVolume.
+func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, staging string) error {
 	if !d.capabilities[spec.NodeServiceCapability_RPC_EXPAND_VOLUME] {
 		return nil
 	}
@@ -70,7 +56,7 @@ func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, stag
 	}
 	return classifyExpandError(h.call(ctx, d, "NodeExpandVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodeExpandVolume(ctx, &spec.NodeExpandVolumeRequest{
-			VolumeId: v.CSI.Handle, VolumePath: path, StagingTargetPath: staging, VolumeCapability: d.capability(v),
+			VolumeId: v.CSI.Handle, VolumePath: h.layout.target(v.PodUID, v.ID), StagingTargetPath: staging, VolumeCapability: d.capability(v),
 			CapacityRange: &spec.CapacityRange{RequiredBytes: v.GrowTo}, Secrets: secrets,
 		})
 		return err

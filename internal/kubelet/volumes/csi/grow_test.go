@@ -32,10 +32,8 @@ func (w *world) grow(v *podvolumes.Volume) {
 	}
 }
 
-// A volume is expanded while published, or during staging, which is the only time that some drivers
-// can.
+// As upstream, a volume is expanded after it is published, and once for all its pods.
 func TestGrow(t *testing.T) {
-	offline := func(c *csidriver.Config) { c.Offline = true }
 	noStaging := func(c *csidriver.Config) { c.Lacks = rpc(spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) }
 	const stage, publish, expand = "stage handle-of-pv", "publish handle-of-pv", "expand handle-of-pv"
 	tests := []struct {
@@ -43,14 +41,11 @@ func TestGrow(t *testing.T) {
 		driver func(*csidriver.Config)
 		before bool // the volume is already published
 		calls  []string
-		err    error
 	}{
-		{"while the pod has it", nil, true, []string{expand}, nil},
-		{"before the pod has it", nil, false, []string{stage, expand, publish}, nil},
-		{"offline, before the pod has it", offline, false, []string{stage, expand, publish}, nil},
-		{"offline, while the pod has it", offline, true, []string{expand}, podvolumes.ErrGrowsLater},
-		{"without staging", noStaging, false, []string{publish, expand}, nil},
-		{"by the controller alone", func(c *csidriver.Config) { c.Lacks = rpc(spec.NodeServiceCapability_RPC_EXPAND_VOLUME) }, false, []string{stage, publish}, nil},
+		{"while the pod has it", nil, true, []string{expand}},
+		{"before the pod has it", nil, false, []string{stage, publish, expand}},
+		{"without staging", noStaging, false, []string{publish, expand}},
+		{"by the controller alone", func(c *csidriver.Config) { c.Lacks = rpc(spec.NodeServiceCapability_RPC_EXPAND_VOLUME) }, false, []string{stage, publish}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -61,19 +56,12 @@ func TestGrow(t *testing.T) {
 				w.driver.Forget()
 			}
 			w.setUp(v)
-			err := w.host.Grow(t.Context(), v)
-			if !errors.Is(err, tt.err) || (err == nil) != (tt.err == nil) {
-				t.Errorf("error %v, want %v", err, tt.err)
-			}
+			w.grow(v)
 			w.wantCalls(tt.calls...)
-			if tt.err != nil {
-				// It is expanded when the next pod mounts it.
-				w.tearDown(v)
-				w.driver.Forget()
-				w.setUp(v)
-				w.grow(v)
-				w.wantCalls(stage, expand, publish)
-			}
+			w.setUp(grown("b"))
+			w.grow(grown("b"))
+			w.wantCalls(publish)
+			w.tearDown(grown("b"))
 			want := int64(larger)
 			if tt.name == "by the controller alone" {
 				want = 0
@@ -110,12 +98,13 @@ func TestGrowRequest(t *testing.T) {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 	v.CSI.ExpandSecret.Name = "other"
+	v.GrowTo *= 2
 	if err := w.host.Grow(t.Context(), v); !errors.Is(err, podvolumes.ErrWaiting) {
 		t.Errorf("error %v does not wait for the secret", err)
 	}
 }
 
-// Each error code maps to its meaning, and decides whether the pod still gets its volume.
+// Each error code maps to its meaning.
 func TestGrowRejected(t *testing.T) {
 	for code, want := range map[codes.Code]error{
 		codes.InvalidArgument:    podvolumes.ErrCannotGrow,
@@ -128,16 +117,9 @@ func TestGrowRejected(t *testing.T) {
 		t.Run(code.String(), func(t *testing.T) {
 			w := start(t, nil)
 			v := grown("a")
-			refused := status.Error(code, "no")
-			w.driver.Fail("NodeExpandVolume", 2, refused)
-			_, err := w.host.SetUp(t.Context(), v)
-			if want == nil {
-				wantErr(t, err, "NodeExpandVolume: no")
-				w.wantCalls("stage handle-of-pv", "expand handle-of-pv")
-			} else if err != nil {
-				t.Errorf("the pod does not get its volume: %v", err)
-			}
-			err = w.host.Grow(t.Context(), v)
+			w.driver.Fail("NodeExpandVolume", 1, status.Error(code, "no"))
+			w.setUp(v)
+			err := w.host.Grow(t.Context(), v)
 			wantErr(t, err, "NodeExpandVolume: no")
 			for _, mean := range []error{podvolumes.ErrCannotGrow, podvolumes.ErrGrowsLater} {
 				if got := errors.Is(err, mean); got != errors.Is(want, mean) {

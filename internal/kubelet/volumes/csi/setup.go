@@ -164,6 +164,7 @@ type job struct {
 // run records, stages and publishes the volume. Unless it is republishing, it then applies the fsGroup
 // and writes the ready marker.
 func (j *job) run(ctx context.Context, vol volume) error {
+	firstAttempt := !exists(j.h.layout.Volume(j.v.PodUID, j.v.ID))
 	if err := j.recordUser(vol); err != nil {
 		return err
 	}
@@ -175,7 +176,10 @@ func (j *job) run(ctx context.Context, vol volume) error {
 		}
 	}
 	if err := j.publish(ctx, staging); err != nil {
-		return errors.Join(err, j.undoRecord(staging, err))
+		if firstAttempt && staging == "" && isFinal(err) {
+			return errors.Join(err, j.undoRecord())
+		}
+		return err
 	}
 	if j.republishing {
 		return nil
@@ -228,13 +232,9 @@ func link(target, path string) error {
 	return os.Symlink(target, path)
 }
 
-// undoRecord removes the record after a publish that has definitely failed. There is nothing to unpublish,
-// and the driver may be unavailable when the pod is deleted.
-func (j *job) undoRecord(staging string, err error) error {
-	mayBeInUse := !isFinal(err) || j.republishing || staging != ""
-	if mayBeInUse {
-		return nil
-	}
+// undoRecord removes the record of a volume whose only call the driver has rejected. There is nothing to
+// unpublish, and the driver may be unavailable when the pod is deleted.
+func (j *job) undoRecord() error {
 	if removeTarget(j.target) != nil {
 		return nil // the driver left something behind, and TearDown needs the record to clean it up
 	}
@@ -264,10 +264,7 @@ func (j *job) markReady() error {
 // stage stages a volume for all pods, unless this process already has.
 func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	h := j.h
-	h.mu.Lock()
-	done := h.mu.staged[dir]
-	h.mu.Unlock()
-	if done {
+	if h.isStaged(dir) {
 		return nil
 	}
 
@@ -295,14 +292,25 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := j.growStaged(ctx, vol, dir); err != nil {
-		return err
-	}
 
+	isMount, _ := mounted(dir) // A driver need not mount anything at the staging path.
 	h.mu.Lock()
-	h.mu.staged[dir] = true
+	h.mu.staged[dir] = isMount
 	h.mu.Unlock()
 	return nil
+}
+
+// isStaged reports whether this process has staged a volume at dir, and the driver's mount is still
+// there. A NodeUnstageVolume that timed out may remove the mount after the next NodeStageVolume.
+func (h *Host) isStaged(dir string) bool {
+	h.mu.Lock()
+	wasMount, staged := h.mu.staged[dir]
+	h.mu.Unlock()
+	if !wasMount {
+		return staged
+	}
+	isMount, _ := mounted(dir) // If in doubt, stage again.
+	return isMount
 }
 
 // publish calls NodePublishVolume.

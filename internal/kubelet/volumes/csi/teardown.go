@@ -30,6 +30,10 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	target := h.layout.target(uid, id)
 	h.setDone(target, false)
+	ready := h.layout.Ready(uid, id)
+	if err := remove(ready, filepath.Dir(ready)); err != nil {
+		return err
+	}
 	r, err := readRecord(h.layout.record(uid, id))
 	switch {
 	case isNotExist(err):
@@ -49,6 +53,9 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 		return fmt.Errorf("wait for another operation on the volume: %w", err)
 	}
 	defer unlock()
+	h.mu.Lock()
+	delete(h.mu.grown, vol)
+	h.mu.Unlock()
 	d, err := h.driver(r.Driver)
 	if err != nil {
 		return err
@@ -63,7 +70,7 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 		_, err := c.NodeUnpublishVolume(ctx, &spec.NodeUnpublishVolumeRequest{VolumeId: vol.handle, TargetPath: target})
 		return err
 	})
-	if err != nil {
+	if err != nil && !isUnknownVolume(err) {
 		return err
 	}
 	if err := removeTarget(target); err != nil {
@@ -77,14 +84,13 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	return h.removeRecords(uid, id)
 }
 
-// removeRecords removes a pod's ready marker and then its record or symlink.
+// removeRecords removes a pod's record or symlink.
 func (h *Host) removeRecords(uid types.UID, id podvolumes.ID) error {
-	ready := h.layout.Ready(uid, id)
 	dir := h.layout.Volume(uid, id)
 	if id.Block {
-		return remove(ready, filepath.Dir(ready), dir)
+		return remove(dir)
 	}
-	if err := remove(ready, filepath.Dir(ready), filepath.Join(dir, recordName), dir); err != nil {
+	if err := remove(filepath.Join(dir, recordName), dir); err != nil {
 		return err
 	}
 	h.users.remove(dir)
@@ -109,14 +115,13 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 	// again, or it would get the empty staging directory.
 	h.mu.Lock()
 	delete(h.mu.staged, staging)
-	delete(h.mu.grown, vol)
 	h.mu.Unlock()
 	if d.stages() && (!id.Block || exists(staging)) {
 		err := h.call(ctx, d, "NodeUnstageVolume", func(ctx context.Context, c spec.NodeClient) error {
 			_, err := c.NodeUnstageVolume(ctx, &spec.NodeUnstageVolumeRequest{VolumeId: vol.handle, StagingTargetPath: staging})
 			return err
 		})
-		if err != nil {
+		if err != nil && !isUnknownVolume(err) {
 			return err
 		}
 	}

@@ -42,11 +42,11 @@ func TestUpstreamsRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.restart()
-	want := podvolumes.Found{PodUID: "a", ID: v.ID, Path: target, PV: "pv"}
+	want := podvolumes.Found{PodUID: "a", ID: v.ID, Driver: driverName, Path: target, PV: "pv"}
 	if diff := cmp.Diff(w.found(v), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
-	want = podvolumes.Found{PodUID: "a", ID: in.ID, Path: inTarget, Name: "scratch"}
+	want = podvolumes.Found{PodUID: "a", ID: in.ID, Driver: driverName, Path: inTarget, Name: "scratch"}
 	if diff := cmp.Diff(w.found(in), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
@@ -117,7 +117,7 @@ func TestMounted(t *testing.T) {
 		t.Errorf("writing to a read-only volume: %v", err)
 	}
 	w.restart()
-	want := podvolumes.Found{PodUID: "a", ID: v.ID, Path: target, Name: "data", PV: "pv", Complete: true}
+	want := podvolumes.Found{PodUID: "a", ID: v.ID, Driver: driverName, Path: target, Name: "data", PV: "pv", Complete: true}
 	if diff := cmp.Diff(w.found(v), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}

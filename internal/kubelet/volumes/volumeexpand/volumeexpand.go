@@ -16,6 +16,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
@@ -48,6 +49,9 @@ func New(cfg Config) *Expander { return &Expander{cfg} }
 // Grow expands a volume to v.GrowTo and updates its claim. After an error the caller should retry,
 // with the claim as it is by then.
 func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
+	if v.ClaimedSize() >= v.GrowTo {
+		return e.catchUp(ctx, v)
+	}
 	claim := v.Claim
 	if next := markInProgress(claim); next != nil {
 		var err error
@@ -83,6 +87,27 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 		return nil
 	}
 	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), errors.Join(growErr, err))
+}
+
+// catchUp expands a shared volume whose claim another node has already updated. It leaves the claim
+// unchanged, because no node could tell when to remove a failure from its status.
+func (e *Expander) catchUp(ctx context.Context, v *podvolumes.Volume) error {
+	growCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := e.cfg.Grow(growCtx, v)
+	switch {
+	case err == nil:
+		e.cfg.Log.Info("expanded volume", "podUID", v.PodUID, "volume", v.PV.Name, "bytes", v.GrowTo)
+		return nil
+	case ctx.Err() != nil:
+		return err
+	}
+
+	e.cfg.Events.Eventf(v.Claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, resource.NewQuantity(v.GrowTo, resource.BinarySI), err)
+	if errors.Is(err, podvolumes.ErrGrowsLater) {
+		return nil
+	}
+	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
 }
 
 // patch updates a claim's status and returns the updated claim. A concurrent modification is an

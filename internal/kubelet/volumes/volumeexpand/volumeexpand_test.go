@@ -152,3 +152,20 @@ func TestPatch(t *testing.T) {
 		t.Errorf("%s, %v, want %s", got, err, want)
 	}
 }
+
+// A claim that another node has updated is never written, whatever this node's result.
+func TestCatchUp(t *testing.T) {
+	failure := errors.New("no space in the journal")
+	for result, want := range map[error]error{nil: nil, failure: failure, podvolumes.ErrGrowsLater: nil} {
+		claim := &v1.PersistentVolumeClaim{Status: v1.PersistentVolumeClaimStatus{Capacity: v1.ResourceList{storage: resource.MustParse("2Gi")}}}
+		client, calls := fake.NewClientset(), 0
+		e := New(Config{
+			Grow:   func(context.Context, *podvolumes.Volume) error { calls++; return result },
+			Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: record.NewFakeRecorder(1), Log: slog.New(slog.DiscardHandler),
+		})
+		err := e.Grow(t.Context(), &podvolumes.Volume{Claim: claim, PV: &v1.PersistentVolume{}, GrowTo: 2 << 30})
+		if !errors.Is(err, want) || calls != 1 || len(client.Actions()) > 0 {
+			t.Errorf("result %v: got %v after %d calls and the requests %v", result, err, calls, client.Actions())
+		}
+	}
+}

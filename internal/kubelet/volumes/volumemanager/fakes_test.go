@@ -184,14 +184,16 @@ func (d *disk) content(uid types.UID, id podvolumes.ID) string {
 
 // api fakes the API objects, and tracks which pods hold them.
 type api struct {
-	mu       sync.Mutex
-	values   map[string]string
-	down     error
-	acquired map[types.UID]bool
-	notify   func(types.UID)
-	modes    []v1.PersistentVolumeAccessMode // of the PersistentVolume
-	size     v1.ResourceList                 // of the PersistentVolume
-	shown    v1.ResourceList                 // capacity in the claim's status
+	mu        sync.Mutex
+	values    map[string]string
+	down      error
+	acquired  map[types.UID]bool
+	notify    func(types.UID)
+	modes     []v1.PersistentVolumeAccessMode // of the PersistentVolume
+	size      v1.ResourceList                 // of the PersistentVolume
+	shown     v1.ResourceList                 // capacity in the claim's status
+	driver    string                          // makes the PersistentVolume a CSI volume
+	editClaim func(*v1.PersistentVolumeClaim)
 }
 
 func (a *api) Acquire(pod *v1.Pod) {
@@ -267,6 +269,9 @@ func (a *api) GetClaim(_ context.Context, namespace, name string) (*v1.Persisten
 	claim := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: "claim"}}
 	claim.Spec.VolumeName, claim.Status.Phase, claim.Status.Capacity = "pv", v1.ClaimBound, a.shown
 	claim.Status.AllocatedResourceStatuses = map[v1.ResourceName]v1.ClaimResourceStatus{v1.ResourceStorage: v1.PersistentVolumeClaimNodeResizePending}
+	if a.editClaim != nil {
+		a.editClaim(claim)
+	}
 	return claim, nil
 }
 
@@ -283,6 +288,9 @@ func (a *api) GetPersistentVolume(_ context.Context, name string) (*v1.Persisten
 	pv.Spec.AccessModes, pv.Spec.Capacity = a.modes, a.size
 	pv.Spec.ClaimRef = &v1.ObjectReference{UID: "claim"}
 	pv.Spec.Local = &v1.LocalVolumeSource{Path: "/disk"}
+	if a.driver != "" {
+		pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: a.driver, VolumeHandle: "handle"}}
+	}
 	return pv, nil
 }
 

@@ -83,7 +83,7 @@ func (m *Manager) reserveLocked(st *podState, resolved []resolution) {
 
 // initialState returns the state of a volume before it is set up.
 func initialState(v *podvolumes.Volume) volumeState {
-	state := volumeState{inUse: v.InUse}
+	state := volumeState{inUse: v.InUse, size: v.ClaimedSize(), plugin: pluginOf(v)}
 	if v.PV != nil {
 		state.pv = v.PV.Name
 	}

@@ -12,7 +12,7 @@ import (
 func TestMetrics(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		registry := prometheus.NewRegistry()
-		registry.MustRegister(w.operations, collector{w.Manager})
+		registry.MustRegister(w.metrics.operations, collector{w.Manager})
 		w.api.set("cm", "1")
 		w.mount(podOf("a", emptyDir("data"), configMap("cm")))
 		w.mount(podOf("b", emptyDir("data")))
@@ -30,7 +30,7 @@ volume_manager_total_volumes{plugin_name="kubernetes.io/empty-dir",state="desire
 		if err := testutil.GatherAndCompare(registry, strings.NewReader(want), "volume_manager_total_volumes"); err != nil {
 			t.Error(err)
 		}
-		if n := testutil.CollectAndCount(w.operations); n != 3 {
+		if n := testutil.CollectAndCount(w.metrics.operations); n != 3 {
 			t.Errorf("%d series of operations, want mounts of two plugins and unmounts of one", n)
 		}
 	})

@@ -47,7 +47,8 @@ type resolution struct {
 	name    string
 	volume  *podvolumes.Volume
 	err     error
-	blocked error // why a resolved volume cannot be set up yet
+	kind    podvolumes.Kind // if err is set, the kind that the pod declares; "" for a claim
+	blocked error           // why a resolved volume cannot be set up yet
 }
 
 // plan returns the ordered steps that bring a pod's volumes to the desired state, and the errors of
@@ -85,7 +86,7 @@ func planMount(resolved []resolution, actual map[podvolumes.ID]volumeState) (ste
 		default:
 			errs = append(errs, err)
 		}
-		if err == nil && r.volume.GrowTo > have.grownTo {
+		if err == nil && r.volume.GrowTo > cmp.Or(have.size, r.volume.ClaimedSize()) {
 			steps = append(steps, step{op: grow, name: r.name, id: r.id, volume: r.volume})
 		}
 	}

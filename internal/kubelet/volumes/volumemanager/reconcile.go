@@ -1,6 +1,7 @@
 package volumemanager
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,11 +85,12 @@ func (m *Manager) reconstruct(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		m.cfg.Log.Error("cannot list all existing volumes", "err", err)
 	}
+	m.metrics.observeReconstruction(found, err)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, f := range found {
 		st := m.stateLocked(f.PodUID)
-		st.volumes[f.ID] = volumeState{path: f.Path, readOnly: f.ReadOnly, complete: f.Complete, pv: f.PV, inUse: f.InUse}
+		st.volumes[f.ID] = volumeState{path: f.Path, readOnly: f.ReadOnly, complete: f.Complete, pv: f.PV, inUse: f.InUse, plugin: pluginName(f.Kind, f.Driver)}
 		if f.Name != "" {
 			st.names[f.Name] = f.ID
 		}
@@ -160,6 +162,7 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	m.mu.Lock()
 	if want == intentMount && st.intent == intentMount {
 		m.reserveLocked(st, resolved)
+		st.plugins = desiredPlugins(resolved, st.volumes)
 	}
 
 	actual := maps.Clone(st.volumes)
@@ -173,9 +176,12 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 		if !m.hasIntent(st, want) {
 			break // the desired state has changed
 		}
+		if s.op == grow && (m.cfg.Grower == nil || !m.isSetUp(st, s.id)) {
+			continue // A failed setUp has reported its own error.
+		}
 		start := time.Now()
 		err := m.apply(ctx, st, s)
-		m.observeDuration(&s, start, err)
+		m.metrics.observeStep(s, actual[s.id], start, err)
 		if err != nil {
 			errs = append(errs, err)
 			if s.op == cleanSubPaths {
@@ -205,9 +211,14 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 		if podvolumes.ByRuntime(v) {
 			continue
 		}
+		start := time.Now()
 		volume, err := podvolumes.Resolve(ctx, pod, v, m.cfg.Objects, host)
 		if err != nil {
-			all = append(all, resolution{name: v.Name, id: names[v.Name], err: err})
+			kind, declared := podvolumes.KindOf(v)
+			if declared { // Upstream reads a ConfigMap or a Secret as part of the mount.
+				m.metrics.observe(pluginName(kind, ""), "volume_mount", start, err)
+			}
+			all = append(all, resolution{name: v.Name, id: names[v.Name], kind: kind, err: err})
 			continue
 		}
 		all = append(all, resolution{name: v.Name, id: volume.ID, volume: &volume})
@@ -221,11 +232,11 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	defer m.setOperation(st, "")
 	switch s.op {
 	case setUp:
+		// A setup that fails may have taken effect. The volume must then be torn down, and stay
+		// attached until it is.
+		m.addVolume(st, s.volume)
 		path, err := m.cfg.Mounts.SetUp(ctx, s.volume)
 		if err != nil {
-			// Record the volume, since a partial setup must eventually be torn down. Content that
-			// was complete remains so.
-			m.update(st, s.id, func(v volumeState) volumeState { return v })
 			return err
 		}
 		m.update(st, s.id, func(before volumeState) volumeState {
@@ -234,7 +245,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			now.readOnly = s.volume.ReadOnly
 			now.complete = s.id.Kind.UsableOffline()
 			now.verified = true
-			now.grownTo = before.grownTo
+			now.size = cmp.Or(before.size, now.size)
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath
 			}
@@ -242,17 +253,11 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		})
 		m.recordName(st, s.name, s.id)
 	case grow:
-		if m.cfg.Grower == nil {
-			return nil
-		}
-		if !m.isSetUp(st, s.id) {
-			return nil // setUp failed and has reported the error
-		}
 		if err := m.cfg.Grower.Grow(ctx, s.volume); err != nil {
 			return err
 		}
 		m.update(st, s.id, func(v volumeState) volumeState {
-			v.grownTo = s.volume.GrowTo
+			v.size = s.volume.GrowTo
 			return v
 		})
 	case retain:
@@ -263,6 +268,12 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	case cleanSubPaths:
 		return m.cfg.SubPaths.CleanSubPaths(ctx, st.uid)
 	case tearDown:
+		// A teardown that fails may have taken effect, and a static pod may return with the same UID.
+		m.update(st, s.id, func(v volumeState) volumeState {
+			v.verified = false
+			v.complete = false
+			return v
+		})
 		if err := m.cfg.Mounts.TearDown(ctx, st.uid, s.id); err != nil {
 			return err
 		}
@@ -275,7 +286,16 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	return nil
 }
 
-// update replaces the actual state of a volume with the result of change. It adds the volume if necessary.
+// addVolume adds a volume to the actual state, unless it is there.
+func (m *Manager) addVolume(st *podState, v *podvolumes.Volume) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, exists := st.volumes[v.ID]; !exists {
+		st.volumes[v.ID] = initialState(v)
+	}
+}
+
+// update replaces the actual state of a volume with the result of change.
 func (m *Manager) update(st *podState, id podvolumes.ID, change func(volumeState) volumeState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

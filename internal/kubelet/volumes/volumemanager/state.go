@@ -45,10 +45,11 @@ type podState struct {
 
 	// Desired.
 	intent     intent
-	pod        *v1.Pod               // latest spec; nil unless intent is intentMount
-	sweep      bool                  // also remove the pod's directory after unmounting
-	generation uint64                // incremented on every request
-	attachable []v1.UniqueVolumeName // attachable volumes that the pod needs
+	pod        *v1.Pod                  // latest spec; nil unless intent is intentMount
+	sweep      bool                     // also remove the pod's directory after unmounting
+	generation uint64                   // incremented on every request
+	attachable []v1.UniqueVolumeName    // attachable volumes that the pod needs
+	plugins    map[podvolumes.ID]string // the plugin of each volume that the pod needs, if known
 
 	// Actual.
 	volumes  map[podvolumes.ID]volumeState
@@ -76,7 +77,8 @@ type volumeState struct {
 	source   string              // see podvolumes.SubPath.Source
 	complete bool                // usable as is, without its API objects
 	verified bool                // set up by this process, not merely found on disk
-	grownTo  int64               // size in bytes to which this process expanded it, or 0
+	size     int64               // bytes: its claim's size when this process first set it up, or that of the last expansion
+	plugin   string              // see pluginName
 	pv       string              // name of its PersistentVolume, if any
 	inUse    v1.UniqueVolumeName // see podvolumes.Volume
 }

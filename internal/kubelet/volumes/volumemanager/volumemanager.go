@@ -116,7 +116,7 @@ func (c Config) withDefaults() Config {
 // A Manager mounts and unmounts the volumes of one node.
 type Manager struct {
 	cfg           Config
-	operations    *prometheus.HistogramVec
+	metrics       metrics
 	wake          notify.Signal // a pod is due
 	reconstructed chan struct{} // closed by Run once the actual state is loaded
 
@@ -129,10 +129,10 @@ type Manager struct {
 
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg.withDefaults(), operations: newOperations(), wake: notify.NewSignal(), reconstructed: make(chan struct{})}
+	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(), wake: notify.NewSignal(), reconstructed: make(chan struct{})}
 	m.mu.pods = map[types.UID]*podState{}
 	if m.cfg.Metrics != nil {
-		m.cfg.Metrics.MustRegister(m.operations, collector{m})
+		m.cfg.Metrics.MustRegister(m.metrics.operations, m.metrics.reconstructed, m.metrics.reconstructErrors, collector{m})
 	}
 	return m
 }

@@ -69,6 +69,7 @@ func (m *Manager) requestUnmountLocked(st *podState) {
 	st.intent = intentUnmount
 	st.pod = nil
 	st.attachable = nil
+	st.plugins = nil
 	st.blocked = false
 	m.requestLocked(st)
 }
@@ -126,6 +127,21 @@ func (m *Manager) Trigger(uid types.UID) {
 	defer m.mu.Unlock()
 	if st := m.mu.pods[uid]; st != nil && st.intent == intentMount {
 		m.requestLocked(st)
+	}
+}
+
+// RetryCSI ends the backoff of the pods that have a CSI volume, because a driver has registered. It
+// never blocks.
+func (m *Manager) RetryCSI() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, st := range m.mu.pods {
+		for id := range st.volumes {
+			if id.Kind == podvolumes.CSI && st.err != nil {
+				m.requestLocked(st)
+				break
+			}
+		}
 	}
 }
 
