@@ -113,6 +113,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Unused:     neverHadManifests(env.in, parser),
 		StateFile:  env.in.ManifestState(),
 		Period:     env.cfg.Kubelet.FileCheckFrequency.Duration,
+		Quiet:      manifestdir.DefaultQuiet,
 		Parser:     parser,
 		Check:      check,
 		Gate:       k.ImageGate(),

@@ -2,9 +2,11 @@ package manifestdir
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -33,8 +35,9 @@ type build struct {
 	dir     string // relative to the manifest directory
 	name    string // the kustomization file, relative to the manifest directory
 	root    string // dir as an absolute path without symlinks
+	top     bool   // dir is the top of a source
 
-	file   file                   // the build's documents and problems
+	files  map[string]file        // the result, by the kustomization file of dir and of each directory that it gathers
 	inputs map[string]fingerprint // by absolute path; zero if it does not exist
 	bases  []string               // roots of the other kustomizations that it includes
 
@@ -44,7 +47,16 @@ type build struct {
 	missingSince time.Time     // when the kustomization file disappeared
 }
 
-func (b *build) ok() bool { return len(b.file.problems) == 0 && !b.file.unfinished }
+func (b *build) ok() bool { return !b.anyFile(file.broken) }
+
+func (b *build) anyFile(match func(file) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(b.files)), match)
+}
+
+// markUnfinished replaces the result by one that retains all documents.
+func (b *build) markUnfinished() {
+	b.files = map[string]file{b.name: {unfinished: true, reachesOut: true}}
+}
 
 // reusableFor reports whether b is a current build of the kustomization file name in root.
 func (b *build) reusableFor(root, name string) bool {
@@ -61,7 +73,7 @@ func (b *build) current() bool {
 	if inputsUnsettled || inputsUnavailable {
 		return false
 	}
-	if b.file.awaitsHost() {
+	if b.anyFile(file.awaitsHost) {
 		return false
 	}
 
@@ -73,25 +85,22 @@ func (b *build) current() bool {
 	return true
 }
 
-// run builds the kustomization and stores the result in b.file.
+// run builds the kustomization and stores the result in b.files.
 func (b *build) run() {
-	objects, err := b.scanner.kustomize(b.root, b)
-	if b.readErr != nil {
-		err = b.readErr
+	b.files = map[string]file{}
+	a := b.isolate(nil, b.root)
+	if a.err == nil {
+		for name, objects := range a.split() {
+			f := b.scanner.checked(b.scanner.parser.ParseGenerated(name, objects), objects)
+			f.generated = true
+			b.files[name] = f
+		}
 	}
-
-	switch {
-	case b.wait > 0:
-		b.file = file{unfinished: true}
-	case err != nil:
-		b.file = file{problems: []manifest.Problem{{
-			File: b.name, Reason: manifest.ReasonKustomize,
-			Message: "cannot build the kustomization: " + err.Error(), Hint: "keeping the last valid version",
-		}}}
-	default:
-		parsed := b.scanner.parser.ParseGenerated(b.name, objects)
-		b.file = b.scanner.checked(parsed)
-		b.file.generated = true
+	for _, failed := range a.omitted {
+		b.files[failed.name] = failed.file
+	}
+	if b.wait > 0 {
+		b.markUnfinished()
 	}
 }
 
@@ -112,24 +121,26 @@ func (b *build) stat(path string) (fingerprint, time.Time) {
 // Track implements [Inputs].
 func (b *build) Track(path string) { b.inputs[path], _ = b.stat(path) }
 
-// Read implements [Inputs].
-func (b *build) Read(path string) ([]byte, error) {
-	data, err := b.read(path)
-	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
-	if unreadable && b.readErr == nil {
-		name, _ := filepath.Rel(b.root, path) // both are absolute
-		b.readErr = fmt.Errorf("%s: %w", name, err)
+// noteReadError fails the attempt if an input exists and cannot be read.
+func (a *attempt) noteReadError(path string, err error) {
+	if a.err != nil || errors.Is(err, fs.ErrNotExist) {
+		return
 	}
-	return data, err
+	name, _ := filepath.Rel(a.root, path) // both are absolute
+	a.err = fmt.Errorf("%s: %w", name, err)
+	a.readErr = cmp.Or(a.readErr, a.err)
 }
 
 // read returns the content of an input and records its fingerprint. It also records the bases of the
-// build, and how long to wait for a manifest that may be half-written.
-func (b *build) read(path string) ([]byte, error) {
+// build, and how long to wait for a manifest that may be half-written. The input of a generator may be empty.
+func (b *build) read(path string, forGenerator bool) ([]byte, error) {
 	if info, err := b.scanner.fsys.Stat(path); err == nil && info.IsDir() {
 		return nil, fs.ErrNotExist // kustomize tries every resource as a file first
 	}
 	version, modified := b.stat(path)
+	if was, ok := b.inputs[path]; ok && was != version {
+		b.wait = max(b.wait, min(debounceGap, b.scanner.settle)) // the attempts have read different content
+	}
 	b.inputs[path] = version
 	if time.Since(modified) <= racyWindow {
 		b.racy = true
@@ -143,7 +154,7 @@ func (b *build) read(path string) ([]byte, error) {
 		return nil, err
 	case len(data) > manifest.MaxFileSize:
 		return nil, fmt.Errorf("larger than %d MiB", manifest.MaxFileSize>>20)
-	case isKustomization(base):
+	case IsKustomization(base):
 		if dir != b.root && !slices.Contains(b.bases, dir) {
 			b.bases = append(b.bases, dir)
 		}
@@ -158,6 +169,8 @@ func (b *build) read(path string) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, err
+	case len(bytes.TrimSpace(text)) == 0 && forGenerator:
+		return data, nil
 	case len(bytes.TrimSpace(text)) == 0:
 		// An interrupted write leaves an empty file, which would remove its objects.
 		return nil, errors.New("the file is empty")

@@ -15,7 +15,7 @@ type scanResult struct {
 	failed  *manifest.Problem // the directory is unreadable; the documents are unknown
 	absent  bool              // the directory does not exist
 	files   map[string]file   // by path relative to the directory
-	lost    []string          // subdirectories whose contents are unknown
+	lost    []lostDir         // subdirectories whose contents are unknown
 	ignored []string          // files that are not manifests
 	git     GitOperation      // zero if none is in progress
 
@@ -43,12 +43,21 @@ func newScanResult() scanResult {
 	}
 }
 
+// A lostDir is a directory whose documents are unknown because of the broken file cause.
+type lostDir struct{ dir, cause string }
+
 // A file is the parsed content of one file.
 type file struct {
 	documents  []manifest.Document
 	problems   []manifest.Problem
-	unfinished bool // possibly still being written, and not parsed
-	generated  bool // built from a kustomization
+	unfinished bool    // possibly still being written, and not parsed
+	generated  bool    // built from a kustomization
+	foreign    bool    // invalid because it is meant for another program
+	outline    Outline // of the invalid documents
+
+	// These are set for a kustomization that is not built.
+	includedBy []string // the kustomizations that were built without it
+	reachesOut bool     // it may gather directories outside its own
 }
 
 // state is what fold carries from one scan to the next.
@@ -63,11 +72,16 @@ type entry struct {
 	document     manifest.Document
 	missingSince time.Time // when the document was first missing; zero if it is present
 	retained     bool      // retained because its file is invalid or unreadable
+	cause        string    // the broken file because of which the document is still active, if any
 }
 
 func (s state) equal(o state) bool {
 	return s.set.Known == o.set.Known &&
 		s.set.Git == o.set.Git &&
+		s.set.Commit == o.set.Commit &&
+		slices.Equal(s.set.Roots, o.set.Roots) &&
+		slices.Equal(s.set.Settling, o.set.Settling) &&
+		slices.EqualFunc(s.set.Invalid, o.set.Invalid, InvalidFile.equal) &&
 		s.set.RevisionLost == o.set.RevisionLost &&
 		slices.EqualFunc(s.set.Documents, o.set.Documents, manifest.Document.Equal) &&
 		slices.Equal(s.set.Problems, o.set.Problems) &&
@@ -81,28 +95,30 @@ func (s state) equal(o state) bool {
 //     none of the repository's documents.
 //   - A file with a problem removes nothing: its valid documents are applied and its other
 //     documents are retained. A file that may still be being written retains all of its documents.
+//     Documents that may have moved to such a file are retained too.
 //   - Among documents with the same key, a document in the active document's file wins, then a
 //     document with the active content, then the first by file and line. The others are problems. A copy
 //     therefore never takes over, and moving a document to another file changes only its position.
 //   - A missing document is removed after the settle time ([Config.Settle]). That time begins only once
-//     any [GitOperation] has finished.
+//     any [GitOperation] has finished. A commit is complete, so its removals take no time.
 //   - A new document is delayed while a document of the same kind is missing from the same file.
 //     It may be a rename, and the two must not run at once. See [renameClass].
 //
 // It returns the next state and the time until a missing document is due for removal, or 0 if none
 // is missing.
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
-	next := state{active: map[manifest.Key]entry{}}
+	r = r.withoutForeign(prev)
+	next := state{active: map[manifest.Key]entry{}, problems: slices.Clone(r.revision.Problems)}
 	if r.failed != nil {
 		// The repository's revision is applied although the directory is unreadable, provided that the
 		// directory's documents are known.
 		problem := *r.failed
 		switch {
 		case len(r.revision.Documents) == 0:
-			return prev.scanFailed(problem, r.revision.Lost, now), 0
+			return prev.scanFailed(problem, r.revision, now), 0
 		case !prev.set.Known && !r.unused:
 			problem.Message += "; the repository's commit is not applied until the directory can be read"
-			return prev.scanFailed(problem, r.revision.Lost, now), 0
+			return prev.scanFailed(problem, r.revision, now), 0
 		}
 		next.problems = append(next.problems, problem)
 	}
@@ -112,9 +128,9 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 
 	next.retainBroken(prev, r)
 	next.choose(prev, r)
-	gitInProgress := r.git != GitOperation{}
-	noRemoval := r.noRemoval || gitInProgress
-	wait := next.retainMissing(prev, now, settle, noRemoval)
+	next.retainMoved(prev, r, now, settle)
+	next.retainReferrers(prev, r)
+	wait := next.retainMissing(prev, r, now, settle)
 	next.delayRenames(prev, r)
 
 	next.problems = withSince(next.problems, prev.set.Problems, now)
@@ -122,13 +138,16 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	next.set.Known = true
 	next.set.Ignored = r.ignored
 	next.set.Git = r.git
+	next.set.Invalid = next.invalidFiles(prev, r)
+	next.set.Commit = r.revision.Commit
+	next.set.Roots = r.revision.Roots
 	next.set.RevisionLost = r.revision.Lost
 	return next, wait
 }
 
 // scanFailed retains every document and adds the problem. It resets the settle time of missing
 // documents, which may return with the directory.
-func (s state) scanFailed(f manifest.Problem, revisionLost bool, now time.Time) state {
+func (s state) scanFailed(f manifest.Problem, r Revision, now time.Time) state {
 	next := state{active: map[manifest.Key]entry{}, problems: s.problems}
 	for key, e := range s.active {
 		next.active[key] = entry{document: e.document, retained: true}
@@ -143,32 +162,11 @@ func (s state) scanFailed(f manifest.Problem, revisionLost bool, now time.Time) 
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
 	next.set.Git = s.set.Git
-	next.set.RevisionLost = revisionLost
+	next.set.Invalid = s.set.Invalid
+	next.set.Commit = s.set.Commit
+	next.set.Roots = r.Roots
+	next.set.RevisionLost = r.Lost
 	return next
-}
-
-// broken reports whether the file exists but is invalid, incomplete or unreadable.
-func (r scanResult) broken(name string) bool {
-	switch f := r.files[name]; {
-	case len(f.problems) > 0, f.unfinished:
-		return true
-	case InRevision(name):
-		return r.revision.Unknown
-	case r.failed != nil:
-		return true
-	default:
-		return slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
-	}
-}
-
-// retainBroken retains the active documents that a broken file does not define.
-func (s *state) retainBroken(prev state, r scanResult) {
-	for key, e := range prev.active {
-		f := r.files[e.document.File]
-		if r.broken(e.document.File) && !f.has(key) {
-			s.active[key] = entry{document: e.document, retained: !f.unfinished}
-		}
-	}
 }
 
 func (f file) has(key manifest.Key) bool {
@@ -187,6 +185,7 @@ func (s *state) choose(prev state, r scanResult) {
 		winner, retained := s.active[key]
 		if !retained {
 			winner.document = prefer(docs, prev.active[key].document)
+			winner.retained = InRevision(winner.document.File) && r.revision.retains(key)
 			s.active[key] = winner
 		}
 		for _, d := range docs {
@@ -218,14 +217,17 @@ func distance(d, active manifest.Document) int {
 	return n
 }
 
-// retainMissing retains missing documents for the settle time, or indefinitely if noRemoval is true.
+// retainMissing retains missing documents for the settle time, or for as long as removals are suspended.
 // It returns the time until the next document is due for removal, or 0.
-func (s *state) retainMissing(prev state, now time.Time, settle time.Duration, noRemoval bool) (wait time.Duration) {
+func (s *state) retainMissing(prev state, r scanResult, now time.Time, settle time.Duration) (wait time.Duration) {
 	for key, e := range prev.active {
 		if _, ok := s.active[key]; ok {
 			continue
 		}
-		if noRemoval {
+		if InRevision(e.document.File) && !r.noRemoval {
+			continue
+		}
+		if r.noRemoval || r.git.Name != "" {
 			s.active[key] = entry{document: e.document, missingSince: now}
 			continue
 		}
@@ -240,9 +242,7 @@ func (s *state) retainMissing(prev state, now time.Time, settle time.Duration, n
 			continue
 		}
 		s.active[key] = entry{document: e.document, missingSince: since}
-		if wait == 0 || left < wait {
-			wait = left
-		}
+		wait = sooner(wait, left)
 	}
 	return wait
 }

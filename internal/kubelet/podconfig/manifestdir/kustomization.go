@@ -40,8 +40,12 @@ func (k kustomizeState) clone() kustomizeState {
 	return k
 }
 
-func isKustomization(base string) bool {
-	return base == "kustomization.yaml" || base == "kustomization.yml" || base == "Kustomization"
+const kustomizationFile = "kustomization.yaml"
+
+// IsKustomization reports whether a path, or the file of a document, names a kustomization file.
+func IsKustomization(file string) bool {
+	base := filepath.Base(strings.TrimPrefix(file, RevisionPrefix))
+	return base == kustomizationFile || base == "kustomization.yml" || base == "Kustomization"
 }
 
 // within reports whether name is in dir or below it.
@@ -55,7 +59,7 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	if w.kustomize == nil || w.coreParser != nil {
 		return false
 	}
-	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return isKustomization(e.Name()) })
+	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return IsKustomization(e.Name()) })
 	if i < 0 {
 		return w.awaitKustomization(dir)
 	}
@@ -70,12 +74,10 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	}
 
 	root, _ := filepath.Abs(filepath.Join(w.dir, dir)) // the build reports a path that does not resolve
-	if real, err := filepath.EvalSymlinks(root); err == nil {
-		root = real
-	}
+	root = resolve(root)
 	b := w.buildCache[dir]
 	if b == nil || !b.reusableFor(root, name) {
-		b = &build{scanner: w.scanner, dir: dir, name: name, root: root, inputs: map[string]fingerprint{}}
+		b = &build{scanner: w.scanner, dir: dir, name: name, root: root, top: depth == 0, inputs: map[string]fingerprint{}}
 		b.run()
 	}
 
@@ -83,7 +85,7 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 		delete(w.kustomizations.Deferred, name)
 		for _, e := range entries {
 			_, used := b.inputs[filepath.Join(root, e.Name())]
-			if !used && manifest.IsManifest(e.Name()) {
+			if !used && manifest.IsManifest(e.Name()) && !excludes(w.patterns, filepath.Join(dir, e.Name()), false) {
 				w.ignored = append(w.ignored, filepath.Join(dir, e.Name()))
 			}
 		}
@@ -108,7 +110,7 @@ func (w *walk) awaitKustomization(dir string) bool {
 	if b.wait <= 0 {
 		return false
 	}
-	b.file = file{unfinished: true}
+	b.markUnfinished()
 	w.addBuild(b)
 	return true
 }
@@ -158,6 +160,7 @@ func (s *scanner) hash(name string) string {
 // resolveBuilds adds the files of the builds to the scan, except for bases.
 func (w *walk) resolveBuilds() {
 	all := slices.Collect(maps.Values(w.builds))
+	slices.SortFunc(all, func(a, b *build) int { return strings.Compare(a.dir, b.dir) })
 	var bases []string
 	for _, b := range all {
 		isBase := slices.ContainsFunc(all, func(o *build) bool { return slices.Contains(o.bases, b.root) })
@@ -181,11 +184,24 @@ func (w *walk) resolveBuilds() {
 		if slices.Contains(w.kustomizations.Bases, b.root) {
 			continue
 		}
-		w.files[b.name] = b.file
-		if !b.ok() {
-			w.lost = append(w.lost, b.dir)
+		for _, name := range slices.Sorted(maps.Keys(b.files)) {
+			f := b.files[name]
+			if !f.generated {
+				w.lost = append(w.lost, lostDir{dir: filepath.Dir(name), cause: name})
+			}
+			w.files[name] = f.merge(w.files[name])
 		}
 	}
+}
+
+// merge combines the results of two builds that gather the same directory.
+func (f file) merge(other file) file {
+	documents := slices.Concat(other.documents, f.documents)
+	if other.broken() {
+		f = other
+	}
+	f.documents = documents
+	return f
 }
 
 // deferKustomizations defers the builds that would change or remove documents
@@ -210,7 +226,7 @@ func (s *scanner) deferKustomizations(r scanResult) bool {
 	deferred := map[string]string{}
 	for _, b := range r.builds {
 		changesRestored := slices.ContainsFunc(s.restored, func(d manifest.Document) bool {
-			fromPlainFile := within(b.dir, d.File) && d.File != b.name
+			fromPlainFile := within(b.dir, d.File) && !IsKustomization(d.File)
 			return fromPlainFile && changed(d)
 		})
 		if !changesRestored {

@@ -48,6 +48,17 @@ type Set struct {
 	// Kept lists the active documents that are retained because their file is invalid or the
 	// directory is unreadable.
 	Kept []manifest.Key
+	// Invalid lists the files whose documents cannot all be read.
+	Invalid []InvalidFile
+	// Settling lists the files whose change may not be complete; see [Config.Quiet]. Another set follows
+	// within seconds.
+	Settling []string
+	// Commit is the commit of the revision's documents, or "".
+	Commit string
+	// Roots are the directories at the top of a source, other than ".". They are named like files.
+	Roots []string
+	// Bases is set only by [Read]; see [ReadConfig.Bases].
+	Bases []string
 	// Ignored lists the files that are neither manifests nor hidden, and the manifests that the
 	// kustomization beside them does not use. The paths are relative to the directory.
 	Ignored []string
@@ -68,7 +79,8 @@ type Config struct {
 	// AllowFile lets Dir be a single manifest with any name, as upstream's staticPodPath may be.
 	// Deleting that file removes its documents.
 	AllowFile bool
-	// Recursive also reads subdirectories, which upstream ignores.
+	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
+	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool
 	// WaitForGit removes no document while git is changing the work tree.
 	WaitForGit bool
@@ -82,6 +94,9 @@ type Config struct {
 	Period time.Duration
 	// Settle is how long a document must be missing before it is removed. The default is 2 s.
 	Settle time.Duration
+	// Quiet is how long no document must change before a series of changes counts as complete. Changes are
+	// published at once in any case. If it is zero, [Set.Settling] is always empty.
+	Quiet time.Duration
 	// StateFile persists the active documents across restarts. Its directory must exist. It is
 	// written with mode 0600 because it holds Secrets. Without it, a file that is invalid at
 	// startup provides no documents.
@@ -131,7 +146,11 @@ type Dir struct {
 	firstScan           time.Time           // time of the first scan
 	saved               []manifest.Document // the documents in the state file
 	savedKustomizations kustomizeState      // the kustomizations in the state file
+	savedInvalid        []InvalidFile       // the invalid files in the state file
+	burst               burst
+	waiters             []chan struct{} // of Rescan; sync closes them
 
+	rescans         chan chan struct{}
 	shared          sharedState
 	revision        atomic.Pointer[Revision] // never nil
 	revisionChanged notify.Signal
@@ -150,6 +169,7 @@ func New(cfg Config) *Dir {
 		scanner:         newScanner(cfg),
 		watch:           newWatch(log),
 		metrics:         newMetrics(cfg.Metrics),
+		rescans:         make(chan chan struct{}),
 		revisionChanged: notify.NewSignal(),
 	}
 	d.revision.Store(&Revision{})
@@ -179,6 +199,8 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-due:
 		case <-d.cfg.Gate.Changed():
 		case <-d.revisionChanged:
+		case done := <-d.rescans:
+			d.waiters = append(d.waiters, done)
 		case <-check.C:
 			// Neither a replaced directory nor the recovery from a read error emits a file event.
 			if d.watch.replaced() {
@@ -200,6 +222,23 @@ func (d *Dir) Run(ctx context.Context) error {
 		}
 		wait = d.sync(ctx)
 		due = after(wait)
+	}
+}
+
+// Rescan returns once a scan that began after the call has been published, or has found nothing new. It is
+// safe for concurrent use, but must not be called from [Config.Publish].
+func (d *Dir) Rescan(ctx context.Context) error {
+	done := make(chan struct{})
+	select {
+	case d.rescans <- done:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
@@ -257,10 +296,14 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	edits := next.edits(d.state)
 	delayed := d.cfg.Gate.Delay(edits)
 	next.revert(d.state, delayed, now)
-	if wait > 0 {
-		r.rescanWithin(wait)
+	wait = sooner(wait, r.rescanAfter)
+
+	incomplete := wait > 0
+	if d.cfg.Quiet > 0 && (d.published || incomplete) {
+		var left time.Duration
+		next.set.Settling, left = d.burst.observe(d.state, next, r, now, d.cfg.Quiet)
+		wait = sooner(wait, left)
 	}
-	wait = r.rescanAfter
 
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
 	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
@@ -269,8 +312,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	if d.published {
 		publish = !next.equal(d.state)
 	} else {
-		settling := wait > 0 && now.Sub(d.firstScan) < d.cfg.Settle
-		publish = !settling
+		publish = !incomplete || now.Sub(d.firstScan) >= d.cfg.Settle
 	}
 
 	d.report(d.state.set, next.set)
@@ -281,6 +323,12 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		d.published = true
 		d.metrics.observe(next.set)
 		d.cfg.Publish(ctx, next.set)
+	}
+	if d.published {
+		for _, done := range d.waiters {
+			close(done)
+		}
+		d.waiters = nil
 	}
 	return wait
 }

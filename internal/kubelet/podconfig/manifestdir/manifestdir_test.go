@@ -359,7 +359,7 @@ func TestUnreadable(t *testing.T) {
 func TestUnreadableSubdirectory(t *testing.T) {
 	s, _ := fold(state{}, read(t, map[string]string{"sub/a": "x=1", "subway": "w=1"}), time.Unix(0, 0), time.Second)
 	lost := read(t, nil)
-	lost.lost = []string{"sub"}
+	lost.lost = []lostDir{{dir: "sub"}}
 	for range 2 {
 		s, _ = fold(s, lost, time.Unix(100, 0), time.Second)
 		s, _ = fold(s, lost, time.Unix(200, 0), time.Second)

@@ -16,13 +16,24 @@ func InRevision(file string) bool { return strings.HasPrefix(file, RevisionPrefi
 // A Revision is the content of a repository's commit. It is read as if its files were in the directory,
 // and changes all at once. The zero value is a node without a repository.
 type Revision struct {
-	// Documents are valid, and their files begin with RevisionPrefix.
+	Commit string
+	// These are as in [Set], with file names that begin with RevisionPrefix. Documents includes those of
+	// earlier commits that invalid files retain.
 	Documents []manifest.Document
+	Problems  []manifest.Problem
+	Invalid   []InvalidFile
+	Roots     []string
+	Bases     []string // without the prefix
+
 	// Unknown is set while the content is not known. The active documents of an earlier revision are
 	// retained meanwhile.
 	Unknown bool
 	// Lost is set, together with Unknown, if there was a revision and its saved copy is unreadable.
 	Lost bool
+}
+
+func (r Revision) retains(key manifest.Key) bool {
+	return slices.ContainsFunc(r.Invalid, func(f InvalidFile) bool { return slices.Contains(f.Retains, key) })
 }
 
 // SetRevision replaces the revision. It never blocks, and is safe for concurrent use. Call it before Run
@@ -38,8 +49,7 @@ func (r *scanResult) addRevision(revision Revision) {
 	for _, d := range revision.Documents {
 		f := r.files[d.File]
 		f.documents = append(slices.Clip(f.documents), d)
-		base := d.File[strings.LastIndexAny(d.File, ":/")+1:]
-		f.generated = isKustomization(base)
+		f.generated = IsKustomization(d.File)
 		r.files[d.File] = f
 	}
 }

@@ -18,6 +18,8 @@ import (
 // maxDepth limits the nesting of subdirectories.
 const maxDepth = 16
 
+var errTooDeep = fmt.Errorf("it is more than %d directories deep", maxDepth)
+
 // racyWindow is the age below which a file is read again even if its fingerprint is unchanged: two
 // writes within one tick of the filesystem's clock leave the same timestamps.
 const racyWindow = 2 * time.Second
@@ -139,7 +141,13 @@ func (r *scanResult) has(name string) bool {
 // unreadable returns the problem for an unreadable file or directory. Recovery from a read error
 // emits no file event, so it also requests polling.
 func (r *scanResult) unreadable(name string, err error) *manifest.Problem {
-	if !errors.Is(err, fs.ErrNotExist) {
+	if invalid, ok := errors.AsType[ignoreError](err); ok {
+		return &manifest.Problem{
+			File: name, Reason: manifest.ReasonUnreadable,
+			Message: "cannot use its " + IgnoreFile + ": " + invalid.Error(), Hint: "correct that file; keeping the last valid version",
+		}
+	}
+	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errTooDeep) {
 		r.readError = true
 	}
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
@@ -153,6 +161,11 @@ func (r *scanResult) unreadable(name string, err error) *manifest.Problem {
 	case errors.Is(err, fs.ErrNotExist): // a listed entry that does not exist is a dangling symlink
 		f.Message = "dangling symlink"
 		f.Hint = "restore the target or remove the symlink; keeping the last valid version"
+	case errors.Is(err, errTooDeep):
+		f.Hint = "move it up, or list it in " + IgnoreFile
+	case errors.As(err, new(omittedError)):
+		f.Message = err.Error()
+		f.Hint = "commit its content as ordinary files, or list it in " + IgnoreFile
 	case errors.Is(err, syscall.ELOOP):
 		f.Hint = "remove the symlink loop; keeping the last valid version"
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE):
@@ -166,6 +179,7 @@ type walk struct {
 	*scanner
 	*scanResult
 	ancestors map[fingerprint]bool // ancestors of the current directory
+	patterns  []pattern            // of their ignore files
 	// coreParser replaces the parser inside a deferred kustomization, and is nil elsewhere; see
 	// [walk.readDeferred].
 	coreParser *manifest.Parser
@@ -195,8 +209,11 @@ func (w *walk) readDir(name string, depth int) error {
 	}
 	id := fingerprintOf(info)
 	id = fingerprint{dev: id.dev, ino: id.ino}
-	if w.ancestors[id] || depth > maxDepth {
+	if w.ancestors[id] {
 		return nil // a symlink cycle
+	}
+	if depth > maxDepth {
+		return errTooDeep
 	}
 
 	w.ancestors[id] = true
@@ -209,6 +226,12 @@ func (w *walk) readDir(name string, depth int) error {
 	entries, err := w.fsys.ReadDir(path)
 	if err != nil {
 		return err
+	}
+	if w.recursive && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == IgnoreFile }) {
+		defer func(outer []pattern) { w.patterns = outer }(w.patterns)
+		if err := w.readIgnoreFile(name); err != nil {
+			return err
+		}
 	}
 	handled := w.readKustomization(name, entries, depth)
 	if !handled {
@@ -236,8 +259,10 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !isSymlink:
 		// Removed during the scan.
+	case excludes(w.patterns, name, err != nil || info.IsDir()):
+		// Like a hidden file, it is not even listed.
 	case err != nil && manifest.IsManifest(e.Name()):
-		w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
+		w.files[name] = w.unreadableFile(name, err)
 	case err != nil:
 		// It may be a directory or a symlink to one, so retain the documents below it.
 		if w.recursive {
@@ -263,10 +288,18 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	}
 }
 
+func (w *walk) unreadableFile(name string, err error) file {
+	f := file{problems: []manifest.Problem{*w.unreadable(name, err)}, outline: Outline{Incomplete: true}}
+	if manifest.IsManifest(filepath.Base(name)) {
+		f.outline.Kinds = []string{AnyKind}
+	}
+	return f
+}
+
 // unreadableSubdir records an unreadable subdirectory, whose documents are retained.
 func (w *walk) unreadableSubdir(name string, err error) {
-	w.lost = append(w.lost, name)
-	w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
+	w.lost = append(w.lost, lostDir{dir: name, cause: name})
+	w.files[name] = w.unreadableFile(name, err)
 }
 
 // load returns the parsed content of a regular file, from the cache if it is unchanged.
@@ -284,7 +317,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	data, err := w.fsys.ReadRegular(path)
 	if err != nil {
 		delete(w.cache, name)
-		return file{problems: []manifest.Problem{*w.unreadable(name, err)}}
+		return w.unreadableFile(name, err)
 	}
 	if left := w.unfinished(name, version, info.ModTime(), data); left > 0 {
 		w.rescanWithin(left)
@@ -296,7 +329,8 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		parser = w.coreParser
 	}
 	parsed := parser.Parse(name, data)
-	f := w.checked(parsed)
+	f := w.checked(parsed, data)
+	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && isForeign(data)
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
@@ -312,13 +346,11 @@ func (f file) awaitsHost() bool {
 
 // rescanWithin requests another scan within the given time.
 func (r *scanResult) rescanWithin(wait time.Duration) {
-	if r.rescanAfter == 0 || wait < r.rescanAfter {
-		r.rescanAfter = wait
-	}
+	r.rescanAfter = sooner(r.rescanAfter, wait)
 }
 
-// checked applies Config.Check to the documents of a file.
-func (s *scanner) checked(r manifest.Result) file {
+// checked applies Config.Check to the documents of a file with the content data.
+func (s *scanner) checked(r manifest.Result, data []byte) file {
 	f := file{problems: r.Problems}
 	for _, d := range r.Documents {
 		if s.check != nil {
@@ -329,6 +361,7 @@ func (s *scanner) checked(r manifest.Result) file {
 		}
 		f.documents = append(f.documents, d)
 	}
+	f.outline = outlineOf(f.problems, data)
 	return f
 }
 

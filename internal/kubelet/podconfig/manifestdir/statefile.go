@@ -1,7 +1,6 @@
 package manifestdir
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"slices"
@@ -16,15 +15,11 @@ const stateVersion = 1
 
 // stateFile is the on-disk form of the active documents.
 type stateFile struct {
-	Version   int             `json:"version"`
-	Documents []savedDocument `json:"documents"`
-	Kustomize kustomizeState  `json:"kustomize,omitzero"`
-}
-
-type savedDocument struct {
-	File    string          `json:"file"`
-	Line    int             `json:"line"`
-	Written json.RawMessage `json:"written"`
+	Version   int              `json:"version"`
+	Documents []manifest.Saved `json:"documents"`
+	Kustomize kustomizeState   `json:"kustomize,omitzero"`
+	// Invalid has the files that retain documents of other files.
+	Invalid []InvalidFile `json:"invalid,omitempty"`
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
@@ -34,7 +29,7 @@ func (d *Dir) restore() error {
 	if d.cfg.StateFile == "" {
 		return nil
 	}
-	docs, kustomizations, err := load(d.cfg.StateFile, d.cfg.Parser)
+	docs, saved, err := load(d.cfg.StateFile, d.cfg.Parser)
 	switch {
 	case err == nil:
 	case errors.Is(err, fs.ErrNotExist):
@@ -55,9 +50,11 @@ func (d *Dir) restore() error {
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
 	d.saved = d.state.set.Documents
-	d.savedKustomizations = kustomizations.clone()
+	d.savedKustomizations = saved.Kustomize.clone()
+	d.state.set.Invalid = saved.Invalid
+	d.savedInvalid = saved.Invalid
 	d.scanner.restored = docs
-	d.scanner.kustomizations = kustomizations
+	d.scanner.kustomizations = saved.Kustomize
 	return nil
 }
 
@@ -73,10 +70,10 @@ func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 
 // load reads a state file. On error it also returns the documents that could be restored, or nil if
 // the file is unusable.
-func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeState, error) {
+func load(path string, parser *manifest.Parser) ([]manifest.Document, stateFile, error) {
 	s, err := keyring.LoadState[stateFile](path, stateVersion)
 	if err != nil {
-		return nil, kustomizeState{}, err
+		return nil, stateFile{}, err
 	}
 	docs := []manifest.Document{}
 	var errs []error
@@ -88,7 +85,7 @@ func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeS
 		}
 		docs = append(docs, doc)
 	}
-	return docs, s.Kustomize, errors.Join(errs...)
+	return docs, s, errors.Join(errs...)
 }
 
 // save writes the active documents if they changed. A failure is logged and retried after the next
@@ -99,13 +96,14 @@ func (d *Dir) save() {
 	}
 	docs := d.state.set.Documents
 	sameDocuments := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal)
-	if sameDocuments && d.savedKustomizations.equal(d.scanner.kustomizations) {
+	invalid := d.state.moves()
+	if sameDocuments && slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal) && d.savedKustomizations.equal(d.scanner.kustomizations) {
 		return
 	}
 
-	s := stateFile{Version: stateVersion, Documents: []savedDocument{}, Kustomize: d.scanner.kustomizations}
+	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations}
 	for _, doc := range docs {
-		s.Documents = append(s.Documents, savedDocument{doc.File, doc.Line, doc.Written})
+		s.Documents = append(s.Documents, doc.Saved())
 	}
 	if err := keyring.SaveState(d.cfg.StateFile, s); err != nil {
 		d.log.Error("cannot save the active manifests", "err", err)
@@ -113,8 +111,22 @@ func (d *Dir) save() {
 	}
 
 	d.saved = slices.Clone(docs)
+	d.savedInvalid = invalid
 	d.savedKustomizations = s.Kustomize.clone()
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
 	}
+}
+
+// moves returns the directory's invalid files that retain documents of other files, which a scan after a
+// restart could not always deduce.
+func (s state) moves() []InvalidFile {
+	var moves []InvalidFile
+	for _, f := range s.set.Invalid {
+		moved := func(key manifest.Key) bool { return s.active[key].document.File != f.File }
+		if !InRevision(f.File) && slices.ContainsFunc(f.Retains, moved) {
+			moves = append(moves, InvalidFile{File: f.File, Retains: f.Retains})
+		}
+	}
+	return moves
 }

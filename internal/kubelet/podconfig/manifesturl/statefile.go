@@ -30,10 +30,9 @@ type stateFile struct {
 }
 
 type savedDocument struct {
-	File    string          `json:"file"`
-	Line    int             `json:"line"`
-	Written json.RawMessage `json:"written"`
-	Signed  *int            `json:"signed,omitempty"` // index into stateFile.Signed
+	manifest.Saved
+
+	Signed *int `json:"signed,omitempty"` // index into stateFile.Signed
 }
 
 // restore loads the saved documents. If they are unusable it logs the error, and the set stays
@@ -184,7 +183,7 @@ func (u *URL) save() {
 	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}}
 	index := map[*signed]int{}
 	for _, d := range u.state.set.Documents {
-		sd := savedDocument{File: d.File, Line: d.Line, Written: d.Written}
+		sd := savedDocument{Saved: d.Saved()}
 		if from := u.state.active[d.Key].signed; from != nil {
 			if _, ok := index[from]; !ok {
 				index[from] = len(s.Signed)
