@@ -92,6 +92,7 @@ func (a *agent) serve(ctx context.Context) error {
 		Disks:        a.serveDisks,
 		RestartPod:   a.restartPod,
 		Rollback:     a.rollBack,
+		Applications: a.applications,
 		ReplaceAdmin: a.replaceAdmin,
 		ImagesLoaded: a.imagesLoaded,
 

@@ -71,6 +71,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)
+	r.Applications = n.sources.apps.Applications()
 	described := n.sources.describe(n.api.Address())
 	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {

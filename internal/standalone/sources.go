@@ -14,9 +14,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/editguard"
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
@@ -46,7 +46,7 @@ type sources struct {
 	dir        *manifestdir.Dir
 	repository *gitrepo.Repository // nil unless one is or was configured
 	url        *manifesturl.URL    // nil unless configured
-	edits      *editguard.Controller
+	apps       *apps.Controller
 	objects    *applier.Applier
 	events     *applier.Recorder
 	// charts installs the releases that HelmChart documents describe. It is nil on a node that already
@@ -90,10 +90,6 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		return nil, err
 	}
 	cluster := s.newCluster(api)
-	s.edits, err = s.newEditGuard(api, cluster, parser)
-	if err != nil {
-		return nil, err
-	}
 	check := inspect.DocumentCheck(func(d manifest.Document) []manifest.Problem {
 		return slices.Concat(k.CheckManifest(d), secrets.Check(d))
 	})
@@ -123,6 +119,10 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Log:        env.logger(componentManifests),
 	})
 	s.repository = s.newRepository(parser, check)
+	s.apps, err = s.newApplications(api, cluster, parser)
+	if err != nil {
+		return nil, err
+	}
 	if !env.cfg.ManifestURL.IsSet() {
 		return s, nil
 	}
@@ -141,17 +141,16 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 
 func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
 	return helmchart.New(helmchart.Config{
-		API:         api.AdminConfig(),
-		Applier:     s.objects,
-		ManifestDir: s.env.cfg.ManifestDir,
-		FindHelm:    helmchart.FindHelm,
-		LookupLocal: s.services.LookupLocal,
-		CacheDir:    s.env.in.Path("state", "charts"),
-		WorkDir:     s.env.in.Run("helm"),
-		Cluster:     cluster,
-		Parser:      parser,
-		Automatic:   s.env.rollsBackAutomatically(),
-		Log:         s.env.logger("charts"),
+		API:                api.AdminConfig(),
+		Applier:            s.objects,
+		FindHelm:           helmchart.FindHelm,
+		LookupLocal:        s.services.LookupLocal,
+		CacheDir:           s.env.in.Path("state", "charts"),
+		WorkDir:            s.env.in.Run("helm"),
+		Cluster:            cluster,
+		Parser:             parser,
+		RepairRestrictions: s.env.rollsBackAutomatically(),
+		Log:                s.env.logger("charts"),
 		Report: func(problems []manifest.Problem, others []health.Problem) {
 			s.setProblems("charts", problems)
 			s.setRolloutProblems("chart rollouts", others)
@@ -174,7 +173,7 @@ func (s *sources) addReaders(g *rungroup.Group) {
 	if s.charts != nil {
 		g.Add("charts", s.charts.Run)
 	}
-	g.Add("edits", s.edits.Run)
+	g.Add("applications", s.apps.Run)
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
 	if s.repository != nil {
 		g.Add("repository", s.repository.Run)
@@ -193,7 +192,7 @@ func (s *sources) firstReads() []chan bool {
 	return []chan bool{s.dirRead, s.urlRead}
 }
 
-// publishDir passes the manifest directory's documents to the kubelet and the applier.
+// publishDir passes the manifest directory's documents to the kubelet and the applications.
 func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	s.setProblems("manifests", set.Problems)
 	s.env.status.SetProblems("manifest warnings", dirWarnings(set))
@@ -205,7 +204,7 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 		if s.env.cfg.Notifications.HeartbeatState {
 			s.revision.Store(digestOf(set.Documents))
 		}
-		s.updateObjects(set, s.env.mayPrune(set))
+		s.apps.Update(set, s.env.mayPrune(set))
 	}
 	select {
 	case s.dirRead <- set.Known:
@@ -241,16 +240,6 @@ func digestOf(docs []manifest.Document) string {
 func (e *environment) mayPrune(set manifestdir.Set) bool {
 	isComplete := set.Git.Name == "" && !set.RevisionLost
 	return isComplete && !e.isFallback()
-}
-
-// updateObjects passes each document to the controller of charts, or through the edit guard to the applier.
-func (s *sources) updateObjects(set manifestdir.Set, prune bool) {
-	docs := set.Documents
-	if s.charts != nil {
-		s.charts.Update(docs, set.Problems, prune)
-		_, docs = helmchart.Split(docs)
-	}
-	s.edits.Update(docs, prune)
 }
 
 // dirWarnings returns the warnings about a directory's content that need no API.

@@ -80,7 +80,7 @@ func TestChartRollback(t *testing.T) {
 	write("plain", "image: '"+absentImage+"'")
 	write("hook", "hook: true", crash)
 	write("data", "claim: true", "command: [/absent]")
-	n.waitForFileProblem(health.ManifestNotApplied, "plain.yaml", "StatefulSet default/plain", "lastest", "last good version")
+	n.waitForFileProblem(health.ManifestNotApplied, "plain.yaml", "StatefulSet default/plain", "lastest", "stays at revision")
 	if got := n.waitForApp("plain"); got != before {
 		t.Errorf("containers: got %s, want %s", got, before)
 	}
@@ -95,7 +95,7 @@ func TestChartRollback(t *testing.T) {
 	n.waitForApp("plain", "Command:[]")
 	n.waitForFileProblem(health.RolledBack, "unprobed.yaml", "keeps exiting")
 	n.waitForFileProblem(health.RolloutFailed, "hook.yaml", "the hook migrate may have changed data")
-	n.waitForFileProblem(health.RolloutFailed, "data.yaml", "may have changed the data", `"holdfast rollback data.yaml"`, "absent-file")
+	n.waitForFileProblem(health.RolloutFailed, "data.yaml", "may have changed the data", `"holdfast rollback data"`, "absent-file")
 
 	// A correction that does not help is watched too, and the way back still leads to the first version.
 	write("data", "claim: true", "command: [/absent-again]")

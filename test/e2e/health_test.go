@@ -21,21 +21,6 @@ import (
 
 const demoImage = "holdfast.local/demo:latest"
 
-// demoWorkload returns a workload of one container, "main". container and pod are further fields.
-func demoWorkload(kind, name, spec, image, args, container, pod string) string {
-	template := fmt.Sprintf(`template: {metadata: {labels: {app: %s}}, spec: {terminationGracePeriodSeconds: 0,
-    containers: [{name: main, image: %q, imagePullPolicy: IfNotPresent, args: [%s], %s}], %s}}`, name, image, args, container, pod)
-	group := "batch"
-	switch kind {
-	case "CronJob":
-		template = "jobTemplate: {spec: {" + template + "}}"
-	case "Job":
-	default:
-		group, template = "apps", template+", selector: {matchLabels: {app: "+name+"}}"
-	}
-	return fmt.Sprintf("---\n{apiVersion: %s/v1, kind: %s, metadata: {name: %s}, spec: {%s, %s}}\n", group, kind, name, template, spec)
-}
-
 // healthyWorkloads returns ten workloads, with a Service, an autoscaler and a claim.
 func healthyWorkloads() string {
 	const requests = "resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}"

@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // shopChart has a generated password, claims of both kinds, and hooks.
@@ -83,15 +85,6 @@ spec:
 `,
 }
 
-// packageChart packages a chart with the bundled Helm, and returns the archive in a directory of its own.
-func (n *node) packageChart(source string, flags ...string) (archive string) {
-	n.t.Helper()
-	dir := n.t.TempDir()
-	n.env = append(n.env, "HELM_CACHE_HOME="+n.t.TempDir(), "HELM_CONFIG_HOME="+n.t.TempDir(), "HELM_DATA_HOME="+n.t.TempDir())
-	n.holdfast(append([]string{"helm", "package", source, "--destination", dir}, flags...)...)
-	return glob(n.t, filepath.Join(dir, "*.tgz"))[0]
-}
-
 // serveWithPassword serves HTTPS on the namespace's loopback, to clients with the registry's
 // password. It also returns its CA.
 func (ns netns) serveWithPassword(t *testing.T, handler http.Handler) (server *httptest.Server, ca string) {
@@ -139,7 +132,7 @@ func (n *node) awaitChartProblem(texts ...string) {
 	})
 }
 
-// TestHelmChart takes a HelmChart file through its whole life, with the rollbacks of an upgraded node.
+// TestHelmChart takes a HelmChart file through its whole life, on a node that rolls nothing back by itself.
 func TestHelmChart(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)
@@ -205,19 +198,23 @@ func TestHelmChart(t *testing.T) {
 		deployed(3, "second")
 		unchanged()
 	})
-	run("a failed upgrade is rolled back, once", func() {
-		n.write("shop.yaml", chart+"  timeout: 5s\n  set: {image: 'holdfast.local/absent:1', greeting: broken}\n")
-		n.awaitChartProblem("shop.yaml:1", "not ready after 5s", "rolled back to revision 3")
+	unchecked := annotated(chart, `holdfast.dev/preflight: "false"`)
+	run("a failed upgrade waits for the owner", func() {
+		n.awaitState("shop", "Good", "")
+		n.write("shop.yaml", unchecked+"  timeout: 5s\n  set: {image: 'holdfast.local/absent:1', greeting: broken}\n")
+		n.waitForFileProblem(health.RolloutFailed, "shop.yaml", "not ready after 5s")
+		n.holdfast("rollback", "shop.yaml")
+		n.awaitState("shop", "RolledBack", "")
 		n.awaitOutput("diff", "UPDATE", "HelmChart kube-system/shop", "rolled back")
 		n.stopAgent()
 		n.up()
-		n.awaitChartProblem("rolled back to revision 3")
+		n.awaitState("shop", "RolledBack", "not ready after 5s")
 		n.write("shop.yaml", chart)
 		deployed(5, "second")
 		unchanged()
 	})
 	run("a crash during an upgrade", func() {
-		n.write("shop.yaml", chart+"  set: {image: 'holdfast.local/absent:1', greeting: interrupted}\n")
+		n.write("shop.yaml", unchecked+"  set: {image: 'holdfast.local/absent:1', greeting: interrupted}\n")
 		n.awaitOutput("kubectl -n shop get configmap shop -o yaml", "interrupted")
 		kill(n.t, n.report().PID)
 		n.write("shop.yaml", chart)

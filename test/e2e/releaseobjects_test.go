@@ -6,32 +6,11 @@ import (
 	"encoding/base64"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
-
-// inlineChart returns a HelmChart whose chart has one template. spec holds further fields.
-func (n *node) inlineChart(name, template string, spec ...string) string {
-	n.t.Helper()
-	return n.namedChart("app", name, template, spec...)
-}
-
-// namedChart is inlineChart for a chart that has a name of its own.
-func (n *node) namedChart(chart, name, template string, spec ...string) string {
-	n.t.Helper()
-	source := n.t.TempDir()
-	if err := os.Mkdir(filepath.Join(source, "templates"), 0o755); err != nil {
-		n.t.Fatal(err)
-	}
-	writeFile(n.t, source+"/Chart.yaml", "{apiVersion: v2, name: "+chart+", version: 1.0.0}")
-	writeFile(n.t, source+"/templates/app.yaml", template)
-	archive := base64.StdEncoding.EncodeToString([]byte(read(n.t, n.packageChart(source))))
-	return fmt.Sprintf("---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chartContent: %s, %s}}\n",
-		name, archive, strings.Join(spec, ", "))
-}
 
 // awaitRelease waits until the last revision of a release has a status.
 func (n *node) awaitRelease(name, status string) {
@@ -312,10 +291,10 @@ func TestChartWaits(t *testing.T) {
 	n.write("syntax.yaml", configured("syntax"))
 
 	n.waitForFileProblem(health.HelmReleaseFailed, "new.yaml", "failed calling webhook", "retrying")
-	n.waitForFileProblem(health.HelmReleaseFailed, "added.yaml", "failed calling webhook", "retrying")
+	n.waitForFileProblem(health.ManifestNotApplied, "added.yaml", "failed calling webhook")
 	n.waitForFileProblem(health.ManifestNotApplied, "changed.yaml", "failed calling webhook")
-	n.waitForFileProblem(health.ManifestNotApplied, "field.yaml", "HelmChartConfig in field.yaml")
-	n.waitForFileProblem(health.ManifestNotApplied, "syntax.yaml", "HelmChartConfig in syntax-config.yaml")
+	n.waitForFileProblem(health.ManifestNotApplied, "field.yaml", "field.yaml is invalid")
+	n.waitForFileProblem(health.ManifestNotApplied, "syntax.yaml", "syntax-config.yaml is invalid")
 	n.awaitAbsent("configmap/field")
 	n.awaitAbsent("configmap/syntax")
 
@@ -349,7 +328,7 @@ func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
 		{"typo", n.inlineChart("typo", server("typo", uses("typo", "k"), "")), "", ""},
 		{"owner", n.inlineChart("owner", configMap("owner", "k: v")), n.inlineChart("owner", configMap("owner", "x: v")), health.ManifestNotApplied},
 		{"user", server("user", uses("owner", "k"), ""), "", ""},
-		{"pair-config", configMap("pair", "old: v"), configMap("pair", "new: v"), health.RolledBack},
+		{"pair-config", configMap("pair", "old: v"), configMap("pair", "new: v"), ""},
 		{"pair", n.inlineChart("pair", server("pair", uses("pair", "old"), "")), n.inlineChart("pair", server("pair", broken+uses("pair", "new"), "")), health.RolledBack},
 		{"faulty", configMap("shared", "old: v") + server("faulty", "", ""), configMap("shared", "old: v, new: v") + server("faulty", broken, ""), health.RolledBack},
 		{"healthy", n.inlineChart("healthy", server("healthy", uses("shared", "old"), "")), n.inlineChart("healthy", server("healthy", uses("shared", "new"), "")), ""},

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -19,7 +18,6 @@ import (
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/registry"
-	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -39,46 +37,6 @@ func serviceFor(name, app string, port int) string {
 
 func configMap(name, data string) string {
 	return fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {%s}}\n", name, data)
-}
-
-// annotated adds an annotation to the first document.
-func annotated(docs, annotation string) string {
-	return strings.Replace(docs, "metadata: {", "metadata: {annotations: {"+annotation+"}, ", 1)
-}
-
-// podsOfApp returns the pods with a label app that are not being deleted.
-func (n *node) podsOfApp(app string) []v1.Pod {
-	n.t.Helper()
-	pods, err := n.podsOf("default", "app="+app)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return slices.DeleteFunc(pods, func(pod v1.Pod) bool { return pod.DeletionTimestamp != nil })
-}
-
-// waitForApp waits until all pods of an application are ready and have the texts in their spec. It
-// returns their containers.
-func (n *node) waitForApp(app string, texts ...string) (ids string) {
-	n.t.Helper()
-	n.eventually(app+" is ready", func() error {
-		pods := n.podsOfApp(app)
-		if len(pods) == 0 {
-			return errors.New("no pod")
-		}
-		ids = ""
-		for _, pod := range pods {
-			isReady := func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue }
-			if !slices.ContainsFunc(pod.Status.Conditions, isReady) {
-				return fmt.Errorf("status of %s: %+v", pod.Name, pod.Status)
-			}
-			if err := containsAll(pod.Spec.String(), texts...); err != nil {
-				return err
-			}
-			ids += containers(&pod)
-		}
-		return nil
-	})
-	return ids
 }
 
 // waitForFileProblem waits until the status has a problem or warning of a file with the texts.
@@ -101,8 +59,10 @@ func (n *node) waitForFileProblem(code health.Code, file string, texts ...string
 func (n *node) waitForTrials() {
 	n.t.Helper()
 	n.eventually("every edit has succeeded", func() error {
-		if state, err := os.ReadFile(filepath.Join(n.root, "state", "edits.json")); err == nil {
-			return errors.New(string(state))
+		for _, app := range n.report().Applications {
+			if app.State != "Good" {
+				return fmt.Errorf("got %+v", app)
+			}
 		}
 		return nil
 	})
@@ -146,7 +106,7 @@ func TestEditsAreChecked(t *testing.T) {
 	writeFile(t, candidates+"/label.yaml", label("renamed"))
 	writeFile(t, candidates+"/key.yaml", key("greting"))
 	out, _ := n.try("diff", candidates+"/label.yaml", candidates+"/key.yaml")
-	if err := containsAll(out, "Rejected:", "spec.selector", "immutable", `has no key "greeting"`, "not applied while the edit of its file is rejected"); err != nil {
+	if err := containsAll(out, "Rejected:", "spec.selector", "immutable", `has no key "greeting"`, "not applied while its application is held"); err != nil {
 		t.Errorf("diff: %v", err)
 	}
 
@@ -157,12 +117,12 @@ func TestEditsAreChecked(t *testing.T) {
 	shop("127.0.0.1:9/absent")
 	allAreHeld := func() {
 		t.Helper()
-		n.waitForFileProblem(health.ManifestNotApplied, "web.yaml", "web.yaml:3", "containers[0].image", next, "last good version")
+		n.waitForFileProblem(health.ManifestNotApplied, "web.yaml", "web.yaml:3", "containers[0].image", next, "stays at revision")
 		n.waitForFileProblem(health.ManifestNotApplied, "db.yaml", "lastest")
 		n.waitForFileProblem(health.ManifestNotApplied, "label.yaml", "spec.selector", "immutable")
 		n.waitForFileProblem(health.ManifestNotApplied, "key.yaml", `ConfigMap default/settings has no key "greeting"`)
 		n.waitForFileProblem(health.ManifestNotApplied, "shop/kustomization.yaml", "absent")
-		n.awaitOutput("kubectl get configmaps", "added")
+		n.awaitAbsent("configmap/added")
 		if got := state(); got != before {
 			t.Fatalf("the applications have changed:\ngot  %s\nwant %s", got, before)
 		}
@@ -307,7 +267,7 @@ func TestRollback(t *testing.T) {
 		{
 			"data", statefulSet("data", "serve", ""), statefulSet("data", crash, ""),
 			health.RolloutFailed,
-			[]string{"may have changed the data", `"holdfast rollback data.yaml"`, "top-secret"},
+			[]string{"may have changed the data", `"holdfast rollback data"`, "top-secret"},
 		},
 	}
 	for _, edit := range edits {
@@ -403,13 +363,13 @@ func TestRollbacksAreChecked(t *testing.T) {
 		{"shared", configMap("shared", "old: a"), configMap("shared", "old: a, new: b"), "", ""},
 		{"healthy", app("healthy", uses("shared", "old")), app("healthy", uses("shared", "new")), "", ""},
 		{"faulty", app("faulty", uses("shared", "old")), app("faulty", broken+uses("shared", "new")), health.RolledBack, "/absent"},
-		{"pair-config", configMap("pair", "old: a"), configMap("pair", "new: a"), health.RolledBack, "/absent"},
+		{"pair-config", configMap("pair", "old: a"), configMap("pair", "new: a"), "", ""},
 		{"pair", app("pair", uses("pair", "old")), app("pair", broken+uses("pair", "new")), health.RolledBack, "/absent"},
 		{"quota", limited + inLimited(app("quota", "")), limited + quota + inLimited(app("quota", broken)), health.RolledBack, "cannot"},
 		{"fenced", app("fenced", ""), app("fenced", broken) + policy("fenced", "matchLabels: {app: fenced}"), health.RolledBack, "/absent"},
 		{
 			"guard", app("guard", ""), app("guard", broken) + policy("guard", "matchExpressions: [{key: app, operator: In, values: [guard, store]}]"),
-			health.RolloutFailed, "also guards other pods",
+			health.RolledBack, "/absent",
 		},
 		{"gone", app("gone", uses("by-hand", "k")), app("gone", broken), health.RolloutFailed, "ConfigMap default/by-hand does not exist"},
 		{
@@ -418,11 +378,11 @@ func TestRollbacksAreChecked(t *testing.T) {
 		},
 		{
 			"frozen", configMap("frozen", "k: a") + app("frozen", ""), strings.Replace(configMap("frozen", "k: b"), " data:", " immutable: true, data:", 1) + app("frozen", broken),
-			health.RolloutFailed, "ConfigMap default/frozen would have to be deleted",
+			health.RolloutFailed, "cannot be restored: ConfigMap default/frozen",
 		},
 		{
 			"selector", app("selector", ""), strings.ReplaceAll(app("selector", broken), "app: selector", "app: selected"),
-			health.RolloutFailed, "Deployment default/selector would have to be deleted",
+			health.RolloutFailed, "cannot be restored: Deployment default/selector",
 		},
 		{"kind", app("kind", ""), demoWorkload("StatefulSet", "kind", "", demoImage, "serve", broken, ""), health.RolledBack, "StatefulSet default/kind"},
 	}
@@ -458,11 +418,11 @@ func TestRollbacksAreChecked(t *testing.T) {
 			n.waitForFileProblem(edit.code, edit.name+".yaml", edit.cause)
 		}
 	}
-	for _, name := range []string{"faulty", "pair", "fenced", "kind"} {
+	for _, name := range []string{"faulty", "pair", "fenced", "guard", "kind"} {
 		n.waitForApp(name, "Command:[]")
 	}
 	n.awaitOutput("kubectl get deployment quota -n limited", "1/1")
-	n.prints("guard", "get", "networkpolicies", "-o", "jsonpath={.items[*].metadata.name}")
+	n.prints("", "get", "networkpolicies", "-o", "jsonpath={.items[*].metadata.name}")
 	n.prints("b", "get", "configmap", "shared", "-o", "jsonpath={.data.new}")
 	if out, err := n.try("rollback", "gone.yaml"); err == nil || !strings.Contains(out, "by-hand does not exist") {
 		t.Errorf("a rollback to a version that cannot start: %v, %s", err, out)
@@ -562,25 +522,22 @@ func TestGoodEditsAreNotRolledBack(t *testing.T) {
 	initContainer := func(args string) string {
 		return fmt.Sprintf("initContainers: [{name: init, image: %q, imagePullPolicy: IfNotPresent, args: [%s]}]", demoImage, args)
 	}
-	database := func(replicas string) { n.kubectl("scale", "deployment/db", "--replicas="+replicas) }
-	n.kubectlIn(demoWorkload("Deployment", "db", "", demoImage, "serve", readiness, "")+serviceFor("db", "db", 8080), "apply", "-f", "-")
+	client := func(pod string) string {
+		return demoWorkload("Deployment", "client", recreate, demoImage, "serve", version, pod)
+	}
 	n.write("migrate.yaml", demoWorkload("Deployment", "migrate", recreate, demoImage, "serve", "", ""))
 	n.write("pull.yaml", demoWorkload("Deployment", "pull", recreate, demoImage, "serve", "", ""))
-	n.write("client.yaml", demoWorkload("Deployment", "client", recreate, demoImage, "serve", "", ""))
+	n.write("client.yaml", client(""))
 	n.write("busy.yaml", demoWorkload("Deployment", "busy", "replicas: 3", demoImage, "burn, cpu", "resources: {limits: {cpu: 50m}}", ""))
-	for _, app := range []string{"db", "migrate", "client", "busy"} {
+	for _, app := range []string{"migrate", "client", "busy"} {
 		n.waitForApp(app)
 	}
 	n.waitForRollouts("deployment/busy")
 	oldPull := n.waitForApp("pull")
 
-	// The client's new pod waits for a ConfigMap until its database is down, and then crashes.
-	n.write("client.yaml", annotated(demoWorkload("Deployment", "client", recreate, demoImage, "serve", version+", volumeMounts: [{name: gate, mountPath: /gate}]",
-		initContainer("get, 'http://db:8080'")+", volumes: [{name: gate, configMap: {name: gate}}]"), `holdfast.dev/preflight: "false"`))
-	n.awaitOutput("kubectl get pods -l app=client", "Init")
-	database("0")
-	n.awaitOutput("kubectl get pods -l app=db", "No resources found")
-	n.kubectl("create", "configmap", "gate")
+	// The client's new pod crashes until the database of the same revision has started.
+	database := demoWorkload("Deployment", "db", "", demoImage, "serve", readiness, initContainer("sleep, "+longEnough.String())) + serviceFor("db", "db", 8080)
+	n.write("client.yaml", client(initContainer("get, 'http://db:8080'"))+database)
 
 	n.write("migrate.yaml", demoWorkload("Deployment", "migrate", recreate, demoImage, "serve", version, initContainer("sleep, "+longEnough.String())))
 	n.write("pull.yaml", demoWorkload("Deployment", "pull", recreate, slowImage, "serve", version, ""))
@@ -595,12 +552,11 @@ func TestGoodEditsAreNotRolledBack(t *testing.T) {
 	}
 
 	release()
-	database("1")
 	for _, app := range []string{"pull", "client", "busy"} {
 		n.waitForApp(app, "Value:new")
 	}
 	n.waitForTrials()
-	if log := read(t, filepath.Join(n.root, "logs", "holdfast.log")); strings.Contains(log, "rolling back") || strings.Contains(log, "an edit has failed") {
+	if log := read(t, filepath.Join(n.root, "logs", "holdfast.log")); strings.Contains(log, "rolling back") || strings.Contains(log, "a revision has failed") {
 		t.Errorf("an edit has counted as failed:\n%s", log)
 	}
 }

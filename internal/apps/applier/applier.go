@@ -28,11 +28,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/metadata"
@@ -57,7 +59,7 @@ const (
 	FileAnnotation = "holdfast.dev/manifest-file"
 	// PruneAnnotation exempts an object from pruning if its value is "false".
 	PruneAnnotation = "holdfast.dev/prune"
-	// StampAnnotation contains the stamp of a pod template. See [Applier.Update].
+	// StampAnnotation contains the stamp of a pod template. See [Desired.Stamps].
 	StampAnnotation = "holdfast.dev/config-digest"
 )
 
@@ -109,7 +111,7 @@ type Applier struct {
 	metadata  metadata.Interface
 	dynamic   dynamic.Interface
 
-	desired atomic.Pointer[desiredState]
+	desired atomic.Pointer[Desired]
 	// handedOver is set when Helm has handed an object over; see [Applier.DeleteForHelm]. The object's
 	// kind may not be tracked, so the next reconcile searches all kinds.
 	handedOver atomic.Bool
@@ -130,12 +132,26 @@ type Applier struct {
 	warnings []health.Problem
 }
 
-// desiredState is the input of a reconcile.
-type desiredState struct {
-	docs []manifest.Document
-	// stamps and prune are described at [Applier.Update].
-	stamps map[manifest.Key]string
-	prune  bool
+// Desired is the input of a reconcile. Its keys are those of documents.
+type Desired struct {
+	Documents []manifest.Document
+	// Stamps are added to the pod templates of workloads as [StampAnnotation], so a new stamp starts a rollout.
+	Stamps map[manifest.Key]string
+	// Frozen are the objects that are neither applied nor pruned, whether or not they have a document.
+	Frozen sets.Set[manifest.Key]
+	// RetainedKeys are the keys of ConfigMaps and Secrets that stay although their documents lack them.
+	RetainedKeys map[manifest.Key][]string
+	// Prune deletes the objects that have no document, so Documents must be complete.
+	Prune bool
+}
+
+// Equal reports whether two desired states have the same effect.
+func (d Desired) Equal(o Desired) bool {
+	return d.Prune == o.Prune &&
+		slices.EqualFunc(d.Documents, o.Documents, manifest.Document.Equal) &&
+		maps.Equal(d.Stamps, o.Stamps) &&
+		d.Frozen.Equal(o.Frozen) &&
+		maps.EqualFunc(d.RetainedKeys, o.RetainedKeys, slices.Equal)
 }
 
 // New returns an Applier. It starts nothing.
@@ -173,14 +189,12 @@ func New(cfg Config) (*Applier, error) {
 	return a, nil
 }
 
-// Update sets the desired documents. It never blocks. If prune is true, objects
-// that are not in docs are pruned, so docs must be complete.
-//
-// A stamp is a text that is added to a workload's pod template as [StampAnnotation], so a new
-// stamp starts a rollout. A workload need not have an entry in stamps.
-func (a *Applier) Update(docs []manifest.Document, stamps map[manifest.Key]string, prune bool) {
-	a.desired.Store(&desiredState{docs: docs, stamps: stamps, prune: prune})
-	a.wake.Notify()
+// Update sets the desired state. It never blocks.
+func (a *Applier) Update(desired Desired) {
+	if old := a.desired.Load(); old == nil || !old.Equal(desired) {
+		a.desired.Store(&desired)
+		a.wake.Notify()
+	}
 }
 
 // Run reconciles from the first Update until ctx is done, and then returns nil.
@@ -223,7 +237,7 @@ func (a *Applier) Run(ctx context.Context) error {
 		watches.update(ctx, r.watches)
 		a.report(r.problems)
 		a.warn(r.warnings)
-		a.publishProgress(desired)
+		a.publishProgress(r)
 
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.

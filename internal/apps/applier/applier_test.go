@@ -84,7 +84,9 @@ type running struct {
 	warnings []string
 }
 
-func (r *running) update(docs []manifest.Document) { r.Update(docs, nil, true) }
+func (r *running) update(docs []manifest.Document) {
+	r.Update(applier.Desired{Documents: docs, Prune: true})
+}
 
 const maxRetry = 100 * time.Millisecond
 

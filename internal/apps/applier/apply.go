@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/metadata"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -29,10 +30,11 @@ var (
 type applied struct {
 	doc manifest.Document
 	// fields is the result of ownedFields after the apply.
-	fields     string
-	autoscaled bool
-	stamp      string
-	at         time.Time
+	fields       string
+	autoscaled   bool
+	stamp        string
+	retainedKeys []string
+	at           time.Time
 	// reverts counts the recent applies of an unchanged document. Each of them undid a change or a
 	// deletion by another client.
 	reverts int
@@ -50,7 +52,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 
 	reverts := 0
 	sameDocument := bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File
-	sameSettings := last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key]
+	sameSettings := last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key] && slices.Equal(last.retainedKeys, r.retainedKeys[key])
 	if sameDocument && sameSettings {
 		exists := live != nil && live.DeletionTimestamp == nil
 		isIntact := exists && ownedFields(live) == last.fields
@@ -75,7 +77,10 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 		return err
 	}
 
-	record := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], stamp: r.stamps[key], at: time.Now(), reverts: reverts}
+	record := applied{
+		doc: d, fields: fields, at: time.Now(), reverts: reverts,
+		autoscaled: r.autoscaled[key], stamp: r.stamps[key], retainedKeys: r.retainedKeys[key],
+	}
 	if reverts > 0 && live != nil {
 		record.contest = findContest(live, fields)
 	}
@@ -146,6 +151,9 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err := r.retainTemplateSizes(ctx, key, obj); err != nil {
 		return "", err
 	}
+	if err := r.retainKeys(ctx, key, obj); err != nil {
+		return "", err
+	}
 	yieldInjected(obj, old, r.accepted.docs[key])
 
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
@@ -153,9 +161,10 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if strategy := staleStrategy(obj, err); strategy != "" {
 		result, err = switchStrategy(ctx, client, obj, strategy)
 	}
-	// The old object was retained only in case its document returned. The document has returned with a
-	// change of an immutable field, so the old object is replaced.
-	if isImmutable(err) && r.isRemembered(key, old) {
+	// A change of an immutable field replaces a Job, and an object that was retained only in case its
+	// document returned.
+	replaceable := r.isRemembered(key, old) || (kindOf(key) == jobKind && labelFor(old) == LabelValue)
+	if isImmutable(err) && replaceable {
 		if err := r.delete(ctx, key, old); err != nil {
 			return "", err
 		}
@@ -168,6 +177,27 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
 	return ownedFields(result), nil
+}
+
+// retainKeys copies the [Desired.RetainedKeys] that an earlier document has set from the live object to obj.
+func (r *round) retainKeys(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
+	if len(r.retainedKeys[key]) == 0 {
+		return nil
+	}
+	live, err := r.getUnstructured(ctx, key)
+	if err != nil {
+		return err
+	}
+
+	owned := parseFields(ownedFields(live))
+	for _, field := range []string{"data", "binaryData"} {
+		for _, name := range r.retainedKeys[key] {
+			if owned.Has(fieldpath.MakePathOrDie(field, name)) {
+				mapping(obj.Object, field)[name] = mapping(live.Object, field)[name]
+			}
+		}
+	}
+	return nil
 }
 
 func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured, dryRun ...string) (*object, error) {

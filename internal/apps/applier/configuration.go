@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -25,6 +27,16 @@ func (a *Applier) decryptedConfiguration(key manifest.Key, d manifest.Document, 
 		d.Written = plaintext
 	}
 	return configuration(key, d, label)
+}
+
+// Secret returns the Secret that a document would create, in plaintext. It is safe for concurrent use.
+func (a *Applier) Secret(d manifest.Document) (*corev1.Secret, error) {
+	obj, err := a.decryptedConfiguration(d.Key, d, LabelValue)
+	if err != nil {
+		return nil, err
+	}
+	secret := &corev1.Secret{}
+	return secret, runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, secret)
 }
 
 // configuration returns the object to apply for a document that is not encrypted.

@@ -19,8 +19,8 @@ type Rejection struct {
 	Immutable bool
 }
 
-// DryRun returns the edits that the API server would reject, and changes nothing. It skips an edit whose
-// object does not exist. It is safe for concurrent use, and does not need Run.
+// DryRun returns the edits that the API server would reject, and changes nothing. The Old of an
+// added document is zero. It is safe for concurrent use, and does not need Run.
 func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejection, error) {
 	if len(edits) == 0 {
 		return nil, nil
@@ -34,7 +34,8 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 		d := edit.New
 		key := s.key(d)
 		if !slices.Contains(s.resources[kindOf(key)].versions, d.GVK.Version) {
-			continue // the edit may add the version to its CRD
+			rejections = append(rejections, Rejection{Key: d.Key, Problems: []manifest.Problem{unservedKind(d)}})
+			continue
 		}
 		if d.IsEncrypted() && a.cfg.Decrypt == nil {
 			continue
@@ -42,7 +43,7 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 		old, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
-			continue
+			old = nil
 		case err != nil:
 			return nil, err
 		case old.DeletionTimestamp != nil:
@@ -56,17 +57,19 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 	return rejections, ctx.Err()
 }
 
-// dryRun sends the apply that [round.update] would send, as a dry run.
+// dryRun sends the apply that [round.apply] would send, as a dry run. old is nil if the object does not exist.
 func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edit, old *object) error {
-	obj, err := s.decryptedConfiguration(key, edit.New, labelFor(old))
+	obj, err := s.decryptedConfiguration(key, edit.New, LabelValue)
 	if err != nil {
 		return err
 	}
-	if err := s.retainTemplateSizes(ctx, key, obj); err != nil {
-		return err
+	if old != nil {
+		if err := s.retainTemplateSizes(ctx, key, obj); err != nil {
+			return err
+		}
+		yieldInjected(obj, old, edit.Old)
+		obj.SetResourceVersion("")
 	}
-	yieldInjected(obj, old, edit.Old)
-	obj.SetResourceVersion("")
 
 	gvr := edit.New.GVK.GroupVersion().WithResource(s.resources[kindOf(key)].gvr.Resource)
 	client := s.metadata.Resource(gvr).Namespace(key.Namespace)

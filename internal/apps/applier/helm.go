@@ -291,7 +291,7 @@ func (c catalog) kindFor(resource schema.GroupResource) (schema.GroupKind, bool)
 // AcceptsGroup reports whether an Applier's state file has a document of an API group.
 func AcceptsGroup(stateFile, group string) bool {
 	saved, _ := readState(stateFile) // Run reports the error
-	return slices.ContainsFunc(saved, func(d savedDocument) bool {
+	return slices.ContainsFunc(saved.Documents, func(d savedDocument) bool {
 		var meta metav1.TypeMeta
 		if err := json.Unmarshal(d.Written, &meta); err != nil {
 			return false

@@ -54,7 +54,7 @@ func (s session) hasDocument(key manifest.Key, obj *object) bool {
 	if desired == nil {
 		return isManaged(obj) && !isHandedOver(obj) // the directory has not been read yet
 	}
-	isDefined := slices.ContainsFunc(desired.docs, func(d manifest.Document) bool { return s.key(d) == key })
+	isDefined := slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return s.key(d) == key })
 	return isDefined && isManaged(obj)
 }
 

@@ -3,6 +3,7 @@ package applier
 import (
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,6 +19,13 @@ var immutable = regexp.MustCompile(`immutable|may not change once set|updates to
 
 // MentionsImmutable reports whether a message of the API server is about a field that cannot be updated.
 func MentionsImmutable(message string) bool { return immutable.MatchString(message) }
+
+// transient matches the messages of errors that say nothing about the object.
+var transient = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
+	`too many requests|the object has been modified|is being deleted|is being terminated|etcdserver:|no matches for kind`)
+
+// IsTransient reports whether a message of the API server has a cause that may pass, such as an unreachable webhook.
+func IsTransient(message string) bool { return transient.MatchString(message) }
 
 func isImmutable(err error) bool {
 	return apierrors.IsInvalid(err) && immutable.MatchString(err.Error())
@@ -84,4 +92,9 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 		}
 	}
 	return "undo the edit, or delete the object so that it is created again"
+}
+
+func unservedKind(d manifest.Document) manifest.Problem {
+	message := fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion())
+	return d.Problem(manifest.ReasonUnsupported, "kind", message, "install its CustomResourceDefinition; the document is applied then")
 }

@@ -8,14 +8,14 @@ import (
 
 // progress is the result of the last reconcile, for other goroutines.
 type progress struct {
-	desired *desiredState
+	problems []manifest.Problem
 	// accepted contains the accepted text of each document, by the document's own key.
 	accepted map[manifest.Key][]byte
 }
 
-// publishProgress records that desired has been reconciled.
-func (a *Applier) publishProgress(desired *desiredState) {
-	p := &progress{desired: desired, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs))}
+// publishProgress records the result of a round.
+func (a *Applier) publishProgress(r *round) {
+	p := &progress{problems: r.problems, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs))}
 	for _, d := range a.accepted.docs {
 		p.accepted[d.Key] = d.Written
 	}
@@ -26,14 +26,20 @@ func (a *Applier) publishProgress(desired *desiredState) {
 // Reconciled fires after each reconcile. It is for one receiver.
 func (a *Applier) Reconciled() <-chan struct{} { return a.reconciled }
 
-// Settled reports whether every document of the last Update has been applied or rejected.
-func (a *Applier) Settled() bool {
-	p := a.progress.Load()
-	return p != nil && p.desired == a.desired.Load()
-}
-
 // IsApplied reports whether the API server has accepted this version of a document.
 func (a *Applier) IsApplied(d manifest.Document) bool {
 	p := a.progress.Load()
 	return p != nil && bytes.Equal(p.accepted[d.Key], d.Written)
+}
+
+// Rejection returns why the last reconcile could not apply a document, if it has tried.
+func (a *Applier) Rejection(d manifest.Document) (manifest.Problem, bool) {
+	if p := a.progress.Load(); p != nil {
+		for _, problem := range p.problems {
+			if problem.File == d.File && problem.Object.Kind == d.Key.Kind && problem.Object.Name == d.Key.Name {
+				return problem, true
+			}
+		}
+	}
+	return manifest.Problem{}, false
 }

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // stopTimeout is how long the pods of a deleted workload may take to stop before that is a problem.
@@ -38,7 +39,7 @@ func (r *round) prune(ctx context.Context) {
 	var keys []manifest.Key
 	for key, obj := range r.live {
 		_, isDesired := r.desired[key]
-		if !isDesired && obj.DeletionTimestamp == nil {
+		if !isDesired && !r.frozen.Has(key) && obj.DeletionTimestamp == nil {
 			keys = append(keys, key)
 		}
 	}
@@ -76,8 +77,6 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	switch {
 	case Exempt(obj):
 		return "it has the annotation " + PruneAnnotation, nil
-	case r.notCreated[origin{obj.Annotations[FileAnnotation], kindOf(key)}]:
-		return "the document that may replace it was rejected", nil
 	case obj.Labels[Label] == LabelAdopted:
 		return "", r.release(ctx, key)
 	}
@@ -148,6 +147,30 @@ func (r *round) jobFinished(ctx context.Context, key manifest.Key) (bool, error)
 	}), nil
 }
 
+// Delete deletes an object, but none of the claims that depend on it, and waits until the object and its
+// pods are gone. Run creates the object again unless it is frozen. Delete is safe for concurrent use.
+func (a *Applier) Delete(ctx context.Context, key manifest.Key) error {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return err
+	}
+
+	for {
+		obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+		if err == nil && obj.DeletionTimestamp == nil {
+			err = s.delete(ctx, key, obj)
+		}
+		switch {
+		case apierrors.IsNotFound(err):
+			return nil
+		case err != nil && !errors.Is(err, errPending) && !apierrors.IsConflict(err):
+			return fmt.Errorf("delete %s: %w", key, err)
+		case !retry.Sleep(ctx, a.cfg.Retry):
+			return fmt.Errorf("delete %s: %w", key, context.Cause(ctx))
+		}
+	}
+}
+
 // delete deletes an object, but none of the claims that depend on it. A workload
 // remains until its pods have stopped, so that a successor can wait for them.
 func (s session) delete(ctx context.Context, key manifest.Key, obj *object) error {
@@ -188,7 +211,7 @@ func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceI
 		if _, isDesired := r.desired[key]; isDesired || key.Namespace != obj.GetNamespace() {
 			continue
 		}
-		isDeletable := !Exempt(live) && live.Labels[Label] == LabelValue
+		isDeletable := !Exempt(live) && !r.frozen.Has(key) && live.Labels[Label] == LabelValue
 		isRunning := isWorkload(kindOf(key)) && !r.isRemembered(key, live)
 		if !isDeletable || !isRunning {
 			continue
@@ -204,7 +227,7 @@ func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceI
 
 		isShared := func(name string) bool { return slices.Contains(claims, name) }
 		if slices.ContainsFunc(claimNames(predecessor), isShared) {
-			// If the new workload is invalid, its predecessor must not be pruned.
+			// An invalid workload is reported without the wait.
 			if _, err := serverSideApply(ctx, client, obj, metav1.DryRunAll); err != nil {
 				return err
 			}

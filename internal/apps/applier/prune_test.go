@@ -67,7 +67,7 @@ func TestPruningRetainsData(t *testing.T) {
 		r.update(docs(t, `{apiVersion: v1, kind: ConfigMap, metadata: {name: exempt, annotations: {holdfast.dev/prune: "false"}}}`+
 			"\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: plain}}"))
 		exempt, plain := c.awaitPresent("configmaps/exempt"), c.awaitPresent("configmaps/plain")
-		r.Update(nil, nil, false)
+		r.Update(applier.Desired{})
 		r.awaitIdle(t)
 		c.want("configmaps/plain", identity, plain)
 		r.update(nil)

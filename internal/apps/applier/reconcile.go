@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -34,11 +34,10 @@ type round struct {
 	// unlisted contains the kinds that could not be listed, and whose objects are missing from live.
 	unlisted map[schema.GroupKind]bool
 	// autoscaled contains the targets of HorizontalPodAutoscalers.
-	autoscaled map[manifest.Key]bool
-	stamps     map[manifest.Key]string
-	// notCreated contains the origins in which a new object was rejected. That object may be the
-	// replacement of a renamed object, so nothing of its origin is pruned.
-	notCreated map[origin]bool
+	autoscaled   map[manifest.Key]bool
+	stamps       map[manifest.Key]string
+	frozen       sets.Set[manifest.Key]
+	retainedKeys map[manifest.Key][]string
 
 	// The fields below are the results of the round.
 	problems []manifest.Problem
@@ -52,31 +51,28 @@ type round struct {
 	nextDeadline time.Duration
 }
 
-// An origin is the file and the kind of an object. Objects of the same origin may be renames of each
-// other.
-type origin struct {
-	file string
-	kind schema.GroupKind
-}
-
 // reconcile applies the documents and prunes everything else. An error means that it
 // changed nothing.
-func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, error) {
+func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error) {
 	s, err := a.newSession(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r := &round{
-		session:    s,
-		stamps:     desired.stamps,
-		desired:    map[manifest.Key]manifest.Document{},
-		live:       map[manifest.Key]*object{},
-		unlisted:   map[schema.GroupKind]bool{},
-		notCreated: map[origin]bool{},
-		watches:    map[watchKey]bool{},
+		session:      s,
+		stamps:       desired.Stamps,
+		desired:      map[manifest.Key]manifest.Document{},
+		live:         map[manifest.Key]*object{},
+		unlisted:     map[schema.GroupKind]bool{},
+		frozen:       sets.New[manifest.Key](),
+		retainedKeys: desired.RetainedKeys,
+		watches:      map[watchKey]bool{},
 	}
 
-	keys := r.plan(desired.docs)
+	for key := range desired.Frozen {
+		r.frozen.Insert(r.key(manifest.Document{Key: key}))
+	}
+	keys := r.plan(desired.Documents)
 	if len(keys) > 0 {
 		r.autoscaled, err = r.autoscalerTargets(ctx)
 		if err != nil {
@@ -104,7 +100,7 @@ func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, 
 		r.needsRetry = true
 	}
 
-	if desired.prune {
+	if desired.Prune {
 		r.prune(ctx)
 	}
 	return r, nil
@@ -120,7 +116,7 @@ func (r *round) plan(docs []manifest.Document) []manifest.Key {
 			continue
 		}
 		r.desired[key] = d
-		if kindOf(key) != podKind {
+		if kindOf(key) != podKind && !r.frozen.Has(key) {
 			keys = append(keys, key)
 		}
 	}
@@ -200,9 +196,6 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 
 	last, wasAccepted := r.accepted.docs[key]
 	if !wasAccepted {
-		if r.live[key] == nil {
-			r.notCreated[origin{d.File, kindOf(key)}] = true
-		}
 		return
 	}
 	isEdited := !bytes.Equal(last.Written, d.Written)
@@ -232,9 +225,7 @@ func (r *round) notServed(d manifest.Document) {
 		}
 	}
 
-	message := fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion())
-	const remedy = "install its CustomResourceDefinition; the document is applied then"
-	r.problems = append(r.problems, d.Problem(manifest.ReasonUnsupported, "kind", message, remedy))
+	r.problems = append(r.problems, unservedKind(d))
 }
 
 // watch requests a reconcile on events of a kind, if the kind is served.

@@ -1,7 +1,6 @@
 package applier
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 const stateVersion = 1
@@ -22,18 +22,15 @@ const stateVersion = 1
 type stateFile struct {
 	Version   int             `json:"version"`
 	Documents []savedDocument `json:"documents"`
+	// Applications is always written as true. Releases before 0.5.0 drop it when they apply a change.
+	Applications bool `json:"applications,omitempty"`
 }
 
 type savedDocument struct {
-	File string `json:"file"`
-	Line int    `json:"line"`
+	manifest.Saved
 	// Namespace is the namespace of the object. For a custom resource, Written may name another namespace.
-	Namespace string          `json:"namespace,omitempty"`
-	Written   json.RawMessage `json:"written"`
+	Namespace string `json:"namespace,omitempty"`
 }
-
-// errNewer is returned for a state file written by a newer release.
-var errNewer = errors.New("run the release that wrote it, or delete the file")
 
 // An acceptedSet contains the last version of each desired document that the API
 // server accepted. Documents loaded from disk have no Object.
@@ -60,18 +57,18 @@ func (s *acceptedSet) remove(key manifest.Key) {
 }
 
 // load reads the state file. It only logs a corrupt file, because applying the
-// manifests rebuilds it. The only error it returns is errNewer.
+// manifests rebuilds it. The only error it returns is statefile.ErrNewer.
 func (s *acceptedSet) load(log *slog.Logger) error {
 	if s.path == "" {
 		return nil
 	}
 	saved, err := readState(s.path)
-	if errors.Is(err, errNewer) {
+	if errors.Is(err, statefile.ErrNewer) {
 		return err
 	}
-	s.dirty = err != nil
+	s.dirty = !saved.Applications
 
-	for _, sd := range saved {
+	for _, sd := range saved.Documents {
 		var obj metav1.PartialObjectMetadata
 		if err = json.Unmarshal(sd.Written, &obj); err != nil {
 			break
@@ -94,42 +91,38 @@ func (s *acceptedSet) save() error {
 		return nil
 	}
 
-	state := stateFile{Version: stateVersion, Documents: []savedDocument{}}
+	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true}
 	for key, d := range s.docs {
-		state.Documents = append(state.Documents, savedDocument{File: d.File, Line: d.Line, Namespace: key.Namespace, Written: d.Written})
+		state.Documents = append(state.Documents, savedDocument{Saved: d.Saved(), Namespace: key.Namespace})
 	}
 	slices.SortFunc(state.Documents, func(a, b savedDocument) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), slices.Compare(a.Written, b.Written))
 	})
 
-	var data bytes.Buffer
-	enc := json.NewEncoder(&data)
-	enc.SetEscapeHTML(false) // Written must round-trip byte for byte
-	if err := enc.Encode(state); err != nil {
+	data, err := statefile.Encode(s.path, state)
+	if err != nil {
 		return err
 	}
 
-	if err := keyring.WriteState(s.path, data.Bytes()); err != nil {
+	if err := keyring.WriteState(s.path, data); err != nil {
 		return err
 	}
 	s.dirty = false
 	return nil
 }
 
-func readState(path string) ([]savedDocument, error) {
+func readState(path string) (stateFile, error) {
 	data, err := keyring.ReadState(path)
 	if err != nil {
-		return nil, err
+		return stateFile{}, err
 	}
-	var state stateFile
-	err = json.Unmarshal(data, &state) // fills in Version even if the rest has another shape
-	switch {
-	case state.Version > stateVersion:
-		return nil, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, state.Version, stateVersion, errNewer)
-	case err != nil:
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return state.Documents, nil
+	return statefile.Decode[stateFile](path, data, stateVersion)
+}
+
+// PredatesApplications reports whether an Applier's state file was last written by a release before 0.5.0.
+func PredatesApplications(path string) bool {
+	saved, err := readState(path)
+	return err == nil && !saved.Applications
 }
 
 // Accepted returns the documents in an Applier's state file: for each document
@@ -140,8 +133,8 @@ func Accepted(path string, parser *manifest.Parser) ([]manifest.Document, error)
 	if err != nil {
 		return nil, err
 	}
-	docs := make([]manifest.Document, len(saved))
-	for i, sd := range saved {
+	docs := make([]manifest.Document, len(saved.Documents))
+	for i, sd := range saved.Documents {
 		docs[i], err = parser.Restore(sd.File, sd.Line, sd.Written)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)

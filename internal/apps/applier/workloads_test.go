@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 
@@ -154,12 +155,15 @@ func TestWorkloads(t *testing.T) {
 		}
 	})
 
-	t.Run("a rejected rename retains the old object", func(t *testing.T) {
+	t.Run("a frozen object is neither changed nor pruned", func(t *testing.T) {
 		r := start(t, cfg)
 		apply(t, r, deployment("old", "one", "replicas: 0"))
-		r.update(docs(t, strings.Replace(deployment("new", "one", "replicas: 0"), "name: new", "name: new, namespace: absent", 1)))
-		wantProblem(t, r, "add a Namespace")
-		wantDeployment(t, "old", "0 one")
+		edited := docs(t, deployment("old", "two", "replicas: 0"))
+		for _, documents := range [][]manifest.Document{edited, nil} {
+			r.Update(applier.Desired{Documents: documents, Frozen: sets.New(edited[0].Key), Prune: true})
+			r.awaitIdle(t)
+			wantDeployment(t, "old", "0 one")
+		}
 		apply(t, r, deployment("new", "one", "replicas: 0"))
 		eventually(t, func() string { _, err := deployments.Get(ctx, "old", get); return gone(err) })
 	})

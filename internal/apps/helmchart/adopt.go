@@ -81,7 +81,7 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	isOtherRelease := func(release types.NamespacedName) bool {
 		return release != o.release && releases[release].isInstalled()
 	}
-	isDefined := slices.ContainsFunc(o.desired.Load().others, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
+	isDefined := slices.ContainsFunc(o.desired.Load().docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	owner := ownerOf(obj, isDefined, isOtherRelease)
 	isOrphanOfRelease := owner == "" && applier.ReleaseOf(obj).Name != ""
 	switch {

@@ -76,11 +76,6 @@ func (c *checker) checkReleaseFields(s *chartSpec) {
 	if s.TargetNamespace != "" && len(validation.IsDNS1123Label(s.TargetNamespace)) > 0 {
 		c.report("spec.targetNamespace", fmt.Sprintf("%q is not a valid namespace", s.TargetNamespace), "use lower-case letters, digits and hyphens")
 	}
-	wait, hasWait := c.doc.Meta().GetAnnotations()[waitAnnotation]
-	isBoolean := wait == "true" || wait == "false"
-	if hasWait && !isBoolean {
-		c.report("metadata.annotations["+waitAnnotation+"]", fmt.Sprintf("unsupported value %q", wait), `write "true" or "false"`)
-	}
 
 	if s.Timeout != nil && s.Timeout.Duration <= 0 {
 		c.report("spec.timeout", "must be positive", "write a duration such as 10m")

@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -34,16 +37,14 @@ type Config struct {
 	FindHelm func() (string, error)
 	// LookupLocal resolves the chart repositories that are Services, or names in the DNS settings.
 	LookupLocal LocalLookup
-	// ManifestDir is the directory to which the files of problems are relative.
-	ManifestDir string
 	// CacheDir contains downloaded charts, and WorkDir contains temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string
-	// Cluster and Parser are used for the checks and trials of upgrades.
+	// Cluster and Parser inspect hooks and decode the objects of releases.
 	Cluster *rollout.Cluster
 	Parser  *manifest.Parser
-	// Automatic enables those checks and trials for charts that have no rollback policy.
-	Automatic bool
+	// RepairRestrictions creates the deleted policies and quotas of a release again, like its other objects.
+	RepairRestrictions bool
 	// Report receives all problems after each reconcile. The problems in others have a code and a
 	// severity, and may have log lines. Report is called from Run.
 	Report func(problems []manifest.Problem, others []health.Problem)
@@ -61,26 +62,29 @@ type Controller struct {
 
 	desired atomic.Pointer[desiredState]
 	// changed signals a new revision or a deleted object, and inputChanged an edit of a document or Secret.
-	changed, inputChanged notify.Signal
-	results               chan result
-	workloads             workloadIndex
-	deletions             deletions
+	changed, inputChanged     notify.Signal
+	results                   chan result
+	reconciled, valuesChanged notify.Signal
+	statuses                  atomic.Pointer[map[string]Status]
+	// renderings limits the Helm processes of Render.
+	renderings   *semaphore.Weighted
+	cleanWorkDir sync.Once
+	deletions    deletions
 
 	// The fields below are owned by Run.
 
 	releases map[types.NamespacedName]*releaseState // nil before the first reconcile
 	// unusedSince maps each archive in CacheDir that no chart uses to the time when that was noticed.
 	unusedSince map[string]time.Time
-	sweeper     rollout.Sweeper
 	running     sync.WaitGroup
 }
 
 type desiredState struct {
 	chartSet
-	// others are the directory's documents of other kinds, and invalid are the directory's problems.
-	others  []manifest.Document
-	invalid []manifest.Problem
-	prune   bool
+	// docs are the documents of all kinds.
+	docs  []manifest.Document
+	goals map[string]Goal
+	prune bool
 }
 
 // New returns a Controller. It starts nothing.
@@ -103,52 +107,48 @@ func New(cfg Config) (*Controller, error) {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
 
-	return &Controller{
-		cfg:          cfg,
-		transport:    client.Transport,
-		core:         core,
-		metadata:     meta,
-		secrets:      meta.Resource(corev1.SchemeGroupVersion.WithResource("secrets")),
-		changed:      notify.NewSignal(),
-		inputChanged: notify.NewSignal(),
-		results:      make(chan result),
-		sweeper:      rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
-	}, nil
+	c := &Controller{
+		cfg:           cfg,
+		transport:     client.Transport,
+		core:          core,
+		metadata:      meta,
+		secrets:       meta.Resource(corev1.SchemeGroupVersion.WithResource("secrets")),
+		changed:       notify.NewSignal(),
+		inputChanged:  notify.NewSignal(),
+		results:       make(chan result),
+		reconciled:    notify.NewSignal(),
+		valuesChanged: notify.NewSignal(),
+		renderings:    semaphore.NewWeighted(maxRunning),
+	}
+	c.desired.Store(&desiredState{})
+	c.statuses.Store(&map[string]Status{})
+	return c, nil
 }
 
-// Update sets the documents and the problems of the manifest directory. It never blocks. If prune is
+// Update sets the documents of all applications, and the goals of their releases. It never blocks. If prune is
 // true, the releases that have no document are uninstalled, so docs must be complete.
-func (c *Controller) Update(docs []manifest.Document, problems []manifest.Problem, prune bool) {
-	charts, others := Split(docs)
-	desired := &desiredState{chartSet: newChartSet(charts), invalid: problems, prune: prune}
-	if len(charts) > 0 {
-		desired.others = others
+func (c *Controller) Update(docs []manifest.Document, goals map[string]Goal, prune bool) {
+	if !slices.ContainsFunc(docs, IsDocument) {
+		docs = nil // a node without charts is not woken by the edits of other files
 	}
-	old := c.desired.Swap(desired)
-	if old == nil || old.prune != prune {
-		c.inputChanged.Notify()
+	old := c.desired.Load()
+	if old.prune == prune && reflect.DeepEqual(old.goals, goals) && slices.EqualFunc(old.docs, docs, manifest.Document.Equal) {
 		return
 	}
-
-	// A node without charts is not woken by the edits of other files.
-	hadCharts := len(old.charts) > 0 || len(old.warnings) > 0
-	if hadCharts || len(charts) > 0 {
-		c.inputChanged.Notify()
-	}
+	c.desired.Store(&desiredState{chartSet: newChartSet(docs), docs: docs, goals: goals, prune: prune})
+	c.inputChanged.Notify()
 }
 
-// OnImagesImported repeats the upgrades that wait for images.
+// OnImagesImported repeats the installations whose hooks may have lacked an image.
 func (c *Controller) OnImagesImported() {
-	if desired := c.desired.Load(); desired != nil && len(desired.charts) > 0 {
+	if len(c.desired.Load().charts) > 0 {
 		c.inputChanged.Notify()
 	}
 }
 
 // Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil.
 func (c *Controller) Run(ctx context.Context) error {
-	if err := filetree.Remove(c.cfg.WorkDir); err != nil {
-		c.cfg.Log.Warn("cannot remove Helm's temporary files", "dir", c.cfg.WorkDir, "err", err)
-	}
+	c.cleanWorkDir.Do(c.removeWorkDir)
 	defer c.running.Wait()
 	secrets := secretWatch{Controller: c}
 	objects := objectWatches{Controller: c}
@@ -181,5 +181,12 @@ func (c *Controller) Run(ctx context.Context) error {
 		if r.next > 0 {
 			due = time.After(r.next)
 		}
+	}
+}
+
+// removeWorkDir removes the workspaces that an earlier agent has left.
+func (c *Controller) removeWorkDir() {
+	if err := filetree.Remove(c.cfg.WorkDir); err != nil {
+		c.cfg.Log.Warn("cannot remove Helm's temporary files", "dir", c.cfg.WorkDir, "err", err)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -13,20 +12,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
-
-// maxTransientAttempts is how often an upgrade may fail with a transient error while its workloads are not
-// ready. These attempts take about 90 s. After that, the new version is probably the cause. For example, an
-// unreachable webhook may be part of the release.
-const maxTransientAttempts = 6
-
-// transientMessage matches the messages of transient errors, which say nothing about the chart or its values.
-var transientMessage = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
-	`too many requests|the object has been modified|is being deleted|is being terminated|etcdserver:|no matches for kind`)
 
 // install installs the release. It uses client-side apply, which most charts are written for.
 func (o *operation) install(ctx context.Context) error {
+	if err := o.checkNamespace(ctx); err != nil {
+		return err
+	}
 	args, err := o.deployArgs(ctx, originCreated, "install", "--replace", "--server-side=false", fmt.Sprint("--create-namespace=", o.chart.spec.CreateNamespace))
 	if err != nil {
 		return err
@@ -52,56 +44,46 @@ func (o *operation) install(ctx context.Context) error {
 }
 
 // upgrade upgrades the release with the method that it was installed with. Helm does not wait for
-// readiness, because the pods may wait for a post-upgrade hook. The next step watches the rollout.
+// readiness, because the pods may wait for a post-upgrade hook.
 func (o *operation) upgrade(ctx context.Context) error {
 	last := o.history.last()
 	args, err := o.deployArgs(ctx, cmp.Or(last.origin, originAdopted), "upgrade", "--reset-values", maxHistory)
 	if err != nil {
 		return err
 	}
-
-	// The rollout of a watched upgrade must prove itself in stepProve, or it fails.
-	isWatched := o.chart.waits() && o.history.lastGood().number > 0
-	var trial *rollout.Trial
-	if o.isGuarded(o.chart) {
-		trial, err = o.prepare(ctx, args)
-		if err != nil {
-			return err
-		}
-		canFail := trial != nil && trial.CanFail()
-		isWatched = isWatched && canFail
-	}
-
-	if last.status == statusFailed && last.failure.Obstacle != "" {
-		if err := o.adoptFailed(ctx); err != nil {
+	if last.status != statusDeployed && last.digest != o.goal.Digest && o.history.wasDeployed() {
+		if err := o.adoptUnfinished(ctx); err != nil {
 			return err
 		}
 	}
+	return o.deploy(ctx, args...)
+}
 
-	replaces := "null" // removes the label
-	if isWatched {
-		replaces = strconv.Itoa(o.history.lastGood().number)
+// rollback returns to the revision that has the goal's digest.
+func (o *operation) rollback(ctx context.Context) error {
+	return o.deploy(ctx, "rollback", o.release.Name, strconv.Itoa(o.goal.target(o.history)), maxHistory)
+}
+
+// deploy runs an upgrade or a rollback, and records its failure.
+func (o *operation) deploy(ctx context.Context, args ...string) error {
+	if o.history.last().digest != o.goal.Digest {
+		for _, key := range o.goal.Replaced {
+			if err := o.cfg.Applier.Delete(ctx, key); err != nil {
+				return err
+			}
+		}
 	}
 
-	cause := o.changeRelease(ctx, append(args, "--labels="+replacesLabel+"="+replaces)...)
-	switch {
-	case ctx.Err() != nil:
+	cause := o.changeRelease(ctx, args...)
+	if cause == nil || ctx.Err() != nil {
 		return cause
-	case cause != nil:
-		return o.recordFailedUpgrade(ctx, cause)
-	case isWatched:
-		return o.recordUnproved(ctx, trial)
-	default:
-		return nil
 	}
+	return o.record(ctx, o.failureOf(ctx, cause), cause)
 }
 
 // deployArgs downloads the chart, and completes the arguments of an installation or an upgrade. origin is
 // the value of originLabel.
 func (o *operation) deployArgs(ctx context.Context, origin string, command ...string) ([]string, error) {
-	if err := o.checkNamespace(ctx); err != nil {
-		return nil, err
-	}
 	archive, err := o.fetch(ctx)
 	if err != nil {
 		return nil, err
@@ -136,19 +118,19 @@ func (o *operation) checkNamespace(ctx context.Context) error {
 
 // earlierAttempts returns how often the desired version has failed before.
 func (o *operation) earlierAttempts() int {
-	if f := o.history.last().failure; f.Digest == o.values.digest {
+	if f := o.history.last().failure; f.Digest == o.goal.Digest {
 		return f.Attempts
 	}
 	return 0
 }
 
-// failureOf describes the error of an installation or an upgrade.
+// failureOf describes the error of the operation's Helm command.
 func (o *operation) failureOf(ctx context.Context, cause error) failure {
 	f := failure{
-		Digest:   o.values.digest,
+		Digest:   o.goal.Digest,
 		Attempts: o.earlierAttempts() + 1,
 		Message:  fmt.Sprintf("the %s failed: %s", o.step.noun(), cause),
-		Passing:  transientMessage.MatchString(cause.Error()),
+		Passing:  applier.IsTransient(cause.Error()),
 	}
 	if found := o.failedHook(ctx); found != nil {
 		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, found.Message)
@@ -157,46 +139,30 @@ func (o *operation) failureOf(ctx context.Context, cause error) failure {
 	return f
 }
 
-func (o *operation) recordFailedUpgrade(ctx context.Context, cause error) error {
-	f := o.failureOf(ctx, cause)
-	if f.Passing && f.Attempts > maxTransientAttempts {
-		isReady, err := o.isNewRevisionReady(ctx)
-		if err != nil {
-			return err
-		}
-		f.Passing = isReady
-	}
-	// Helm has rewritten the Secret of the deployed revision, which drops the record of its failure.
-	// The new revision carries that record from now on.
-	if obstacle := o.history.obstacle(); obstacle != "" {
-		f.Obstacle = obstacle
-		f.LastGood = o.history.lastGood().number
-	}
-	return o.record(ctx, f, cause)
-}
-
-// adoptFailed turns a failed revision that was not rolled back into the deployed revision. No object changes.
+// adoptUnfinished turns a failed or interrupted revision into the deployed revision, if it has changed objects.
 // Helm computes an upgrade from the deployed revision, and would otherwise leave in place the fields and
-// objects that only the failed revision has.
-func (o *operation) adoptFailed(ctx context.Context) error {
+// objects that only the unfinished revision has.
+func (o *operation) adoptUnfinished(ctx context.Context) error {
 	last := o.history.last()
-	failed, err := o.contentOf(ctx, last)
-	if err != nil || !failed.wasApplied() {
-		return err
-	}
-
-	f := last.failure
-	f.LastGood = o.history.lastGood().number
-	f.Unfinished = true
-	err = o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
+	unfinished, err := o.contentOf(ctx, last)
 	if err != nil {
-		// The API may reject the objects of the failed revision. The upgrade may correct them, so it continues.
-		o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)
-	}
-
-	if err := o.record(ctx, f, nil); err != nil {
 		return err
 	}
+
+	switch {
+	case unfinished.wasApplied():
+		if err := o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory); err != nil {
+			// The API may reject the objects of that revision. The upgrade may correct them, so it continues.
+			o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)
+		}
+		err = o.record(ctx, failure{Digest: last.digest, Unfinished: true}, nil)
+	case last.isPending():
+		err = o.deleteRevisions(ctx, history{last})
+	}
+	if err != nil {
+		return err
+	}
+
 	o.history, err = o.reread(ctx)
 	return err
 }

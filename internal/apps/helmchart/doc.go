@@ -3,7 +3,7 @@
 // never reach the API.
 //
 // Helm is the stock program, and runs only for the length of one command. It does not wait for
-// readiness: package rollout evaluates an upgrade once its hooks have ended. Helm reaches the API
+// readiness: the caller checks and watches an upgrade, and chooses the [Goal]. Helm reaches the API
 // through a proxy that passes its deletions to the applier, which retains claims, whatever they
 // need, and the objects of other owners.
 //
@@ -11,18 +11,18 @@
 // in the metadata of the Secrets in which Helm stores each revision. So a restart runs
 // no Helm command, and the records in a restored store match the objects in that store.
 //
-//	spec.go, check.go        the documents; invalid.go: a HelmChartConfig that is not among them
+//	spec.go, check.go        the documents
+//	goal.go, render.go       what the caller sets and reads; the objects of a version that is not applied
 //	revision.go, release.go  the record in the API, and the objects that it lists
 //	plan.go                  the next step for a release, a pure function
 //	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
 //	queue.go, chartname.go   the steps that wait for other releases
 //	operation.go             a step; fetch.go, values.go: its inputs; hooks.go: what its hooks leave
-//	deploy.go                installations and upgrades; preflight.go: the checks before an upgrade
-//	prove.go, rollback.go    the verdict on an upgrade, and the rule that protects data
+//	deploy.go                installations, upgrades and rollbacks
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains
 //	passwords.go             passwords that an installation retains; generated.go: how they are found
-//	objects.go               missing objects; sweep.go: what an abandoned revision leaves
+//	objects.go               missing objects
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //
 // Run decides in one goroutine. It starts one more for each running step. While there are charts, it

@@ -19,10 +19,12 @@ import (
 // repairTimeout bounds the time for which the objects of one release can delay the other releases.
 const repairTimeout = 30 * time.Second
 
-// objectState is what is known of the objects of a release's deployed revision.
+// objectState is what is known of the objects of a release.
 type objectState struct {
-	// revision is the number of the revision that keys were read from. It is 0 before the first read.
-	revision  int
+	// last is the newest revision at the last read, and applied is the revision that keys were read from.
+	last, applied revision
+	// summary is [Status.Objects].
+	summary   []manifest.Document
 	keys      []manifest.Key
 	resources []schema.GroupVersionResource
 
@@ -43,24 +45,23 @@ type missingObject struct {
 	err error
 }
 
-// syncObjects compares the deployed revision with its objects, if one of them may be missing.
+// syncObjects compares the applied revision with its objects, if one of them may be missing.
 func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseState) error {
 	objects := &state.objects
-	deployed, isDeployed := op.history.lastWith(statusDeployed)
-	if !isDeployed {
+	if !op.history.isInstalled() {
 		*objects = objectState{}
 		return nil
 	}
-
-	if objects.revision != deployed.number {
-		if err := r.loadObjects(ctx, op, deployed, objects); err != nil {
+	if objects.last != op.history.last() {
+		if err := r.loadObjects(ctx, op, objects); err != nil {
 			return err
 		}
 	}
 
-	// After a failed upgrade the objects may be those of either revision, and the failure is reported.
-	isChanging := state.isRunning() && state.step != stepProve
-	if isChanging || op.history.last().number != deployed.number {
+	settled := op.goal.isReached(op.history) || op.goal.isExhausted(op.history)
+	if !settled || op.goal.Frozen || state.isRunning() {
+		objects.verified = false
+		objects.missing = nil
 		return nil
 	}
 	if !objects.verified {
@@ -75,20 +76,35 @@ func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseSt
 	return nil
 }
 
-func (r *round) loadObjects(ctx context.Context, op *operation, deployed revision, objects *objectState) error {
-	c, err := op.contentOf(ctx, deployed)
-	if err != nil {
-		return err
+// loadObjects reads the newest revision that has got as far as its objects.
+func (r *round) loadObjects(ctx context.Context, op *operation, objects *objectState) error {
+	for _, applied := range slices.Backward(op.history) {
+		c, err := op.contentOf(ctx, applied)
+		if err != nil {
+			return err
+		}
+		if applied.status != statusDeployed && !c.wasApplied() {
+			continue
+		}
+		keys, err := c.keys(op.release.Namespace)
+		if err != nil {
+			return fmt.Errorf("decode release %s: %w", op.release, err)
+		}
+
+		// A Job that is gone has probably expired, and must not run again. Of a failed upgrade only the
+		// workloads return, because the API may have rejected its other objects.
+		keys = slices.DeleteFunc(keys, func(key manifest.Key) bool {
+			return rollout.IsJob(key) || !op.history.wasDeployed() || (applied.status != statusDeployed && !rollout.IsWorkload(key))
+		})
+		*objects = objectState{applied: applied, keys: keys, resources: objects.resources, summary: c.documents(r.cfg.Parser, op.chart, isInSummary)}
+		break
 	}
-	keys, err := c.keys(op.release.Namespace)
-	if err != nil {
-		return fmt.Errorf("decode release %s: %w", op.release, err)
-	}
-	// A Job that is gone has probably expired, and must not run again.
-	keys = slices.DeleteFunc(keys, rollout.IsJob)
-	*objects = objectState{revision: deployed.number, keys: keys, resources: objects.resources}
-	r.workloads.setDeployed(op.release, c.workloads(r.cfg.Parser, op.chart))
+	objects.last = op.history.last()
 	return nil
+}
+
+func isInSummary(key manifest.Key) bool {
+	return rollout.IsWorkload(key) || slices.Contains([]string{claimKind, "Service", "Ingress", "HTTPRoute"}, key.Kind)
 }
 
 func (s *objectState) backoffLeft(now time.Time) time.Duration {
@@ -122,13 +138,13 @@ func (r *round) verify(ctx context.Context, op *operation, objects *objectState)
 	}
 	objects.repairs++
 	objects.lastRepair = r.now
-	objects.missing, err = r.repair(ctx, op, inventory.Missing)
+	objects.missing, err = r.repair(ctx, op, objects.applied, inventory.Missing)
 	return err
 }
 
-// repair creates missing objects from the last revision, and returns those that are still missing.
-func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) ([]missingObject, error) {
-	c, err := op.contentOf(ctx, op.history.last())
+// repair creates missing objects from a revision, and returns those that are still missing.
+func (r *round) repair(ctx context.Context, op *operation, applied revision, keys []manifest.Key) ([]missingObject, error) {
+	c, err := op.contentOf(ctx, applied)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +162,7 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 		}
 		// Without automatic rollbacks, as on an upgraded node, the operator may have deleted a restricting
 		// object on purpose. See restricts.
-		staysDeleted := restricts(key) && !r.isGuarded(op.chart)
+		staysDeleted := restricts(key) && !r.cfg.RepairRestrictions
 		if storesData(key) || staysDeleted {
 			missing = append(missing, missingObject{key: key})
 			continue

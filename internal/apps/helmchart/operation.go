@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
@@ -46,13 +47,14 @@ type operation struct {
 	*Controller
 	workspace
 
-	step step
-	// previousStep is the last step that has succeeded.
-	previousStep step
-	release      types.NamespacedName
-	history      history
-	chart        *chart // nil if the release has no document
-	values       values
+	step    step
+	goal    goal
+	release types.NamespacedName
+	history history
+	chart   *chart // nil if the release has no document
+	values  values
+	// unapplied are documents that take precedence over the API; see [Controller.preview].
+	unapplied []manifest.Document
 	// failures counts the consecutive failed operations before this operation.
 	failures int
 	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
@@ -70,9 +72,6 @@ type operation struct {
 
 // run takes the step.
 func (o *operation) run(ctx context.Context) (err error) {
-	if o.step == stepProve {
-		return o.prove(ctx)
-	}
 	if o.step == stepPurge {
 		return o.deleteRevisions(ctx, o.history)
 	}
@@ -108,6 +107,7 @@ func (o *operation) createWorkspace() error {
 	if err != nil {
 		return err
 	}
+	o.cleanWorkDir.Do(o.removeWorkDir)
 	if err := os.MkdirAll(o.cfg.WorkDir, 0o700); err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (o *operation) newRevision(ctx context.Context) (r revision, exists bool, e
 func (o *operation) record(ctx context.Context, f failure, cause error) error {
 	r, exists, err := o.newRevision(ctx)
 	if err == nil && exists {
-		err = o.mark(ctx, o.release.Namespace, r, r.exempt, f)
+		err = o.patchRevision(ctx, o.release.Namespace, r, nil, map[string]any{failureAnnotation: f.encode()})
 	}
 
 	if cause == nil {

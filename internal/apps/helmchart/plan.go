@@ -1,5 +1,9 @@
 package helmchart
 
+import (
+	"slices"
+)
+
 // A step is the next thing to do for a release. Each is at most one Helm command that
 // changes the release, so that the plan after a crash continues from what the API shows.
 type step string
@@ -10,9 +14,7 @@ const (
 	stepWait    step = "wait"
 	stepInstall step = "install"
 	stepUpgrade step = "upgrade"
-	// stepProve watches the rollout of an upgrade that Helm has completed.
-	stepProve step = "prove"
-	// stepRollback returns to the last good revision. If an obstacle forbids that, it records the obstacle.
+	// stepRollback returns to an earlier revision.
 	stepRollback step = "rollback"
 	// stepUninstall deletes the objects of a release, and leaves its history.
 	stepUninstall step = "uninstall"
@@ -43,12 +45,24 @@ const noLimit = -1
 
 // A goal is the desired state of a release that has a document.
 type goal struct {
-	// digest identifies the desired documents and values.
-	digest string
+	Goal
 	// retries limits the attempts after the first, or is noLimit.
 	retries int
-	// overridesObstacles is set if the document allows every rollback.
-	overridesObstacles bool
+}
+
+func (g goal) isReached(h history) bool {
+	last := h.last()
+	return last.status == statusDeployed && last.digest == g.Digest && !last.failure.Unfinished
+}
+
+// target returns the number of the revision to return to, or 0 if the goal needs an upgrade.
+func (g goal) target(h history) int {
+	for _, r := range slices.Backward(h) {
+		if g.Restore && r.digest == g.Digest && (r.status == statusDeployed || r.status == statusSuperseded) {
+			return r.number
+		}
+	}
+	return 0
 }
 
 // isExhausted reports whether the goal has failed and is not attempted again. Without a limit, an installation
@@ -56,22 +70,13 @@ type goal struct {
 func (g goal) isExhausted(h history) bool {
 	f := h.last().failure
 	switch {
-	case f.Digest != g.digest:
+	case f.Digest != g.Digest || h.last().status != statusFailed:
 		return false
-	case f.Requested:
-		return true
-	case g.retries != noLimit:
+	case g.retries != noLimit && !g.Restore:
 		return f.Attempts > g.retries
 	default:
 		return h.wasDeployed() && !f.Passing
 	}
-}
-
-// forbidsRollback reports whether an obstacle prevents the rollback of the last revision. An operator who
-// restores the last good version of the document has requested the rollback, which overrides the obstacle.
-func (g goal) forbidsRollback(h history) bool {
-	isUndone := h.lastGood().digest == g.digest
-	return h.last().failure.Obstacle != "" && !g.overridesObstacles && !isUndone
 }
 
 // An absence describes a release whose document is missing.
@@ -129,22 +134,41 @@ func planRemoval(h history, a absence) step {
 // no Helm process is working on the last revision.
 func plan(g goal, h history, abandoned bool) step {
 	last := h.last()
-	isInProgress := last.status == statusUninstalling || last.isPending()
+	restoring := len(h) > 1 && h[len(h)-2].status == statusUninstalled
+
 	switch {
+	case g.Frozen, g.isReached(h), g.isExhausted(h):
+		return stepNone
 	case len(h) == 0:
 		return stepInstall
 	case last.status == statusUninstalled:
 		return planReturn(last)
-	case last.status == statusDeployed:
-		return planDeployed(g, h)
-	case !isInProgress:
-		return planFailed(g, h)
-	case !abandoned:
+	case !abandoned && (last.isPending() || last.status == statusUninstalling):
 		return stepWait
 	case last.status == statusUninstalling:
 		return stepUninstall
+	case last.isPending() && (last.digest == g.Digest || restoring):
+		return stepDiscard // the same command is repeated
+	case g.target(h) > 0:
+		return stepRollback
+	case h.wasDeployed():
+		return stepUpgrade
 	default:
-		return planInterrupted(g, h)
+		return planUnfinishedInstallation(g, last)
+	}
+}
+
+// planUnfinishedInstallation returns the step for a release that has never been deployed.
+func planUnfinishedInstallation(g goal, last revision) step {
+	switch {
+	case last.origin != originCreated && last.isPending():
+		return stepDiscard
+	case last.origin != originCreated:
+		return stepUpgrade // the release was adopted, so its objects must not be removed
+	case last.digest == g.Digest:
+		return stepInstall // again, so that the hooks of an installation run
+	default:
+		return stepClear
 	}
 }
 
@@ -157,86 +181,5 @@ func planReturn(last revision) step {
 		return stepRestore
 	default:
 		return stepPurge
-	}
-}
-
-// planDeployed returns the step for a release whose last revision is deployed.
-func planDeployed(g goal, h history) step {
-	last := h.last()
-	hasFailed := last.failure.LastGood > 0
-	isCurrent := last.digest == g.digest
-	switch {
-	case hasFailed && !g.forbidsRollback(h):
-		return stepRollback
-	case last.failure.Replaces > 0:
-		return stepProve // the upgrade is still on trial
-	case hasFailed && isCurrent && !last.failure.Unfinished:
-		return stepProve // it may yet recover
-	case isCurrent, g.isExhausted(h):
-		return stepNone
-	default:
-		return stepUpgrade
-	}
-}
-
-// planInterrupted returns the step for a release whose last revision was left pending by a Helm process
-// that has ended.
-func planInterrupted(g goal, h history) step {
-	last := h.last()
-	_, isDeployed := h.lastWith(statusDeployed)
-	isRestore := len(h) > 1 && h[len(h)-2].status == statusUninstalled
-	switch {
-	case g.forbidsRollback(h) && g.isExhausted(h):
-		return stepNone
-	case g.forbidsRollback(h), isRestore:
-		return stepDiscard
-	case isDeployed && last.failure.Digest == g.digest:
-		return stepRollback // the interruption is recorded as a failure, and no obstacle remains
-	case last.digest == g.digest:
-		return stepDiscard // the same version is attempted again
-	case isDeployed:
-		return stepRollback // the document has changed since, so the half-applied version is undone
-	case h.wasDeployed() || last.origin != originCreated:
-		return stepDiscard // the release has worked or was adopted, so its objects must not be removed
-	default:
-		return stepClear // the objects are those of a first installation that never finished
-	}
-}
-
-// planFailed returns the step for a release whose last revision has failed.
-func planFailed(g goal, h history) step {
-	last := h.last()
-	switch {
-	case !g.forbidsRollback(h) && needsRollback(g, h):
-		return stepRollback
-	case g.isExhausted(h):
-		return stepNone
-	case h.wasDeployed() || last.origin != originCreated:
-		return stepUpgrade
-	case last.digest == g.digest:
-		return stepInstall // again, so that the hooks of an installation run
-	default:
-		return stepClear
-	}
-}
-
-// needsRollback reports whether the last revision, which has failed, is to be rolled back. An upgrade
-// that is still desired is repeated instead, if it was only interrupted or its cause is transient.
-func needsRollback(g goal, h history) bool {
-	last := h.last()
-	good := h.lastGood()
-	isRollback := last.digest == good.digest
-	isDesired := last.digest == g.digest
-	switch {
-	case good.number == 0 || last.status != statusFailed:
-		return false
-	case isRollback:
-		return last.failure.Passing // a failed rollback is repeated only after a transient error
-	case isDesired && last.failure == failure{}:
-		return false // no failure is recorded, so the upgrade was only interrupted
-	case isDesired && last.failure.Passing:
-		return g.isExhausted(h)
-	default:
-		return true
 	}
 }

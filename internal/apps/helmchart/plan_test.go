@@ -3,28 +3,19 @@ package helmchart
 import (
 	"strings"
 	"testing"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // parseHistory reads revisions written as STATUS:DIGEST, with a "!" for each failed attempt at "new".
-// A "#" after those is an obstacle to the rollback. A "?" marks a deployed revision that has yet to prove
+// In the records of 0.4.0, a "?" marks a deployed revision that has yet to prove
 // itself, and a "<" one that has failed to. A "~" is a passing cause. A "." marks the end of a removal, and
 // a "+" one that can be undone.
 func parseHistory(text, origin string) history {
 	var h history
 	for i, word := range strings.Fields(text) {
-		status, digest, _ := strings.Cut(strings.TrimRight(word, "!#?<~.+"), ":")
+		status, digest, _ := strings.Cut(strings.TrimRight(word, "!?<~.+"), ":")
 		r := revision{number: i + 1, status: status, digest: digest, origin: origin}
 		if attempts := strings.Count(word, "!"); attempts > 0 {
 			r.failure = failure{Digest: "new", Attempts: attempts}
-		}
-		if strings.HasSuffix(word, "#") {
-			r.failure.Digest = digest
-			r.failure.Obstacle = "data"
 		}
 		if strings.Contains(word, "?") {
 			r.failure.Replaces = i
@@ -44,7 +35,7 @@ func TestPlan(t *testing.T) {
 	for name, test := range map[string]struct {
 		history       string
 		foreign, busy bool
-		always        bool
+		restore       bool
 		limited       bool // to one more attempt
 		want          step
 	}{
@@ -62,32 +53,22 @@ func TestPlan(t *testing.T) {
 		"an installation that keeps failing": {history: "failed:new!!!!!!!!!!", want: stepInstall},
 		"an installation with a limit":       {history: "failed:new!!", limited: true, want: stepNone},
 		"a webhook is away":                  {history: "deployed:old failed:new!!!~", want: stepUpgrade},
-		"a webhook is away, with a limit":    {history: "deployed:old failed:new!!~", limited: true, want: stepRollback},
-		"a webhook is away, edited":          {history: "deployed:old failed:bad~", want: stepRollback},
-		"a webhook prevents the rollback":    {history: "deployed:old superseded:new failed:old!~", want: stepRollback},
-		"rolled back, with an attempt left":  {history: "superseded:old failed:new deployed:old!", limited: true, want: stepUpgrade},
+		"a webhook is away, with a limit":    {history: "deployed:old failed:new!!~", limited: true, want: stepNone},
 		"a failed installation, edited":      {history: "failed:old", want: stepClear},
-		"a failed upgrade":                   {history: "deployed:old failed:new!", want: stepRollback},
-		"a rolled back upgrade":              {history: "superseded:old failed:new deployed:old!", want: stepNone},
-		"a failed rollback":                  {history: "deployed:old superseded:new failed:old!", want: stepNone},
-		"a failed rollback, undone":          {history: "deployed:new superseded:bad failed:new", want: stepUpgrade},
+		"a failed upgrade":                   {history: "deployed:old failed:new!", want: stepNone},
+		"a failed upgrade, edited":           {history: "deployed:old failed:bad", want: stepUpgrade},
 		"a stopped upgrade":                  {history: "deployed:old failed:new", want: stepUpgrade},
-		"a stopped upgrade, edited":          {history: "deployed:old failed:bad", want: stepRollback},
-		"data is at risk":                    {history: "deployed:old failed:new!#", want: stepNone},
-		"data is at risk, edited":            {history: "deployed:old failed:bad!#", want: stepUpgrade},
-		"data is at risk, undone":            {history: "deployed:new failed:bad!#", want: stepRollback},
-		"data is at risk, but always":        {history: "deployed:old failed:new!#", always: true, want: stepRollback},
-		"data is at risk, killed and edited": {history: "deployed:old pending-upgrade:bad#", want: stepDiscard},
-		"ready once":                         {history: "superseded:old deployed:new?", want: stepProve},
-		"ready once, edited":                 {history: "superseded:old deployed:other?", want: stepProve},
-		"crashes later":                      {history: "superseded:old deployed:new<!", want: stepRollback},
-		"crashes later, with data":           {history: "superseded:old deployed:new<!#", want: stepProve},
-		"crashes later, with data, edited":   {history: "superseded:old deployed:bad<!#", want: stepUpgrade},
-		"crashes later, with data, undone":   {history: "superseded:new deployed:bad<!#", want: stepRollback},
-		"killed for its failure":             {history: "deployed:old pending-upgrade:new!", want: stepRollback},
+		"a rollback":                         {history: "superseded:new deployed:bad", restore: true, want: stepRollback},
+		"a rollback after a failed hook":     {history: "deployed:new failed:bad", restore: true, want: stepRollback},
+		"a rollback beyond Helm's history":   {history: "deployed:bad", restore: true, want: stepUpgrade},
+		"an edit that repeats old values":    {history: "superseded:new deployed:other", want: stepUpgrade},
+		"a retry after a rollback":           {history: "superseded:old failed:new deployed:old!", want: stepUpgrade},
+		"a webhook prevents the rollback":    {history: "superseded:new superseded:bad failed:new!~", restore: true, want: stepRollback},
+		"a failed rollback":                  {history: "superseded:new superseded:bad failed:new!", restore: true, want: stepNone},
 		"a killed upgrade":                   {history: "deployed:old pending-upgrade:new", want: stepDiscard},
-		"a killed upgrade, undone":           {history: "deployed:new pending-upgrade:bad", want: stepRollback},
-		"a killed rollback":                  {history: "deployed:old failed:new! pending-rollback:old", want: stepRollback},
+		"a killed upgrade, edited":           {history: "deployed:old pending-upgrade:bad", want: stepUpgrade},
+		"a killed upgrade, undone":           {history: "deployed:new pending-upgrade:bad", restore: true, want: stepRollback},
+		"a killed rollback":                  {history: "deployed:new failed:bad pending-rollback:new", restore: true, want: stepDiscard},
 		"a killed installation":              {history: "pending-install:new", want: stepDiscard},
 		"a killed installation, edited":      {history: "pending-install:old", want: stepClear},
 		"a killed installation by hand":      {history: "pending-install:", foreign: true, want: stepDiscard},
@@ -99,7 +80,7 @@ func TestPlan(t *testing.T) {
 			if test.foreign {
 				origin = ""
 			}
-			g := goal{digest: "new", retries: noLimit, overridesObstacles: test.always}
+			g := goal{Goal: Goal{Digest: "new", Restore: test.restore}, retries: noLimit}
 			if test.limited {
 				g.retries = 1
 			}
@@ -120,27 +101,6 @@ func TestOnlyCreatedReleasesAreRemoved(t *testing.T) {
 		if got := planRemoval(history{r}, absence{}); got != want {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}
-	}
-}
-
-// A failed revision that was adopted as the base of a correction is not a good one.
-func TestLastGood(t *testing.T) {
-	h := parseHistory("superseded:old superseded:bad deployed:bad!# failed:new!", originCreated)
-	h[2].failure.LastGood = 1
-	if got := h.lastGood().number; got != 1 {
-		t.Errorf("got revision %d, want 1", got)
-	}
-	// Helm removes the annotation of the deployed revision when an upgrade fails.
-	rewritten := parseHistory("superseded:old deployed:bad failed:new!#", originCreated)
-	rewritten[2].failure.LastGood = 1
-	if got := rewritten.lastGood().number; got != 1 {
-		t.Errorf("after a failed correction: got revision %d, want 1", got)
-	}
-	if h.obstacle() == "" {
-		t.Error("the obstacle of the adopted revision is forgotten")
-	}
-	if got := parseHistory("superseded:old failed:bad!# deployed:old failed:new!", originCreated).obstacle(); got != "" {
-		t.Errorf("after a rollback: got the obstacle %q", got)
 	}
 }
 
@@ -171,54 +131,17 @@ func TestPlanRemoval(t *testing.T) {
 	}
 }
 
-// The agent may stop between the end of Helm and its own record.
-func TestUpgradeIsOnTrialWithoutARecord(t *testing.T) {
-	for version, wantObstacle := range map[string]bool{"4": false, "6": true} {
-		r, _ := revisionOf(&metav1.ObjectMeta{Labels: map[string]string{"version": version, "status": statusDeployed, replacesLabel: "3"}})
-		if r.failure.Replaces != 3 || (r.failure.Inherited != "") != wantObstacle {
-			t.Errorf("revision %s: got %+v", version, r.failure)
-		}
-	}
-}
-
-func TestProblemOfConfig(t *testing.T) {
-	ch := &chart{doc: manifest.Document{Key: manifest.Key{Kind: chartKind, Namespace: "kube-system", Name: "shop"}}}
-	for name, test := range map[string]struct {
-		object health.Object
-		text   string
-		want   bool
-	}{
-		"its config":          {object: health.Object{Kind: configKind, Namespace: "kube-system", Name: "shop"}, want: true},
-		"a misspelled kind":   {object: health.Object{Kind: "HelmchartConfig", Name: "shop"}, want: true},
-		"another's config":    {object: health.Object{Kind: configKind, Namespace: "kube-system", Name: "blog"}},
-		"another kind":        {object: health.Object{Kind: "Secret", Namespace: "kube-system", Name: "shop"}},
-		"a syntax error":      {text: "kind: HelmChartConfig\nmetadata: {name: shop", want: true},
-		"a longer name":       {text: "kind: HelmChartConfig\nmetadata: {name: shop-db, namespace: workshop"},
-		"one in another file": {text: "kind: Secret\nmetadata: {name: shop"},
+func TestPast(t *testing.T) {
+	for text, want := range map[string]Past{
+		"superseded:old deployed:new":                 {Applied: "new", Good: "new"},
+		"superseded:old deployed:new?":                {Applied: "new", Good: "old"},
+		"superseded:old deployed:new<!":               {Applied: "new", Good: "old"},
+		"deployed:old failed:new!":                    {Applied: "new", Good: "old"},
+		"deployed:old pending-upgrade:new":            {Applied: "new", Good: "old"},
+		"superseded:old superseded:new deployed:old!": {Applied: "old", Good: "old", RolledBack: "new"},
 	} {
-		read := func(string) []byte { return []byte(test.text) }
-		if got := isProblemOfConfig(manifest.Problem{Object: test.object}, ch, read); got != test.want {
-			t.Errorf("%s: got %v, want %v", name, got, test.want)
-		}
-	}
-}
-
-func TestRollbackCauseSurvivesAnInterruption(t *testing.T) {
-	cause := failure{Digest: "bad", Attempts: 1, Message: "it crashes", LastGood: 1}
-	failed := revision{status: statusDeployed, failure: cause}
-	interrupted := revision{status: statusRollingBack}
-	for name, tc := range map[string]struct {
-		history history
-		want    failure
-	}{
-		"not interrupted":        {history{failed}, cause},
-		"interrupted":            {history{failed, interrupted}, cause},
-		"interrupted twice":      {history{failed, interrupted, interrupted}, cause},
-		"an interrupted upgrade": {history{failed, {status: "pending-upgrade"}}, failure{}},
-		"nothing has failed":     {history{{status: statusDeployed, failure: failure{Replaces: 1}}, interrupted}, failure{}},
-	} {
-		if got := tc.history.rollbackCause(); got != tc.want {
-			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
+		if got := parseHistory(text, originCreated).past(); got != want {
+			t.Errorf("%s: got %+v, want %+v", text, got, want)
 		}
 	}
 }

@@ -88,7 +88,8 @@ func proxyHandler(target *url.URL, transport http.RoundTripper, token string) ht
 		FlushInterval: -1, // for watches
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(target)
-			r.Out.Header.Del("Authorization") // the transport adds its own
+			r.Out.Header.Del("Accept-Encoding") // the guard reads the responses
+			r.Out.Header.Del("Authorization")   // the transport adds its own
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, err.Error(), http.StatusBadGateway)

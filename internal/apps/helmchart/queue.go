@@ -59,7 +59,7 @@ func admit(c candidate, peers []peer) (ok bool, cause string) {
 		}
 
 		switch {
-		case p.step == stepNone, p.step == stepProve:
+		case p.step == stepNone:
 		case isSlow:
 			slow = append(slow, p.release.String())
 		default:

@@ -34,7 +34,6 @@ func TestAdmit(t *testing.T) {
 		"others wait for hooks":     {stepRollback, upgrades(maxSteps-1, slowAfter), true, ""},
 		"too many wait for hooks":   {stepRollback, upgrades(maxSteps, slowAfter), false, "shop/r0, shop/r1"},
 		"the last place is taken":   {stepUpgrade, append(upgrades(maxSteps-1, slowAfter), upgrades(1, 0)...), false, ""},
-		"a trial takes no place":    {stepUpgrade, append(upgrades(maxRunning-1, 0), peer{step: stepProve}), true, ""},
 		"a removal has just begun":  {stepInstall, []peer{{release: old, step: stepUninstall, leavingChart: "blog"}}, false, ""},
 		"another chart's is slow":   {stepRestore, []peer{{release: old, step: stepUninstall, age: slowAfter, leavingChart: "blog"}}, true, ""},
 		"the same chart's is slow":  {stepInstall, []peer{{release: old, step: stepUninstall, age: slowAfter, leavingChart: "db"}}, false, "shop/old"},

@@ -11,15 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
 
-const (
-	// sweepInterval is the time between the sweeps of a rollout in progress.
-	sweepInterval = 5 * time.Second
-	// returnWindow is how long a missing document can return to find its release as it was.
-	returnWindow = 5 * time.Minute
-)
+// returnWindow is how long a missing document can return to find its release as it was.
+const returnWindow = 5 * time.Minute
 
 // A round is one reconcile.
 type round struct {
@@ -69,23 +64,22 @@ func (r *round) reconcile(ctx context.Context) error {
 		errs = append(errs, r.syncRemoval(ctx, op))
 	}
 
+	statuses := map[string]Status{}
 	for _, release := range releases {
 		ch := r.desired.charts[release]
 		if ch == nil || ch.invalid {
 			continue
 		}
 		op := r.newOperation(release, histories[release])
+		op.goal = goal{Goal: r.desired.goals[release.String()], retries: ch.retries()}
 		errs = append(errs, r.syncChart(ctx, op))
+		statuses[release.String()] = op.status(r.releases[release])
 	}
 	r.cfg.Report(r.report.problems, r.report.others)
 	r.trimCache(r.desired.chartSet)
-
-	again, err := r.sweep(ctx, r.desired)
-	if again {
-		r.wakeAfter(sweepInterval)
-	}
-	errs = append(errs, err)
-	return errors.Join(errs...) // the releases and the sweep are independent
+	r.statuses.Store(&statuses)
+	r.reconciled.Notify()
+	return errors.Join(errs...) // the releases are independent
 }
 
 func (r *round) sortedReleases() []types.NamespacedName {
@@ -121,7 +115,6 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 		if r.desired.charts[release] != nil {
 			continue
 		}
-		r.workloads.forget(release)
 		state.objects = objectState{}
 		if !state.isRunning() && histories[release] == nil {
 			delete(r.releases, release)
@@ -181,65 +174,57 @@ func (r *round) syncChart(ctx context.Context, op *operation) error {
 	state.absentSince = time.Time{}
 	state.departure = departure{}
 
-	var err error
-	op.values, err = r.loadValues(ctx, op.chart)
-	if err != nil {
-		if !r.now.Before(state.notBefore) {
-			state.fail(err)
-		}
-		r.wakeAfter(state.notBefore.Sub(r.now))
-		return r.syncObjects(ctx, op, state)
-	}
-	state.setDigest(op.values.digest)
-	state.blockedByImmutable = op.isBlockedByImmutable(state.err)
+	state.setDigest(op.goal.Digest)
+	state.blockedByImmutable = op.goal.Immutable || applier.MentionsImmutable(op.lastFailure(state).Message)
 
-	if !state.isRunning() || state.step == stepProve {
-		if err := r.planChart(ctx, op, state); err != nil {
+	if !state.isRunning() {
+		op.step = plan(op.goal, op.history, op.history.last().number <= state.idleRevision)
+		if err := r.markExemption(ctx, op); err != nil {
 			return err
+		}
+		if r.hasValues(ctx, op, state) {
+			r.startIfDue(ctx, op, state)
 		}
 	}
 	return r.syncObjects(ctx, op, state)
 }
 
-func (r *round) planChart(ctx context.Context, op *operation, state *releaseState) error {
-	g := goal{digest: op.values.digest, retries: op.chart.retries(), overridesObstacles: op.chart.policy() == rollout.Always}
-	isAbandoned := op.history.last().number <= state.idleRevision
-	op.step = plan(g, op.history, isAbandoned)
-	if err := r.markDocument(ctx, op); err != nil {
-		return err
-	}
-	if op.step != stepUpgrade {
-		r.workloads.setPlanned(op.release, nil)
+// hasValues loads the values if the step needs them, and reports whether they are those of the goal.
+func (r *round) hasValues(ctx context.Context, op *operation, state *releaseState) bool {
+	if op.step != stepInstall && op.step != stepUpgrade && op.step != stepClear {
+		return true
 	}
 
-	if state.isRunning() {
-		if op.step != stepProve {
-			state.cancel() // the operator has requested a rollback, or has run Helm
-		}
-		return nil
+	var err error
+	op.values, err = op.loadValues(ctx)
+	if err == nil && op.values.digest != op.goal.Digest {
+		// Either a Secret is about to be applied, or a new goal is about to follow its change.
+		err = &fieldError{field: "spec.valuesSecrets", message: "the values are not those of the applied revision", hint: "edit the file", missing: true}
+	}
+	if err == nil {
+		return true
 	}
 
-	usesValues := op.step == stepInstall || op.step == stepUpgrade || op.step == stepClear
-	if file := r.invalidConfigOf(op.chart); usesValues && file != "" {
-		r.report.addInvalidConfig(op, file)
-		op.step = stepNone
+	if !r.now.Before(state.notBefore) {
+		state.fail(err)
 	}
-	r.startIfDue(ctx, op, state)
-	return nil
+	r.wakeAfter(state.notBefore.Sub(r.now))
+	return false
 }
 
-// markDocument records on the last revision whether the document is exempt from pruning. It also forgets a
-// failure once its edit has been undone, so that the edit can be made again.
-func (r *round) markDocument(ctx context.Context, op *operation) error {
+// markExemption records on the last revision whether the document is exempt from pruning.
+func (r *round) markExemption(ctx context.Context, op *operation) error {
 	last := op.history.last()
-	if last.origin == "" || op.step == stepWait {
+	exempt := applier.Exempt(op.chart.doc.Meta())
+	if last.origin == "" || op.step == stepWait || last.exempt == exempt {
 		return nil
 	}
-	f := last.failure
-	if op.step == stepNone && f.Digest != op.values.digest {
-		f = failure{}
+
+	labels := map[string]any{exemptLabel: nil}
+	if exempt {
+		labels[exemptLabel] = "false"
 	}
-	return r.mark(ctx, op.release.Namespace, last, applier.Exempt(op.chart.doc.Meta()), f)
+	return r.patchRevision(ctx, op.release.Namespace, last, labels, nil)
 }
 
 func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseState) {
@@ -247,15 +232,11 @@ func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseSta
 		state.forgetFailures()
 		return
 	}
-	// A rollback and a trial do not wait for the backoff of the upgrade before them.
-	isUrgentRollback := op.step == stepRollback && !op.history.last().failure.Passing
-	isUrgentStep := op.step == stepProve || isUrgentRollback
-	isUrgent := isUrgentStep && state.err == nil
-	if left := state.notBefore.Sub(r.now); left > 0 && !isUrgent {
+	if left := state.notBefore.Sub(r.now); left > 0 {
 		r.wakeAfter(left)
 		return
 	}
-	if op.step == stepProve || r.mayStart(op) {
+	if r.mayStart(op) {
 		r.start(ctx, op, state)
 	}
 }
@@ -264,7 +245,6 @@ func (r *round) start(ctx context.Context, planned *operation, state *releaseSta
 	r.cfg.Log.Info("starting an operation on a release", "op", planned.step, "name", planned.release.String())
 	op := *planned // the goroutine needs a copy, because the round still reads planned
 	op.failures = state.failures
-	op.previousStep = state.previousStep
 	op.isRepeating = state.isRepeating
 	opCtx, cancel := context.WithCancel(ctx)
 	state.step = op.step

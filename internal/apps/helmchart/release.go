@@ -85,28 +85,14 @@ func keyOf(obj *unstructured.Unstructured) manifest.Key {
 	return manifest.Key{Group: obj.GroupVersionKind().Group, Kind: obj.GetKind(), Namespace: obj.GetNamespace(), Name: obj.GetName()}
 }
 
-// documents returns the objects of a revision, located at the document of their chart.
-func (c content) documents(parser *manifest.Parser, ch *chart) ([]manifest.Document, error) {
-	objects, err := c.objects(ch.release().Namespace)
-	if err != nil {
-		return nil, err
-	}
-	docs := make([]manifest.Document, len(objects))
-	for i, obj := range objects {
-		docs[i], err = documentOf(obj, parser, ch)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return docs, nil
-}
-
-// workloads returns the documents of the objects that maintain pods. It skips objects that cannot be decoded.
-func (c content) workloads(parser *manifest.Parser, ch *chart) []manifest.Document {
+// documents returns the objects of a revision that selects accepts, or all if it is nil, located at the
+// document of their chart. It skips what it cannot decode, of which Helm may know more.
+func (c content) documents(parser *manifest.Parser, ch *chart, selects func(manifest.Key) bool) []manifest.Document {
 	objects, _ := c.objects(ch.release().Namespace)
+
 	var docs []manifest.Document
 	for _, obj := range objects {
-		if !maintainsPods(keyOf(obj)) {
+		if selects != nil && !selects(keyOf(obj)) {
 			continue
 		}
 		if d, err := documentOf(obj, parser, ch); err == nil {

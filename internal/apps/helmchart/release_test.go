@@ -45,10 +45,7 @@ func TestDocumentsOfARevision(t *testing.T) {
 ---
 {apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: c}}
 `}
-	docs, err := c.documents(apikinds.NewParser(), &chart{doc: manifest.Document{File: "shop.yaml", Line: 3}, spec: chartSpec{TargetNamespace: "shop"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	docs := c.documents(apikinds.NewParser(), &chart{doc: manifest.Document{File: "shop.yaml", Line: 3}, spec: chartSpec{TargetNamespace: "shop"}}, nil)
 	var got []string
 	for _, d := range docs {
 		got = append(got, fmt.Sprintf("%s:%d %s", d.File, d.Line, d.Key))

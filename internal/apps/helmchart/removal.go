@@ -54,7 +54,7 @@ func (o *operation) uninstall(ctx context.Context) error {
 
 	// Helm is about to overwrite the status, which shows whether the release can be restored.
 	if last.status != statusUninstalling && last.status != statusUninstalled {
-		labels := map[string]any{restorableLabel: strconv.FormatBool(o.restorable), replacesLabel: nil}
+		labels := map[string]any{restorableLabel: strconv.FormatBool(o.restorable)}
 		if err := o.patchRevision(ctx, o.release.Namespace, last, labels, nil); err != nil {
 			return err
 		}

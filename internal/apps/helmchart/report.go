@@ -3,9 +3,8 @@ package helmchart
 import (
 	"errors"
 	"fmt"
-	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -54,11 +53,6 @@ func (r *report) addWait(op *operation, cause string) {
 	r.others = append(r.others, p)
 }
 
-func (r *report) addInvalidConfig(op *operation, file string) {
-	message := fmt.Sprintf("the chart is not installed or upgraded while its HelmChartConfig in %s is invalid", file)
-	r.others = append(r.others, op.chart.doc.Warning(health.ManifestNotApplied, "", message, "correct that file"))
-}
-
 // addChart adds the problems of a release that has a document.
 func (r *report) addChart(op *operation, state *releaseState) {
 	doc := op.chart.doc
@@ -66,36 +60,14 @@ func (r *report) addChart(op *operation, state *releaseState) {
 		r.others = append(r.others, missing.problem(doc))
 	}
 
-	f := op.history.last().failure
-	isRunningHelm := state.isRunning() && state.step != stepProve
-	hasNewRevision := isRunningHelm && f == (failure{})
-	if n := len(op.history); hasNewRevision && n > 1 {
-		// The running operation has added a revision, so the failure is on the revision before it.
-		f = op.history[n-2].failure
-	}
-
-	trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
-	fieldErr, isFieldErr := errors.AsType[*fieldError](state.err)
-	blocked, isBlocked := errors.AsType[*blockedError](state.err)
-	unrestorable, isUnrestorable := errors.AsType[*unrestorableError](state.err)
-	hasFailed := f != failure{} && f.Digest == op.values.digest
+	f := op.lastFailure(state)
+	fieldErr, _ := errors.AsType[*fieldError](state.err)
 	switch {
-	case isBlocked:
-		hint := "the upgrade is not started, and the last good version stays active; " + blocked.problem.Hint
-		r.problems = append(r.problems, doc.Problem(blocked.problem.Reason, "", blocked.Error(), strings.TrimSuffix(hint, "; ")))
-	case isUnrestorable:
-		r.others = append(r.others, trial.Problem(doc, unrestorable.obstacle))
-	case isFieldErr && fieldErr.missing && state.failures <= missingGraceAttempts:
+	case fieldErr != nil && fieldErr.missing && state.failures <= missingGraceAttempts:
 		// The missing object may be applied in a moment.
-	case isFieldErr:
-		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, fieldErr.field, fieldErr.message, fieldErr.hint))
-	case state.err != nil && transientMessage.MatchString(state.err.Error()):
-		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "retrying"))
 	case state.err != nil:
-		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "fix the chart or its values; retrying"))
-	case hasFailed && (f.RolledBack || f.Obstacle != ""):
-		r.others = append(r.others, trial.Problem(doc, f.Obstacle))
-	case hasFailed:
+		r.problems = append(r.problems, problemOf(doc, state.err))
+	case f != failure{}:
 		r.addFailure(op, f)
 	case op.step == stepWait:
 		r.others = append(r.others, doc.Warning(health.HelmReleaseBusy, "",
@@ -104,20 +76,29 @@ func (r *report) addChart(op *operation, state *releaseState) {
 	}
 }
 
-// addFailure adds a recorded failure for which the trial has neither a rollback nor an obstacle to report.
+// problemOf returns the problem for an error after which a command is repeated.
+func problemOf(doc manifest.Document, err error) manifest.Problem {
+	if fieldErr, ok := errors.AsType[*fieldError](err); ok {
+		return doc.Problem(manifest.ReasonHelm, fieldErr.field, fieldErr.message, fieldErr.hint)
+	}
+	return doc.Problem(manifest.ReasonHelm, "", err.Error(), retryHint(applier.IsTransient(err.Error())))
+}
+
+func retryHint(transient bool) string {
+	if transient {
+		return "retrying"
+	}
+	return "fix the chart or its values; retrying"
+}
+
+// addFailure adds a failure that is recorded in a revision.
 func (r *report) addFailure(op *operation, f failure) {
-	g := goal{digest: op.values.digest, retries: op.chart.retries()}
-	hint := "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
-	_, isDeployed := op.history.lastWith(statusDeployed)
-	switch {
-	case op.history.last().status == statusRollingBack:
-		hint = "the release is returning to its last good version"
-	case !g.isExhausted(op.history) && f.Passing:
-		hint = "retrying"
-	case !g.isExhausted(op.history):
-		hint = "fix the chart or its values; retrying"
-	case isDeployed && !op.isGuarded(op.chart):
-		hint += `; with "automaticRollback: true" in its configuration, the node checks an upgrade first, and rolls back only where no data is at risk`
+	hint := retryHint(f.Passing)
+	if op.goal.isExhausted(op.history) {
+		if op.goal.Watched {
+			return
+		}
+		hint = "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
 	}
 
 	p := op.chart.doc.Problem(manifest.ReasonHelm, "", f.Message, hint)

@@ -25,16 +25,11 @@ const (
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
-	// replacesLabel is set on the revision of an upgrade, to the number of the last good revision. It supplies
-	// failure.Replaces if the agent stops after Helm has ended and before the failure annotation is written.
-	replacesLabel = "holdfast.dev/chart-replaces"
 	// restorableLabel is "true" on an uninstalled revision that the return of its document restores.
 	restorableLabel = "holdfast.dev/chart-restorable"
 
 	// failureAnnotation contains a failure as JSON, on the last revision.
 	failureAnnotation = "holdfast.dev/chart-failure"
-	// trialAnnotation contains the trial of an upgrade as JSON, until the upgrade has proved itself.
-	trialAnnotation = "holdfast.dev/chart-trial"
 	// removedAnnotation marks the end of a removal, and lists the claims that were retained.
 	removedAnnotation = "holdfast.dev/chart-removed"
 
@@ -47,7 +42,6 @@ const (
 	statusDeployed     = "deployed"
 	statusSuperseded   = "superseded"
 	statusFailed       = "failed"
-	statusRollingBack  = "pending-rollback"
 	statusUninstalling = "uninstalling"
 	statusUninstalled  = "uninstalled"
 )
@@ -65,8 +59,6 @@ type revision struct {
 	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
-	// trial is a [rollout.Trial] as JSON, or "".
-	trial string
 
 	// The fields below are valid if the status is statusUninstalled.
 
@@ -91,22 +83,13 @@ type failure struct {
 	// Passing is set if the cause is transient and will pass, such as an unreachable webhook.
 	Passing bool `json:"passing,omitempty"`
 	// Unfinished is set on a deployed revision that is the copy of a failed revision (see
-	// [operation.adoptFailed]). The copy counts as failed even if its pods are ready.
+	// [operation.adoptUnfinished]). The copy counts as failed even if its pods are ready.
 	Unfinished bool `json:"unfinished,omitempty"`
 
-	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
-	// overruled that.
-	Obstacle  string `json:"obstacle,omitempty"`
-	Requested bool   `json:"requested,omitempty"`
-	// RolledBack is set on the revision that a rollback of a guarded chart has created.
-	RolledBack bool `json:"rolledBack,omitempty"`
-	// LastGood is the number of the last revision that worked, if the deployed revision has failed.
+	// LastGood and Replaces are written only by 0.4.0. Each is the number of the last revision that worked,
+	// on a revision that has failed or is on trial.
 	LastGood int `json:"lastGood,omitempty"`
-	// Replaces is set on a deployed revision that has yet to prove itself, to the number of the last revision
-	// that worked. Nothing has failed then, and the only other fields in use are Attempts and Inherited.
 	Replaces int `json:"replaces,omitempty"`
-	// Inherited is the obstacle of an earlier failed revision. A rollback would undo that revision too.
-	Inherited string `json:"inherited,omitempty"`
 }
 
 func (f failure) encode() string {
@@ -144,33 +127,6 @@ func (h history) wasDeployed() bool {
 	return ok
 }
 
-// lastGood returns the revision to which a rollback returns, or zero. That is the deployed revision, unless
-// the failure of that revision or of a later revision names another.
-func (h history) lastGood() revision {
-	deployed, _ := h.lastWith(statusDeployed)
-	for _, r := range slices.Backward(h) {
-		good, ok := h.numbered(r.failure.LastGood)
-		if ok && r.number >= deployed.number {
-			return good
-		}
-	}
-	return deployed
-}
-
-// rollbackCause returns the failure that a rollback passes on to its revision, or zero. An interrupted
-// rollback has no record, so the failure is that of the revision before it.
-func (h history) rollbackCause() failure {
-	for _, r := range slices.Backward(h) {
-		if r.failure.Digest != "" {
-			return r.failure
-		}
-		if r.status != statusRollingBack {
-			break
-		}
-	}
-	return failure{}
-}
-
 // numbered returns the revision that has the number.
 func (h history) numbered(number int) (revision, bool) {
 	for _, r := range h {
@@ -179,17 +135,6 @@ func (h history) numbered(number int) (revision, bool) {
 		}
 	}
 	return revision{}, false
-}
-
-// obstacle returns why a failed revision since the last good one was not rolled back, or "".
-func (h history) obstacle() string {
-	deployed, _ := h.lastWith(statusDeployed)
-	for _, r := range slices.Backward(h) {
-		if r.number >= deployed.number && r.failure.Obstacle != "" {
-			return r.failure.Obstacle
-		}
-	}
-	return ""
 }
 
 // histories returns the history of every release in a namespace, or in all.
@@ -227,39 +172,11 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 		origin:     labels[originLabel],
 		digest:     labels[digestLabel],
 		exempt:     labels[exemptLabel] == "false",
-		trial:      annotations[trialAnnotation],
 		restorable: labels[restorableLabel] == "true",
 	}
 	r.retainedClaims, r.removed = annotations[removedAnnotation]
 	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
-
-	replaces, _ := strconv.Atoi(labels[replacesLabel]) // usually absent
-	lacksAnnotation := r.status == statusDeployed && r.failure == (failure{})
-	if replaces > 0 && lacksAnnotation {
-		// The agent has stopped between the end of Helm and the write of the annotation.
-		r.failure.Replaces = replaces
-		if replaces < number-1 {
-			// There are other revisions between the last good revision and this revision.
-			r.failure.Inherited = "an earlier attempt may have changed data"
-		}
-	}
 	return r, true
-}
-
-// mark sets the exemption and the failure of a revision. It writes nothing if both are unchanged.
-func (c *Controller) mark(ctx context.Context, namespace string, r revision, exempt bool, f failure) error {
-	if r.exempt == exempt && r.failure == f {
-		return nil
-	}
-	labels := map[string]any{exemptLabel: nil, replacesLabel: nil}
-	if exempt {
-		labels[exemptLabel] = "false"
-	}
-	annotations := map[string]any{failureAnnotation: f.encode()}
-	if f == (failure{}) {
-		annotations = map[string]any{failureAnnotation: nil, trialAnnotation: nil}
-	}
-	return c.patchRevision(ctx, namespace, r, labels, annotations)
 }
 
 // patchRevision sets labels and annotations of a revision, and removes those whose value is nil.

@@ -27,8 +27,6 @@ const (
 
 	// retryAnnotation makes a chart count as edited when its value changes.
 	retryAnnotation = rollout.RetryAnnotation
-	// waitAnnotation is "false" for a chart whose upgrades succeed even if its pods are not ready.
-	waitAnnotation = "holdfast.dev/wait"
 
 	defaultTimeout = 5 * time.Minute
 )
@@ -162,9 +160,7 @@ func (c *chart) timeout() time.Duration {
 	return c.spec.Timeout.Duration
 }
 
-func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[waitAnnotation] != "false" }
-
-func (c *chart) policy() rollout.Policy { return rollout.PolicyOf([]manifest.Document{c.doc}) }
+func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[rollout.WaitAnnotation] != "false" }
 
 // applyFlags returns Helm's flags for serverSide and forceConflicts, which override earlier flags.
 // installs is set for an installation.
@@ -201,6 +197,9 @@ func (c *chart) retries() int {
 // IsDocument reports whether a document is for this package rather than for the API.
 func IsDocument(d manifest.Document) bool { return d.Key.Group == Group }
 
+// IsChart reports whether a document is a HelmChart.
+func IsChart(d manifest.Document) bool { return IsDocument(d) && d.Key.Kind == chartKind }
+
 // Split separates the documents of this package from the others.
 func Split(docs []manifest.Document) (charts, others []manifest.Document) {
 	for _, d := range docs {
@@ -233,7 +232,7 @@ func newChartSet(docs []manifest.Document) chartSet {
 	set := chartSet{charts: map[types.NamespacedName]*chart{}}
 	var all []*chart
 	for _, d := range docs {
-		if !IsDocument(d) || d.Key.Kind != chartKind {
+		if !IsChart(d) {
 			continue
 		}
 		c := newChart(d)

@@ -36,8 +36,6 @@ type releaseState struct {
 	step    step
 	started time.Time
 	cancel  context.CancelFunc
-	// previousStep is the last step that has succeeded.
-	previousStep step
 
 	// digest identifies the desired version, and is "" without a document. The other fields of this group
 	// are reset when it changes.
@@ -81,7 +79,7 @@ func (s *releaseState) setDigest(digest string) {
 	s.isRepeating = false
 	s.forgetFailures()
 	s.notBefore = time.Time{}
-	if s.step == stepInstall || s.step == stepUpgrade || s.step == stepProve {
+	if s.step == stepInstall || s.step == stepUpgrade {
 		s.cancel()
 	}
 }
@@ -119,13 +117,8 @@ func (c *Controller) finish(r result) {
 		}
 	default:
 		c.cfg.Log.Info("finished an operation on a release", "op", step, "name", r.release.String())
-		state.err = nil
-		state.previousStep = step
 		state.isRepeating = step == stepDiscard
-		// After a rollback, the backoff of the failed upgrade goes on.
-		if step != stepRollback {
-			state.forgetFailures()
-			c.retryAll()
-		}
+		state.forgetFailures()
+		c.retryAll()
 	}
 }

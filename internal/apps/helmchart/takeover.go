@@ -94,7 +94,7 @@ func (g *guard) deleteUnlessIrreplaceable(req *http.Request, t target) error {
 func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObjectMetadata) (bool, error) {
 	var t takeover
 	_ = json.Unmarshal([]byte(obj.Annotations[takeoverAnnotation]), &t) // usually absent
-	if t.Revision <= o.history.lastGood().number {
+	if t.Revision <= o.goal.target(o.history) {
 		return false, nil // no revision that is being rolled back has taken the object over
 	}
 	if o.desired.Load().charts[t.From] == nil {

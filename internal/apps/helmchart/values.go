@@ -11,7 +11,6 @@ import (
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -35,7 +34,8 @@ func NeedsUpgrade(before, after manifest.Document) bool {
 }
 
 // loadValues collects the values of a chart from its documents and Secrets.
-func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) {
+func (o *operation) loadValues(ctx context.Context) (values, error) {
+	ch := o.chart
 	var v values
 	identity := ch.identity()
 	for _, spec := range []configSpec{ch.spec.configSpec, ch.config} {
@@ -48,7 +48,7 @@ func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) 
 			if len(ref.Keys) == 0 {
 				continue
 			}
-			files, err := c.loadValuesSecret(ctx, ch.namespace(), ref)
+			files, err := o.loadValuesSecret(ctx, ch.namespace(), ref)
 			if err != nil {
 				return values{}, err
 			}
@@ -66,9 +66,9 @@ func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) 
 
 // loadValuesSecret returns the listed keys of a Secret. As in k3s, IgnoreUpdates also makes the Secret
 // and its keys optional.
-func (c *Controller) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) ([][]byte, error) {
+func (o *operation) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) ([][]byte, error) {
 	const field = "spec.valuesSecrets"
-	secret, err := c.core.Secrets(namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	secret, err := o.secret(ctx, ref.Name)
 	if apierrors.IsNotFound(err) && ref.IgnoreUpdates {
 		return nil, nil
 	}

@@ -40,7 +40,7 @@ func (w *secretWatch) run(ctx context.Context) {
 		Source: listwatch.Typed[secret](w.secrets),
 		Sink: &listwatch.Funcs[secret]{
 			Keep:      listwatch.DropManagedFields[secret],
-			OnReplace: func([]secret) { w.inputChanged.Notify() },
+			OnReplace: func([]secret) { w.onValuesChanged() },
 			OnPut:     w.onChange,
 			OnDelete:  w.onChange,
 		},
@@ -53,9 +53,14 @@ func (w *secretWatch) onChange(secret *metav1.PartialObjectMetadata) {
 	}
 	for _, ch := range w.desired.Load().charts {
 		if ch.namespace() == secret.Namespace && ch.namesSecret(secret.Name) {
-			w.inputChanged.Notify()
+			w.onValuesChanged()
 		}
 	}
+}
+
+func (w *secretWatch) onValuesChanged() {
+	w.inputChanged.Notify()
+	w.valuesChanged.Notify()
 }
 
 func (c *chart) namesSecret(name string) bool {

@@ -9,11 +9,14 @@ import (
 )
 
 const (
-	// PolicyAnnotation sets a [Policy]. On any document of a group, it applies to the whole group.
-	// A group is a manifest file, a kustomization or a Helm release.
+	// PolicyAnnotation sets a [Policy]. On any document, it applies to the whole application.
 	PolicyAnnotation = "holdfast.dev/rollback"
-	// PreflightAnnotation is "false" on any document of a group whose edits are applied unchecked.
+	// PreflightAnnotation is "false" on any document of an application whose edits are applied unchecked.
 	PreflightAnnotation = "holdfast.dev/preflight"
+	// WaitAnnotation is "false" on any document of an application whose workloads need not become ready.
+	WaitAnnotation = "holdfast.dev/wait"
+	// RetryAnnotation has no meaning, so a change of its value is an edit that changes nothing else.
+	RetryAnnotation = "holdfast.dev/retry"
 	// DeadlineAnnotation sets the progress deadline of a workload, as a duration.
 	DeadlineAnnotation = "holdfast.dev/progress-deadline"
 	// RestartAnnotation is "true" on a workload whose pods are replaced when a ConfigMap or Secret
@@ -34,7 +37,7 @@ const (
 	Never Policy = "never"
 )
 
-// PolicyOf returns the policy of a group of documents. If they disagree, Never wins.
+// PolicyOf returns the policy of an application's documents. If they disagree, Never wins.
 func PolicyOf(docs []manifest.Document) Policy {
 	for _, policy := range []Policy{Never, Always} {
 		if anyAnnotated(docs, PolicyAnnotation, string(policy)) {
@@ -49,9 +52,12 @@ func SkipsPreflight(docs []manifest.Document) bool {
 	return anyAnnotated(docs, PreflightAnnotation, "false")
 }
 
+// Waits reports whether the workloads of an application's documents must become ready.
+func Waits(docs []manifest.Document) bool { return !anyAnnotated(docs, WaitAnnotation, "false") }
+
 // RestartsOnChange reports whether a document is a workload with [RestartAnnotation].
 func RestartsOnChange(d manifest.Document) bool {
-	return isServer(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
+	return IsServer(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
 }
 
 func anyAnnotated(docs []manifest.Document, name, value string) bool {
@@ -70,6 +76,7 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 	}{
 		{PolicyAnnotation, oneOf(string(Always), string(Never)), `write "always" or "never"`, false},
 		{PreflightAnnotation, oneOf("true", "false"), `write "false" to apply edits unchecked`, false},
+		{WaitAnnotation, oneOf("true", "false"), `write "true" or "false"`, false},
 		{DeadlineAnnotation, isDeadline, `write a duration, such as "30m"`, true},
 		{RestartAnnotation, oneOf("true", "false"), `write "true" or "false"`, true},
 	} {
@@ -77,7 +84,7 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 		value, isSet := d.Meta().GetAnnotations()[a.name]
 		switch {
 		case !isSet:
-		case a.serversOnly && !isServer(d.Key):
+		case a.serversOnly && !IsServer(d.Key):
 			problems = append(problems, d.Problem(manifest.ReasonRejected, field,
 				"it has no effect on a "+d.Key.Kind, "put it on a Deployment, StatefulSet or DaemonSet"))
 		case !a.valid(value):

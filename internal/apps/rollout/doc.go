@@ -1,24 +1,18 @@
-// Package rollout decides whether an edit of a group of documents may be applied, whether it has
-// worked, and whether it is safe to undo. The group is a manifest file, the output of a
-// kustomization or the manifest of a Helm release. The package does not know which, applies nothing,
-// and stores nothing: its callers do.
+// Package rollout decides whether an edit of an application may be applied, whether it has worked, and whether it
+// may have changed data. It sees only objects, wherever they were rendered from, and stores nothing.
 //
-//	          Preflight              Begin                 Observe
-//	an Edit ─────────────► applied ─────────► a Trial ──┬──────────► Succeeded
-//	          │ problems                                └──────────► Failed ─► Trial.Obstacle
-//	          ▼                                                                 │ none
-//	    nothing changes                                                         ▼
-//	                                                          CheckRollback; the caller rolls back; Sweep
+//	         Check               Begin             Observe
+//	an Edit ───────► Findings   ───────► a Trial ──────────► Pending, Succeeded or Failed; Trial.DataRisk
 //
-// These files are pure:
+// The decisions are pure:
 //
-//	edit.go, needs.go   what an edit changes, and the objects that its pods need
-//	pods.go             why a pod is not ready
-//	trial.go            what a rollout must remember; the rule that protects data
-//	verdict.go          the clocks that separate a failure from a slow start
-//	outage.go           failures that the edit has probably not caused
+//	edit.go, needs.go     what an edit changes, and the objects that its pods need
+//	pods.go, symptom.go   why a pod or a workload is not ready
+//	trial.go, data.go     what a rollout must remember; the rule that protects data
+//	verdict.go            the clocks that separate a failure from a slow start
+//	restore.go            what a rollback leaves as it is, and what is pruned early
 //
-// These read the API through a [Cluster]: snapshot.go, preflight.go, rollback.go, images.go, hooks.go and sweep.go.
+// The other files read the API through a [Cluster]. Only sweep.go writes to it.
 //
 // The package starts no goroutine. A Cluster is safe for concurrent use, and a Trial is not.
 package rollout

@@ -15,15 +15,14 @@ func TestAffected(t *testing.T) {
 		before, after, others []string
 		want                  string
 	}{
-		"an image":               {before: []string{plain}, after: []string{web("web:2", "", "")}, want: "web"},
-		"replicas":               {before: []string{plain}, after: []string{strings.Replace(plain, "spec: {", "spec: {replicas: 2, ", 1)}},
-		"a new workload":         {after: []string{plain}},
-		"a ConfigMap":            {before: []string{user, settings("a: b")}, after: []string{user, settings("a: c")}, want: "web"},
-		"an unused ConfigMap":    {before: []string{plain, settings("a: b")}, after: []string{plain, settings("a: c")}},
-		"a user in another file": {before: []string{settings("a: b")}, others: []string{user}, want: "web"},
-		"a rename":               {before: []string{plain}, after: []string{renamed}, want: "site"},
-		"another kind":           {before: []string{plain}, after: []string{strings.Replace(plain, "Deployment", "StatefulSet", 1)}, want: "web"},
-		"another application":    {before: []string{plain}, after: []string{strings.ReplaceAll(renamed, "app: web", "app: site")}},
+		"an image":            {before: []string{plain}, after: []string{web("web:2", "", "")}, want: "web"},
+		"replicas":            {before: []string{plain}, after: []string{strings.Replace(plain, "spec: {", "spec: {replicas: 2, ", 1)}, want: "web"},
+		"a new workload":      {after: []string{plain}, want: "web"},
+		"a ConfigMap":         {before: []string{user, settings("a: b")}, after: []string{user, settings("a: c")}, want: "web"},
+		"an unused ConfigMap": {before: []string{plain, settings("a: b")}, after: []string{plain, settings("a: c")}},
+		"a user elsewhere":    {before: []string{settings("a: b")}, others: []string{user}, want: "web"},
+		"a rename":            {before: []string{plain}, after: []string{renamed}, want: "site"},
+		"another kind":        {before: []string{plain}, after: []string{strings.Replace(plain, "Deployment", "StatefulSet", 1)}, want: "web"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...)}
@@ -77,7 +76,6 @@ func TestDataAfterAnEdit(t *testing.T) {
 		"a mistyped key":            {live: Data{"greeting": nil}, before: good, after: typo, want: `ConfigMap default/settings has no key "greeting"`},
 		"a key from another client": {live: Data{"greeting": nil}, before: typo, after: []string{settings("other: a")}},
 		"removed":                   {live: Data{"greeting": nil}, before: good, want: "ConfigMap default/settings does not exist"},
-		"moved to another file":     {live: Data{"greeting": nil}, before: good, others: good},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...)}

@@ -43,6 +43,11 @@ func settings(data string) string {
 	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {" + data + "}}"
 }
 
+const (
+	mount = "volumeMounts: [{name: v, mountPath: /v}]"
+	claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]"
+)
+
 const usesGreeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
 
 // podIn returns a pod of one container in a named state. A container that has run did so at the time now.
@@ -109,7 +114,7 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 }
 
 // snapshotOf returns the state of a node whose Deployment web has one pod of its present template.
-func snapshotOf(generation int64, pod *v1.Pod, now time.Time) *snapshot {
-	w := &workload{namespace: "default", generation: generation, desired: 1, deadline: DefaultDeadline, current: []*v1.Pod{pod}}
-	return &snapshot{now: now, pods: []*v1.Pod{pod}, workloads: map[health.Object]*workload{webObject: w}}
+func snapshotOf(generation int64, pod *v1.Pod, now time.Time) *Snapshot {
+	w := &workload{generation: generation, desired: 1, deadline: DefaultDeadline, current: []*v1.Pod{pod}}
+	return &Snapshot{now: now, pods: []*v1.Pod{pod}, workloads: map[health.Object]*workload{webObject: w}}
 }

@@ -30,7 +30,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 		return Task{}, err
 	}
 
-	s := &snapshot{now: time.Now(), pods: pods}
+	s := &Snapshot{now: time.Now(), pods: pods}
 	if err := c.addSurroundings(ctx, s); err != nil {
 		return Task{}, err
 	}
@@ -45,9 +45,8 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 			return Task{}, fmt.Errorf("read %s: %w", object, err)
 		}
 		w := jobWorkload(job, pods)
-		w.creator = job.UID
 		task = s.taskOf(w, job.CreationTimestamp.Time)
-		task.Working = !isFinished(job) && !s.cannotStart(job)
+		task.Working = !w.finished && !s.cannotStart(w)
 	} else {
 		i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return pod.Namespace == object.Namespace && pod.Name == object.Name })
 		if i < 0 {
@@ -69,7 +68,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 }
 
 // taskOf derives the state of a task from its newest pod.
-func (s *snapshot) taskOf(w *workload, created time.Time) Task {
+func (s *Snapshot) taskOf(w *workload, created time.Time) Task {
 	task := Task{Created: created}
 	if len(w.current) == 0 {
 		if found := s.symptomOf(w); found.cannotStart() {

@@ -18,12 +18,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// The kinds that a pod needs.
+// Kinds of the core group.
 const (
 	kindConfigMap      = "ConfigMap"
 	kindSecret         = "Secret"
 	kindClaim          = "PersistentVolumeClaim"
 	kindServiceAccount = "ServiceAccount"
+	kindService        = "Service"
 )
 
 func keyOf(ref podvolumes.Ref) manifest.Key {
@@ -166,10 +167,8 @@ func (data Data) after(e Edit, key manifest.Key) Data {
 	case !wasDefined && !isDefined:
 		return data
 	case !isDefined:
-		// The edit removes the document. The object survives if it moves to another file or is never pruned.
-		_, hasMoved := Find(e.Others, key)
-		isNeverPruned := key.Kind == kindClaim || applier.Exempt(old.Meta())
-		if hasMoved || isNeverPruned {
+		// The edit removes the document, but some objects are never pruned.
+		if key.Kind == kindClaim || applier.Exempt(old.Meta()) {
 			return data
 		}
 		return nil
@@ -235,28 +234,18 @@ func (c *Cluster) Data(ctx context.Context, key manifest.Key) (Data, error) {
 	}
 }
 
-// KeysNeededBy returns the keys of a ConfigMap or Secret without which the pods of the documents cannot start.
-func KeysNeededBy(docs []manifest.Document, object manifest.Key) []string {
-	var keys []string
+// NeedsOf returns the ConfigMaps, Secrets, claims and service accounts with which the pods of the documents
+// start, each with the keys that they require.
+func NeedsOf(docs []manifest.Document) map[manifest.Key][]string {
+	needs := map[manifest.Key][]string{}
 	for _, d := range docs {
 		for _, n := range needsOf(d) {
-			if n.object == object && n.key != "" {
+			keys := needs[n.object]
+			if n.key != "" && !slices.Contains(keys, n.key) {
 				keys = append(keys, n.key)
 			}
+			needs[n.object] = keys
 		}
 	}
-	return keys
-}
-
-// ObjectsUsedBy returns the ConfigMaps, Secrets, claims and service accounts with which the pods of the documents
-// start. A key may be repeated.
-func ObjectsUsedBy(docs []manifest.Document) []manifest.Key {
-	var keys []manifest.Key
-	for _, d := range docs {
-		keys = append(keys, ConfigOf(d)...) // includes the optional references
-		for _, n := range needsOf(d) {
-			keys = append(keys, n.object)
-		}
-	}
-	return keys
+	return needs
 }

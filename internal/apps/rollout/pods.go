@@ -205,3 +205,18 @@ func countReady(pods []*v1.Pod) int32 {
 	}
 	return n
 }
+
+// isLooping reports whether a pod cannot start, or is in the backoff after a crash.
+func isLooping(pod *v1.Pod) bool {
+	s := diagnose(pod)
+	isBackingOff := s.state == crashed && s.log.Previous
+	return s.cannotStart() || isBackingOff
+}
+
+func restartsOf(pod *v1.Pod) int32 {
+	var n int32
+	for _, status := range containerStatuses(pod) {
+		n += status.RestartCount
+	}
+	return n
+}

@@ -3,11 +3,11 @@ package rollout
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
@@ -16,58 +16,65 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A Cluster is the node on which edits are rolled out. Preflight needs only Client and DryRun.
+// A Cluster is the node on which edits are rolled out.
 type Cluster struct {
 	// Client has full access to the API.
 	Client kubernetes.Interface
 	// DryRun is [applier.Applier.DryRun].
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
-	// Prefetch makes a container's image available to a pod, as its pull policy says.
-	Prefetch func(ctx context.Context, pod *v1.Pod, c *v1.Container) error
-	// LogTail returns the last lines of the log that a problem refers to, or "".
+	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
+	Shortage func() *health.Problem
+	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
 
-// A snapshot is the state of the API at one time.
-type snapshot struct {
-	now  time.Time
-	pods []*v1.Pod
-	// workloads contains the requested workloads that exist.
+// A Snapshot is the state of all workloads at one time.
+type Snapshot struct {
+	now       time.Time
+	pods      []*v1.Pod
 	workloads map[health.Object]*workload
 
-	// The fields below are the surroundings, which may explain why a workload is not ready. They are read
-	// only when a rollout begins or is not ready.
+	// The surroundings may explain why a workload is not ready.
 	nodes    []v1.Node
-	services []v1.Service
 	warnings []v1.Event
 }
 
-// snapshot reads workloads and all pods.
-func (c *Cluster) snapshot(ctx context.Context, objects []health.Object) (*snapshot, error) {
-	s := &snapshot{now: time.Now(), workloads: map[health.Object]*workload{}}
-	if len(objects) == 0 {
-		return s, nil
-	}
-
-	var err error
-	s.pods, err = c.listPods(ctx)
+// Snapshot reads the workloads. Its number of requests does not depend on theirs.
+func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, object := range objects {
-		w, err := c.readWorkload(ctx, object, s.pods)
-		switch {
-		case apierrors.IsNotFound(err):
-			// The snapshot omits a workload that does not exist.
-		case err != nil:
-			return nil, fmt.Errorf("read %s: %w", object, err)
-		default:
-			w.namespace = object.Namespace
-			s.workloads[object] = w
+	s := &Snapshot{now: time.Now(), pods: pods, workloads: map[health.Object]*workload{}}
+	for _, add := range []func(context.Context, *Snapshot) error{c.addDeployments, c.addSets, c.addJobs, c.addSurroundings} {
+		if err := add(ctx, s); err != nil {
+			return nil, fmt.Errorf("read the workloads: %w", err)
 		}
 	}
 	return s, nil
+}
+
+// Current returns the pod template of a workload, and the active pods that were created from it. The
+// template is nil if the workload does not exist, or if its controller has not seen the template yet.
+func (s *Snapshot) Current(object health.Object) (*v1.PodTemplateSpec, []*v1.Pod) {
+	w := s.workloads[object]
+	if w == nil || w.stale {
+		return nil, nil
+	}
+	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !isActive(pod) })
+}
+
+// Stamp returns the [applier.StampAnnotation] in the pod template of a workload, or "".
+func (s *Snapshot) Stamp(object health.Object) string {
+	if w := s.workloads[object]; w != nil {
+		return w.template.Annotations[applier.StampAnnotation]
+	}
+	return ""
+}
+
+func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
+	s.workloads[health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()}] = w
 }
 
 func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
@@ -75,6 +82,7 @@ func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list pods: %w", err)
 	}
+
 	pods := make([]*v1.Pod, len(list.Items))
 	for i := range list.Items {
 		pods[i] = &list.Items[i]
@@ -82,198 +90,86 @@ func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
 	return pods, nil
 }
 
-func (c *Cluster) readWorkload(ctx context.Context, object health.Object, pods []*v1.Pod) (*workload, error) {
-	apps := c.Client.AppsV1()
-	batch := c.Client.BatchV1()
-	namespace := object.Namespace
-	name := object.Name
-	switch object.Kind {
-	case kindDeployment:
-		deployment, err := apps.Deployments(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
-		selector := metav1.FormatLabelSelector(deployment.Spec.Selector)
-		sets, err := apps.ReplicaSets(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
-		if err != nil {
-			return nil, err
-		}
-		return deploymentWorkload(deployment, sets.Items, pods), nil
-	case kindStatefulSet:
-		set, err := apps.StatefulSets(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
-		return statefulSetWorkload(set, pods), nil
-	case kindDaemonSet:
-		set, err := apps.DaemonSets(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
-		revisions, err := apps.ControllerRevisions(namespace).List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return nil, err
-		}
-		return daemonSetWorkload(set, revisions.Items, pods), nil
-	case kindCronJob:
-		cronJob, err := batch.CronJobs(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
-		jobs, err := batch.Jobs(namespace).List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return nil, err
-		}
-		return cronJobWorkload(cronJob, jobs.Items, pods), nil
-	default:
-		job, err := batch.Jobs(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			return nil, err
-		}
-		return jobWorkload(job, pods), nil
+func (c *Cluster) addDeployments(ctx context.Context, s *Snapshot) error {
+	deployments, err := c.Client.AppsV1().Deployments("").List(ctx, metav1.ListOptions{})
+	if err != nil || len(deployments.Items) == 0 {
+		return err
 	}
-}
-
-// Stamp returns the [applier.StampAnnotation] in the pod template of a workload in the API, or "". A stamp is
-// a digest of the ConfigMaps and Secrets that the workload uses.
-func (c *Cluster) Stamp(ctx context.Context, key manifest.Key) (string, error) {
-	w, err := c.readWorkload(ctx, ObjectOf(key), nil)
-	if apierrors.IsNotFound(err) {
-		return "", nil
-	}
+	replicaSets, err := c.Client.AppsV1().ReplicaSets("").List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return "", fmt.Errorf("read %s: %w", key, err)
-	}
-	return w.template.Annotations[applier.StampAnnotation], nil
-}
-
-// addSurroundings adds what may explain why a workload is not ready.
-func (c *Cluster) addSurroundings(ctx context.Context, s *snapshot) error {
-	core := c.Client.CoreV1()
-	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list nodes: %w", err)
+		return err
 	}
 
-	services, err := core.Services("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list Services: %w", err)
+	for _, d := range deployments.Items {
+		s.add(kindDeployment, &d, deploymentWorkload(&d, replicaSets.Items, s.pods))
 	}
-
-	warnings, err := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=" + v1.EventTypeWarning})
-	if err != nil {
-		return fmt.Errorf("list events: %w", err)
-	}
-
-	s.nodes = nodes.Items
-	s.services = services.Items
-	s.warnings = warnings.Items
 	return nil
 }
 
-// workloadsOf returns the workloads among documents.
-func workloadsOf(docs []manifest.Document) []health.Object {
-	var objects []health.Object
-	for _, d := range docs {
-		object := ObjectOf(d.Key)
-		if isWorkload(d.Key) && !slices.Contains(objects, object) {
-			objects = append(objects, object)
-		}
+// addSets adds the StatefulSets and the DaemonSets.
+func (c *Cluster) addSets(ctx context.Context, s *Snapshot) error {
+	statefulSets, err := c.Client.AppsV1().StatefulSets("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
 	}
-	return objects
+	for _, set := range statefulSets.Items {
+		s.add(kindStatefulSet, &set, statefulSetWorkload(&set, s.pods))
+	}
+
+	daemonSets, err := c.Client.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{})
+	if err != nil || len(daemonSets.Items) == 0 {
+		return err
+	}
+	revisions, err := c.Client.AppsV1().ControllerRevisions("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, set := range daemonSets.Items {
+		s.add(kindDaemonSet, &set, daemonSetWorkload(&set, revisions.Items, s.pods))
+	}
+	return nil
 }
 
-// Begin returns the trial of an edit that is about to be applied, or nil if the edit concerns no
-// workload and continues no trial.
-func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error) {
-	concerned := concernedBy(e)
-	if len(concerned) == 0 && len(start.Replaced) == 0 {
-		if start.Previous == nil || start.Previous.RolledBack {
-			return nil, nil
-		}
-		return begin(e, start, &snapshot{now: time.Now()}), nil
-	}
-
-	workloads := workloadsOf(slices.Concat(concerned, e.Removed()))
-	s, err := c.snapshot(ctx, workloads)
+// addJobs adds the Jobs and the CronJobs.
+func (c *Cluster) addJobs(ctx context.Context, s *Snapshot) error {
+	jobs, err := c.Client.BatchV1().Jobs("").List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return nil, err
+		return err
 	}
-
-	services, err := c.Client.CoreV1().Services("").List(ctx, metav1.ListOptions{})
+	cronJobs, err := c.Client.BatchV1().CronJobs("").List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("list Services: %w", err)
+		return err
 	}
 
-	s.services = services.Items
-	t := begin(e, start, s)
-	if t.Storage == "" {
-		t.Storage, err = c.operatorStorage(ctx, e.After)
-		if err != nil {
-			return nil, err
-		}
+	for _, job := range jobs.Items {
+		s.add(kindJob, &job, jobWorkload(&job, s.pods))
 	}
-	return t, nil
+	for _, cronJob := range cronJobs.Items {
+		s.add(kindCronJob, &cronJob, cronJobWorkload(&cronJob, jobs.Items, s.pods))
+	}
+	return nil
 }
 
-// Reconstruct returns a trial for [Trial.Obstacle], for an edit that has been applied without a trial. It is
-// unknown which containers ran before the edit, so all containers of the present templates count as new.
-func (c *Cluster) Reconstruct(ctx context.Context, e Edit) (*Trial, error) {
-	s, err := c.snapshot(ctx, workloadsOf(concernedBy(e)))
+// addSurroundings adds what may explain why a workload is not ready.
+func (c *Cluster) addSurroundings(ctx context.Context, s *Snapshot) error {
+	nodes, err := c.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("list nodes: %w", err)
 	}
-	if err := c.addSurroundings(ctx, s); err != nil {
-		return nil, err
-	}
-	t := reconstruct(e, s)
-	if t.Storage == "" {
-		t.Storage, err = c.operatorStorage(ctx, e.After)
-	}
-	return t, err
-}
+	s.nodes = nodes.Items
 
-// operatorStorage describes a claim that a custom resource among the documents owns, such as the claim of a
-// database cluster. It returns "" if there is none.
-func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document) (string, error) {
-	if !slices.ContainsFunc(docs, isCustom) {
-		return "", nil
+	// Events are many, and only the cause of a missing pod or sandbox is not in a pod's status.
+	lacksPod := func(w *workload) bool {
+		return !w.finished && w.creator != "" && int32(len(w.current)) < max(w.desired, 1)
 	}
-	claims, err := c.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
+	isPending := func(pod *v1.Pod) bool { return pod.Status.Phase == v1.PodPending }
+	if s.workloads != nil && !slices.ContainsFunc(s.pods, isPending) && !slices.ContainsFunc(slices.Collect(maps.Values(s.workloads)), lacksPod) {
+		return nil
+	}
+	warnings, err := c.Client.CoreV1().Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=" + v1.EventTypeWarning})
 	if err != nil {
-		return "", fmt.Errorf("list claims: %w", err)
+		return fmt.Errorf("list events: %w", err)
 	}
-	for _, claim := range claims.Items {
-		for _, owner := range claim.OwnerReferences {
-			isOwner := func(d manifest.Document) bool { return d.Key.Kind == owner.Kind && d.Key.Name == owner.Name }
-			if slices.ContainsFunc(docs, isOwner) {
-				return "claim " + claim.Name, nil
-			}
-		}
-	}
-	return "", nil
-}
-
-// Observe brings a trial up to date, and returns its verdict. Call it every [PollInterval]. applied
-// says whether the whole edit has been applied; until then it cannot succeed.
-func (c *Cluster) Observe(ctx context.Context, t *Trial, applied bool) (Verdict, error) {
-	s, err := c.snapshot(ctx, t.objects())
-	if err != nil {
-		return Pending, err
-	}
-	if !t.isReady(s) {
-		if err := c.addSurroundings(ctx, s); err != nil {
-			return Pending, err
-		}
-	}
-
-	before := t.Failure
-	verdict := t.observe(s, applied)
-	f := t.Failure
-	isNewFailure := f != nil && f != before
-	if isNewFailure && f.Log.Container != "" {
-		// The log is saved now, because a rollback deletes the pod.
-		f.Log.Tail = c.LogTail(ctx, health.Problem{Object: f.Object, Pod: f.Pod, Log: f.Log})
-	}
-	return verdict, nil
+	s.warnings = warnings.Items
+	return nil
 }

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A revision is
@@ -39,12 +39,11 @@ type replacement struct {
 	pod        string
 }
 
-// A Scope says what a sweep may touch.
-type Scope struct {
-	// Owns selects the StatefulSets and CronJobs to sweep. All others behave as they do upstream.
-	Owns func(kind string, obj metav1.Object) bool
-	// Superseded are the Jobs whose documents have another template now.
-	Superseded []manifest.Key
+// A Scope selects the StatefulSets and CronJobs to sweep. All others behave as they do upstream.
+type Scope []health.Object
+
+func (s Scope) owns(kind string, obj metav1.Object) bool {
+	return slices.Contains(s, health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()})
 }
 
 // Sweep runs once. It reports whether pods or Jobs of earlier revisions remain, so that it must run again.
@@ -67,7 +66,7 @@ func (sw *Sweeper) sweepPods(ctx context.Context, scope Scope) (again bool, err 
 		return true, fmt.Errorf("list StatefulSets: %w", err)
 	}
 
-	sets := slices.DeleteFunc(list.Items, func(set appsv1.StatefulSet) bool { return !scope.Owns(kindStatefulSet, &set) })
+	sets := slices.DeleteFunc(list.Items, func(set appsv1.StatefulSet) bool { return !scope.owns(kindStatefulSet, &set) })
 	if len(sets) == 0 {
 		return false, nil
 	}
@@ -128,13 +127,13 @@ func (sw *Sweeper) sweepJobs(ctx context.Context, scope Scope) (again bool, err 
 		return true, err
 	}
 
-	s := &snapshot{now: time.Now(), pods: pods}
+	s := &Snapshot{now: time.Now(), pods: pods}
 	if err := c.addSurroundings(ctx, s); err != nil {
 		return true, err
 	}
 
 	for _, job := range jobs {
-		if !s.cannotStart(&job) {
+		if !s.cannotStart(jobWorkload(&job, pods)) {
 			continue
 		}
 		err := c.Client.BatchV1().Jobs(job.Namespace).Delete(ctx, job.Name, ifUnchanged(&job))
@@ -156,8 +155,8 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 		return nil, fmt.Errorf("list CronJobs: %w", err)
 	}
 
-	owned := slices.DeleteFunc(cronJobs.Items, func(c batchv1.CronJob) bool { return !scope.Owns(kindCronJob, &c) })
-	if len(owned) == 0 && len(scope.Superseded) == 0 {
+	owned := slices.DeleteFunc(cronJobs.Items, func(c batchv1.CronJob) bool { return !scope.owns(kindCronJob, &c) })
+	if len(owned) == 0 {
 		return nil, nil
 	}
 
@@ -171,12 +170,10 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 		if isFinished(&job) {
 			continue
 		}
-		key := manifest.Key{Group: batchv1.GroupName, Kind: kindJob, Namespace: job.Namespace, Name: job.Name}
-		superseded := slices.Contains(scope.Superseded, key)
 		outdated := slices.ContainsFunc(owned, func(cronJob batchv1.CronJob) bool {
 			return metav1.IsControlledBy(&job, &cronJob) && isOutdated(&job, &cronJob)
 		})
-		if superseded || outdated {
+		if outdated {
 			abandoned = append(abandoned, job)
 		}
 	}
@@ -205,9 +202,7 @@ func stuckPods(set *appsv1.StatefulSet, pods []*v1.Pod) (stuck []*v1.Pod, rollin
 
 // cannotStart reports whether a Job is stuck before the start of its containers. It is false if a container
 // runs or may be about to, so that a sweep never interrupts the work of a Job.
-func (s *snapshot) cannotStart(job *batchv1.Job) bool {
-	w := jobWorkload(job, s.pods)
-	w.creator = job.UID
+func (s *Snapshot) cannotStart(w *workload) bool {
 	for _, pod := range w.current {
 		alone := &workload{current: []*v1.Pod{pod}}
 		mayStart := isActive(pod) && !s.symptomOf(alone).cannotStart()

@@ -61,11 +61,11 @@ func TestJobCannotStart(t *testing.T) {
 		"no-image creating": false,
 	} {
 		job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{UID: "job"}}
-		s := &snapshot{now: epoch}
+		s := &Snapshot{now: epoch}
 		for state := range strings.FieldsSeq(states) {
 			s.pods = append(s.pods, ownedPod(state, job))
 		}
-		if got := s.cannotStart(job); got != want {
+		if got := s.cannotStart(jobWorkload(job, s.pods)); got != want {
 			t.Errorf("pods %q: got %v, want %v", states, got, want)
 		}
 	}

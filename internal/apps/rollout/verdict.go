@@ -2,21 +2,22 @@ package rollout
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const (
-	// PollInterval is how often a trial is observed.
+	// PollInterval is how often a trial is observed while its pods start.
 	PollInterval = 2 * time.Second
-	// SlowPollInterval is how often a trial that has failed is observed.
+	// SlowPollInterval is how often a trial is observed that has failed, or whose pods are ready.
 	SlowPollInterval = 10 * time.Second
 
 	// stuckGrace is how long a pod may be unable to start. It outlasts the kubelet's first three attempts.
@@ -24,17 +25,16 @@ const (
 	// A container fails a trial once it has crashed for crashGrace, and in at least crashRuns runs.
 	crashGrace = time.Minute
 	crashRuns  = 3
+	// rejectionGrace is how long the API may reject an object, as it does until a new webhook serves.
+	rejectionGrace = 90 * time.Second
 	// settleTime is how long all pods must stay ready. A container without a readiness probe is ready
 	// between its crashes.
 	settleTime = time.Minute
-
 	// flickerTime is how long a pod may seem to be starting between two failed attempts.
 	flickerTime = 15 * time.Second
 	// maxStep limits the time that counts between two observations, in case the host was suspended or the
 	// API was unreachable.
 	maxStep = 3 * SlowPollInterval
-	// eventLifetime is how long a warning event counts as evidence that a failure continues.
-	eventLifetime = 2 * time.Minute
 )
 
 // A Verdict is the state of a trial.
@@ -47,122 +47,155 @@ const (
 	Failed
 )
 
-// clocks measure how long a workload has been failing.
-type clocks struct {
-	// last is the time of the last observation.
-	last time.Time
-	// mostReady is the highest number of ready pods of the new version so far. A higher number is progress.
-	mostReady int32
+// Progress says how far the objects of an edit have come. The zero value means that all are in the API.
+type Progress struct {
+	// Applying is set while objects or hooks are on their way.
+	Applying bool
+	// Rejection is why an object was not applied, or nil. It is attempted again unless Final is set.
+	Rejection *Failure
+	Final     bool
+}
 
-	// waited is the time without progress. excused is the additional time that an outage explains. An outage
-	// is a cause other than the edit, such as a database that is down.
-	waited, excused time.Duration
-	// outageFor is the length of the present outage, and lastOutage is the end of the last long outage.
-	outageFor  time.Duration
-	lastOutage time.Time
+// Observe brings a trial up to date, and returns its verdict.
+func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress) Verdict {
+	before := t.Failure
+	verdict := t.observe(s, p)
+	if f := t.Failure; f != nil && f != before && f.Pod != "" && f.Log.Container != "" {
+		// The log is saved now, because a rollback deletes the pod.
+		f.Log.Tail = c.LogTail(ctx, health.Problem{Object: f.Object, Pod: f.Pod, Log: f.Log})
+	}
+	return verdict
+}
 
-	// stuckSince and lastStuck are the first and the last time that a pod was seen unable to start.
-	stuckSince, lastStuck time.Time
-	// crashedSince is the first time that a container was seen down after a crash, or zero.
-	crashedSince time.Time
+// Interval returns the time until the trial should be observed again.
+func (t *Trial) Interval() time.Duration {
+	if t.Failure != nil || !t.readySince.IsZero() {
+		return SlowPollInterval
+	}
+	return PollInterval
 }
 
 // observe advances the clocks and returns the verdict.
-func (t *Trial) observe(s *snapshot, applied bool) Verdict {
+func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	t.noteStarts(s)
-	for _, w := range s.workloads {
-		w.deadline = cmp.Or(t.Timeout, w.deadline)
-	}
 
 	var failure *Failure
-	for _, m := range t.Members {
-		w := s.workloads[m.Object]
-		if w == nil || m.Ready == 0 {
-			continue
+	var watched, restarts int32
+	ready, crashed := true, false
+	for m, w := range t.servers(s) {
+		watched++
+		ready = ready && m.isReady(w)
+		if countReady(w.pods()) == 0 {
+			t.Seamless = false
 		}
-		if t.awaitsSibling(m, w, s) {
+		if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
 			m.clocks.pause(s.now)
-			continue
+		} else {
+			failure = cmp.Or(failure, m.observe(w, s, t.Timeout))
 		}
-		outage := t.outage(m, w, s)
-		found := m.observe(w, s, outage, t.Timeout)
-		if found == nil {
-			continue
-		}
-		if failure == nil {
-			failure = found
-		}
-		// A failure that is certainly the edit's takes precedence over a failure that an outage may explain.
-		if failure.Outage != "" && found.Outage == "" {
-			failure = found
+
+		crashed = crashed || !m.clocks.crashedSince.IsZero()
+		for _, pod := range w.current {
+			restarts += restartsOf(pod)
+			crashed = crashed || (hasRestartedAfterCrash(pod) && !slices.Contains(m.Pods, pod.UID))
 		}
 	}
+	failure = cmp.Or(t.observeRejection(s, p, ready), failure)
+	ready = ready && p == Progress{}
+	t.noteHealth(s.now, ready, crashed)
 
-	ready := applied && t.isReady(s)
-	restarts := t.countRestarts(s)
-	t.noteHealth(s, ready)
 	switch {
 	case !ready:
 		t.readySince = time.Time{}
+	case watched == 0:
+		return Succeeded
 	case t.readySince.IsZero() || restarts != t.restarts:
 		// The settleTime begins now, and begins again after each restart of a container.
 		t.readySince = s.now
 		t.restarts = restarts
 	case s.now.Sub(t.readySince) >= settleTime:
-		t.Failure = nil
 		return Succeeded
 	case s.now.Sub(t.readySince) >= flickerTime:
 		t.Failure = nil
 	}
 
-	if failure == nil {
-		return Pending
-	}
-	if !failure.continues(t.Failure) {
+	if failure != nil && (t.Failure == nil || t.Failure.Object != failure.Object) {
 		t.Failure = failure
 	}
-	return Failed
+	if t.Failure != nil {
+		return Failed
+	}
+	return Pending
+}
+
+// servers iterates over the members that must become ready.
+func (t *Trial) servers(s *Snapshot) iter.Seq2[*Member, *workload] {
+	return func(yield func(*Member, *workload) bool) {
+		for _, m := range t.Members {
+			if t.NoWait || m.Object.Kind == kindJob || m.Object.Kind == kindCronJob {
+				continue
+			}
+			// The snapshot may be a moment older than the workload.
+			w := cmp.Or(s.workloads[m.Object], &workload{stale: true, deadline: DefaultDeadline})
+			if !yield(m, w) {
+				return
+			}
+		}
+	}
+}
+
+// observeRejection returns the rejection of an object if it fails the trial. While pods are starting, their
+// own clocks decide, because the object may need them.
+func (t *Trial) observeRejection(s *Snapshot, p Progress, ready bool) *Failure {
+	starting := !ready && t.hasStartingPod(s)
+	if p.Rejection == nil || starting || s.isNodeInTrouble() || t.rejectedSince.IsZero() {
+		t.rejectedSince = s.now
+	}
+	if p.Final || s.now.Sub(t.rejectedSince) >= rejectionGrace {
+		return p.Rejection
+	}
+	return nil
 }
 
 // noteHealth updates Healthy. After a restart of the node, pods have some time to become ready again.
-func (t *Trial) noteHealth(s *snapshot, ready bool) {
+func (t *Trial) noteHealth(now time.Time, ready, crashed bool) {
 	if t.firstObserved.IsZero() {
-		t.firstObserved = s.now
+		t.firstObserved = now
 		t.wasHealthy = t.Healthy
 	}
-	isReturning := t.wasHealthy && s.now.Sub(t.firstObserved) < settleTime
-	hasCrashed := slices.ContainsFunc(t.Members, func(m *Member) bool { return !m.clocks.crashedSince.IsZero() })
-	isUp := ready || isReturning
-	t.Healthy = isUp && !hasCrashed && !t.hasNewPodRestarted(s)
+	returning := t.wasHealthy && now.Sub(t.firstObserved) < settleTime
+	t.Healthy = (ready || returning) && !crashed
 }
 
-// continues reports whether f is a later observation of an earlier failure, which may be nil.
-func (f *Failure) continues(earlier *Failure) bool {
-	if earlier == nil || earlier.Object != f.Object {
-		return false
-	}
-	return earlier.Outage == f.Outage && earlier.Conclusive == f.Conclusive
+// awaitsSibling reports whether a workload may be crashing only because another workload of the edit is
+// still starting. That workload has a deadline of its own.
+func (t *Trial) awaitsSibling(m *Member, w *workload, s *Snapshot) bool {
+	return !m.isReady(w) && w.hasCrashed() && !s.symptomOf(w).cannotStart() && t.hasStartingPod(s)
 }
 
-// isReady reports whether every workload is as ready as it was before the edit.
-func (t *Trial) isReady(s *snapshot) bool {
-	for _, m := range t.Members {
-		w := s.workloads[m.Object]
-		if w != nil && !m.isReady(w) {
-			return false
+// hasStartingPod reports whether a workload is not ready, although nothing of it has failed.
+func (t *Trial) hasStartingPod(s *Snapshot) bool {
+	for m, w := range t.servers(s) {
+		if !m.isReady(w) && slices.ContainsFunc(w.current, isUnready) && !w.hasCrashed() && s.symptomOf(w).state == starting {
+			return true
 		}
 	}
-	return true
+	return false
 }
 
-// isReady reports whether a workload has as many ready pods as before the edit. It does not wait for more: if
-// an autoscaler adds more replicas than fit, the edit is still good. A DaemonSet whose template no longer
+// hasCrashed reports whether a container of the present template has crashed.
+func (w *workload) hasCrashed() bool {
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod) || diagnose(pod).state == crashed })
+}
+
+// isReady reports whether a workload has as many ready pods as before the edit, and at least one. If an
+// autoscaler adds more replicas than fit, the edit is still good. A DaemonSet whose template no longer
 // matches the node desires no pod, but counts as not ready.
 func (m *Member) isReady(w *workload) bool {
-	if w.excluded && m.WasReady {
+	if w.stale || (w.excluded && m.Ready > 0) {
 		return false
 	}
-	return readyPods(w) >= min(m.Ready, w.desired)
+	return readyPods(w) >= min(max(m.Ready, 1), w.desired)
 }
 
 func readyPods(w *workload) int32 {
@@ -172,62 +205,20 @@ func readyPods(w *workload) int32 {
 	return countReady(w.current)
 }
 
-func (t *Trial) countRestarts(s *snapshot) int32 {
-	var n int32
-	for _, m := range t.Members {
-		w := s.workloads[m.Object]
-		if w == nil || m.Ready <= 0 {
-			continue
-		}
-		for _, pod := range w.current {
-			n += restartsOf(pod)
-		}
-	}
-	return n
-}
-
-// hasNewPodRestarted reports whether a container has crashed and restarted in a pod that the edit has created.
-func (t *Trial) hasNewPodRestarted(s *snapshot) bool {
-	for _, m := range t.Members {
-		w := s.workloads[m.Object]
-		if w == nil || m.Ready <= 0 {
-			continue
-		}
-		for _, pod := range w.current {
-			isNew := !slices.Contains(m.Pods, pod.UID)
-			if isNew && hasRestartedAfterCrash(pod) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func restartsOf(pod *v1.Pod) int32 {
-	var n int32
-	for _, status := range containerStatuses(pod) {
-		n += status.RestartCount
-	}
-	return n
-}
-
-// observe advances the clocks of one workload, and returns its failure or nil. outage is what else
-// may explain that it is not ready, and timeout is the trial's Timeout.
-func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.Duration) *Failure {
+// observe advances the clocks of one workload, and returns its failure or nil. timeout is the trial's Timeout.
+func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failure {
 	c := &m.clocks
 	var step time.Duration
 	if !c.last.IsZero() {
 		step = min(s.now.Sub(c.last), maxStep)
 	}
-
 	c.last = s.now
+
 	// Progress restarts the deadline, but not a fixed timeout.
 	if ready := readyPods(w); ready > c.mostReady && timeout == 0 {
 		c.mostReady = ready
 		c.waited = 0
-		c.excused = 0
 	}
-
 	if m.isReady(w) {
 		return nil
 	}
@@ -235,68 +226,47 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	found := s.symptomOf(w)
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	lacksPort := found.state == unplaced && strings.Contains(found.message, "free ports")
-	overlapsOldPod := m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive)
-	if lacksPort && overlapsOldPod {
+	if lacksPort && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
 		failure.Message += ` (if the old pod has the host port, set "strategy: {type: Recreate}")`
 	}
-	if outage != "" {
-		c.excuse(s.now, step)
-		if c.waited+c.excused < w.deadline {
-			return nil
-		}
-		failure.Outage = outage
-		return failure
-	}
-	c.outageFor = 0
 
 	// The wait does not count while an old pod is stopping, because the new version may be unable to start yet.
-	isStoppingNow := func(pod *v1.Pod) bool { return isStopping(pod, s.now) }
-	if !slices.ContainsFunc(w.previous, isStoppingNow) {
+	stopping := func(pod *v1.Pod) bool { return isStopping(pod, s.now) }
+	if !slices.ContainsFunc(w.previous, stopping) {
 		c.waited += step
 	}
-
-	mayFitSoon := found.state == unplaced && slices.ContainsFunc(s.pods, isStoppingNow)
-	var isStuck, isCrashing bool
-	if found.cannotStart() && !mayFitSoon {
-		isStuck = c.noteStuck(s.now)
-	}
-	if found.state == crashed {
-		isCrashing = c.noteCrash(s.now, found)
-	}
+	mayFitSoon := found.state == unplaced && slices.ContainsFunc(s.pods, stopping)
 
 	switch {
-	case isStuck || isCrashing:
-		failure.Conclusive = w.generation != m.Generation
-		return failure
+	case found.cannotStart() && !mayFitSoon && c.noteStuck(s.now):
+	case found.state == crashed && c.noteCrash(s.now, found):
 	case timeout > 0 && c.waited >= timeout:
 		failure.Message = fmt.Sprintf("not ready after %v: %s", timeout, found.message)
-		return failure
-	case c.waited >= w.deadline:
+	case timeout == 0 && c.waited >= w.deadline:
 		failure.Message = fmt.Sprintf("no progress for %v: %s", w.deadline, found.message)
-		return failure
 	default:
 		return nil
 	}
+	return failure
 }
 
-// excuse records an outage. A long outage discounts the failures so far. A short outage, such as the restart
-// of another pod, only delays the verdict.
-func (c *clocks) excuse(now time.Time, step time.Duration) {
-	c.excused += step
-	c.outageFor += step
-	if c.outageFor < flickerTime {
-		return
-	}
-	c.lastOutage = now
-	c.stuckSince = time.Time{}
-	c.crashedSince = time.Time{}
+// clocks measure how long a workload has been failing.
+type clocks struct {
+	// last is the time of the last observation, and lastPause that of the last one that did not count.
+	last, lastPause time.Time
+	// mostReady is the highest number of ready pods of the new version so far. A higher number is progress.
+	mostReady int32
+	// waited is the time without progress.
+	waited time.Duration
+	// stuckSince and lastStuck are the first and the last time that a pod was seen unable to start.
+	stuckSince, lastStuck time.Time
+	// crashedSince is the first time that a container was seen down after a crash, or zero.
+	crashedSince time.Time
 }
 
-// pause discounts the time since the last observation, and the crashes so far.
+// pause discounts the time since the last observation, and the failures so far.
 func (c *clocks) pause(now time.Time) {
-	c.last = now
-	c.lastOutage = now
-	c.crashedSince = time.Time{}
+	*c = clocks{last: now, lastPause: now, mostReady: c.mostReady, waited: c.waited}
 }
 
 // noteStuck records that a pod cannot start, and reports whether that has lasted long enough.
@@ -309,90 +279,13 @@ func (c *clocks) noteStuck(now time.Time) bool {
 }
 
 // noteCrash records that a container is down, and reports whether it has failed for long enough. After
-// an outage, the container must first have had another run.
+// a pause, the container must first have had another run.
 func (c *clocks) noteCrash(now time.Time, s symptom) bool {
-	if !s.lastStart.After(c.lastOutage) {
+	if s.lastStart.Before(c.lastPause.Truncate(time.Second)) {
 		return false
 	}
 	if c.crashedSince.IsZero() {
 		c.crashedSince = now
 	}
 	return s.runs >= crashRuns && now.Sub(c.crashedSince) >= crashGrace
-}
-
-// symptomOf returns the worst symptom of the pods of a workload's present template.
-func (s *snapshot) symptomOf(w *workload) symptom {
-	var worst *symptom
-	for _, pod := range w.current {
-		if !isUnready(pod) {
-			continue
-		}
-		found := diagnose(pod)
-		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-		warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox)
-		awaitsSandbox := found.state == starting && !hasSandbox
-		if awaitsSandbox && warning != "" {
-			found.state = blocked
-			found.message = "a pod cannot start: " + warning
-		}
-		if cause := s.misplacement(pod); cause != "" {
-			found.state = unplaced
-			found.message = "a pod cannot be scheduled: " + cause
-		}
-		if worst == nil || found.state > worst.state {
-			worst = &found
-		}
-	}
-
-	if worst != nil {
-		return *worst
-	}
-
-	if w.excluded {
-		return symptom{state: unplaced, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
-	}
-	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
-		return symptom{state: unplaced, message: "a pod cannot be created: " + warning}
-	}
-
-	for _, pod := range w.current {
-		if pod.Status.Phase == v1.PodFailed && len(runsOf(pod)) == 0 {
-			return symptom{state: unplaced, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}
-		}
-	}
-	return symptom{message: "its pods have not been replaced"}
-}
-
-// misplacement returns why no scheduler or kubelet acts on a pod, or "". The status of such a pod stays empty.
-func (s *snapshot) misplacement(pod *v1.Pod) string {
-	spec := &pod.Spec
-	isAssigned := func(node v1.Node) bool { return node.Name == spec.NodeName }
-	isNodeUnknown := len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned)
-	awaitsOtherScheduler := spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName
-	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flickerTime
-	switch {
-	case spec.NodeName != "" && isNodeUnknown:
-		return fmt.Sprintf("node %q does not exist", spec.NodeName)
-	case awaitsOtherScheduler && isIgnored:
-		return fmt.Sprintf("scheduler %q does not respond", spec.SchedulerName)
-	default:
-		return ""
-	}
-}
-
-// warning returns the message of a recent warning about an object that has one of the reasons, or "".
-func (s *snapshot) warning(uid types.UID, reasons ...string) string {
-	for _, event := range s.warnings {
-		last := cmp.Or(event.LastTimestamp.Time, event.EventTime.Time)
-		if event.Series != nil {
-			last = event.Series.LastObservedTime.Time
-		}
-		isAbout := uid != "" && event.InvolvedObject.UID == uid
-		hasReason := slices.Contains(reasons, event.Reason)
-		isRecent := s.now.Sub(last) < eventLifetime
-		if isAbout && hasReason && isRecent {
-			return event.Message
-		}
-	}
-	return ""
 }

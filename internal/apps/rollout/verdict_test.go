@@ -14,18 +14,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// withDatabase adds another application, with a Service and a pod unless state is "".
-func withDatabase(s *snapshot, state string) *snapshot {
-	selector := map[string]string{"app": "db"}
-	s.services = append(s.services, v1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}, Spec: v1.ServiceSpec{Selector: selector}})
-	if state != "" {
-		pod := podIn(state, "db", s.now)
-		pod.Labels = selector
-		s.pods = append(s.pods, pod)
-	}
-	return s
-}
-
 // A phase is the state of the new pod and of its surroundings for some time.
 type phase struct {
 	state    string
@@ -33,14 +21,13 @@ type phase struct {
 	around   string
 }
 
-func (p phase) snapshot(now time.Time) *snapshot {
+func (p phase) snapshot(now time.Time) *Snapshot {
 	s := snapshotOf(2, podIn(p.state, "new", now), now)
 	s.nodes = []v1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
+	s.workloads[siblingObject] = &workload{}
 	switch p.around {
-	case "database down":
-		return withDatabase(s, "")
-	case "database crashing":
-		return withDatabase(s, "crashing")
+	case "neighbour down":
+		s.pods = append(s.pods, podIn("crashing", "db", now))
 	case "sibling slow", "sibling crashing", "sibling no-image":
 		pod := podIn(strings.TrimPrefix(p.around, "sibling "), "sibling", now)
 		s.workloads[siblingObject] = &workload{desired: 1, deadline: 5 * time.Minute, current: []*v1.Pod{pod}}
@@ -54,7 +41,7 @@ func (p phase) snapshot(now time.Time) *snapshot {
 		s.pods = append(s.pods, old)
 		s.workloads[webObject].previous = []*v1.Pod{old}
 	}
-	return withDatabase(s, "ready")
+	return s
 }
 
 func TestVerdict(t *testing.T) {
@@ -79,23 +66,19 @@ func TestVerdict(t *testing.T) {
 		"a few crashes at the start":  {[]phase{{"crashing", 40 * second, ""}, {"ready", hour, ""}}, "succeeded"},
 		"a registry that hiccups":     {[]phase{{"no-image", 30 * second, ""}, {"creating", minute, ""}, {"no-image", 30 * second, ""}, {"ready", hour, ""}}, "succeeded"},
 		"the old pod holds the room":  {[]phase{{"too-large", 20 * minute, "old pod stopping"}, {"ready", hour, ""}}, "succeeded"},
-		"an outage":                   {[]phase{{"crashing", 5 * minute, "database down"}, {"crashing", 30 * second, ""}, {"ready", hour, ""}}, "succeeded"},
-		"crashes outlast an outage":   {[]phase{{"crashing", 5 * minute, "database down"}, {"crashing", hour, ""}}, "failed after 6m0s"},
-		"another pod restarts":        {[]phase{{"crashing", 50 * second, ""}, {"crashing", 6 * second, "database down"}, {"crashing", hour, ""}}, "failed after 1m0s"},
-		"an outage that does not end": {[]phase{{"crashing", hour, "database down"}}, "failed after 10m0s: container c keeps exiting with code 1 (Service default/db has no ready pod)"},
-		"an outage explains no typo":  {[]phase{{"no-command", hour, "database down"}}, "failed after 46s"},
-		"two bad edits":               {[]phase{{"crashing", hour, "database crashing"}}, "failed after 1m0s"},
+		"crashes outlast pressure":    {[]phase{{"crashing", 5 * minute, "pressure"}, {"crashing", hour, ""}}, "failed after 6m0s"},
+		"a neighbour is no excuse":    {[]phase{{"crashing", hour, "neighbour down"}}, "failed after 1m0s"},
 		"a slow sibling":              {[]phase{{"crashing", 4 * minute, "sibling slow"}, {"crashing", 30 * second, ""}, {"ready", hour, ""}}, "succeeded"},
-		"a sibling past its deadline": {[]phase{{"crashing", hour, "sibling slow"}}, "failed after 6m0s"},
+		"a sibling past its deadline": {[]phase{{"crashing", hour, "sibling slow"}}, "failed after 5m0s: no progress"},
 		"a sibling that crashes":      {[]phase{{"crashing", hour, "sibling crashing"}}, "failed after 1m0s"},
-		"a sibling that is stuck":     {[]phase{{"crashing", hour, "sibling no-image"}}, "failed after 1m0s"},
+		"a sibling that is stuck":     {[]phase{{"crashing", hour, "sibling no-image"}}, "failed after 46s"},
 		"a sibling explains no typo":  {[]phase{{"no-command", hour, "sibling slow"}}, "failed after 46s"},
 		"the old pod holds the port":  {[]phase{{"no-port", hour, "old pod ready"}}, "failed after 46s: a pod cannot be scheduled: no free ports (if the old pod"},
 		"disk pressure":               {[]phase{{"too-large", 5 * minute, "pressure"}, {"ready", hour, ""}}, "succeeded"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
-			trial := begin(edit, Start{}, withDatabase(snapshotOf(1, podIn("ready", "old", epoch), epoch), "ready"))
+			trial := begin(edit, nil, "", snapshotOf(1, podIn("ready", "old", epoch), epoch))
 			trial.Members = append(trial.Members, &Member{Object: siblingObject})
 			if got := runTrial(trial, tc.phases); !strings.HasPrefix(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
@@ -109,11 +92,11 @@ func runTrial(trial *Trial, phases []phase) string {
 	now := epoch
 	for _, p := range phases {
 		for end := now.Add(p.duration); now.Before(end); now = now.Add(PollInterval) {
-			switch trial.observe(p.snapshot(now), true) {
+			switch trial.observe(p.snapshot(now), Progress{}) {
 			case Succeeded:
 				return fmt.Sprint("succeeded after ", now.Sub(epoch))
 			case Failed:
-				return fmt.Sprintf("failed after %v: %s (%s)", now.Sub(epoch), trial.Failure.Message, trial.Failure.Outage)
+				return fmt.Sprintf("failed after %v: %s", now.Sub(epoch), trial.Failure.Message)
 			case Pending:
 			}
 		}
@@ -124,21 +107,19 @@ func runTrial(trial *Trial, phases []phase) string {
 func TestDaemonSetThatMatchesNoNode(t *testing.T) {
 	for name, tc := range map[string]struct {
 		before string
-		start  Start
 		want   Verdict
 	}{
-		"it was ready":                      {before: "ready", want: Failed},
-		"it was not":                        {before: "crashing", want: Succeeded},
-		"it is only assumed to have served": {before: "crashing", start: Start{Repeated: true}, want: Succeeded},
+		"it was ready": {before: "ready", want: Failed},
+		"it was not":   {before: "crashing", want: Succeeded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:1", "", "nodeSelector: {disk: typo}"))}
-			trial := begin(edit, tc.start, snapshotOf(1, podIn(tc.before, "old", epoch), epoch))
+			trial := begin(edit, nil, "", snapshotOf(1, podIn(tc.before, "old", epoch), epoch))
 			set := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Generation: 2}, Status: appsv1.DaemonSetStatus{ObservedGeneration: 2}}
 
 			got := Pending
 			for now := epoch; got == Pending && now.Sub(epoch) < 2*time.Minute; now = now.Add(PollInterval) {
-				got = trial.observe(&snapshot{now: now, workloads: map[health.Object]*workload{webObject: daemonSetWorkload(set, nil, nil)}}, true)
+				got = trial.observe(&Snapshot{now: now, workloads: map[health.Object]*workload{webObject: daemonSetWorkload(set, nil, nil)}}, Progress{})
 			}
 			if got != tc.want {
 				t.Errorf("verdict %v with failure %+v, want %v", got, trial.Failure, tc.want)
@@ -147,41 +128,8 @@ func TestDaemonSetThatMatchesNoNode(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatWasReadyCanFail(t *testing.T) {
-	for name, tc := range map[string]struct {
-		state    string
-		boot     bool
-		repeated bool
-		want     bool
-	}{
-		"an interrupted edit, again":     {state: "no-command", repeated: true, want: true},
-		"ready":                          {state: "ready", want: true},
-		"crashing":                       {state: "crashing"},
-		"not ready":                      {state: "recovering"},
-		"starting again after a reboot":  {state: "recovering", boot: true, want: true},
-		"never ready, and then a reboot": {state: "slow", boot: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
-			trial := begin(edit, Start{Boot: tc.boot, Repeated: tc.repeated}, snapshotOf(1, podIn(tc.state, "old", epoch), epoch))
-			if got := trial.CanFail(); got != tc.want {
-				t.Errorf("got %v, want %v", got, tc.want)
-			}
-		})
-	}
-}
-
-func TestRepeatedEditFailsConclusively(t *testing.T) {
-	edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
-	crashing := phase{"crashing", time.Hour, ""}
-	trial := begin(edit, Start{Repeated: true}, crashing.snapshot(epoch))
-	if got := runTrial(trial, []phase{crashing}); trial.Failure == nil || !trial.Failure.Conclusive {
-		t.Errorf("got %q and %+v, want a conclusive failure", got, trial.Failure)
-	}
-}
-
 // A good edit must not lose its standing to a reboot, or the next bad one is rolled back too far.
-func TestLooksGoodAfterReboot(t *testing.T) {
+func TestHealthyAfterReboot(t *testing.T) {
 	const moment = 10 * time.Second
 	for name, tc := range map[string]struct {
 		before string // the state of the new pod
@@ -198,7 +146,7 @@ func TestLooksGoodAfterReboot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
-			trial := begin(edit, Start{}, snapshotOf(1, podIn("ready", "old", epoch), epoch))
+			trial := begin(edit, nil, "", snapshotOf(1, podIn("ready", "old", epoch), epoch))
 			runTrial(trial, []phase{{tc.before, moment, ""}})
 
 			stored, err := json.Marshal(trial)
@@ -210,25 +158,21 @@ func TestLooksGoodAfterReboot(t *testing.T) {
 				t.Fatal(err)
 			}
 			runTrial(&loaded, tc.after)
-			if got := loaded.LooksGood(); got != tc.want {
+			if got := loaded.Healthy; got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
 	}
 }
 
-func TestObstacle(t *testing.T) {
+func TestDataRisk(t *testing.T) {
 	const (
-		mount    = "volumeMounts: [{name: v, mountPath: /v}]"
 		readOnly = "volumeMounts: [{name: v, mountPath: /v, readOnly: true}]"
-		claim    = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]"
 		job      = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: m}]}}}}"
 	)
 	for name, tc := range map[string]struct {
 		container, pod, added string
 		states                string // of the new pod, in order
-		policy                Policy
-		off                   bool
 		want                  string
 	}{
 		"no volume":              {states: "crashing"},
@@ -242,22 +186,18 @@ func TestObstacle(t *testing.T) {
 		"about to start":         {container: mount, pod: claim, states: "creating", want: "claim data"},
 		"an earlier pod has run": {container: mount, pod: claim, states: "slow too-large", want: "claim data"},
 		"a Job":                  {added: job, states: "no-command", want: "Job default/migrate may have changed data"},
-		"always":                 {container: mount, pod: claim, added: job, states: "crashing", policy: Always},
-		"never":                  {states: "crashing", policy: Never, want: `is "never"`},
-		"an upgraded node":       {states: "crashing", off: true, want: disabled},
-		"always on such a node":  {states: "crashing", off: true, policy: Always},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", tc.container, tc.pod)), After: parse(t, web("web:2", tc.container, tc.pod))}
 			if tc.added != "" {
 				edit.After = append(edit.After, parse(t, tc.added)...)
 			}
-			trial := begin(edit, Start{}, snapshotOf(1, podIn("ready", "old", epoch), epoch))
+			trial := begin(edit, nil, "", snapshotOf(1, podIn("ready", "old", epoch), epoch))
 			for state := range strings.FieldsSeq(tc.states) {
 				trial = restarted(t, trial)
-				trial.observe(snapshotOf(2, podIn(state, "new-"+state, epoch), epoch), true)
+				trial.observe(snapshotOf(2, podIn(state, "new-"+state, epoch), epoch), Progress{})
 			}
-			got := trial.Obstacle(tc.policy, !tc.off)
+			got := trial.DataRisk()
 			if !strings.Contains(got, tc.want) || (got == "") != (tc.want == "") {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
@@ -284,13 +224,78 @@ func TestSecondEditInheritsTheRisk(t *testing.T) {
 	version := func(image string) string {
 		return web(image, "volumeMounts: [{name: v, mountPath: /v}]", "volumes: [{name: v, hostPath: {path: /srv}}]")
 	}
-	first := begin(Edit{Before: parse(t, version("web:1")), After: parse(t, version("web:2"))}, Start{}, snapshotOf(1, podIn("ready", "a", epoch), epoch))
+	first := begin(Edit{Before: parse(t, version("web:1")), After: parse(t, version("web:2"))}, nil, "", snapshotOf(1, podIn("ready", "a", epoch), epoch))
 	crashing := snapshotOf(2, podIn("crashing", "b", epoch), epoch)
-	first.observe(crashing, true)
+	first.observe(crashing, Progress{})
 
-	second := begin(Edit{Before: parse(t, version("web:2")), After: parse(t, version("web:3"))}, Start{Previous: first}, crashing)
-	second.observe(snapshotOf(3, podIn("no-command", "c", epoch), epoch), true)
-	if !second.CanFail() || second.Obstacle(IfSafe, true) == "" {
-		t.Errorf("got %+v, want a trial that can fail and has an obstacle", second)
+	second := begin(Edit{Before: parse(t, version("web:2")), After: parse(t, version("web:3"))}, first, "", crashing)
+	second.observe(snapshotOf(3, podIn("no-command", "c", epoch), epoch), Progress{})
+	if second.DataRisk() == "" {
+		t.Errorf("got %+v, want a trial with a risk", second)
+	}
+}
+
+func TestRiskFollowsTheChange(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before, after  string
+		repinned, want bool
+	}{
+		"an argument beside a database": {before: web("web:1", "", ""), after: web("web:1", "args: [a]", "")},
+		"an image beside a database":    {before: web("web:1", "", ""), after: web("web:2", "", ""), want: true},
+		"a moved tag beside a database": {before: web("web:1", "", ""), after: web("web:1", "", ""), repinned: true, want: true},
+		"a replica with a volume":       {before: web("web:1", mount, claim), after: strings.Replace(web("web:1", mount, claim), "spec: {", "spec: {replicas: 2, ", 1), want: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			edit := Edit{Before: parse(t, tc.before), After: parse(t, tc.after)}
+			if tc.repinned {
+				edit.Repinned = append(edit.Repinned, edit.After[0].Key)
+			}
+			trial := begin(edit, nil, "claim db", snapshotOf(1, podIn("ready", "old", epoch), epoch))
+			runTrial(trial, []phase{{"crashing", time.Minute, ""}})
+			if got := trial.DataRisk(); (got != "") != tc.want {
+				t.Errorf("got the risk %q, want one: %v", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestSeamless(t *testing.T) {
+	for name, tc := range map[string]struct {
+		config, around string
+		want           bool
+	}{
+		"the old pod serves on":         {"a: b", "old pod ready", true},
+		"the old pod is gone":           {"a: b", "", false},
+		"the old pod gets a new config": {"a: c", "old pod ready", false},
+	} {
+		edit := Edit{Before: parse(t, web("web:1", "", ""), settings("a: b")), After: parse(t, web("web:2", "", ""), settings(tc.config))}
+		trial := begin(edit, nil, "", snapshotOf(1, podIn("ready", "old", epoch), epoch))
+		runTrial(trial, []phase{{"crashing", time.Hour, tc.around}})
+		if trial.Seamless != tc.want {
+			t.Errorf("%s: got %v, want %v", name, trial.Seamless, tc.want)
+		}
+	}
+}
+
+func TestProgress(t *testing.T) {
+	rejection := &Failure{Message: "denied"}
+	for name, tc := range map[string]struct {
+		progress Progress
+		state    string
+		want     time.Duration
+	}{
+		"a failed hook":               {Progress{Rejection: rejection, Final: true}, "ready", 0},
+		"a rejected object":           {Progress{Rejection: rejection}, "ready", rejectionGrace},
+		"its webhook may be starting": {Progress{Rejection: rejection}, "slow", DefaultDeadline},
+		"pods wait for a hook":        {Progress{Applying: true}, "crashing", time.Hour},
+	} {
+		trial := &Trial{Members: []*Member{{Object: webObject}}}
+		var got time.Duration
+		for got < time.Hour && trial.observe(phase{state: tc.state}.snapshot(epoch.Add(got)), tc.progress) == Pending {
+			got += PollInterval
+		}
+		if got != tc.want {
+			t.Errorf("%s: decided after %v, want %v", name, got, tc.want)
+		}
 	}
 }

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -27,7 +26,6 @@ const DefaultDeadline = 10 * time.Minute
 
 // A workload is the state of a controller of pods, whatever its kind.
 type workload struct {
-	namespace  string
 	generation int64
 	template   v1.PodTemplateSpec
 	// desired is the number of pods that the controller aims for.
@@ -39,8 +37,10 @@ type workload struct {
 	manual bool
 	// excluded is set for a DaemonSet that has no pod because its template does not match the node.
 	excluded bool
-	// succeeded is set for a CronJob that has had a successful run.
-	succeeded bool
+	// stale is set until the controller has seen the present generation.
+	stale bool
+	// finished is set for a Job that has ended.
+	finished bool
 	// creator is the object that creates the pods, such as the ReplicaSet of a Deployment. The events
 	// about pods that cannot be created refer to it.
 	creator types.UID
@@ -51,12 +51,6 @@ type workload struct {
 }
 
 func (w *workload) pods() []*v1.Pod { return slices.Concat(w.current, w.previous) }
-
-// hasRun reports whether the workload has worked, or at least started. Unlike readiness, that
-// survives a reboot.
-func (w *workload) hasRun() bool {
-	return w.succeeded || slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return len(runsOf(pod)) > 0 })
-}
 
 // collect sorts the pods that a workload owns into current and previous ones.
 func (w *workload) collect(pods []*v1.Pod, owns, isCurrent func(*v1.Pod) bool) {
@@ -82,13 +76,13 @@ func deploymentWorkload(d *appsv1.Deployment, sets []appsv1.ReplicaSet, pods []*
 		generation: d.Generation, template: d.Spec.Template, desired: ptr.Deref(d.Spec.Replicas, 1),
 		deadline: deadlineOf(d, deadline), manual: d.Spec.Paused,
 	}
-	observed := d.Status.ObservedGeneration >= d.Generation
+	w.stale = d.Status.ObservedGeneration < d.Generation
 	for i := range sets {
 		set := &sets[i]
 		if !metav1.IsControlledBy(set, d) {
 			continue
 		}
-		isCurrent := observed && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
+		isCurrent := !w.stale && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
 		if isCurrent {
 			w.creator = set.UID
 		}
@@ -105,9 +99,9 @@ func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {
 		deadline: deadlineOf(s, startupAllowance(&s.Spec.Template.Spec, s.Spec.MinReadySeconds)),
 		manual:   strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitioned,
 	}
-	observed := s.Status.ObservedGeneration >= s.Generation
+	w.stale = s.Status.ObservedGeneration < s.Generation
 	w.collect(pods, controlledBy(s), func(pod *v1.Pod) bool {
-		return observed && pod.Labels[appsv1.StatefulSetRevisionLabel] == s.Status.UpdateRevision
+		return !w.stale && pod.Labels[appsv1.StatefulSetRevisionLabel] == s.Status.UpdateRevision
 	})
 	return w
 }
@@ -125,23 +119,23 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 		}
 	}
 
-	observed := d.Status.ObservedGeneration >= d.Generation
+	w.stale = d.Status.ObservedGeneration < d.Generation
 	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
-		return observed && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
+		return !w.stale && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
 	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), isActive)
-	w.excluded = observed && hasNoPod
+	w.excluded = !w.stale && hasNoPod
 	return w
 }
 
 func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
-	w := &workload{generation: job.Generation, template: job.Spec.Template}
+	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: isFinished(job)}
 	w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return true })
 	return w
 }
 
 func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *workload {
-	w := &workload{generation: c.Generation, template: c.Spec.JobTemplate.Spec.Template, succeeded: c.Status.LastSuccessfulTime != nil}
+	w := &workload{generation: c.Generation, template: c.Spec.JobTemplate.Spec.Template}
 	for i := range jobs {
 		if job := &jobs[i]; metav1.IsControlledBy(job, c) {
 			w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return !isOutdated(job, c) })
@@ -173,20 +167,4 @@ func startupAllowance(spec *v1.PodSpec, minReadySeconds int32) time.Duration {
 		}
 	}
 	return allowance + time.Duration(minReadySeconds)*time.Second
-}
-
-// mentions reports whether the arguments or variables of a pod have a host name as a word.
-func mentions(pod *v1.Pod, name string) bool {
-	isSeparator := func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-", r) }
-	for _, c := range pod.Spec.Containers {
-		texts := slices.Concat(c.Command, c.Args)
-		for _, env := range c.Env {
-			texts = append(texts, env.Value)
-		}
-		words := strings.FieldsFunc(strings.Join(texts, " "), isSeparator)
-		if slices.Contains(words, name) {
-			return true
-		}
-	}
-	return false
 }

@@ -8,9 +8,8 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/editguard"
-	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -19,7 +18,7 @@ import (
 
 // predict returns the edits that the running node would hold if desired replaced applied. others are
 // the applied documents that stay as they are. predict does not render charts.
-func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]editguard.Prediction, error) {
+func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]apps.Prediction, error) {
 	api, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
@@ -33,9 +32,7 @@ func predict(ctx context.Context, in *instance.Instance, applied, desired, other
 	if err != nil {
 		return nil, err
 	}
-	_, applied = helmchart.Split(applied)
-	_, desired = helmchart.Split(desired)
-	return editguard.Predict(ctx, &rollout.Cluster{Client: client, DryRun: objects.DryRun}, applied, desired, others)
+	return apps.Predict(ctx, &rollout.Cluster{Client: client, DryRun: objects.DryRun}, applied, desired, others)
 }
 
 // splitDefined splits the applied documents into those whose object is also defined in docs, and the
@@ -51,14 +48,14 @@ func splitDefined(applied, docs []manifest.Document) (defined, others []manifest
 	return defined, others
 }
 
-// noteHeld marks the changes that would not happen, because the edit of their file cannot be applied.
+// noteHeld marks the changes that would not happen, because their application is held.
 func noteHeld(changes []manifestdiff.Change, held []manifest.Key) {
 	for i := range changes {
 		c := &changes[i]
 		changesObject := c.Action == manifestdiff.Update || c.Action == manifestdiff.Remove
 		if changesObject && slices.ContainsFunc(held, func(key manifest.Key) bool { return key.String() == c.Object }) {
 			// ErasesData remains: the change happens as soon as the cause is removed.
-			effect := "not applied while the edit of its file is rejected"
+			effect := "not applied while its application is held"
 			if c.Effect != "" {
 				effect += "; after that, " + c.Effect
 			}

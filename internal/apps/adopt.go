@@ -1,0 +1,244 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
+)
+
+// editsFile is the state file of 0.4.0, which watched each file by itself.
+type editsFile struct {
+	Files map[string]fileEdit `json:"files"`
+	// Documents are the last good versions of the files.
+	Documents []manifest.Saved `json:"documents"`
+}
+
+// A fileEdit is an edit that 0.4.0 has applied, if it has a trial.
+type fileEdit struct {
+	Digest string `json:"digest"`
+	Trial  *struct {
+		Storage    string           `json:"storage"`
+		Started    bool             `json:"started"`
+		Failure    *rollout.Failure `json:"failure"`
+		RolledBack bool             `json:"rolledBack"`
+	} `json:"trial"`
+}
+
+func (c *Controller) editsPath() string { return filepath.Join(c.cfg.StateDir, "edits.json") }
+
+// An inheritance is what the node knows without records: after an upgrade, or the loss of its state file.
+type inheritance struct {
+	// applied are the documents in the API, and good the last good versions of the files in edits.
+	applied, good []manifest.Document
+	edits         map[string]fileEdit
+	releases      map[string]helmchart.Past
+}
+
+// adopt creates the records of what is applied already. It changes no object.
+func (c *Controller) adopt(ctx context.Context) (err error) {
+	var past inheritance
+	if c.cfg.Charts != nil {
+		if past.releases, err = c.cfg.Charts.Pasts(ctx); err != nil {
+			return err
+		}
+	}
+	if err := c.readInheritance(&past); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.cfg.Log.Warn("cannot restore the applied manifests", "err", err)
+	}
+
+	for _, a := range c.sorted() {
+		if err := c.readSource(ctx, a); err != nil {
+			return err
+		}
+		if err := c.adoptApplication(ctx, a, past); err != nil {
+			return err
+		}
+	}
+	c.adopted = true
+	return nil
+}
+
+func (c *Controller) readInheritance(past *inheritance) (err error) {
+	if past.applied, err = applier.Accepted(c.cfg.AppliedFile, c.cfg.Parser); err != nil {
+		return err
+	}
+	data, err := keyring.ReadState(c.editsPath())
+	if err != nil {
+		return err
+	}
+	file, err := statefile.Decode[editsFile](c.editsPath(), data, 1)
+	if err != nil {
+		return err
+	}
+
+	for _, saved := range file.Documents {
+		d, err := c.cfg.Parser.Restore(saved.File, saved.Line, saved.Written)
+		if err != nil {
+			return err
+		}
+		past.good = append(past.good, d)
+	}
+	past.edits = file.Files
+	return nil
+}
+
+// A legacy is the part of an inheritance that belongs to one application.
+type legacy struct {
+	applied, good revision.Revision
+	// rollback is set if the source has been rolled back, and ran if the applied version may have changed data.
+	rollback *revision.Rollback
+	ran      string
+}
+
+func (c *Controller) adoptApplication(ctx context.Context, a *application, past inheritance) error {
+	if a.source == nil {
+		return nil
+	}
+	a.Record = &revision.Record{} // an earlier attempt may have failed halfway
+	l := past.filesOf(a, c.input)
+	l.addReleases(a, past.releases)
+	if len(l.applied.Documents) == 0 {
+		return nil
+	}
+	if len(l.good.Documents) == 0 {
+		l.good = l.applied
+	}
+	if l.applied.Digest() == a.desired.Digest() {
+		l.applied.Commit = a.desired.Commit
+		l.rollback = nil
+	}
+
+	l.good.Describe(l.good.Documents)
+	a.Apply(&l.good, nil, time.Now())
+	a.Accept()
+	a.Rollback = l.rollback
+	if l.good.Digest() == l.applied.Digest() {
+		a.Active.Commit = l.applied.Commit
+		return nil
+	}
+
+	// The applied version has not proved itself, so its trial begins again.
+	p := plan{from: l.good, to: l.applied}
+	p.to.Restored = true // both versions of a chart are in Helm's history
+	if problem := c.render(ctx, &p); problem != nil {
+		l.ran = "it is unknown whether data has changed"
+	}
+	s, err := c.cfg.Cluster.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	trial, err := c.cfg.Cluster.Begin(ctx, p.edit, &rollout.Trial{Ran: l.ran}, s)
+	if err != nil {
+		return err
+	}
+	trial.Backdate()
+	p.to.Restored = false
+	a.Apply(&p.to, trial, time.Now())
+	return nil
+}
+
+// filesOf returns the legacy of an application's plain documents.
+func (past inheritance) filesOf(a *application, in *input) legacy {
+	var l legacy
+	for _, d := range past.applied {
+		if in.ownerOf(d) != a.name {
+			continue
+		}
+		l.applied.Documents = append(l.applied.Documents, d)
+
+		edit := past.edits[d.File]
+		if edit.Trial == nil || edit.Trial.RolledBack {
+			l.good.Documents = append(l.good.Documents, d)
+		}
+		switch {
+		case edit.Trial == nil:
+		case edit.Trial.RolledBack && in.digestOfFile(d.File) == edit.Digest:
+			l.rollback = &revision.Rollback{Source: a.desired.Digest(), Failure: edit.Trial.Failure}
+		case !edit.Trial.RolledBack && edit.Trial.Started && edit.Trial.Storage != "":
+			l.ran = "the new version may have changed the data in " + edit.Trial.Storage
+		}
+	}
+
+	for _, d := range past.good {
+		_, isKnown := rollout.Find(l.good.Documents, d.Key)
+		if trial := past.edits[d.File].Trial; trial != nil && !trial.RolledBack && !isKnown && in.ownerOf(d) == a.name {
+			l.good.Documents = append(l.good.Documents, d)
+		}
+	}
+	return l
+}
+
+// addReleases adds the application's charts. Their earlier documents are lost, but a release needs only a
+// digest to stay as it is, or to return to a revision in Helm's history.
+func (l *legacy) addReleases(a *application, releases map[string]helmchart.Past) {
+	l.applied.Charts = map[string]string{}
+	l.good.Charts = map[string]string{}
+	installed := false
+	for release, desired := range a.desired.Charts {
+		past, exists := releases[release]
+		installed = installed || exists
+		l.applied.Charts[release] = cmp.Or(past.Applied, desired)
+		l.good.Charts[release] = cmp.Or(past.Good, past.Applied, desired)
+		if past.RolledBack != "" && past.RolledBack == desired {
+			l.rollback = &revision.Rollback{Source: a.desired.Digest(), Failure: &past.Failure}
+		}
+	}
+
+	if installed || (len(l.applied.Documents) > 0 && len(a.desired.Charts) > 0) {
+		charts, _ := helmchart.Split(a.desired.Documents)
+		l.applied.Documents = append(l.applied.Documents, charts...)
+		l.good.Documents = append(l.good.Documents, charts...)
+	}
+}
+
+// ownerOf returns the application that defines an applied document, or else the first that has its file, or "".
+func (in *input) ownerOf(d manifest.Document) string {
+	if owner := in.owners[d.Key]; owner != "" {
+		return owner
+	}
+	for _, app := range in.applications {
+		if filesOf(app.Documents).Has(d.File) {
+			return app.Name
+		}
+	}
+	return ""
+}
+
+// digestOfFile returns the digest by which 0.4.0 identified the version of a file.
+func (in *input) digestOfFile(file string) string {
+	var version revision.Revision
+	for _, app := range in.applications {
+		for _, d := range app.Documents {
+			if d.File == file && !helmchart.IsDocument(d) {
+				version.Documents = append(version.Documents, d)
+			}
+		}
+	}
+	return version.Digest()
+}
+
+// dropEdits removes the state file of 0.4.0 once none of its edits can be open. Until then, that release
+// needs the file if its programs are put back.
+func (c *Controller) dropEdits() error {
+	for _, a := range c.apps {
+		if a.Trial != nil || a.Rollback != nil || a.forward != nil {
+			return nil
+		}
+	}
+	if _, err := os.Lstat(c.editsPath()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return os.Remove(c.editsPath())
+}

@@ -1,0 +1,214 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+)
+
+// An application is a record, with what this process knows besides.
+type application struct {
+	*revision.Record
+	name string
+
+	// source is nil while the sources lack the application and nothing may be pruned.
+	source *grouping.Application
+	// desired is the source as a revision. It is nil while its digests must be computed again.
+	desired *revision.Revision
+
+	// objects are those of the active revision. Of a chart they are only [helmchart.Status.Objects].
+	objects  []manifest.Document
+	progress rollout.Progress
+	// verdict and applied are the results of the last observation, and observeAt is when the next is due, or zero.
+	verdict   rollout.Verdict
+	applied   bool
+	observeAt time.Time
+
+	// forward checks the pending change, and back a rollback. Each may be nil.
+	forward, back *check
+	// resumed is set from a start until the pending change has been checked. The API may be ahead of the record
+	// then, or the owner may have prepared data for the change, so the active revision is not applied.
+	resumed bool
+	// stopping is set while a command deletes the workloads.
+	stopping bool
+}
+
+func newApplication(name string, record *revision.Record) *application {
+	return &application{Record: record, name: name, resumed: true, observeAt: time.Now()}
+}
+
+func (a *application) observeSoon() { a.observeAt = time.Now() }
+
+// onReconciled repeats a check that waits for the deletion of an object.
+func (a *application) onReconciled() {
+	if len(a.forward.immutable()) > 0 {
+		a.forward.retryNow()
+	}
+}
+
+// onInputChanged ends the backoff of the checks, because what they lacked may have appeared.
+func (a *application) onInputChanged() {
+	a.desired = nil
+	a.forward.retryNow()
+	a.back.retryNow()
+}
+
+// onActivated forgets what was known of the previous revision.
+func (a *application) onActivated() {
+	a.dropChecks()
+	a.progress = rollout.Progress{Applying: true}
+	a.verdict = rollout.Pending
+	a.applied = false
+	a.observeAt = time.Now().Add(rollout.PollInterval)
+}
+
+// isSteady reports whether the application runs, and has no change of its own under way.
+func (a *application) isSteady() bool {
+	return a.Mode == "" && a.forward == nil && (a.Phase == revision.Good || (a.Trial != nil && a.Trial.Healthy))
+}
+
+func (c *Controller) facts(a *application) revision.Facts {
+	f := revision.Facts{
+		Now:       time.Now(),
+		Forward:   a.forward.state(),
+		Back:      a.back.state(),
+		Verdict:   a.verdict,
+		Applied:   a.applied,
+		Automatic: c.cfg.Automatic,
+	}
+	if a.source != nil {
+		f.Invalid = len(a.source.Invalid) > 0
+		if !f.Invalid && !a.source.Settling && a.desired != nil && len(a.desired.Documents) > 0 {
+			f.Source = a.desired.Digest()
+		}
+	}
+	if a.Active != nil {
+		f.Policy = rollout.PolicyOf(a.Active.Documents)
+	}
+	if f.Forward == revision.CheckPassed {
+		f.Rolls = len(a.forward.plan.edit.Affected()) > 0
+	}
+	return f
+}
+
+// readSource computes the desired revision, unless it is known.
+func (c *Controller) readSource(ctx context.Context, a *application) error {
+	if a.desired != nil || a.source == nil {
+		return nil
+	}
+
+	desired := &revision.Revision{Documents: a.source.Documents}
+	if slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return manifestdir.InRevision(d.File) }) {
+		desired.Commit = c.input.commit
+	}
+	if c.cfg.Charts != nil {
+		var err error
+		if desired.Charts, err = c.cfg.Charts.Digests(ctx, desired.Documents); err != nil {
+			return err
+		}
+	}
+	a.desired = desired
+	return nil
+}
+
+// plain returns the documents that are for the applier.
+func (c *Controller) plain(docs []manifest.Document) []manifest.Document {
+	if c.cfg.Charts == nil {
+		return slices.Clone(docs)
+	}
+	_, plain := helmchart.Split(docs)
+	return plain
+}
+
+// readProgress finds the objects of the active revision, and how far they have come.
+func (c *Controller) readProgress(a *application) {
+	if a.Active == nil {
+		return
+	}
+
+	var p rollout.Progress
+	a.objects = c.plain(a.Active.Documents)
+	for _, d := range a.objects {
+		if c.cfg.Applier.IsApplied(d) {
+			continue
+		}
+		if problem, rejected := c.cfg.Applier.Rejection(d); rejected {
+			p.Rejection = cmp.Or(p.Rejection, &rollout.Failure{Object: problem.Object, Message: problem.Message})
+		} else {
+			p.Applying = true
+		}
+	}
+	for _, release := range slices.Sorted(maps.Keys(a.Active.Charts)) {
+		if c.cfg.Charts == nil {
+			break
+		}
+		status := c.cfg.Charts.Status(release, a.Active.Charts[release])
+		a.objects = append(a.objects, status.Objects...)
+		p.Applying = p.Applying || status.Progress.Applying
+		if !p.Final && status.Progress.Rejection != nil {
+			p.Rejection = status.Progress.Rejection
+			p.Final = status.Progress.Final
+		}
+	}
+
+	if a.progress.Applying != p.Applying || a.progress.Final != p.Final {
+		a.observeSoon()
+	}
+	a.progress = p
+}
+
+// observe looks at the workloads of the active revision if that is due, and schedules the next look.
+func (c *Controller) observe(ctx context.Context, a *application, snapshot snapshotFunc) error {
+	if a.Active == nil || a.Mode != "" {
+		a.observeAt = time.Time{}
+	}
+	// An observation that is nearly due shares the snapshot of this round.
+	if a.observeAt.IsZero() || time.Until(a.observeAt) > rollout.PollInterval/2 {
+		return nil
+	}
+	s, err := snapshot()
+	if err != nil {
+		return err
+	}
+
+	progress := a.progress
+	pinned := false
+	if !progress.Applying {
+		if progress.Applying, pinned, err = c.observeImages(ctx, a, s); err != nil {
+			return err
+		}
+		a.Active.Describe(a.objects)
+	}
+	a.applied = !progress.Applying
+	c.sweepDue = true
+
+	switch {
+	case a.Trial != nil:
+		if a.Fallback == nil && !a.progress.Applying {
+			a.Trial.Watch(a.objects) // a first revision is not rendered in advance
+		}
+		for _, other := range c.apps {
+			if other != a && !other.isSteady() {
+				a.Trial.Forget(rollout.Edit{Before: other.objects, After: a.objects}.Removed())
+			}
+		}
+		a.verdict = c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)
+		a.observeAt = time.Now().Add(a.Trial.Interval())
+	case a.Phase == revision.RollingBack:
+		a.observeAt = time.Now().Add(rollout.PollInterval)
+	case !pinned:
+		a.observeAt = time.Now().Add(rollout.SlowPollInterval)
+	default:
+		a.observeAt = time.Time{}
+	}
+	return nil
+}

@@ -1,0 +1,291 @@
+package apps
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// quietTime is how long a change may be blocked without a report, because another application or a
+	// controller may be about to provide what it lacks.
+	quietTime = 5 * time.Second
+	// The backoff of a failed pull or rendering, which matches the kubelet's backoff for an image.
+	minFetchBackoff, maxFetchBackoff = 2 * time.Second, 5 * time.Minute
+)
+
+// A plan is a step from the active revision to another, with the results of its checks so far. It shares
+// nothing mutable with the record, so another goroutine can work on a copy.
+type plan struct {
+	from, to revision.Revision
+	// exact is set if to has run before, and is to run the same images.
+	exact bool
+	// refresh are the tags to resolve again, whatever their pull policy.
+	refresh []string
+
+	edit rollout.Edit
+	// rendered and pulled spare the next attempt the costly steps.
+	rendered, pulled bool
+	// problems are why the last attempt has failed. fetchFailed is set if a costly step was the cause.
+	problems    []manifest.Problem
+	fetchFailed bool
+	// immutable are the objects whose deletion is all that the plan waits for.
+	immutable []manifest.Key
+}
+
+// evaluate makes one attempt at the checks of a plan. others are the workloads of the other applications.
+// It is safe for concurrent use.
+func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Document) plan {
+	p.problems = nil
+	p.immutable = nil
+	p.fetchFailed = false
+
+	if !p.rendered {
+		if problem := c.render(ctx, &p); problem != nil {
+			return p.withFetchProblem(problem)
+		}
+	}
+	p.edit.Others = others
+	if rollout.SkipsPreflight(p.to.Documents) {
+		p.unpin(p.edit.Images())
+		return p
+	}
+
+	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
+	if err != nil {
+		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
+		return p
+	}
+	if len(findings.Problems) > 0 {
+		p.problems = findings.All()
+		return p
+	}
+
+	if !p.pulled {
+		began := time.Now()
+		if problem := c.pull(ctx, &p, findings.Images); problem != nil {
+			return p.withFetchProblem(problem)
+		}
+		if time.Since(began) > rollout.PollInterval {
+			return c.evaluate(ctx, p, others) // the findings are outdated
+		}
+	}
+
+	p.problems = findings.All()
+	for _, rejection := range findings.Immutable {
+		p.immutable = append(p.immutable, rejection.Key)
+	}
+	p.to.Replaced = slices.DeleteFunc(findings.Replaced, func(key manifest.Key) bool {
+		_, isDocument := rollout.Find(p.from.Documents, key)
+		return isDocument // the applier replaces its own objects
+	})
+	return p
+}
+
+func (p plan) withFetchProblem(problem *manifest.Problem) plan {
+	p.problems = []manifest.Problem{*problem}
+	p.fetchFailed = true
+	return p
+}
+
+func errorProblem(at manifest.Document, err error) manifest.Problem {
+	return at.Problem(manifest.ReasonNotApplied, "", err.Error(), "retrying")
+}
+
+// render finds the objects and the pins that a plan changes.
+func (c *Controller) render(ctx context.Context, p *plan) *manifest.Problem {
+	p.edit = rollout.Edit{Before: p.from.Documents, After: p.to.Documents}
+	if c.cfg.Charts != nil {
+		var problem *manifest.Problem
+		if p.edit, problem = c.cfg.Charts.Render(ctx, versionOf(&p.from), versionOf(&p.to)); problem != nil {
+			return problem
+		}
+	}
+	if problem := c.refreshPins(ctx, p); problem != nil {
+		return problem
+	}
+	p.to.Describe(p.edit.After)
+	p.rendered = true
+	return nil
+}
+
+func versionOf(r *revision.Revision) helmchart.Version {
+	return helmchart.Version{Documents: r.Documents, Digests: r.Charts, Restore: r.Restored}
+}
+
+// others returns the workloads whose needs a plan must not take away.
+//
+// An application that has a change pending counts with that change, or else two applications could never
+// rename a key together. What its active revision needs is retained: see [retain]. For the same reason
+// the rollback of files cannot harm any other application.
+func (c *Controller) others(a *application, p plan) []manifest.Document {
+	if p.to.Restored && p.exact && len(p.from.Charts) == 0 {
+		return nil
+	}
+
+	docs := slices.Clone(c.input.staticPods)
+	for _, other := range c.sorted() {
+		switch {
+		case other == a:
+		case other.forward != nil && other.forward.plan.rendered:
+			docs = append(docs, other.forward.plan.edit.After...)
+		default:
+			docs = append(docs, other.objects...)
+		}
+	}
+	return docs
+}
+
+// A check evaluates a plan in the background, and repeats that until the plan passes. A nil check is due.
+type check struct {
+	plan plan
+	// change and source are what a forward plan was made for.
+	change revision.Change
+	source string
+
+	began  time.Time
+	passed bool
+	// cancel and result belong to the running attempt, and are nil between attempts.
+	cancel   context.CancelFunc
+	result   chan plan
+	failures int
+	retryAt  time.Time
+}
+
+func newCheck(p plan) *check { return &check{plan: p, began: time.Now()} }
+
+func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
+	ctx, cancel := context.WithCancel(ctx)
+	result := make(chan plan, 1) // buffered, because an abandoned attempt has no receiver
+	k.cancel = cancel
+	k.result = result
+
+	p, others := k.plan, c.others(a, k.plan)
+	c.running.Go(func() {
+		defer cancel()
+		result <- c.evaluate(ctx, p, others)
+		c.wake.Notify()
+	})
+}
+
+func (k *check) state() revision.CheckState {
+	switch {
+	case k == nil:
+		return revision.CheckDue
+	case k.passed:
+		return revision.CheckPassed
+	case k.result != nil:
+		return revision.CheckRunning
+	case time.Now().Before(k.retryAt):
+		return revision.CheckBlocked
+	default:
+		return revision.CheckDue
+	}
+}
+
+// collect records the result of the running attempt, and reports whether it has ended.
+func (k *check) collect() bool {
+	if k == nil || len(k.result) == 0 {
+		return false
+	}
+	k.plan = <-k.result
+	k.result = nil
+	k.cancel = nil
+	k.conclude()
+	return true
+}
+
+// fail blocks a plan that has passed, but could not be applied.
+func (k *check) fail(at manifest.Document, err error) {
+	k.plan.problems = []manifest.Problem{errorProblem(at, err)}
+	k.conclude()
+}
+
+func (k *check) conclude() {
+	k.passed = len(k.plan.problems) == 0
+	k.failures++
+	backoff := retry.Backoff(k.failures, minBackoff, maxBackoff)
+	if k.plan.fetchFailed {
+		backoff = retry.Backoff(k.failures, minFetchBackoff, maxFetchBackoff)
+	}
+	k.retryAt = time.Now().Add(backoff)
+}
+
+func (k *check) retryNow() {
+	if k != nil {
+		k.failures = 0
+		k.retryAt = time.Time{}
+	}
+}
+
+// wakeAt returns when the check must be repeated or reported, or zero.
+func (k *check) wakeAt() time.Time {
+	switch {
+	case k == nil:
+		return time.Time{}
+	case !k.isOverdue() && (k.result != nil || k.retryAt.Sub(k.began) > quietTime):
+		return k.began.Add(quietTime)
+	case k.result != nil:
+		return time.Time{}
+	default:
+		return k.retryAt
+	}
+}
+
+func (k *check) isOverdue() bool { return k != nil && time.Since(k.began) >= quietTime }
+
+// problems returns why the check has not passed, once that is worth a report.
+func (k *check) problems() []manifest.Problem {
+	if !k.isOverdue() {
+		return nil
+	}
+	return k.plan.problems
+}
+
+func (k *check) immutable() []manifest.Key {
+	if k == nil {
+		return nil
+	}
+	return k.plan.immutable
+}
+
+// drop cancels the running attempt, and returns nil.
+func (k *check) drop() *check {
+	if k != nil && k.cancel != nil {
+		k.cancel()
+	}
+	return nil
+}
+
+// collectChecks receives the results of the checks. A step that follows from them needs fresh facts.
+func (a *application) collectChecks() {
+	for _, k := range []*check{a.forward, a.back} {
+		if k.collect() {
+			a.desired = nil // a Secret with values may have changed that only the new revision names
+			if k.passed {
+				a.observeSoon()
+			}
+		}
+	}
+}
+
+// dropStaleChecks cancels the checks whose plan is no longer wanted.
+func (a *application) dropStaleChecks(f revision.Facts) {
+	if k := a.forward; k != nil && (a.Mode != "" || k.change != a.Change(f) || k.source != f.Source) {
+		a.forward = k.drop()
+	}
+	if a.Mode != "" || a.Phase != revision.Failed || a.Obstacle(f) != "" {
+		a.back = a.back.drop()
+	}
+}
+
+func (a *application) dropChecks() {
+	a.forward = a.forward.drop()
+	a.back = a.back.drop()
+}

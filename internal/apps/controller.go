@@ -1,0 +1,294 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/metadata"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// The backoff of rounds and checks that must be repeated.
+const minBackoff, maxBackoff = 250 * time.Millisecond, 10 * time.Second
+
+// Config configures a Controller. All fields but Charts are required.
+type Config struct {
+	Cluster *rollout.Cluster
+	// Applier and Charts receive the active revisions. The Controller must be their only source. Without
+	// Charts, a HelmChart is an object like any other.
+	Applier *applier.Applier
+	Charts  *helmchart.Controller
+	Pins    *pinning.Pinner
+	// Metadata watches ConfigMaps and Secrets, and patches workloads.
+	Metadata metadata.Interface
+	Parser   *manifest.Parser
+	// Rescan returns once Update has received the present content of the sources.
+	Rescan func(context.Context) error
+
+	// StateDir contains the Controller's files, and AppliedFile is the Applier's state file.
+	StateDir, AppliedFile string
+	// Automatic enables the rollback of applications that have no rollback policy.
+	Automatic bool
+
+	// Report receives, after each round, why changes are held, and the problems of rollouts, which may have
+	// log lines. Its calls do not overlap.
+	Report func(held []manifest.Problem, rollouts []health.Problem)
+	Log    *slog.Logger
+}
+
+// A Controller keeps each application at one revision.
+type Controller struct {
+	cfg     Config
+	latest  atomic.Pointer[input]
+	views   atomic.Pointer[[]control.Application]
+	wake    notify.Signal
+	calls   chan func(context.Context)
+	imports imports
+	running sync.WaitGroup
+
+	// The fields below are owned by Run.
+
+	input *input
+	apps  map[string]*application
+	store revision.Store
+	// adopted is set once every application that has been applied has a record.
+	adopted bool
+	stamper stamper
+	sweeper rollout.Sweeper
+	// sweepDue is set while pods or Jobs of abandoned revisions may exist.
+	sweepDue bool
+	// held are the problems of the last report, so that each is logged only once.
+	held []manifest.Problem
+	// due is when the next round must begin, or zero.
+	due time.Time
+}
+
+// input is the content of the sources.
+type input struct {
+	applications []grouping.Application
+	staticPods   []manifest.Document
+	// owners has the application of each document.
+	owners map[manifest.Key]string
+	commit string
+	prune  bool
+}
+
+func newInput(set manifestdir.Set, prune bool) *input {
+	in := &input{applications: grouping.Group(set), owners: map[manifest.Key]string{}, commit: set.Commit, prune: prune}
+	for _, app := range in.applications {
+		for _, d := range app.Documents {
+			in.owners[d.Key] = app.Name
+		}
+	}
+	for _, d := range set.Documents {
+		if rollout.IsStaticPod(d.Key) {
+			in.staticPods = append(in.staticPods, d)
+		}
+	}
+	return in
+}
+
+// New returns a Controller. It starts nothing.
+func New(cfg Config) *Controller {
+	c := &Controller{
+		cfg:     cfg,
+		wake:    notify.NewSignal(),
+		calls:   make(chan func(context.Context)),
+		apps:    map[string]*application{},
+		store:   revision.Store{Path: filepath.Join(cfg.StateDir, "applications.json")},
+		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
+	}
+	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}
+	c.views.Store(new([]control.Application))
+	return c
+}
+
+// Update sets the content of the sources. If prune is true, whatever the set lacks is removed. It never blocks.
+func (c *Controller) Update(set manifestdir.Set, prune bool) {
+	c.latest.Store(newInput(set, prune))
+	c.wake.Notify()
+}
+
+// Run reconciles from the first Update until ctx is done, and then returns nil. It fails if its state file
+// was written by a newer release.
+func (c *Controller) Run(ctx context.Context) error {
+	defer c.running.Wait()
+	if err := c.load(); err != nil {
+		return err
+	}
+	c.publishPins()
+
+	var chartsReconciled, valuesChanged <-chan struct{}
+	if c.cfg.Charts != nil {
+		chartsReconciled = c.cfg.Charts.Reconciled()
+		valuesChanged = c.cfg.Charts.ValuesChanged()
+	}
+
+	for failures := 0; ; {
+		var due <-chan time.Time
+		if !c.due.IsZero() {
+			due = time.After(time.Until(c.due))
+		}
+
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due:
+		case <-c.wake:
+		case call := <-c.calls:
+			call(ctx)
+		case <-c.cfg.Applier.Reconciled():
+			c.each((*application).onReconciled)
+		case <-chartsReconciled:
+			c.each((*application).onReconciled)
+		case <-valuesChanged:
+			c.each((*application).onInputChanged)
+		case <-c.cfg.Pins.Restarted():
+			c.each((*application).observeSoon)
+		}
+
+		if err := c.round(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Log.Warn("cannot reconcile the applications", "err", err)
+			failures++
+			c.due = time.Now().Add(retry.Backoff(failures, minBackoff, maxBackoff))
+		} else {
+			failures = 0
+		}
+	}
+}
+
+// load restores the records. Without them the applications are adopted again, and lose only their past.
+func (c *Controller) load() error {
+	records, err := c.store.Load(c.cfg.Parser)
+	switch {
+	case errors.Is(err, statefile.ErrNewer):
+		return err
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		c.cfg.Log.Warn("cannot restore the revisions of the applications", "err", err)
+	case applier.PredatesApplications(c.cfg.AppliedFile):
+		c.cfg.Log.Warn("discarding the revisions of the applications, because an earlier release has applied manifests since")
+	default:
+		c.adopted = true
+		for name, record := range records {
+			c.apps[name] = newApplication(name, record)
+		}
+	}
+	return nil
+}
+
+// round takes all steps that are due. The error of one application does not delay the others.
+func (c *Controller) round(ctx context.Context) error {
+	c.due = time.Time{}
+	in := c.latest.Load()
+	if in == nil {
+		return nil
+	}
+	if in != c.input {
+		c.input = in
+		c.apps = regroup(c.apps, in)
+	}
+	if !c.adopted {
+		if err := c.adopt(ctx); err != nil {
+			return fmt.Errorf("adopt the applied manifests: %w", err)
+		}
+	}
+	c.noteImports()
+
+	// The progress is read before the workloads, so that a snapshot is never older than an applied revision.
+	apps := c.sorted()
+	for _, a := range apps {
+		c.readProgress(a)
+		a.collectChecks()
+	}
+	snapshot := sync.OnceValues(func() (*rollout.Snapshot, error) { return c.cfg.Cluster.Snapshot(ctx) })
+
+	var errs []error
+	for _, a := range apps {
+		if err := c.advance(ctx, a, snapshot); err != nil {
+			errs = append(errs, fmt.Errorf("application %s: %w", a.name, err))
+		}
+	}
+
+	// What already ran must start without a successful write. A revision that needs its record has saved it.
+	errs = append(errs, c.save())
+	errs = append(errs, c.publish(ctx, snapshot))
+	c.report()
+	errs = append(errs, c.sweep(ctx))
+	return errors.Join(errs...)
+}
+
+func (c *Controller) save() error {
+	records := map[string]*revision.Record{}
+	for name, a := range c.apps {
+		if a.Active != nil {
+			records[name] = a.Record
+		}
+	}
+	if err := c.store.Save(records); err != nil {
+		return fmt.Errorf("save the revisions: %w", err)
+	}
+	return c.dropEdits()
+}
+
+// sweep deletes the pods and Jobs of abandoned revisions, which would block a rollout.
+func (c *Controller) sweep(ctx context.Context) error {
+	var scope rollout.Scope
+	for _, a := range c.apps {
+		for _, d := range a.objects {
+			if a.Mode == "" && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob") {
+				scope = append(scope, rollout.ObjectOf(d.Key))
+			}
+		}
+	}
+	if !c.sweepDue || len(scope) == 0 {
+		return nil
+	}
+
+	again, err := c.sweeper.Sweep(ctx, scope)
+	c.sweepDue = again || err != nil
+	if again {
+		c.wakeAt(time.Now().Add(maxBackoff / 2))
+	}
+	return err
+}
+
+// wakeAt schedules a round for t at the latest, unless t is zero.
+func (c *Controller) wakeAt(t time.Time) {
+	if !t.IsZero() && (c.due.IsZero() || t.Before(c.due)) {
+		c.due = t
+	}
+}
+
+func (c *Controller) sorted() []*application {
+	return slices.SortedFunc(maps.Values(c.apps), func(a, b *application) int { return cmp.Compare(a.name, b.name) })
+}
+
+func (c *Controller) each(f func(*application)) {
+	for _, a := range c.apps {
+		f(a)
+	}
+}

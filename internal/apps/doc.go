@@ -1,0 +1,23 @@
+// Package apps takes applications from their sources to the API, by the rules of docs/change/edits.md. Its
+// directories are the stages, in order:
+//
+//	gitrepo, kustomize, sops, apikinds   read a source into documents
+//	grouping                             sorts the documents into applications
+//	revision                             chooses the next step of each: the state machine and its store
+//	rollout, pinning                     check a change, resolve its tags, and watch it
+//	applier, helmchart                   keep the API at the active revisions
+//	manifestdiff                         previews a change
+//
+// This package is the driver. In each round the [Controller] gathers the facts, takes the steps that package
+// revision chooses, saves the records, and only then publishes the active revisions. So the rule that protects
+// data also holds after a crash. An idle Controller sends no requests.
+//
+//	controller.go   the loop; application.go: the facts; steps.go: the actions
+//	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
+//	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
+//	publish.go      what is applied, frozen and retained; stamps.go: rollouts on a change of configuration
+//	commands.go     the owner's requests; report.go: states and problems
+//
+// Run starts one goroutine for each running check, and two watches while a workload restarts on changes of
+// objects that are in no file.
+package apps

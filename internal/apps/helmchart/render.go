@@ -1,0 +1,187 @@
+package helmchart
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+)
+
+// A Version is the documents of an application, with the digest of each of its releases.
+type Version struct {
+	Documents []manifest.Document
+	Digests   map[string]string
+	// Restore is [Goal.Restore].
+	Restore bool
+}
+
+// Digests returns, for each release of an application's documents, a digest that changes with everything that
+// must cause an upgrade. It is "" while the values are incomplete. Digests is safe for concurrent use.
+func (c *Controller) Digests(ctx context.Context, docs []manifest.Document) (map[string]string, error) {
+	digests := map[string]string{}
+	for release, ch := range newChartSet(docs).charts {
+		values, err := c.preview(ch, docs).loadValues(ctx)
+		if _, incomplete := errors.AsType[*fieldError](err); err != nil && !incomplete {
+			return nil, err
+		}
+		digests[release.String()] = values.digest
+	}
+	return digests, nil
+}
+
+// preview returns an operation that sees the Secrets and ConfigMaps among docs as if they were applied.
+func (c *Controller) preview(ch *chart, docs []manifest.Document) *operation {
+	return &operation{Controller: c, release: ch.release(), chart: ch, unapplied: docs}
+}
+
+// secret returns a Secret in the namespace of the HelmChart.
+func (o *operation) secret(ctx context.Context, name string) (*corev1.Secret, error) {
+	if d, ok := rollout.Find(o.unapplied, manifest.Key{Kind: "Secret", Namespace: o.chart.namespace(), Name: name}); ok {
+		// The applier reports a Secret that cannot be decrypted, and the applied version stays in use.
+		if secret, err := o.cfg.Applier.Secret(d); err == nil {
+			return secret, nil
+		}
+	}
+	return o.core.Secrets(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+}
+
+// configMap returns a ConfigMap in the namespace of the HelmChart.
+func (o *operation) configMap(ctx context.Context, name string) (*corev1.ConfigMap, error) {
+	d, _ := rollout.Find(o.unapplied, manifest.Key{Kind: "ConfigMap", Namespace: o.chart.namespace(), Name: name})
+	if configMap, ok := d.Object.(*corev1.ConfigMap); ok {
+		return configMap, nil
+	}
+	return o.core.ConfigMaps(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+}
+
+// Render returns the edit between two versions of an application, with the objects of its releases in place
+// of their documents. It returns a problem if a chart cannot be rendered. It is safe for concurrent use.
+func (c *Controller) Render(ctx context.Context, from, to Version) (rollout.Edit, *manifest.Problem) {
+	edit := rollout.Edit{Rendered: sets.New[manifest.Key]()}
+	_, edit.Before = Split(from.Documents)
+	_, edit.After = Split(to.Documents)
+
+	for release, ch := range newChartSet(from.Documents).charts {
+		before, _, err := c.preview(ch, nil).stored(ctx, from.Digests[release.String()])
+		if err != nil {
+			return edit, new(problemOf(ch.doc, err))
+		}
+		edit.Before = append(edit.Before, before.documents(c.cfg.Parser, ch, nil)...)
+	}
+
+	for release, ch := range newChartSet(to.Documents).charts {
+		op := c.preview(ch, to.Documents)
+		digest := to.Digests[release.String()]
+		after, found, err := op.stored(ctx, digest)
+		reusable := found && (to.Restore || digest == from.Digests[release.String()])
+		if err == nil && !reusable {
+			after, err = op.renderNext(ctx, &edit)
+		}
+		if err != nil {
+			return edit, new(problemOf(ch.doc, err))
+		}
+
+		if hook := after.startedHook(); reusable && digest != from.Digests[release.String()] && op.history.last().digest == digest {
+			edit.Hook = cmp.Or(edit.Hook, hook) // the edit has been applied already
+		}
+		if ch.spec.Timeout != nil {
+			edit.Timeout = max(edit.Timeout, ch.timeout())
+		}
+		for _, d := range after.documents(c.cfg.Parser, ch, nil) {
+			edit.After = append(edit.After, d)
+			edit.Rendered.Insert(d.Key)
+		}
+	}
+	return edit, nil
+}
+
+// stored reads the history of the release, and returns the newest revision that has a digest.
+func (o *operation) stored(ctx context.Context, digest string) (c content, found bool, err error) {
+	if o.history, err = o.reread(ctx); err != nil {
+		return content{}, false, err
+	}
+	for _, r := range slices.Backward(o.history) {
+		if r.digest == digest && digest != "" {
+			c, err = o.contentOf(ctx, r)
+			return c, true, err
+		}
+	}
+	return content{}, false, nil
+}
+
+// renderNext returns the revision that Helm would create next, and adds its hooks to edit.
+func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit) (content, error) {
+	// Helm rejects the dry run of an upgrade while another command is at work.
+	exists := o.history.isInstalled() && o.history.wasDeployed()
+	o.step = stepInstall
+	if exists && !o.history.last().isPending() {
+		o.step = stepUpgrade
+	}
+
+	c, err := o.dryRun(ctx)
+	if err != nil && !exists {
+		// An installation needs what its own revision creates, such as its namespace and the CRDs in crds/.
+		o.cfg.Log.Debug("cannot render a new release", "name", o.release.String(), "err", err)
+		err = ctx.Err()
+	}
+
+	edit.Opaque = edit.Opaque || !exists || slices.ContainsFunc(c.Hooks, hook.precedesUpgrade)
+	for _, h := range c.Hooks {
+		if h.isTask() && (h.precedesUpgrade() || h.followsUpgrade()) {
+			edit.Hook = "the hook " + h.Name
+		}
+	}
+	return c, err
+}
+
+// dryRun renders the operation's step in a workspace of its own.
+func (o *operation) dryRun(ctx context.Context) (c content, err error) {
+	if o.values, err = o.loadValues(ctx); err != nil {
+		return content{}, err
+	}
+	if err := o.renderings.Acquire(ctx, 1); err != nil {
+		return content{}, err
+	}
+	defer o.renderings.Release(1)
+
+	if err := o.createWorkspace(); err != nil {
+		return content{}, err
+	}
+	defer func() { err = errors.Join(err, filetree.Remove(o.dir)) }()
+
+	args, err := o.deployArgs(ctx, originCreated, string(o.step))
+	if err != nil {
+		return content{}, err
+	}
+	if o.step == stepInstall {
+		return o.render(ctx, append(args, "--take-ownership"))
+	}
+	return o.render(ctx, append(args, "--reset-values"))
+}
+
+// render returns the revision that an installation or an upgrade would create.
+func (o *operation) render(ctx context.Context, args []string) (content, error) {
+	var out bytes.Buffer
+	o.stdout = &out
+	defer func() { o.stdout = nil }()
+	if err := o.changeRelease(ctx, slices.Concat(args, []string{"--dry-run=server", "--output=json"})...); err != nil {
+		return content{}, err
+	}
+
+	var c content
+	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
+		return content{}, fmt.Errorf("decode Helm's dry run: %w", err)
+	}
+	return c, nil
+}

@@ -1,0 +1,139 @@
+package apps
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+)
+
+// inputOf returns the input for words of the form FILE=KIND/NAME@VERSION. A ConfigMap has the key VERSION, which
+// a Deployment of that version needs from the ConfigMap "settings".
+func inputOf(t *testing.T, words string) *input {
+	t.Helper()
+	templates := map[string]string{
+		"ConfigMap": "{apiVersion: v1, kind: ConfigMap, metadata: {name: NAME, labels: {version: VERSION}}, data: {VERSION: x}}",
+		"Deployment": `{apiVersion: apps/v1, kind: Deployment, metadata: {name: NAME, labels: {version: VERSION}}, spec: {selector: {matchLabels: {a: b}},
+  template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, env: [{name: V, valueFrom: {configMapKeyRef: {name: settings, key: VERSION}}}]}]}}}}`,
+	}
+
+	var set manifestdir.Set
+	for word := range strings.FieldsSeq(words) {
+		file, rest, _ := strings.Cut(word, "=")
+		kind, rest, _ := strings.Cut(rest, "/")
+		name, version, _ := strings.Cut(rest, "@")
+		result := apikinds.NewParser().Parse(file+".yaml", []byte(strings.NewReplacer("NAME", name, "VERSION", version).Replace(templates[kind])))
+		if len(result.Problems) > 0 {
+			t.Fatal(result.Problems)
+		}
+		if strings.HasPrefix(file, "common/") { // it would otherwise join its only user
+			result.Documents[0].Meta().SetAnnotations(map[string]string{grouping.Annotation: "common"})
+		}
+		set.Documents = append(set.Documents, result.Documents...)
+	}
+	return newInput(set, true)
+}
+
+// follow gives a controller new input, and puts the sources of the named applications on trial.
+func follow(c *Controller, in *input, names ...string) {
+	c.input = in
+	c.apps = regroup(c.apps, in)
+	for name, a := range c.apps {
+		a.resumed = false
+		if a.source == nil {
+			continue
+		}
+		a.desired = &revision.Revision{Documents: a.source.Documents}
+		if slices.Contains(names, name) {
+			a.Apply(new(*a.desired), &rollout.Trial{}, time.Time{})
+			a.Active.Describe(a.Active.Documents)
+		}
+	}
+}
+
+// running returns a controller whose applications are all good.
+func running(t *testing.T, words string) *Controller {
+	c, in := &Controller{}, inputOf(t, words)
+	follow(c, in, slices.Collect(maps.Values(in.owners))...)
+	c.each(func(a *application) { a.Accept() })
+	return c
+}
+
+func TestRegroup(t *testing.T) {
+	const before = "shop/a=Deployment/web@v1 shop/b=Deployment/db@v1 blog=Deployment/blog@v1"
+	for name, tc := range map[string]struct {
+		after   string
+		noPrune bool
+		want    string
+	}{
+		"a renamed directory":        {after: "store/a=Deployment/web@v1 store/b=Deployment/db@v1", want: "store(Stopped): db@v1 web@v1"},
+		"renamed and edited":         {after: "store/a=Deployment/web@v2", want: "store(Stopped): db@v1 web@v1"},
+		"every object is renamed":    {after: "shop/a=Deployment/site@v2", want: "shop(Stopped): db@v1 web@v1"},
+		"a split":                    {after: "web=Deployment/web@v2 db=Deployment/db@v1", want: "db(Stopped): db@v1, web(Stopped): web@v1"},
+		"a merge":                    {after: "blog/a=Deployment/web@v1 blog/b=Deployment/blog@v1", want: "blog(): blog@v1 web@v1"},
+		"a new application":          {after: "wiki=Deployment/wiki@v1", want: "wiki(): "},
+		"gone while nothing may end": {noPrune: true, want: "blog(): blog@v1, shop(Stopped): db@v1 web@v1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := running(t, before)
+			c.apps["shop"].Mode = revision.Stopped
+			in := inputOf(t, tc.after)
+			in.prune = !tc.noPrune
+			follow(c, in)
+
+			var apps []string
+			for _, a := range c.sorted() {
+				var docs []string
+				for _, d := range a.documents() {
+					docs = append(docs, d.Key.Name+"@"+d.Meta().GetLabels()["version"])
+				}
+				slices.Sort(docs)
+				apps = append(apps, fmt.Sprintf("%s(%s): %s", a.name, a.Mode, strings.Join(docs, " ")))
+			}
+			if got := strings.Join(apps, ", "); got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestRetained(t *testing.T) {
+	const before = "web/a=Deployment/web@v1 web/b=ConfigMap/extra@v1 common/a=ConfigMap/settings@v1"
+	for name, tc := range map[string]struct{ after, onTrial, good, want string }{
+		"a removed object, on trial":   {after: "web/a=Deployment/web@v1 common/a=ConfigMap/settings@v1", onTrial: "web", want: "extra"},
+		"a removed object, once good":  {after: "web/a=Deployment/web@v1 common/a=ConfigMap/settings@v1", good: "web"},
+		"the key of a held change":     {after: "web/a=Deployment/web@v2 common/a=ConfigMap/settings@v2", good: "common", want: "settings[v1]"},
+		"the key of a fallback":        {after: "web/a=Deployment/web@v2 common/a=ConfigMap/settings@v2", good: "common", onTrial: "web", want: "extra settings[v1]"},
+		"a key that both have renamed": {after: "web/a=Deployment/web@v2 common/a=ConfigMap/settings@v2", good: "common web"},
+		"the object of a held change":  {after: "web/a=Deployment/web@v2", want: "settings"},
+		"a removed application":        {after: "web/a=Deployment/web@v1 web/b=ConfigMap/extra@v1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := running(t, before)
+			follow(c, inputOf(t, tc.after), strings.Fields(tc.onTrial+" "+tc.good)...)
+			for name := range strings.FieldsSeq(tc.good) {
+				c.apps[name].Accept()
+			}
+
+			desired := desiredObjects(c.sorted(), c.input)
+			var retained []string
+			for key := range desired.Frozen {
+				retained = append(retained, key.Name)
+			}
+			for key, names := range desired.RetainedKeys {
+				retained = append(retained, fmt.Sprint(key.Name, names))
+			}
+			if got := strings.Join(retained, " "); got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,247 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// Applications returns the applications as of the last round, sorted by name. It never blocks.
+func (c *Controller) Applications() []control.Application { return *c.views.Load() }
+
+// report publishes the state and the problems of every application.
+func (c *Controller) report() {
+	var views []control.Application
+	var held []manifest.Problem
+	var rollouts []health.Problem
+	for _, a := range c.sorted() {
+		facts := c.facts(a)
+		views = append(views, a.view(facts))
+		held = append(held, a.heldProblems()...)
+		rollouts = append(rollouts, a.rolloutProblems(facts)...)
+	}
+
+	for _, p := range held {
+		if !slices.ContainsFunc(c.held, manifest.SameAs(p)) {
+			c.cfg.Log.Warn("holding a change; keeping the applied revision", "problem", p.Summary())
+		}
+	}
+	c.held = held
+	c.views.Store(&views)
+	c.cfg.Report(held, rollouts)
+}
+
+// heldProblems returns why a change is held. A retry is the node's own idea, and gives the owner nothing to do.
+func (a *application) heldProblems() []manifest.Problem {
+	if a.forward == nil || a.forward.change == revision.Retried {
+		return nil
+	}
+	problems := slices.Clone(a.forward.problems())
+	for i, p := range problems {
+		hint := fmt.Sprintf("the change is held, and application %s stays at revision %d; %s", a.name, a.forward.plan.from.Number, p.Hint)
+		problems[i] = a.attribute(p)
+		problems[i].Hint = strings.TrimSuffix(hint, "; ")
+	}
+	return problems
+}
+
+// rolloutProblems returns all other problems of an application. A first revision that fails has none, because
+// the problems of its objects say all.
+func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
+	var problems []health.Problem
+	warn := func(message, remedy string) {
+		problems = append(problems, a.placeOf(health.Object{}).Warning(health.ManifestNotApplied, "", message, remedy))
+	}
+	edited := a.desired != nil && len(a.desired.Documents) > 0 && (a.Active == nil || a.desired.Digest() != a.Active.Digest())
+
+	switch {
+	case f.Invalid && edited:
+		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
+	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
+		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf(`run "holdfast resume %s"`, shellword.Quote(a.name)))
+	case a.forward.isOverdue() && len(a.forward.problems()) == 0 && a.forward.change != revision.Retried:
+		warn("the change waits until its images have been pulled", "the applied revision keeps running meanwhile")
+	}
+
+	// A correction that fails the checks leaves the failed revision in place, so it stays reported.
+	switch obstacle := a.obstacle(f); {
+	case a.Mode == revision.Stopped:
+	case obstacle != "" && a.Fallback != nil:
+		problems = append(problems, a.failedProblem(obstacle))
+	case a.Rollback != nil:
+		problems = append(problems, a.rolledBackProblem())
+	}
+	return problems
+}
+
+// obstacle returns why a failed revision stays applied, or "".
+func (a *application) obstacle(f revision.Facts) string {
+	if a.Phase != revision.Failed {
+		return ""
+	}
+	if problems := a.back.problems(); len(problems) > 0 {
+		return unrestorable(problems[0])
+	}
+	return a.Obstacle(f)
+}
+
+func unrestorable(p manifest.Problem) string {
+	return fmt.Sprintf("the last good version cannot be restored: %s: %s", p.Object, p.Message)
+}
+
+func (a *application) failedProblem(obstacle string) health.Problem {
+	p := a.failureProblem(health.RolloutFailed, "the edit does not work", a.Trial.Failure)
+	command := fmt.Sprintf(`"holdfast rollback %s" returns to the last good version`, shellword.Quote(a.name))
+	switch {
+	case obstacle == revision.Disabled:
+		// The workloads have problems of their own. A failed Helm command has no other.
+		if len(a.Active.Charts) == 0 {
+			p.Severity = health.Warning
+		}
+		p.Hint = "correct the file; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
+	case a.back != nil:
+		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or undo the edit in it"
+	default:
+		p.Hint = fmt.Sprintf("it is not rolled back, because %s; correct the file, or if the old version can read the data, %s", obstacle, command)
+	}
+	return p
+}
+
+func (a *application) rolledBackProblem() health.Problem {
+	p := a.failureProblem(health.RolledBack, "the edit was rolled back", a.Rollback.Failure)
+	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
+	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
+		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
+		p.Hint = fmt.Sprintf("the last good images run instead; run holdfast update %s when there is a corrected image, or edit the application", shellword.Quote(a.name))
+	}
+	return p
+}
+
+// failureProblem returns an error for a failure, which is nil for a rollback that the owner has requested.
+func (a *application) failureProblem(code health.Code, what string, f *rollout.Failure) health.Problem {
+	f = cmp.Or(f, &rollout.Failure{Message: "the operator has requested it"})
+	p := a.placeOf(f.Object).Problem("", "", what+": "+f.Message, "")
+	p.Code = code
+	p.Severity = health.Error
+	p.Object = cmp.Or(f.Object, p.Object)
+	p.Pod = f.Pod
+	p.Log = f.Log
+	return a.attribute(p)
+}
+
+// attribute turns the problem of a rendered object into a problem of its HelmChart, which is what the owner edits.
+func (a *application) attribute(p health.Problem) health.Problem {
+	at := a.placeOf(p.Object)
+	if chart := rollout.ObjectOf(at.Key); helmchart.IsChart(at) && p.Object != chart {
+		p.Message = health.Problem{Object: p.Object, Field: p.Field, Message: p.Message}.Summary()
+		p.Object = chart
+		p.Field = ""
+		p.Pod = ""
+	}
+	return p
+}
+
+// placeOf returns the document at which a problem of an object is reported: its own, or else a chart's, or
+// else the first.
+func (a *application) placeOf(object health.Object) manifest.Document {
+	docs := a.allDocuments()
+	i := slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
+	if i < 0 {
+		i = slices.IndexFunc(docs, helmchart.IsChart)
+	}
+	return docs[max(i, 0)]
+}
+
+// allDocuments returns the documents of the source, or else those of the active revision.
+func (a *application) allDocuments() []manifest.Document {
+	if a.source != nil && len(a.source.Documents) > 0 {
+		return a.source.Documents
+	}
+	return a.documents()
+}
+
+func (a *application) view(f revision.Facts) control.Application {
+	state := a.State(f, len(a.forward.problems()) > 0)
+	view := control.Application{Name: a.name, State: string(state), Stopped: state == revision.Stopped}
+	files := filesOf(a.allDocuments())
+	if a.source != nil {
+		files.Insert(a.source.Invalid...)
+		view.Pending = a.source.Settling
+	}
+	view.Files = sets.List(files)
+
+	switch {
+	case state == revision.Held && f.Invalid:
+		view.Message = a.source.Invalid[0] + " is invalid"
+	case state == revision.Held:
+		view.Message = a.forward.problems()[0].Summary()
+	case state == revision.Failed:
+		view.Message = a.failureProblem("", "the revision does not work", a.Trial.Failure).Summary()
+		view.Pending = view.Pending || a.obstacle(f) == ""
+	case state == revision.RolledBack:
+		view.Message = a.rolledBackProblem().Summary()
+	case state == revision.Checking, state == revision.OnTrial, state == revision.RollingBack:
+		view.Pending = true
+	}
+
+	for _, r := range a.History {
+		entry := control.Revision{Number: r.Number, Time: r.Time, Commit: r.Commit, Images: r.Images, Outcome: string(r.Outcome), Message: r.Message}
+		if r.Number == a.Active.Number {
+			view.Revision = r.Number
+			entry.Images = a.Active.Images // with the digests that were learnt since
+			entry.Commit = a.Active.Commit
+		}
+		view.History = append(view.History, entry)
+	}
+	describeObjects(&view, a.objects)
+	return view
+}
+
+// describeObjects adds what an application runs, stores and serves.
+func describeObjects(view *control.Application, objects []manifest.Document) {
+	claims := rollout.ClaimsOf(objects)
+	hosts, hostPaths := sets.New[string](), sets.New[string]()
+	for _, d := range objects {
+		if rollout.IsWorkload(d.Key) {
+			view.Workloads = append(view.Workloads, rollout.ObjectOf(d.Key))
+			hostPaths.Insert(rollout.HostPathsOf(d)...)
+		}
+
+		switch obj := d.Object.(type) {
+		case *v1.Service:
+			view.Services = append(view.Services, rollout.ObjectOf(d.Key))
+		case *v1.PersistentVolumeClaim:
+			claims.Insert(d.Key)
+		case *networkingv1.Ingress:
+			for _, rule := range obj.Spec.Rules {
+				hosts.Insert(rule.Host)
+			}
+		case *unstructured.Unstructured:
+			if d.Key.Kind == "HTTPRoute" {
+				names, _, _ := unstructured.NestedStringSlice(obj.Object, "spec", "hostnames")
+				hosts.Insert(names...)
+			}
+		}
+	}
+
+	for key := range claims {
+		view.Claims = append(view.Claims, key.Namespace+"/"+key.Name)
+	}
+	slices.Sort(view.Claims)
+	view.Hosts = sets.List(hosts.Delete(""))
+	view.HostPaths = sets.List(hostPaths)
+}

@@ -1,0 +1,232 @@
+// Package revision is the state machine of an application: its [Record], the pure function that chooses the
+// next step ([Record.Next]), the transitions, and the [Store]. It calls no API and starts no goroutine.
+//
+//	a change that has passed its checks, from any state
+//	     │ Apply
+//	     ▼          Fail               RollBack
+//	  OnTrial ◄──────────► Failed ────────────────► RollingBack
+//	     │        Resume     │                           │ Finish
+//	     │ Accept            │ Accept                    ▼
+//	     └──────► Good ◄─────┘◄────────────────────── RolledBack
+//	                           Forget, when the source changes
+//
+// Checking and Held describe a change that has not been applied, and leave the applied revision in its
+// state. Paused and Stopped suspend the machine.
+package revision
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	historyLength = 10
+	// The backoff of the retries of a rolled-back revision.
+	minRetry, maxRetry = 5 * time.Minute, 24 * time.Hour
+)
+
+// A State is the state of an application, or the outcome of a revision.
+type State string
+
+// The states.
+const (
+	Good        State = "Good"
+	Checking    State = "Checking"
+	Held        State = "Held"
+	OnTrial     State = "OnTrial"
+	Failed      State = "Failed"
+	RollingBack State = "RollingBack"
+	RolledBack  State = "RolledBack"
+	Paused      State = "Paused"
+	Stopped     State = "Stopped"
+	// Replaced is the outcome of a revision whose trial another revision has continued.
+	Replaced State = "Replaced"
+)
+
+// A Record is all that the node remembers of an application.
+type Record struct {
+	// Phase is the state of Active: Good, OnTrial, Failed or RollingBack.
+	Phase State `json:"phase"`
+	// Mode is Paused, Stopped or empty.
+	Mode State `json:"mode,omitempty"`
+	// Active is the applied revision. It is nil before the first.
+	Active *Revision `json:"active"`
+	// Trial is set while Phase is OnTrial or Failed. Fallback is then the last good revision, if there is one.
+	Trial    *rollout.Trial `json:"trial,omitempty"`
+	Fallback *Revision      `json:"fallback,omitempty"`
+	// Rollback is set from a rollback until the source changes.
+	Rollback *Rollback `json:"rollback,omitempty"`
+	// History has the latest revisions, the oldest first. Their documents are not parsed.
+	History []*Revision `json:"history"`
+
+	// Imported are the tags that a local archive has moved since they were resolved.
+	Imported []string `json:"imported,omitempty"`
+	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].
+	Restarts map[string]string `json:"restarts,omitempty"`
+}
+
+// A Rollback says why an application is not at the version of its source.
+type Rollback struct {
+	// Source is the digest of the source, which is not applied again.
+	Source string `json:"source"`
+	// Number is the revision that was left. Failure is nil if only the owner has found fault with it.
+	Number  int              `json:"number,omitempty"`
+	Failure *rollout.Failure `json:"failure,omitempty"`
+	// RetryAt is when that revision is tried again, or zero.
+	RetryAt  time.Time `json:"retryAt,omitzero"`
+	Attempts int       `json:"attempts,omitempty"`
+}
+
+// Apply makes next the active revision, and puts it on trial. next gets a number unless it is a retry.
+func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
+	switch {
+	case r.Phase == OnTrial:
+		r.note(Replaced)
+	case r.Phase != Failed && r.Active != nil:
+		r.note(Good)
+		r.Fallback = r.Active
+	}
+
+	if next.Number == 0 {
+		next.Number = 1
+		if n := len(r.History); n > 0 {
+			next.Number = r.History[n-1].Number + 1
+		}
+		next.Time = now
+		if r.Rollback != nil {
+			r.Rollback.RetryAt = time.Time{} // a retry would undo this revision's images
+		}
+	}
+	r.Active = next
+	r.Trial = trial
+	r.enter(OnTrial)
+}
+
+// Accept makes the active revision the last good one.
+func (r *Record) Accept() {
+	r.Trial = nil
+	r.Fallback = nil
+	if r.Rollback != nil && r.Rollback.Source == r.Active.Digest() {
+		r.Rollback = nil
+	}
+	r.enter(Good)
+}
+
+// Fail records that the trial has failed.
+func (r *Record) Fail() { r.enter(Failed) }
+
+// Resume continues a failed trial whose workloads have recovered.
+func (r *Record) Resume() { r.enter(OnTrial) }
+
+// RollBack returns from a failed revision to restored, which is made from Fallback.
+func (r *Record) RollBack(restored *Revision, now time.Time) {
+	rollback := &Rollback{Source: r.Active.Digest(), Attempts: 1}
+	if r.Rollback != nil {
+		// The failed revision was a retry, or new images for an application that was rolled back already.
+		rollback.Source = r.Rollback.Source
+		rollback.Attempts = r.Rollback.Attempts + 1
+	}
+	if r.Trial.Seamless {
+		rollback.RetryAt = now.Add(retry.Backoff(rollback.Attempts, minRetry, maxRetry))
+	}
+	r.leave(restored, rollback)
+}
+
+// Revert returns to restored at the owner's request, until the source no longer has the digest source.
+func (r *Record) Revert(restored *Revision, source string) {
+	r.leave(restored, &Rollback{Source: source})
+	if restored.Digest() == source && restored.Number == r.History[len(r.History)-1].Number {
+		r.Rollback = nil // the owner has undone a rollback
+	}
+}
+
+func (r *Record) leave(restored *Revision, rollback *Rollback) {
+	rollback.Number = r.Active.Number
+	if r.Trial != nil {
+		rollback.Failure = r.Trial.Failure
+		r.note(RolledBack)
+	} else {
+		r.note(Good)
+	}
+
+	r.Phase = RollingBack
+	r.Active = restored
+	r.Rollback = rollback
+	r.Trial = nil
+	r.Fallback = nil
+}
+
+// Finish records that a rollback has been applied.
+func (r *Record) Finish() { r.Phase = Good }
+
+// Forget ends the hold of a rollback.
+func (r *Record) Forget() { r.Rollback = nil }
+
+func (r *Record) enter(phase State) {
+	r.Phase = phase
+	r.note(phase)
+}
+
+// note updates the active revision's entry in the history. The last good revision is never pushed out.
+func (r *Record) note(outcome State) {
+	entry := r.Active.unparsed()
+	entry.Outcome = outcome
+	entry.Message = ""
+	if r.Trial != nil && r.Trial.Failure != nil {
+		entry.Message = r.Trial.Failure.Message
+	}
+
+	r.History = slices.DeleteFunc(slices.Clone(r.History), func(old *Revision) bool { return old.Number == entry.Number })
+	r.History = append(r.History, entry)
+	slices.SortFunc(r.History, func(a, b *Revision) int { return a.Number - b.Number })
+	if len(r.History) > historyLength {
+		oldest := slices.IndexFunc(r.History, func(old *Revision) bool {
+			return old != entry && (r.Fallback == nil || old.Number != r.Fallback.Number)
+		})
+		r.History = slices.Delete(r.History, oldest, oldest+1)
+	}
+}
+
+// Numbered returns a revision of the history, or nil.
+func (r *Record) Numbered(number int) *Revision {
+	for _, entry := range r.History {
+		if entry.Number == number {
+			return entry
+		}
+	}
+	return nil
+}
+
+// Target returns the revision to which the owner returns by naming a number, or 0 for the last good revision.
+func (r *Record) Target(number int) (*Revision, error) {
+	if r.Fallback != nil && (number == 0 || number == r.Fallback.Number) {
+		return r.Fallback, nil
+	}
+	if number == 0 {
+		if r.Rollback != nil {
+			return nil, fmt.Errorf("nothing to roll back: it is rolled back already, to revision %d; name a revision to go further", r.Active.Number)
+		}
+		for _, entry := range slices.Backward(r.History) {
+			if entry.Outcome == Good && entry.Number < r.Active.Number {
+				return entry, nil
+			}
+		}
+		return nil, errors.New("nothing to roll back: no earlier revision was good")
+	}
+
+	switch entry := r.Numbered(number); {
+	case entry == nil:
+		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history"`, number)
+	case number == r.Active.Number:
+		return nil, fmt.Errorf("nothing to roll back: revision %d is applied", number)
+	case entry.Outcome != Good:
+		return nil, fmt.Errorf("revision %d was never good; to try it again, put it into the files", number)
+	default:
+		return entry, nil
+	}
+}

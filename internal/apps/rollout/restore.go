@@ -1,0 +1,97 @@
+package rollout
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// Restore returns the documents of an application after a rollback from the active documents to the good
+// ones. They are the good documents, except for the kinds that cannot return: see isIrreversible.
+func Restore(good, active []manifest.Document) []manifest.Document {
+	var docs []manifest.Document
+	for _, d := range good {
+		current, exists := Find(active, d.Key)
+		switch {
+		case IsJob(d.Key), exists && isIrreversible(d):
+		case exists && !bytes.Equal(current.Written, d.Written):
+			docs = append(docs, retainingClaims(d))
+		default:
+			docs = append(docs, d)
+		}
+	}
+	for _, d := range active {
+		if isIrreversible(d) {
+			docs = append(docs, d)
+		}
+	}
+	return docs
+}
+
+// retainingClaims returns a document whose application deletes no claim, even if it scales a StatefulSet down.
+func retainingClaims(d manifest.Document) manifest.Document {
+	set, ok := d.Object.(*appsv1.StatefulSet)
+	if !ok || retentionOf(set).WhenScaled != appsv1.DeletePersistentVolumeClaimRetentionPolicyType {
+		return d
+	}
+	set = set.DeepCopy()
+	set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled = appsv1.RetainPersistentVolumeClaimRetentionPolicyType
+	d.Object = set
+	// Written is canonical JSON, so the field has only this spelling.
+	d.Written = bytes.ReplaceAll(d.Written, []byte(`"whenScaled":"Delete"`), []byte(`"whenScaled":"Retain"`))
+	return d
+}
+
+func retentionOf(set *appsv1.StatefulSet) appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy {
+	return ptr.Deref(set.Spec.PersistentVolumeClaimRetentionPolicy, appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{})
+}
+
+// isIrreversible reports whether a return to an earlier version of a document could harm data, or cannot
+// work. An earlier Job would run again, a claim cannot shrink, an earlier reclaim policy may erase a
+// volume, and an earlier CRD drops the fields that it does not know.
+func isIrreversible(d manifest.Document) bool {
+	switch d.Key.Group {
+	case "":
+		return d.Key.Kind == "PersistentVolumeClaim" || d.Key.Kind == "PersistentVolume"
+	case "apiextensions.k8s.io":
+		return true
+	default:
+		return IsJob(d.Key)
+	}
+}
+
+// IsInTheWay reports whether a removed object could prevent a new revision from working, or do harm beside it.
+// Such an object is pruned at once, and all others when the revision is good.
+func IsInTheWay(d manifest.Document) bool {
+	switch obj := d.Object.(type) {
+	case *v1.Service:
+		return obj.Spec.Type != v1.ServiceTypeClusterIP || obj.Spec.ClusterIP != "" || len(obj.Spec.ExternalIPs) > 0
+	case *appsv1.Deployment:
+		return obj.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || isExclusive(d)
+	case *appsv1.StatefulSet, *appsv1.DaemonSet:
+		return isExclusive(d)
+	case *batchv1.CronJob:
+		return true
+	default:
+		return isAdmissionRule(d) || strings.HasSuffix(d.Key.Group, "networking.k8s.io")
+	}
+}
+
+// isExclusive reports whether the pods of a workload hold a volume or a port of the host.
+func isExclusive(d manifest.Document) bool {
+	pod, _ := d.Pod()
+	if pod == nil {
+		return false
+	}
+	hasHostPort := slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(c v1.Container) bool {
+		return slices.ContainsFunc(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort != 0 })
+	})
+	return hasHostPort || pod.Spec.HostNetwork || storageOf([]manifest.Document{d}) != ""
+}

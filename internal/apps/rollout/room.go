@@ -1,0 +1,103 @@
+package rollout
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// wouldRun reports whether a document asks for a pod on this node. Charts have workloads for other
+// operating systems, whose images cannot even be pulled.
+func (s *Snapshot) wouldRun(d manifest.Document) bool {
+	pod, _ := d.Pod()
+	if pod == nil || replicasOf(d) == 0 {
+		return false
+	}
+	return len(s.nodes) == 0 || slices.ContainsFunc(s.nodes, func(node v1.Node) bool {
+		matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(&node) // the dry run reports an invalid selector
+		return matches
+	})
+}
+
+// lacksRoom returns why a new pod of a workload could not start now, or "". shortage is the store's, or nil.
+//
+// The check protects pods that serve. It passes for a workload whose present version is down, because the edit may be
+// what ends the shortage.
+func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Problem) (cause, remedy string) {
+	w := s.workloads[ObjectOf(d.Key)]
+	if !IsServer(d.Key) || (w != nil && countReady(w.current) == 0) {
+		return "", ""
+	}
+	if shortage != nil {
+		return "the store accepts no new objects", shortage.Hint
+	}
+
+	pod, _ := d.Pod()
+	for _, node := range s.nodes {
+		for _, taint := range node.Spec.Taints {
+			// The controller of DaemonSets adds tolerations for the node's conditions.
+			if d.Key.Kind != kindDaemonSet && repels(taint, pod) {
+				return "the node has the taint " + taint.Key, "the edit goes ahead when the node has recovered, or is uncordoned"
+			}
+		}
+		if limit := node.Status.Allocatable.Pods().Value(); e.needsExtraPod(d) && limit > 0 && s.countPlaced() >= limit {
+			return fmt.Sprintf("the node runs its limit of %d pods", limit), "remove pods, or raise kubelet.maxPods"
+		}
+	}
+	return "", ""
+}
+
+// repels reports whether a taint for one of the node's conditions prevents a pod from being scheduled.
+func repels(taint v1.Taint, pod *v1.Pod) bool {
+	if !strings.HasPrefix(taint.Key, "node.kubernetes.io/") {
+		return false
+	}
+	return !slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool { return t.Key == "" || t.Key == taint.Key })
+}
+
+// needsExtraPod reports whether a new pod of a workload must start before any old pod stops.
+func (e Edit) needsExtraPod(d manifest.Document) bool {
+	if _, existed := Find(e.Before, d.Key); !existed {
+		return !slices.ContainsFunc(e.Removed(), func(old manifest.Document) bool { return IsServer(old.Key) && IsInTheWay(old) })
+	}
+	deployment, ok := d.Object.(*appsv1.Deployment)
+	if !ok || deployment.Spec.Strategy.RollingUpdate == nil {
+		return false
+	}
+	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(deployment.Spec.Strategy.RollingUpdate.MaxUnavailable, int(replicasOf(d)), false)
+	old, _ := Find(e.Before, d.Key)
+	return unavailable == 0 && replicasOf(d) >= replicasOf(old)
+}
+
+func (s *Snapshot) countPlaced() (n int64) {
+	for _, pod := range s.pods {
+		if isActive(pod) && pod.Spec.NodeName != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// isNodeInTrouble reports whether the node is cordoned, not ready or under pressure.
+func (s *Snapshot) isNodeInTrouble() bool {
+	return slices.ContainsFunc(s.nodes, func(node v1.Node) bool {
+		return node.Spec.Unschedulable || slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
+			switch c.Type {
+			case v1.NodeReady:
+				return c.Status != v1.ConditionTrue
+			case v1.NodeMemoryPressure, v1.NodeDiskPressure, v1.NodePIDPressure:
+				return c.Status == v1.ConditionTrue
+			default:
+				return false
+			}
+		})
+	})
+}

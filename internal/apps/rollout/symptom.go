@@ -1,0 +1,93 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+)
+
+// eventLifetime is how long a warning event counts as evidence that a failure continues.
+const eventLifetime = 2 * time.Minute
+
+// symptomOf returns the worst symptom of the pods of a workload's present template.
+func (s *Snapshot) symptomOf(w *workload) symptom {
+	var worst *symptom
+	for _, pod := range w.current {
+		if !isUnready(pod) {
+			continue
+		}
+		found := diagnose(pod)
+		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
+		warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox)
+		awaitsSandbox := found.state == starting && !hasSandbox
+		if awaitsSandbox && warning != "" {
+			found.state = blocked
+			found.message = "a pod cannot start: " + warning
+		}
+		if cause := s.misplacement(pod); cause != "" {
+			found.state = unplaced
+			found.message = "a pod cannot be scheduled: " + cause
+		}
+		if worst == nil || found.state > worst.state {
+			worst = &found
+		}
+	}
+
+	if worst != nil {
+		return *worst
+	}
+
+	if w.excluded {
+		return symptom{state: unplaced, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
+	}
+	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
+		return symptom{state: unplaced, message: "a pod cannot be created: " + warning}
+	}
+
+	for _, pod := range w.current {
+		if pod.Status.Phase == v1.PodFailed && len(runsOf(pod)) == 0 {
+			return symptom{state: unplaced, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}
+		}
+	}
+	return symptom{message: "its pods have not been replaced"}
+}
+
+// misplacement returns why no scheduler or kubelet acts on a pod, or "". The status of such a pod stays empty.
+func (s *Snapshot) misplacement(pod *v1.Pod) string {
+	spec := &pod.Spec
+	isAssigned := func(node v1.Node) bool { return node.Name == spec.NodeName }
+	isNodeUnknown := len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned)
+	awaitsOtherScheduler := spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName
+	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flickerTime
+	switch {
+	case spec.NodeName != "" && isNodeUnknown:
+		return fmt.Sprintf("node %q does not exist", spec.NodeName)
+	case awaitsOtherScheduler && isIgnored:
+		return fmt.Sprintf("scheduler %q does not respond", spec.SchedulerName)
+	default:
+		return ""
+	}
+}
+
+// warning returns the message of a recent warning about an object that has one of the reasons, or "".
+func (s *Snapshot) warning(uid types.UID, reasons ...string) string {
+	for _, event := range s.warnings {
+		last := cmp.Or(event.LastTimestamp.Time, event.EventTime.Time)
+		if event.Series != nil {
+			last = event.Series.LastObservedTime.Time
+		}
+		isAbout := uid != "" && event.InvolvedObject.UID == uid
+		hasReason := slices.Contains(reasons, event.Reason)
+		isRecent := s.now.Sub(last) < eventLifetime
+		if isAbout && hasReason && isRecent {
+			return event.Message
+		}
+	}
+	return ""
+}

@@ -1,0 +1,167 @@
+package apps
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+)
+
+// A stamper computes the stamps of the workloads that have [rollout.RestartAnnotation]. A stamp is a digest
+// of the ConfigMaps and Secrets that a workload uses. The applier writes it into the pod template, so a
+// change of that configuration replaces the pods.
+//
+// A stamp follows the documents that are applied. A held change does not change it, and a rollback restores it.
+type stamper struct {
+	cfg     Config
+	wake    notify.Signal
+	running *sync.WaitGroup
+
+	// key is the HMAC key of the stamps. It is nil until a workload needs it.
+	key []byte
+	// watched lists the ConfigMaps and Secrets that the workloads use and that no file defines.
+	watched atomic.Pointer[[]manifest.Key]
+	// cancel stops the watches. It is nil while no watch runs.
+	cancel context.CancelFunc
+}
+
+// stamps returns the stamp of each workload among docs that restarts on changes.
+func (s *stamper) stamps(ctx context.Context, docs []manifest.Document, snapshot snapshotFunc) (map[manifest.Key]string, error) {
+	var workloads []manifest.Document
+	var external []manifest.Key
+	content := map[manifest.Key]rollout.Data{}
+	for _, d := range docs {
+		if !rollout.RestartsOnChange(d) {
+			continue
+		}
+		workloads = append(workloads, d)
+		for _, key := range rollout.ConfigOf(d) {
+			if definition, inFile := rollout.Find(docs, key); inFile {
+				content[key] = rollout.DataOf(definition.Object)
+			} else if !slices.Contains(external, key) {
+				external = append(external, key)
+			}
+		}
+	}
+
+	// The watches start first, so that no change after a read is missed.
+	s.watched.Store(&external)
+	s.setWatching(ctx, len(external) > 0)
+	for _, key := range external {
+		data, err := s.cfg.Cluster.Data(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		content[key] = data
+	}
+
+	stamps := map[manifest.Key]string{}
+	for _, d := range workloads {
+		stamp, err := s.stampOf(d, content, snapshot)
+		if err != nil {
+			return nil, err
+		}
+		stamps[d.Key] = stamp
+	}
+	return stamps, nil
+}
+
+// stampOf returns the stamp of a workload. If new pods could not start, it returns the present stamp, so
+// that the deletion of a Secret does not stop the running pods.
+func (s *stamper) stampOf(d manifest.Document, content map[manifest.Key]rollout.Data, snapshot snapshotFunc) (string, error) {
+	if rollout.CanStartWith(d, content) {
+		err := s.loadKey()
+		if err == nil {
+			return digestOfConfig(s.key, rollout.ConfigOf(d), content), nil
+		}
+		s.cfg.Log.Error("cannot restart a workload on changes of its configuration", "object", d.Key.String(), "err", err)
+	}
+
+	present, err := snapshot()
+	if err != nil {
+		return "", err
+	}
+	return present.Stamp(rollout.ObjectOf(d.Key)), nil
+}
+
+// loadKey reads the key of the digests, or creates it. Without a key, anyone who can read a workload could
+// use its stamp to confirm a guess of a Secret's value.
+func (s *stamper) loadKey() error {
+	if s.key != nil {
+		return nil
+	}
+	path := filepath.Join(s.cfg.StateDir, "config-digest.key")
+	key, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		key = []byte(rand.Text())
+		err = atomicfile.Write(path, key, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	s.key = key
+	return nil
+}
+
+// digestOfConfig identifies the content of objects. Its encoding must stay the same, or an upgrade of
+// Holdfast replaces the pods.
+func digestOfConfig(key []byte, objects []manifest.Key, content map[manifest.Key]rollout.Data) string {
+	mac := hmac.New(sha256.New, key)
+	for _, object := range objects {
+		data := content[object]
+		for _, name := range slices.Sorted(maps.Keys(data)) {
+			fmt.Fprintf(mac, "%s %q %q %x\n", object.Kind, object.Name, name, data[name])
+		}
+	}
+	return hex.EncodeToString(mac.Sum(nil)[:8])
+}
+
+func (s *stamper) setWatching(ctx context.Context, active bool) {
+	switch {
+	case active && s.cancel == nil:
+		ctx, cancel := context.WithCancel(ctx)
+		s.cancel = cancel
+		s.running.Go(func() { s.watch(ctx, "ConfigMap", "configmaps") })
+		s.running.Go(func() { s.watch(ctx, "Secret", "secrets") })
+	case !active && s.cancel != nil:
+		s.cancel()
+		s.cancel = nil
+	}
+}
+
+func (s *stamper) watch(ctx context.Context, kind, resource string) {
+	type object = *metav1.PartialObjectMetadata
+	onChange := func(obj object) {
+		if slices.Contains(*s.watched.Load(), manifest.Key{Kind: kind, Namespace: obj.Namespace, Name: obj.Name}) {
+			s.wake.Notify()
+		}
+	}
+	listwatch.New(listwatch.Config[object]{
+		Source: listwatch.Typed[object](s.cfg.Metadata.Resource(v1.SchemeGroupVersion.WithResource(resource))),
+		Sink: &listwatch.Funcs[object]{
+			Keep:      listwatch.DropManagedFields[object],
+			OnReplace: func([]object) { s.wake.Notify() },
+			OnPut:     onChange,
+			OnDelete:  onChange,
+		},
+	}).Run(ctx) // a reconcile reports the errors of the same resource
+}

@@ -1,0 +1,124 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"k8s.io/client-go/metadata"
+
+	"github.com/holdfast-dev/holdfast/internal/apps"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// newCluster returns the access to the node with which edits of manifests are checked before they are
+// applied, and watched while they roll out.
+func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
+	return &rollout.Cluster{
+		Client:   api.admin,
+		DryRun:   s.objects.DryRun,
+		Shortage: api.Shortage,
+		LogTail: func(ctx context.Context, p health.Problem) string {
+			ctx, cancel := context.WithTimeout(ctx, logTimeout)
+			defer cancel()
+			return workloads.LogTail(ctx, api.admin.CoreV1(), p)
+		},
+	}
+}
+
+// newApplications creates the controller that chooses the revision of each application.
+func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*apps.Controller, error) {
+	client, err := metadata.NewForConfig(api.AdminConfig())
+	if err != nil {
+		return nil, fmt.Errorf("create the metadata client: %w", err)
+	}
+	return apps.New(apps.Config{
+		Cluster:     cluster,
+		Applier:     s.objects,
+		Charts:      s.charts,
+		Pins:        s.pins,
+		Metadata:    client,
+		Parser:      parser,
+		Rescan:      s.dir.Rescan,
+		StateDir:    s.env.in.Path("state"),
+		AppliedFile: s.env.in.AppliedState(),
+		Automatic:   s.env.rollsBackAutomatically(),
+		Log:         s.env.logger("applications"),
+		Report: func(held []manifest.Problem, rollouts []health.Problem) {
+			s.setProblems("edits", held)
+			s.setRolloutProblems("rollouts", rollouts)
+		},
+	}), nil
+}
+
+// onImagesImported repeats the pulls for which pods and edits wait.
+func (s *sources) onImagesImported(refs []string) {
+	s.kubelet.OnImagesImported(refs)
+	s.apps.OnImagesImported(refs)
+	if s.charts != nil {
+		s.charts.OnImagesImported()
+	}
+}
+
+// setRolloutProblems publishes problems that may have log lines. The lines may contain secrets, so they
+// stay out of the status registry, which also feeds notifications and the API.
+func (s *sources) setRolloutProblems(reporter string, problems []health.Problem) {
+	s.failedLogs.set(reporter, problems)
+	public := slices.Clone(problems)
+	for i := range public {
+		public[i].Log.Tail = ""
+	}
+	s.env.status.SetProblems(reporter, public)
+}
+
+// failedLogs stores the last log lines of failed rollouts, whose pods may be gone. It is safe for
+// concurrent use.
+type failedLogs struct {
+	mu       sync.Mutex                  // guards the field below
+	problems map[string][]health.Problem // by reporter
+}
+
+func (l *failedLogs) set(reporter string, problems []health.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.problems == nil {
+		l.problems = map[string][]health.Problem{}
+	}
+	l.problems[reporter] = problems
+}
+
+// tail returns the stored log lines of p. It reports false if p is not the problem of a rollout.
+func (l *failedLogs) tail(p health.Problem) (string, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, problems := range l.problems {
+		for _, stored := range problems {
+			if stored.Key() == p.Key() {
+				return stored.Log.Tail, true
+			}
+		}
+	}
+	return "", false
+}
+
+// rollBack serves "holdfast rollback FILE".
+func (a *agent) rollBack(ctx context.Context, file string) (bool, error) {
+	n, err := a.readyNode()
+	if err != nil {
+		return false, err
+	}
+	return n.sources.apps.RollBackFile(ctx, file)
+}
+
+func (a *agent) applications() (control.Applications, error) {
+	n, err := a.readyNode()
+	if err != nil {
+		return nil, err
+	}
+	return n.sources.apps, nil
+}
