@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
@@ -172,7 +173,7 @@ func (c Config) ctr(ctx context.Context, stdin io.Reader, args ...string) error 
 	globalFlags := []string{"--address", c.socket(), "--namespace", criNamespace}
 	cmd := exec.CommandContext(ctx, c.binary("ctr"), slices.Concat(globalFlags, args)...)
 	cmd.Stdin = stdin
-	out, err := cmd.CombinedOutput()
+	out, err := child.CombinedOutput(cmd)
 	if err != nil {
 		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, withoutDeprecations(string(out)))
 	}

@@ -68,9 +68,6 @@ func main() {
 }
 
 func run() error {
-	// This process inherits the agent's protection from the OOM killer, but should be its first victim.
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // a fetch works without it
-
 	var req request
 	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return fmt.Errorf("read the request: %w", err)

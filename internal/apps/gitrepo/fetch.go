@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"runtime"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // BinaryName is the program that fetches, in the runtime directory.
@@ -68,13 +68,7 @@ func fetch(ctx context.Context, binary string, s Settings, known []string, dir s
 	cmd.Stdin = bytes.NewReader(input)
 	cmd.Stderr = &stderr
 
-	// The process must not outlive a killed agent, because the next agent uses the same directory. The kernel
-	// sends the signal when the starting thread ends, so this goroutine stays locked to that thread.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	runtime.LockOSThread()
-	output, err := cmd.Output()
-	runtime.UnlockOSThread()
-
+	output, err := child.Output(cmd)
 	if err != nil && cmd.ProcessState.ExitCode() == 1 {
 		// With this exit code, holdfast-git has printed the cause.
 		return result{}, errors.New(oneLine(stderr.String(), maxMessage))

@@ -8,13 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -79,12 +79,8 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	cmd.Stdout = w.stdout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopTimeout
-	// The next agent assumes that no Helm process is left. The signal is sent when the
-	// starting thread exits, so no other goroutine may use and end that thread.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	err := cmd.Run()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	err := child.Run(cmd)
 	if err == nil {
 		return nil
 	}

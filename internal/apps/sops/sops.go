@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // timeout bounds one run of sops.
@@ -140,7 +141,7 @@ func (s *Decrypter) run(document []byte) ([]byte, *failure) {
 	cmd.WaitDelay = time.Second
 	// Without a home directory, sops finds no key of root's. PATH is for the plugins of age.
 	cmd.Env = []string{"SOPS_AGE_KEY_FILE=" + s.keyFile, "HOME=/nonexistent", "PATH=" + os.Getenv("PATH")}
-	plaintext, err := cmd.Output()
+	plaintext, err := child.Output(cmd)
 
 	switch code := cmd.ProcessState.ExitCode(); {
 	case code == exitNoMatchingKey:

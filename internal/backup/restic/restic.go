@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // BinaryName is the name of restic in the directory of the bundled runtime.
@@ -181,11 +183,14 @@ func (c *Client) run(ctx context.Context, call call) error {
 				return fmt.Errorf("mount the files for restic: %w", err)
 			}
 		}
-		return cmd.Run()
+		return child.Run(cmd)
 	})
 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
+	}
+	if errors.Is(err, child.ErrKilled) && log.fatal == nil {
+		return &Error{Message: err.Error()}
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return log.failure(exit)

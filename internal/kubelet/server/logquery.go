@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // Upstream's limits on a log query.
@@ -165,7 +167,7 @@ func (s *Server) serveLogQuery(w http.ResponseWriter, r *http.Request, logs fs.F
 // writeServiceLogs writes the journal of the services that have one, and then the log files of the
 // others. As upstream, a failure is reported in the output.
 func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery, logs fs.FS) {
-	listing, _ := s.journalctl(ctx, "--field=_SYSTEMD_UNIT").Output() // a host without a journal has only files
+	listing, _ := child.Output(s.journalctl(ctx, "--field=_SYSTEMD_UNIT")) // a host without a journal has only files
 	journalUnits := strings.Fields(string(listing))
 	var unitArgs, withoutJournal []string
 	for _, name := range q.services {
@@ -183,7 +185,7 @@ func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery,
 		cmd := s.journalctl(ctx, slices.Concat([]string{"--utc", "--no-pager", "--output=short-precise"}, q.filters(), unitArgs)...)
 		cmd.Stdout = w
 		cmd.Stderr = w
-		err := cmd.Run()
+		err := child.Run(cmd)
 		// A journalctl that ran and exited by itself has already written the reason for its failure.
 		explained := cmd.ProcessState != nil && ctx.Err() == nil
 		if err != nil && !explained {

@@ -9,12 +9,12 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -110,14 +110,11 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	group := guard.Process.Pid // The kernel does not reuse the ID before guard.Wait returns.
 	killGroup := func() error { return syscall.Kill(-group, syscall.SIGKILL) }
 
-	// The death signal covers a command that leaves the group. It is sent when the thread that
-	// started the command exits, so that thread is pinned (go.dev/issue/27505).
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: syscall.SIGKILL}
+	// The parent-death signal of child.Run covers a command that leaves the group.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group}
 	cmd.Cancel = killGroup
 	cmd.WaitDelay = 2 * time.Second // a leftover child may keep the output pipe open
-	err := cmd.Run()
+	err := child.Run(cmd)
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = errors.New("it exited while a process that it started was still running")
 	}

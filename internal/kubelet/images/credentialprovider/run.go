@@ -14,6 +14,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	credentialproviderapi "k8s.io/kubelet/pkg/apis/credentialprovider/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 const (
@@ -63,7 +65,7 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	cmd.WaitDelay = outputWaitDelay
 
 	start := time.Now()
-	err := cmd.Run()
+	err := child.Run(cmd)
 	p.plugins.metrics.duration.WithLabelValues(p.Name).Observe(time.Since(start).Seconds())
 	if errors.Is(err, exec.ErrWaitDelay) {
 		// The plugin itself succeeded, but a child still has its output open. Kill the process group.

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // BinaryName is the program that sends messages, in the runtime directory.
@@ -32,7 +34,7 @@ func Send(ctx context.Context, binary, serviceURL string, m Message) error {
 	}
 	cmd := exec.CommandContext(ctx, binary)
 	cmd.Stdin = bytes.NewReader(request)
-	out, err := cmd.CombinedOutput()
+	out, err := child.CombinedOutput(cmd)
 	reason := strings.Join(strings.Fields(string(out)), " ")
 	if err == nil || reason == "" {
 		return cmp.Or(context.Cause(ctx), err)
