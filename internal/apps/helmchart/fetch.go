@@ -77,7 +77,7 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 // pull downloads the chart.
 func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	spec := &o.chart.spec
-	flags, err := o.tlsFlags(ctx)
+	caFile, err := o.caFile(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -86,20 +86,25 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if auth.certificate != "" {
-		flags = append(flags, "--cert-file="+o.write([]byte(auth.certificate)), "--key-file="+o.write([]byte(auth.key)))
+	repo := &repository{
+		Name: repositoryName, URL: spec.repository(), Username: auth.user, Password: auth.password,
+		CAFile: caFile, Insecure: spec.InsecureSkipTLSVerify, PassCredentials: spec.AuthPassCredentials,
 	}
+	if auth.certificate != "" {
+		repo.CertFile = o.write([]byte(auth.certificate))
+		repo.KeyFile = o.write([]byte(auth.key))
+	}
+	flags := []string{"--ca-file=" + repo.CAFile, "--cert-file=" + repo.CertFile, "--key-file=" + repo.KeyFile, fmt.Sprint("--insecure-skip-tls-verify=", repo.Insecure)}
 
 	reference := spec.reference()
 	if reference == "" {
-		add := slices.Concat([]string{"repo", "add", "source", spec.repository(), fmt.Sprint("--pass-credentials=", spec.AuthPassCredentials)}, flags)
-		if auth.user != "" {
-			add = append(add, "--username="+auth.user, "--password-stdin")
-		}
-		if err := o.helm(ctx, auth.password, add...); err != nil {
+		name := strings.TrimPrefix(spec.Chart, stablePrefix)
+		location, err := o.addRepository(ctx, repo, name)
+		if err != nil {
 			return nil, err
 		}
-		reference = "source/" + strings.TrimPrefix(spec.Chart, stablePrefix)
+		flags = append(flags, location...)
+		reference = repositoryName + "/" + name
 	}
 
 	// A repository's index can point to a registry too.
@@ -135,21 +140,21 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 	return data, checkArchive(data) // a captive portal's page must not be cached
 }
 
-func (o *operation) tlsFlags(ctx context.Context) ([]string, error) {
+// caFile returns the path of the CA certificates of the chart's source, or "" to use the host's.
+func (o *operation) caFile(ctx context.Context) (string, error) {
 	spec := &o.chart.spec
 	certificates := spec.RepoCA
 	if name := spec.RepoCAConfigMap.Name; name != "" {
 		configMap, err := o.core.ConfigMaps(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
-			return nil, referenceError("spec.repoCAConfigMap", "ConfigMap", o.chart.namespace(), name, err)
+			return "", referenceError("spec.repoCAConfigMap", "ConfigMap", o.chart.namespace(), name, err)
 		}
 		certificates += "\n" + strings.Join(slices.Collect(maps.Values(configMap.Data)), "\n")
 	}
-	flags := []string{fmt.Sprint("--insecure-skip-tls-verify=", spec.InsecureSkipTLSVerify)}
-	if certificates != "" {
-		flags = append(flags, "--ca-file="+o.write([]byte(certificates)))
+	if certificates == "" {
+		return "", nil
 	}
-	return flags, nil
+	return o.write([]byte(certificates)), nil
 }
 
 // secretData returns the values of keys in the Secret that a field names.
