@@ -6,6 +6,9 @@
 // considered in order of priority, and one that does not fit preempts pods of lower priority. Pods
 // with scheduling gates or another scheduler are left alone.
 //
+// There is no other node, so no workload may crowd the others out (fairness.go), and after an eviction only the
+// evicted workload waits (evicted.go).
+//
 // It writes bindings, the conditions PodScheduled and DisruptionTarget, and the events Scheduled,
 // FailedScheduling and Preempted. For a claim that waits for its first consumer it picks a volume,
 // or selects the node for the provisioner. Package deviceclaims allocates the devices.
@@ -65,8 +68,12 @@ type Binder struct {
 	classes    storagelisters.StorageClassLister
 	informers  []cache.SharedIndexInformer
 
-	events  record.EventRecorder
-	backoff rejectionBackoff
+	events    record.EventRecorder
+	backoff   rejectionBackoff
+	evictions *evictionBackoff
+	places    places
+	// statusWrites counts the pods that the current reconciliation has marked unschedulable.
+	statusWrites int
 	// assumed are the pods that were bound but are still unbound in the cache. Their resources
 	// count as used.
 	assumed map[types.UID]*corev1.Pod
@@ -93,6 +100,8 @@ func New(cfg Config) *Binder {
 			core.PersistentVolumes().Informer(), core.Namespaces().Informer(), storage.StorageClasses().Informer(),
 		},
 		backoff:   backoff,
+		evictions: newEvictionBackoff(backoff.expired),
+		places:    places{},
 		assumed:   map[types.UID]*corev1.Pod{},
 		preempted: map[types.UID]bool{},
 		reported:  map[types.UID]podStatus{},
@@ -114,6 +123,7 @@ func (b *Binder) Run(ctx context.Context) error {
 		Predicate: func(before, after any) bool {
 			if pod, ok := after.(*corev1.Pod); ok {
 				b.backoff.observe(before.(*corev1.Pod), pod)
+				b.evictions.observe(before.(*corev1.Pod), pod)
 			}
 			return relevant(before, after)
 		},

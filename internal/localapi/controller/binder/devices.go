@@ -59,9 +59,7 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 		return b.bind(ctx, pod, snap)
 	}
 	snap.nominated = append(snap.nominated, pod)
-	if snap.deadline.IsZero() || plan.Deadline.Before(snap.deadline) {
-		snap.deadline = plan.Deadline
-	}
+	snap.wakeBy(plan.Deadline)
 	return b.report(ctx, pod, podStatus{message: plan.Waiting, nominated: true, routine: true})
 }
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
 )
 
@@ -55,8 +56,20 @@ type snapshot struct {
 	devices *deviceclaims.Inventory
 	// provided are the extended resources that the pod under consideration gets as devices.
 	provided []corev1.ResourceName
-	// deadline is the earliest end of a wait for a device, or zero.
+	// deadline is the earliest end of a wait for a device or a vacancy, or zero.
 	deadline time.Time
+
+	// shares counts the pods of each workload, as of the start of the reconciliation.
+	shares map[workload.Key]share
+	// vacancies reserve resources against the extra replicas of other workloads.
+	vacancies []*corev1.Pod
+}
+
+// wakeBy requests another reconciliation no later than deadline.
+func (snap *snapshot) wakeBy(deadline time.Time) {
+	if snap.deadline.IsZero() || deadline.Before(snap.deadline) {
+		snap.deadline = deadline
+	}
 }
 
 // withPods returns a snapshot with other pods on the node, in which volumes can be reserved without
@@ -75,6 +88,9 @@ func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
 	reasons := fit(pod, snap)
 	if len(reasons) == 0 && len(snap.nominated) > 0 {
 		reasons = fit(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated)))
+	}
+	if len(reasons) == 0 {
+		reasons = vacancyReasons(pod, snap)
 	}
 	if len(reasons) > 0 {
 		return reasons, claimPlan{}
@@ -120,32 +136,16 @@ func taintReasons(pod *corev1.Pod, node *corev1.Node) []string {
 	return nil
 }
 
-// pressureTaints maps node conditions to their taints. It omits DiskPressure, because the kubelet
-// decides whether disk pressure blocks new pods, and then taints the Node itself.
-var pressureTaints = map[corev1.NodeConditionType]string{
-	corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure,
-	corev1.NodePIDPressure:    corev1.TaintNodePIDPressure,
-}
-
-// conditionTaints returns the taints that a cluster's node lifecycle controller
-// derives from the node's conditions. They apply only to the pods of a workload, such
-// as a Deployment. If such a pod were bound, the kubelet would reject it and the
-// workload would replace it, again and again.
-// A bare pod is bound, and fails at once with the kubelet's reason.
+// conditionTaints returns the taint that a cluster's node lifecycle controller gives a node that is not
+// ready. It applies only to the pods of a workload, which would replace a rejected pod again and again.
+// The kubelet decides whether pressure blocks new pods, and then taints the Node itself.
 func conditionTaints(node *corev1.Node) []corev1.Taint {
-	var derived []corev1.Taint
 	for _, c := range node.Status.Conditions {
-		key := pressureTaints[c.Type]
-		active := c.Status == corev1.ConditionTrue
-		if c.Type == corev1.NodeReady {
-			key = corev1.TaintNodeNotReady
-			active = !active
-		}
-		if key != "" && active {
-			derived = append(derived, corev1.Taint{Key: key, Effect: corev1.TaintEffectNoSchedule})
+		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
+			return []corev1.Taint{{Key: corev1.TaintNodeNotReady, Effect: corev1.TaintEffectNoSchedule}}
 		}
 	}
-	return derived
+	return nil
 }
 
 // resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
@@ -161,6 +161,10 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) []string {
 		reasons = append(reasons, reasonPods)
 	}
 
+	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
+	if len(requests) == 0 {
+		return reasons
+	}
 	for _, other := range snap.pods {
 		for name, quantity := range resource.PodRequests(other, resource.PodResourcesOptions{UseStatusResources: true}) {
 			left := free[name]
@@ -169,7 +173,6 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) []string {
 		}
 	}
 
-	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
 	for _, name := range sortedNames(requests) {
 		quantity := requests[name]
 		left := free[name]

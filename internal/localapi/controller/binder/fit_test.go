@@ -157,7 +157,7 @@ func TestNodeConditions(t *testing.T) {
 	controlled := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{{Controller: new(true)}} }
 	tolerant := func(p *corev1.Pod) {
 		controlled(p)
-		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodePIDPressure, Operator: corev1.TolerationOpExists}}
+		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists}}
 	}
 	for _, tc := range []struct {
 		name      string
@@ -170,9 +170,9 @@ func TestNodeConditions(t *testing.T) {
 		{"no pressure", corev1.NodeMemoryPressure, corev1.ConditionFalse, controlled, nil},
 		{"shutting down", corev1.NodeReady, corev1.ConditionFalse, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/not-ready: }"}},
 		{"disk pressure without its taint", corev1.NodeDiskPressure, corev1.ConditionTrue, controlled, nil},
-		{"PID pressure", corev1.NodePIDPressure, corev1.ConditionTrue, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/pid-pressure: }"}},
-		{"tolerated", corev1.NodePIDPressure, corev1.ConditionTrue, tolerant, nil},
-		{"bare pod", corev1.NodePIDPressure, corev1.ConditionTrue, nil, nil},
+		{"PID pressure without its taint", corev1.NodePIDPressure, corev1.ConditionTrue, controlled, nil},
+		{"tolerated", corev1.NodeReady, corev1.ConditionFalse, tolerant, nil},
+		{"bare pod", corev1.NodeReady, corev1.ConditionFalse, nil, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			node := testNode(func(n *corev1.Node) {

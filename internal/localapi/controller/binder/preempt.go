@@ -24,7 +24,7 @@ func (b *Binder) preemptOrReport(ctx context.Context, pod *corev1.Pod, snap *sna
 	message := unavailable(reasons)
 	switch {
 	case !preemptionHelps(pod, snap):
-		return b.report(ctx, pod, podStatus{message: message})
+		return b.displaceOrReport(ctx, pod, snap, reasons)
 	case ptr.Deref(pod.Spec.PreemptionPolicy, corev1.PreemptLowerPriority) == corev1.PreemptNever:
 		return b.report(ctx, pod, podStatus{message: message + preemptionNever})
 	case !b.preemption:
@@ -46,7 +46,12 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 		return fmt.Errorf("list disruption budgets: %w", err)
 	}
 
-	victims := slices.DeleteFunc(selectVictims(pod, snap, budgets.Items), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
+	return b.deleteVictims(ctx, pod, snap, selectVictims(pod, snap, budgets.Items))
+}
+
+// deleteVictims deletes those victims of pod that are not terminating yet.
+func (b *Binder) deleteVictims(ctx context.Context, pod *corev1.Pod, snap *snapshot, victims []*corev1.Pod) error {
+	victims = slices.DeleteFunc(victims, func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
 	if len(victims) == 0 {
 		return nil
 	}
@@ -75,9 +80,13 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 
 // deleteVictim deletes a pod gracefully. The condition DisruptionTarget lets a Job tell preemption from a failure.
 func (b *Binder) deleteVictim(ctx context.Context, victim, preemptor *corev1.Pod) error {
+	beneficiary := "a higher priority pod"
+	if priority(victim) == priority(preemptor) {
+		beneficiary = "a workload with fewer pods"
+	}
 	err := b.patchStatus(ctx, victim, map[string]any{"conditions": []corev1.PodCondition{{
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonPreemptionByScheduler,
-		Message:            preemptor.Spec.SchedulerName + ": preempting to accommodate a higher priority pod",
+		Message:            preemptor.Spec.SchedulerName + ": preempting to accommodate " + beneficiary,
 		ObservedGeneration: victim.Generation, LastTransitionTime: metav1.Now(),
 	}}})
 	if err == nil {

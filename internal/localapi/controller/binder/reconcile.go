@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -22,6 +23,10 @@ import (
 
 // noProvisioner marks a class whose volumes are created statically.
 const noProvisioner = "kubernetes.io/no-provisioner"
+
+// maxStatusWrites ends a reconciliation early, so that a new pod does not wait until thousands of others
+// have been marked unschedulable.
+const maxStatusWrites = 50
 
 // reconcile considers every pending pod, and the unbound claims of the pods on the node.
 func (b *Binder) reconcile(ctx context.Context) error {
@@ -49,7 +54,16 @@ func (b *Binder) reconcile(ctx context.Context) error {
 		}
 	}
 
+	snap.shares = countShares(snap.pods, pending)
+	b.places.update(snap, time.Now())
+	sortFairly(pending, snap.shares)
+
+	b.statusWrites = 0
 	for _, pod := range pending {
+		if b.statusWrites >= maxStatusWrites {
+			b.Notify()
+			break
+		}
 		errs = append(errs, b.schedule(ctx, pod, snap))
 	}
 	b.wakeAt(snap.deadline)
@@ -69,8 +83,7 @@ func (b *Binder) prune(pods []*corev1.Pod) {
 	maps.DeleteFunc(b.preempted, func(uid types.UID, _ bool) bool { return !live[uid] })
 }
 
-// pendingPods returns the pods to bind in the scheduler's order: by priority, then by age. A
-// nominated pod precedes the others of its priority, so that they leave its place free.
+// pendingPods returns the pods to bind by age.
 func pendingPods(pods []*corev1.Pod, assumed map[types.UID]*corev1.Pod) []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, pod := range pods {
@@ -79,12 +92,7 @@ func pendingPods(pods []*corev1.Pod, assumed map[types.UID]*corev1.Pod) []*corev
 		}
 	}
 	slices.SortFunc(out, func(p, q *corev1.Pod) int {
-		return cmp.Or(
-			cmp.Compare(priority(q), priority(p)),
-			cmp.Compare(q.Status.NominatedNodeName, p.Status.NominatedNodeName),
-			p.CreationTimestamp.Compare(q.CreationTimestamp.Time),
-			cmp.Compare(p.UID, q.UID),
-		)
+		return cmp.Or(p.CreationTimestamp.Compare(q.CreationTimestamp.Time), cmp.Compare(p.UID, q.UID))
 	})
 	return out
 }
@@ -164,7 +172,7 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 
 // schedule binds a pod, takes a step towards that, or reports why it is unschedulable.
 func (b *Binder) schedule(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
-	if message := b.backoff.reason(pod); message != "" {
+	if message := cmp.Or(b.evictions.reason(pod), b.backoff.reason(pod)); message != "" {
 		return b.report(ctx, pod, podStatus{message: message})
 	}
 	if deviceclaims.Needed(pod, snap.node) {

@@ -86,6 +86,7 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 	if err != nil {
 		return fmt.Errorf("mark pod %s/%s unschedulable: %w", pod.Namespace, pod.Name, err)
 	}
+	b.statusWrites++
 	if !status.routine {
 		b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", status.message)
 	}

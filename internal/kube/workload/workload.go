@@ -1,0 +1,40 @@
+// Package workload groups pods by the object that a user wrote, so that replicas, replacements and runs
+// are accounted together. It reads only the pod, and relies on the names that upstream's controllers give to
+// ReplicaSets and Jobs.
+package workload
+
+import (
+	"regexp"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// A Key identifies a workload.
+type Key struct{ Kind, Namespace, Name string }
+
+func (k Key) String() string { return k.Kind + " " + k.Namespace + "/" + k.Name }
+
+// cronRun matches the name of a CronJob's Job, which ends with the scheduled time in minutes since 1970.
+var cronRun = regexp.MustCompile(`^(.+)-\d{8}$`)
+
+// Of returns the workload of a pod. A static pod, or a pod without a controller, is its own workload.
+func Of(pod *v1.Pod) Key {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil || owner.Kind == "Node" {
+		return Key{"Pod", pod.Namespace, pod.Name}
+	}
+
+	switch owner.Kind {
+	case "ReplicaSet":
+		if name, ok := strings.CutSuffix(owner.Name, "-"+pod.Labels["pod-template-hash"]); ok {
+			return Key{"Deployment", pod.Namespace, name}
+		}
+	case "Job":
+		if match := cronRun.FindStringSubmatch(owner.Name); match != nil {
+			return Key{"CronJob", pod.Namespace, match[1]}
+		}
+	}
+	return Key{owner.Kind, pod.Namespace, owner.Name}
+}
