@@ -14,6 +14,8 @@ const (
 	PodUnschedulable Code = "PodUnschedulable"
 	// PodNotReady means that a pod has not been ready for two minutes; it is an error after ten, or if its workload has no ready pod.
 	PodNotReady Code = "PodNotReady"
+	// LogFlood means that a container writes more in a minute than all of its log files retain.
+	LogFlood Code = "LogFlood"
 	// PodEvicted means that the node stopped a pod that exceeded a limit, or to relieve a shortage.
 	PodEvicted Code = "PodEvicted"
 	// PodFailed means that a pod was rejected or has failed, and no controller replaces it.
@@ -26,6 +28,8 @@ const (
 	RolloutStuck Code = "RolloutStuck"
 	// JobFailed means that a Job, or the last run of a CronJob, has failed.
 	JobFailed Code = "JobFailed"
+	// RunsOverlap means that three or more runs of a CronJob have started since its last success, and have not ended.
+	RunsOverlap Code = "RunsOverlap"
 	// ScheduleMissed means that a CronJob has not started a run that was due two minutes ago, or 15 minutes ago if its previous Job is still running.
 	ScheduleMissed Code = "ScheduleMissed"
 	// AutoscalerFailing means that a HorizontalPodAutoscaler cannot read its metrics or scale its target.

@@ -23,8 +23,13 @@ import (
 // that may prevent a pod from starting.
 func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 	reported := map[health.Object][]health.Problem{}
+	floods := map[health.Object][]health.Problem{}
 	for _, p := range e.Reported {
-		if e.isOfPod(p) {
+		switch {
+		case !e.isOfPod(p):
+		case p.Code == health.LogFlood: // it explains no other problem of the pod
+			floods[p.Object] = append(floods[p.Object], p)
+		default:
 			reported[p.Object] = append(reported[p.Object], p)
 		}
 	}
@@ -36,6 +41,7 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 		name := health.Pod(pod.Namespace, pod.Name)
 		problems := e.diagnose(pod, reported[name], failing)
 		problems = append(problems, e.usageProblems(pod, usage[name], problems)...)
+		problems = append(problems, floods[name]...)
 		for _, p := range problems {
 			p.Object = e.owners.OfPod(pod)
 			p.Pod = pod.Name
@@ -169,7 +175,7 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 		return nil
 	case replaced:
 		p.Code = health.PodEvicted
-		p.Hint = "raise the pod's requests or limits, or free the resource"
+		p.Hint = "if the pod grows without end, correct that or give it a limit; otherwise raise its requests or limits"
 	case evicted:
 		p.Code = health.PodEvicted
 	case pod.Status.Message != "":
@@ -309,6 +315,12 @@ func eventUID(pod *v1.Pod) types.UID {
 // unschedulableHint returns the remedy for the scheduler's message.
 func unschedulableHint(message string) string {
 	switch {
+	case strings.Contains(message, "the previous pod was evicted"):
+		return "correct what the eviction names; an edited workload starts at once"
+	case strings.Contains(message, "Too many pods"):
+		return "run fewer pods, or raise the kubelet's maxPods"
+	case strings.Contains(message, "-pressure: }"):
+		return "free the resource of which the node is short"
 	case strings.Contains(message, "cannot allocate all claims"):
 		return "check that the devices' driver runs, and compare the node's ResourceSlices and DeviceTaintRules with its ResourceClaims"
 	case strings.Contains(message, "device class") && strings.Contains(message, "does not exist"):

@@ -104,6 +104,8 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.createProblems()...)
 	problems = e.withDeadlines(problems)
 	e.raiseOutages(problems)
+	e.raiseOversized(problems)
+	problems = append(problems, e.overlappingRuns(problems)...)
 	problems = append(problems, e.unsuccessfulRuns(problems)...)
 	problems = append(problems, e.scheduleProblems(problems)...)
 	problems = append(problems, e.autoscalerProblems(problems)...)
