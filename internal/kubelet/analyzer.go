@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
@@ -33,7 +34,8 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		return nil, err
 	}
 
-	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, Log: e.logger("volumeplugin")})
+	scheduler := new(walks.Scheduler)
+	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, ScheduleWalk: scheduler.Volume, Log: e.logger("volumeplugin")})
 	volumeStats := volumestats.New(volumestats.Config{
 		Pods:      pods.loop.Specs,
 		Paths:     volumePaths{volumes.manager},
@@ -78,7 +80,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 	}
 	var layers *layerstats.Meter
 	if e.Snapshotter != nil {
-		layers = layerstats.New(e.Snapshotter(e.runtime.conn), e.logger("layerstats"))
+		layers = layerstats.New(e.Snapshotter(e.runtime.conn), scheduler, e.logger("layerstats"))
 		statsConfig.Layers = layers
 	}
 	collector := stats.New(statsConfig)

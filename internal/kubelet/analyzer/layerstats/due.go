@@ -1,6 +1,10 @@
 package layerstats
 
-import "time"
+import (
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
+)
 
 // A walk measures a layer by visiting all of its files. A layer's rest is the time between two walks.
 const (
@@ -11,14 +15,7 @@ const (
 	minRefreshRest = time.Second
 	// roundPeriod is the time between two eviction rounds.
 	roundPeriod = 10 * time.Second
-	// restPerFile limits the walks of a layer to about 0.03 % of a CPU: a file takes some 3 µs, and a
-	// layer of 100,000 files then rests for 17 minutes. The count is used rather than the duration of
-	// the walk, which on a busy host is mostly waiting.
-	restPerFile = 10 * time.Millisecond
-	maxRest     = 30 * time.Minute
-	// busyRestPerFile applies once the usage of the filesystem has changed by significantChange bytes,
-	// which the layer may have caused.
-	busyRestPerFile   = restPerFile / 20
+	// significantChange is the change of the filesystem's usage, in bytes, that shortens the rest.
 	significantChange = 256 << 20
 )
 
@@ -49,12 +46,7 @@ func (m measurement) isDue(now time.Time, running bool, diskUsed uint64) bool {
 		return m.running
 	}
 
-	perFile := restPerFile
 	change := max(diskUsed, m.diskUsed) - min(diskUsed, m.diskUsed)
-	if change >= significantChange {
-		perFile = busyRestPerFile
-	}
-	rest := time.Duration(m.inodes) * perFile //nolint:gosec // no filesystem has that many files
-	rest = min(max(rest, minRest), maxRest)
+	rest := max(walks.Rest(m.inodes, change >= significantChange), minRest)
 	return now.Sub(m.ended) >= rest
 }

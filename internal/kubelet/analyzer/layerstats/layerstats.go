@@ -20,6 +20,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 )
 
 // walkTimeout bounds one measurement, so that a lost response does not block a layer for good.
@@ -38,6 +40,7 @@ type Snapshotter interface {
 // A Meter measures the layers of one runtime.
 type Meter struct {
 	snapshotter Snapshotter
+	scheduler   *walks.Scheduler
 	log         *slog.Logger
 	walks       sync.WaitGroup
 
@@ -62,8 +65,8 @@ type walk struct {
 }
 
 // New returns a Meter. It measures nothing until it is asked to.
-func New(snapshotter Snapshotter, log *slog.Logger) *Meter {
-	return &Meter{snapshotter: snapshotter, log: log, layers: map[string]*layer{}}
+func New(snapshotter Snapshotter, scheduler *walks.Scheduler, log *slog.Logger) *Meter {
+	return &Meter{snapshotter: snapshotter, scheduler: scheduler, log: log, layers: map[string]*layer{}}
 }
 
 // Run waits until ctx is done, and then ends all measurements.
@@ -97,7 +100,7 @@ func (m *Meter) Update(ctx context.Context, running map[string]bool, diskUsed ui
 		exists[key] = true
 		l := m.layerLocked(key)
 		if l.walk == nil && l.isDue(time.Now(), running[key], diskUsed) {
-			started = append(started, m.startLocked(ctx, key, running[key]))
+			started = append(started, m.startLocked(ctx, key, running[key], walks.Queue{}))
 		}
 	}
 	maps.DeleteFunc(m.layers, func(key string, l *layer) bool { return !exists[key] && l.walk == nil })
@@ -111,20 +114,20 @@ func (m *Meter) Update(ctx context.Context, running map[string]bool, diskUsed ui
 // for at most timeout. It does not wait for a layer whose slow walk has recently ended.
 func (m *Meter) Refresh(ctx context.Context, containers []string, timeout time.Duration) {
 	m.mu.Lock()
-	var walks []*walk
+	var awaited []*walk
 	for _, id := range containers {
 		l := m.layerLocked(id)
 		w := l.walk
 		if w == nil && time.Since(l.ended) >= minRefreshRest {
-			w = m.startLocked(ctx, id, true)
+			w = m.startLocked(ctx, id, true, walks.Queue{Urgent: true})
 		}
 		if w != nil && !l.isBestAvailable(time.Now(), timeout) {
-			walks = append(walks, w)
+			awaited = append(awaited, w)
 		}
 	}
 	m.mu.Unlock()
 
-	await(ctx, walks, timeout)
+	await(ctx, awaited, timeout)
 }
 
 // Layer returns the last measurement of a container's writable layer. It does not block.
@@ -171,7 +174,7 @@ func (m *Meter) layerLocked(key string) *layer {
 }
 
 // startLocked starts measuring a layer. The measurement continues if ctx is done.
-func (m *Meter) startLocked(ctx context.Context, key string, running bool) *walk {
+func (m *Meter) startLocked(ctx context.Context, key string, running bool, queue walks.Queue) *walk {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), walkTimeout)
 	w := &walk{began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	if m.stopped {
@@ -186,8 +189,11 @@ func (m *Meter) startLocked(ctx context.Context, key string, running bool) *walk
 	m.walks.Go(func() {
 		defer close(w.done)
 		defer cancel()
-		var err error
-		result.bytes, result.inodes, err = m.snapshotter.SnapshotUsage(ctx, key)
+		err := m.scheduler.Do(ctx, queue, func() (err error) {
+			result.began = time.Now()
+			result.bytes, result.inodes, err = m.snapshotter.SnapshotUsage(ctx, key)
+			return err
+		})
 		result.ended = time.Now()
 		m.finish(key, l, result, err)
 	})

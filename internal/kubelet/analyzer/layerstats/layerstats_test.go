@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -29,7 +31,7 @@ func TestIsDue(t *testing.T) {
 		"a small layer, at the next reading": {10, 8 * time.Second, true, true, used, true},
 		"a large layer rests":                {100_000, 16 * time.Minute, true, true, used + 1<<20, false},
 		"but not forever":                    {100_000, 17 * time.Minute, true, true, used, true},
-		"nor does a huge one":                {10_000_000, maxRest, true, true, used, true},
+		"nor does a huge one":                {10_000_000, 30 * time.Minute, true, true, used, true},
 		"the disk has filled":                {100_000, time.Minute, true, true, used + significantChange, true},
 		"the disk has emptied":               {100_000, time.Minute, true, true, used - significantChange, true},
 		"the container has exited":           {100_000, time.Second, true, false, used, true},
@@ -79,7 +81,7 @@ func (s *snapshotter) SnapshotUsage(ctx context.Context, key string) (bytes, ino
 
 func start(t *testing.T, s *snapshotter) *Meter {
 	t.Helper()
-	m := New(s, slog.New(slog.DiscardHandler))
+	m := New(s, new(walks.Scheduler), slog.New(slog.DiscardHandler))
 	var running sync.WaitGroup
 	running.Go(func() { _ = m.Run(t.Context()) })
 	t.Cleanup(running.Wait)

@@ -61,7 +61,7 @@ func TestRealHang(t *testing.T) {
 	disk := &counted{measurer: volumeplugin.New(volumeplugin.Config{Dir: dir, Log: slog.New(slog.DiscardHandler)}), calls: map[string]int{}}
 	a, stop := run(t, Config{
 		Pods: func() []*v1.Pod { return []*v1.Pod{p} }, Paths: paths, Measurer: disk,
-		Period: 100 * time.Millisecond, Timeout: 50 * time.Millisecond, Parallel: 1, Log: slog.New(slog.DiscardHandler),
+		Period: 100 * time.Millisecond, Timeout: 50 * time.Millisecond, Log: slog.New(slog.DiscardHandler),
 	})
 	wantStats := func(what string, ok func(bad, good *podvolumes.Measurement) bool) {
 		t.Helper()

@@ -20,10 +20,23 @@ const (
 )
 
 // nextAt returns when to measure a pod's volume again after a measurement that lasted took. The
-// time is in the pod's slot of the period (see [notify.Slot]), at least half a period from now.
+// time is in the volume's slot of the period (see [notify.Slot]), at least half a period from now.
 func nextAt(uid types.UID, now time.Time, took, period time.Duration) time.Time {
 	rest := max(period/2, idleFactor*took)
 	return notify.Slot(string(uid), now.Add(rest), period)
+}
+
+// slotOf returns the key of a volume's slot in the period. The pods that use one claim or hostPath have the same
+// slot for it, so that they share its measurement.
+func slotOf(pod *v1.Pod, v *v1.Volume) types.UID {
+	switch {
+	case v.HostPath != nil:
+		return types.UID(v.HostPath.Path)
+	case v.PersistentVolumeClaim != nil:
+		return types.UID(pod.Namespace + "/" + v.PersistentVolumeClaim.ClaimName)
+	default:
+		return pod.UID
+	}
 }
 
 // claimOf returns the name of the PersistentVolumeClaim behind a volume, including the generated

@@ -37,7 +37,7 @@ func (a *Analyzer) request(age time.Duration, pods []*v1.Pod) (map[*volume]int, 
 		_ = a.updateLocked(pod) // a volume that is not mounted yet uses no space
 		for i := range pod.Spec.Volumes {
 			v := a.mu.pods[pod.UID][pod.Spec.Volumes[i].Name]
-			if v == nil || !podvolumes.OnDisk(&pod.Spec.Volumes[i]) {
+			if v == nil || v.path == "" || !podvolumes.OnDisk(&pod.Spec.Volumes[i]) {
 				continue
 			}
 

@@ -100,7 +100,6 @@ func TestWalkLongerThanTimeout(t *testing.T) {
 				p, other := pod("u", "big"), pod("o", "v")
 				w.pods, w.takes = []*v1.Pod{p}, test.takes
 				cfg := w.config()
-				cfg.Parallel = 1
 				a, stop := run(t, cfg)
 				defer stop()
 				advance(time.Second)
@@ -149,6 +148,25 @@ func TestRefreshReturns(t *testing.T) {
 		}
 		if n := w.count("/hung/v"); n != 1 {
 			t.Errorf("%d attempts on the hung volume", n)
+		}
+	})
+}
+
+func TestHungVolumesDelayNoLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		media, limited := pod("media", "a", "b", "c", "d", "e", "f", "g", "h"), pod("limited", "v")
+		w.pods = []*v1.Pod{media, limited}
+		hang := make(chan struct{})
+		defer close(hang)
+		for _, v := range media.Spec.Volumes {
+			w.hang["/media/"+v.Name] = hang
+		}
+		a, stop := run(t, w.config())
+		defer stop()
+		advance(10 * time.Second)
+		if took := refresh(t, a, limited); took != 0 || w.count("/limited/v") != 2 {
+			t.Errorf("%d measurements after %v, want the second at once", w.count("/limited/v"), took)
 		}
 	})
 }

@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// recheckInterval is the polling interval for a volume that is not mounted yet, or whose path
-	// is being measured already.
+	// recheckInterval is the polling interval for a volume that is not mounted yet.
 	recheckInterval = time.Second
 	// cancelFactor is the multiple of Config.Timeout after which a measurement is cancelled.
 	cancelFactor = 10
@@ -45,7 +44,7 @@ func (a *Analyzer) Run(ctx context.Context) error {
 			a.save()
 			return nil
 		case r := <-a.done:
-			if at := a.handleResult(ctx, r); at.Before(next) {
+			if at := a.handleResult(r); at.Before(next) {
 				next = at
 			}
 		case <-a.wake:
@@ -71,7 +70,6 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 
 	pods := a.cfg.Pods()
 	a.forgetLocked(pods)
-	a.queue = a.queue[:0]
 
 	for path, call := range a.inFlight {
 		deadline := call.started.Add(a.cfg.Timeout)
@@ -100,43 +98,16 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			case a.off && !v.requested: // only Refresh causes a measurement
 			case !v.requested && now.Before(v.due):
 				runAgainBy(v.due)
-			case a.inFlight[v.path] != nil: // hung, or in flight for another pod with the same path
-				runAgainBy(now.Add(recheckInterval))
+			case v.path == "": // restored, and not mounted yet
 			default:
-				a.queue = append(a.queue, queued{pod.UID, name})
+				v.measuring = true
+				v.requested = false
+				if a.inFlight[v.path] == nil { // otherwise the volume shares another pod's attempt
+					a.startLocked(ctx, v.path)
+					runAgainBy(now.Add(a.cfg.Timeout))
+				}
+				a.inFlight[v.path].volumes = append(a.inFlight[v.path].volumes, volumeKey{pod.UID, name})
 			}
-		}
-	}
-
-	queueDeadline := a.startQueuedLocked(ctx, now)
-	return earlier(next, queueDeadline)
-}
-
-// startQueuedLocked starts queued measurements up to Config.Parallel; the rest start as those
-// finish. It returns the latest time at which schedule must run again.
-func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next time.Time) {
-	next = now.Add(a.cfg.Period)
-	running := 0
-	for _, call := range a.inFlight {
-		if !call.timedOut {
-			running++
-		}
-	}
-
-	for len(a.queue) > 0 && running < a.cfg.Parallel {
-		first := a.queue[0]
-		a.queue = a.queue[1:]
-		v := a.mu.pods[first.uid][first.name]
-		switch {
-		case v == nil || v.measuring: // forgotten or started since it was queued
-		case a.inFlight[v.path] != nil: // in flight for another pod with the same path
-			next = earlier(next, now.Add(recheckInterval))
-		default:
-			v.measuring = true
-			v.requested = false
-			running++
-			a.startLocked(ctx, first.uid, first.name, v.path)
-			next = earlier(next, now.Add(a.cfg.Timeout))
 		}
 	}
 	return next
@@ -172,6 +143,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (unmounted bool) {
 		}
 		if v.path != path {
 			v.path = path
+			v.slot = slotOf(pod, spec)
 			v.measuring = false // handleResult drops the result for the old path
 		}
 	}
@@ -230,7 +202,7 @@ func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 
 // startLocked measures a volume in a goroutine that is never waited for, because the call may never
 // return.
-func (a *Analyzer) startLocked(ctx context.Context, uid types.UID, name, path string) {
+func (a *Analyzer) startLocked(ctx context.Context, path string) {
 	measureCtx, cancel := context.WithTimeout(ctx, cancelFactor*a.cfg.Timeout)
 	a.inFlight[path] = &attempt{cancel: cancel, started: time.Now()}
 	go func() {
@@ -238,7 +210,7 @@ func (a *Analyzer) startLocked(ctx context.Context, uid types.UID, name, path st
 		started := time.Now()
 		usage, err := a.cfg.Measurer.Measure(measureCtx, path)
 		select {
-		case a.done <- result{uid, name, path, usage, err, time.Since(started)}:
+		case a.done <- result{path, usage, err, time.Since(started)}:
 		case <-ctx.Done(): // Run has returned
 		}
 	}()
@@ -273,21 +245,21 @@ func (a *Analyzer) failLocked(uid types.UID, name string, v *volume, err error) 
 	v.failed = err
 }
 
-// handleResult records the result of an attempt and starts queued ones. It returns the latest time
+// handleResult records the result of an attempt for all volumes that share it. It returns the latest time
 // at which schedule must run again.
-func (a *Analyzer) handleResult(ctx context.Context, r result) time.Time {
+func (a *Analyzer) handleResult(r result) time.Time {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.inFlight, r.path)
 	next := now.Add(a.cfg.Period)
-	if v := a.mu.pods[r.uid][r.name]; v != nil && v.path == r.path { // otherwise the volume is gone
-		a.recordLocked(v, r, now)
-		next = v.due
+	for _, key := range a.inFlight[r.path].volumes {
+		if v := a.mu.pods[key.uid][key.name]; v != nil && v.path == r.path { // otherwise the volume is gone
+			a.recordLocked(key, v, r, now)
+			next = earlier(next, v.due)
+		}
 	}
-
-	queueDeadline := a.startQueuedLocked(ctx, now)
-	return earlier(next, queueDeadline)
+	delete(a.inFlight, r.path)
+	return next
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -299,24 +271,24 @@ func earlier(a, b time.Time) time.Time {
 
 // recordLocked stores the result of an attempt in v, sets when v is due again, and wakes the callers
 // of Refresh.
-func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
+func (a *Analyzer) recordLocked(key volumeKey, v *volume, r result, now time.Time) {
 	defer a.broadcastLocked()
 	v.measuring = false
 	v.took = a.cost(r)
 	v.finished = now
 	v.attempts++
-	v.due = nextAt(r.uid, now, v.took, a.cfg.Period)
+	v.due = nextAt(v.slot, now, v.took, a.cfg.Period)
 	if r.err != nil {
-		a.failLocked(r.uid, r.name, v, r.err)
+		a.failLocked(key.uid, key.name, v, r.err)
 		return
 	}
 
 	if v.failed != nil {
-		a.cfg.Log.Info("volume measurement recovered", "podUID", r.uid, "volume", r.name)
+		a.cfg.Log.Info("volume measurement recovered", "podUID", key.uid, "volume", key.name)
 	}
 	abnormal := ptr.Deref(r.usage.Abnormal, "")
 	if abnormal != "" && abnormal != ptr.Deref(v.usage.Abnormal, "") {
-		a.reportAbnormal(r.uid, r.name, abnormal)
+		a.reportAbnormal(key.uid, key.name, abnormal)
 	}
 
 	v.usage = r.usage

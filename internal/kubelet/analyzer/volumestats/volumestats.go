@@ -1,12 +1,13 @@
 // Package volumestats measures and caches the usage of every pod's volumes. It corresponds to the
 // upstream kubelet's resource analyzer.
 //
-// A volume is measured as soon as it is mounted and then once per period. Each pod has a fixed slot
-// in the period, derived from its UID, and the latest stats are persisted across restarts, so a
+// A volume is measured as soon as it is mounted and then once per period. It has a fixed slot
+// in the period (see slotOf), and the latest stats are persisted across restarts, so a
 // node with many pods has no burst of work even at startup. Callers that need current stats, such
 // as eviction, use Refresh, which shares one measurement per volume among all callers.
 //
-// Volumes are measured independently. When a measurement times out, the volume keeps its last
+// Volumes are measured independently: every call starts when it is due, and only walks take turns, in
+// package walks. When a measurement times out, the volume keeps its last
 // stats, is marked stale, and is not measured again until the call returns. Neither other volumes
 // nor shutdown wait for it. Very old stats are dropped rather than reported.
 //
@@ -63,21 +64,19 @@ type Config struct {
 	// Period is the interval between measurements of a volume. Default 1m. If it is negative,
 	// volumes are measured only by Refresh.
 	Period time.Duration
-	// Timeout is when an unfinished measurement counts as hung: its stats become stale and it stops
-	// counting toward Parallel. Default 2m, upstream's timeout for CSI. The measurement is
+	// Timeout is when an unfinished measurement counts as hung: its stats become stale.
+	// Default 2m, upstream's timeout for CSI. The measurement is
 	// cancelled only after ten times as long, so that a walk of very many files can finish.
-	Timeout  time.Duration
-	Parallel int    // maximum concurrent measurements, not counting hung ones; default 2
-	File     string // persists the stats across restarts; optional
-	Metrics  prometheus.Registerer
-	Events   events // receives abnormal volume conditions; optional
-	Log      *slog.Logger
+	Timeout time.Duration
+	File    string // persists the stats across restarts; optional
+	Metrics prometheus.Registerer
+	Events  events // receives abnormal volume conditions; optional
+	Log     *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
 	c.Period = cmp.Or(c.Period, DefaultPeriod)
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Minute)
-	c.Parallel = cmp.Or(c.Parallel, 2)
 	return c
 }
 
@@ -91,7 +90,6 @@ type Analyzer struct {
 
 	// Owned by Run, without a lock.
 	inFlight map[string]*attempt // by path, including hung attempts
-	queue    []queued            // volumes that are due, in FIFO order
 	changed  bool                // the stats have changed since the last save
 
 	mu struct {
@@ -105,6 +103,7 @@ type Analyzer struct {
 // volume is the state of one volume of one pod.
 type volume struct {
 	path      string
+	slot      types.UID // see slotOf
 	usage     podvolumes.Usage
 	measured  time.Time     // zero if never measured
 	failed    error         // error of the last attempt, if any
@@ -116,23 +115,22 @@ type volume struct {
 	attempts  int // number of attempts that have finished or timed out
 }
 
-// queued identifies a volume that is due.
-type queued struct {
+// A volumeKey identifies a volume of a pod.
+type volumeKey struct {
 	uid  types.UID
 	name string
 }
 
 // An attempt is one call of the measurer.
 type attempt struct {
+	volumes  []volumeKey // those that get the result
 	cancel   context.CancelFunc
 	started  time.Time
-	timedOut bool // past Config.Timeout; does not count toward Config.Parallel
+	timedOut bool // past Config.Timeout
 }
 
 // result is the outcome of an attempt.
 type result struct {
-	uid   types.UID
-	name  string
 	path  string
 	usage podvolumes.Usage
 	err   error

@@ -100,7 +100,7 @@ func TestSizeIsTheLimit(t *testing.T) {
 	}
 }
 
-// Volumes that share a path are measured one at a time.
+// Volumes that share a path are measured once.
 func TestSharedPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -113,8 +113,8 @@ func TestSharedPath(t *testing.T) {
 			t.Errorf("%d of 3 have stats", got)
 		}
 		w.set(func() {
-			if w.peak != 1 {
-				t.Errorf("%d measurements of it at once", w.peak)
+			if len(w.calls) != 1 {
+				t.Errorf("%d measurements of it", len(w.calls))
 			}
 		})
 	})
@@ -131,7 +131,7 @@ func TestSpread(t *testing.T) {
 		_, stop := run(t, w.config())
 		defer stop()
 		advance(2 * time.Minute) // every pod has reached its slot
-		w.set(func() { w.calls, w.peak = nil, 0 })
+		w.set(func() { w.calls = nil })
 		busiest := 0
 		for range 6 {
 			before := 0
@@ -146,9 +146,6 @@ func TestSpread(t *testing.T) {
 		}
 		if busiest > pods/2 {
 			t.Errorf("%d of %d measurements in ten seconds", busiest, pods)
-		}
-		if w.peak > 2 {
-			t.Errorf("%d at once", w.peak)
 		}
 	})
 }
@@ -173,7 +170,7 @@ func TestHang(t *testing.T) {
 		p, other := pod("u", "good", "bad"), pod("o", "v")
 		w.pods = []*v1.Pod{p, other}
 		cfg := w.config()
-		cfg.Timeout, cfg.Parallel = 5*time.Second, 1
+		cfg.Timeout = 5 * time.Second
 		a, stop := run(t, cfg)
 		defer stop()
 		advance(time.Second)

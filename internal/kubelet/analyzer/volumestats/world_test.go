@@ -29,9 +29,7 @@ type world struct {
 	same     string                   // if set, the path of every volume
 	hang     map[string]chan struct{} // paths whose measurement blocks until the channel is closed
 	fail     map[string]error
-	calls    []string // measured paths, in order
-	running  int
-	peak     int           // peak number of concurrent calls
+	calls    []string      // measured paths, in order
 	takes    time.Duration // duration of each call
 	abnormal *string       // abnormal condition of every volume
 	log      bytes.Buffer
@@ -85,8 +83,6 @@ func (w *world) Paths(uid types.UID) map[string]string {
 func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, error) {
 	w.mu.Lock()
 	w.calls = append(w.calls, path)
-	w.running++
-	w.peak = max(w.peak, w.running)
 	hang, takes := w.hang[path], w.takes
 	w.mu.Unlock()
 	if hang != nil {
@@ -102,7 +98,6 @@ func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.running--
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}

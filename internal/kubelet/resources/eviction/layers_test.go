@@ -17,6 +17,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -80,7 +81,7 @@ func startLazy(t *testing.T, walkTime map[string]time.Duration, subjects ...subj
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	meter := layerstats.New(r, log)
+	meter := layerstats.New(r, new(walks.Scheduler), log)
 	testkit.Run(t, meter.Run)
 	testkit.Run(t, New(Config{
 		Policy: policy, Dir: nodeDir, Machine: h, Runtime: r, Cgroups: h, Logs: h, Volumes: h, Files: otherFiles{h}, Workers: h, Statuses: h,

@@ -68,14 +68,31 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		}
 	}
 
-	counted, err := walk(ctx, path)
+	counted, err := h.scheduledWalk(ctx, path)
 	if err != nil {
 		return podvolumes.Usage{}, err
+	}
+	if counted == nil {
+		usage.Method = podvolumes.ByFilesystem
+		usage.UsedBytes, usage.InodesUsed = nil, nil
+		return usage, nil
 	}
 	usage.Method = podvolumes.ByWalk
 	usage.UsedBytes = &counted.Bytes
 	usage.InodesUsed = &counted.Inodes
 	return usage, nil
+}
+
+// A WalkScheduler calls walk, or returns an earlier result for the directory at path. A nil result means
+// that the directory must not be walked.
+type WalkScheduler func(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (*diskusage.Usage, error)
+
+func (h *Host) scheduledWalk(ctx context.Context, path string) (*diskusage.Usage, error) {
+	if h.schedule == nil {
+		counted, err := walk(ctx, path)
+		return &counted, err
+	}
+	return h.schedule(ctx, path, func() (diskusage.Usage, error) { return walk(ctx, path) })
 }
 
 // walk sums the files of a volume without keeping its mount busy, so the volume can be unmounted

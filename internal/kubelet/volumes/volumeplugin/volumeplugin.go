@@ -48,6 +48,8 @@ type Config struct {
 	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	CheckHostPath func(path string) error
+	// ScheduleWalk, if not nil, decides when Measure walks a directory.
+	ScheduleWalk WalkScheduler
 }
 
 // recorder emits Kubernetes events. It must not block.
@@ -72,6 +74,7 @@ type Host struct {
 	locks       locks
 	quotaChecks quotaChecks
 	disks       *diskprobe.Inventory
+	schedule    WalkScheduler // may be nil
 
 	prepareHostPath func(path string)                                                            // may be nil
 	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
@@ -89,7 +92,7 @@ func New(cfg Config) *Host {
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
 		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath,
-		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
+		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk,
 	}
 }
 

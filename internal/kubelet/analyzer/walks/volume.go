@@ -1,0 +1,112 @@
+package walks
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+)
+
+// A filesystem counts as unchanged while its usage stays within these amounts, as it does with only logs.
+const (
+	unchangedBytes  = 16 << 20
+	unchangedInodes = 1000
+)
+
+// A result is the outcome of a walk, and the state in which the walk began.
+type result struct {
+	usage      diskusage.Usage
+	ended      time.Time
+	filesystem diskusage.Usage
+	changed    unix.Timespec // the root's ctime, which also tells a directory from an earlier one with its inode
+}
+
+// validFor reports whether r can stand for a walk that would begin in the state of now.
+func (r result) validFor(now result) bool {
+	distance := func(a, b uint64) uint64 { return max(a, b) - min(a, b) }
+	busy := distance(r.filesystem.Bytes, now.filesystem.Bytes) > unchangedBytes ||
+		distance(r.filesystem.Inodes, now.filesystem.Inodes) > unchangedInodes
+	return r.changed == now.changed && time.Since(r.ended) < Rest(r.usage.Inodes, busy)
+}
+
+// Volume returns the usage of the volume at path, which walk measures.
+//
+// Eviction counts an emptyDir, so an emptyDir is always walked. Any other directory is walked once for all
+// paths that lead to it, and then rests. On a remote filesystem it is not walked, and the result is nil.
+func (s *Scheduler) Volume(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (*diskusage.Usage, error) {
+	var root unix.Stat_t
+	if err := unix.Stat(path, &root); err != nil {
+		return nil, &fs.PathError{Op: "stat", Path: path, Err: err}
+	}
+	now := result{changed: root.Ctim}
+	measure := func() (err error) {
+		now.usage, err = walk()
+		now.ended = time.Now()
+		return err
+	}
+	if filepath.Base(filepath.Dir(path)) == string(podvolumes.EmptyDir) {
+		return &now.usage, s.Do(ctx, Queue{Device: root.Dev, Urgent: true}, measure)
+	}
+
+	var disk unix.Statfs_t
+	if err := unix.Statfs(path, &disk); err != nil {
+		return nil, &fs.PathError{Op: "statfs", Path: path, Err: err}
+	}
+	if remote(uint32(disk.Type), root.Dev) {
+		return nil, nil
+	}
+	now.filesystem = diskusage.Usage{Bytes: (disk.Blocks - disk.Bfree) * uint64(disk.Frsize), Inodes: disk.Files - disk.Ffree}
+
+	key := fmt.Sprint(root.Dev, ":", root.Ino)
+	usage, err, _ := s.shared.Do(key, func() (any, error) {
+		if last := s.load(key); last.validFor(now) {
+			return last.usage, nil
+		}
+		err := s.Do(ctx, Queue{Device: root.Dev}, measure)
+		if err == nil {
+			s.store(key, now)
+		}
+		return now.usage, err
+	})
+	return new(usage.(diskusage.Usage)), err
+}
+
+func (s *Scheduler) load(key string) result {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.results[key]
+}
+
+func (s *Scheduler) store(key string, r result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.results == nil {
+		s.results = map[string]result{}
+	}
+	maps.DeleteFunc(s.results, func(_ string, old result) bool { return time.Since(old.ended) > Rest(old.usage.Inodes, false) })
+	s.results[key] = r
+}
+
+// remote reports whether a walk of a filesystem would send a request to a server for each file.
+func remote(magic uint32, device uint64) bool {
+	switch magic {
+	case unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CEPH_SUPER_MAGIC, unix.V9FS_MAGIC, unix.AFS_FS_MAGIC:
+		return true
+	case unix.FUSE_SUPER_MAGIC:
+		// Some FUSE filesystems are local, such as mergerfs.
+		types := []string{"fuse.sshfs", "fuse.rclone", "fuse.s3fs", "fuse.gcsfuse", "fuse.glusterfs", "fuse.ceph-fuse", "fuse.juicefs"}
+		mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter(types...))
+		return err == nil && slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device })
+	default:
+		return false
+	}
+}
