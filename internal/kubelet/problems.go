@@ -25,6 +25,7 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.pods.workers.Problems(),
 		k.volumes.plugins.Problems(),
 		k.volumes.csiNode.Problems(),
+		k.reclaim.logs.Problems(),
 		mirrors,
 		k.env.checkpointer.Problems(),
 	)

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // runtimeGroup contains the client of the container runtime and the state observed through it.
@@ -26,6 +27,8 @@ type runtimeGroup struct {
 	cache  *observed.Cache
 	// pleg is the pod lifecycle event generator, which lists the runtime's pods and fills cache.
 	pleg *pleg.Generator
+	// inspected is notified when cache has a new status. The log rotator is its only receiver.
+	inspected notify.Signal
 }
 
 func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
@@ -45,14 +48,16 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 	}
 	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
 	cache := observed.NewCache()
+	inspected := notify.NewSignal()
 	generator := pleg.New(pleg.Config{
 		Runtime:    client,
 		Cache:      cache,
+		Inspected:  inspected,
 		Threshold:  cfg.PLEGThreshold,
 		Registerer: cfg.Metrics,
 		Log:        cfg.logger("pleg"),
 	})
-	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator}, nil
+	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator, inspected: inspected}, nil
 }
 
 func (g *runtimeGroup) close() error {

@@ -4,18 +4,16 @@
 // No line is lost: the runtime continues to write to the renamed file until it reopens the log, and a
 // rotation that was interrupted between those steps is completed by the next check.
 //
-// Run checks the log sizes once per interval, using up to Policy.Workers goroutines that exit at
-// the end of each check.
+// A log is checked once per interval, and soon after each write, so that a flood cannot outrun the rotation.
+//
+// Goroutines: Run starts one for each running container, one for each compression, and one that reads inotify
+// events. It waits for all of them.
 package logrotate
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"sync"
-	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
@@ -42,7 +40,7 @@ type writer interface {
 	RemoveFile(path string) error
 }
 
-// Config configures a Rotator. All fields except Policy are required.
+// Config configures a Rotator. Fields are required unless noted otherwise.
 type Config struct {
 	Policy  Policy // zero means DefaultPolicy
 	Runtime runtime
@@ -50,16 +48,21 @@ type Config struct {
 	Writer  writer
 	// Containers returns the running containers.
 	Containers func() []observed.ContainerStatus
-	Log        *slog.Logger
+	// Changed is notified when Containers may have a new result. Optional.
+	Changed notify.Signal
+	// WatchWrites checks a log when it is written to. Without it, only the periodic check remains.
+	WatchWrites bool
+	Log         *slog.Logger
 }
 
 // A Rotator rotates logs.
 type Rotator struct {
-	cfg Config
-	log *slog.Logger
+	cfg     Config
+	workers chan struct{} // has an element for each running compression
+	tasks   sync.WaitGroup
 
-	mu     sync.Mutex
-	failed map[string]string // the last logged error by container ID; guarded by mu
+	mu   sync.Mutex
+	logs map[string]*containerLog // by container ID; guarded by mu
 }
 
 // New returns a Rotator that does nothing until Run.
@@ -67,130 +70,73 @@ func New(cfg Config) *Rotator {
 	if cfg.Policy == (Policy{}) {
 		cfg.Policy = DefaultPolicy()
 	}
-	return &Rotator{cfg: cfg, log: cfg.Log, failed: map[string]string{}}
+	return &Rotator{cfg: cfg, workers: make(chan struct{}, cfg.Policy.Workers)}
 }
 
-// Run checks the logs once per interval until ctx is done.
+// Run rotates logs until ctx is done.
 func (r *Rotator) Run(ctx context.Context) error {
 	if r.cfg.Policy.MaxSize < 0 {
 		<-ctx.Done()
 		return nil
 	}
+
+	var writes *writeWatcher
+	if r.cfg.WatchWrites {
+		var err error
+		if writes, err = newWriteWatcher(); err != nil {
+			r.cfg.Log.Warn("cannot watch logs; checking their sizes only periodically", "err", err)
+		} else {
+			var watching sync.WaitGroup
+			watching.Go(writes.run)
+			defer watching.Wait()
+			defer writes.events.Close()
+		}
+	}
+	defer r.tasks.Wait()
+
 	tick := notify.NewTicker(r.cfg.Policy.Interval)
 	defer tick.Stop()
 	for {
-		r.checkAll(ctx)
+		logs := r.followRunning(ctx, writes)
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-r.cfg.Changed:
 		case <-tick.C:
-		}
-	}
-}
-
-// checkAll checks the log of every running container, at most Workers at a time.
-func (r *Rotator) checkAll(ctx context.Context) {
-	containers := r.cfg.Containers()
-	r.forget(containers)
-	next := make(chan observed.ContainerStatus)
-	var workers sync.WaitGroup
-	for range min(r.cfg.Policy.Workers, len(containers)) {
-		workers.Go(func() {
-			for c := range next {
-				err := r.checkLog(ctx, c.ID, c.LogPath)
-				r.logResult(ctx, c, err)
+			for _, l := range logs {
+				l.periodic.Store(true)
+				l.due.Notify()
 			}
-		})
+		}
 	}
+}
+
+// followRunning follows exactly the logs of the running containers, and returns them.
+func (r *Rotator) followRunning(ctx context.Context, writes *writeWatcher) map[string]*containerLog {
+	containers := r.cfg.Containers()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	logs := make(map[string]*containerLog, len(containers))
 	for _, c := range containers {
-		if c.LogPath != "" {
-			next <- c
+		if c.LogPath == "" {
+			continue
+		}
+		l := r.logs[c.ID]
+		if l == nil {
+			followCtx, stop := context.WithCancel(ctx)
+			l = &containerLog{id: c.ID, name: c.Name, path: c.LogPath, due: notify.NewSignal(), stop: stop}
+			l.periodic.Store(true)
+			r.tasks.Go(func() { r.follow(followCtx, l, writes) })
+		}
+		logs[c.ID] = l
+	}
+
+	for id, l := range r.logs {
+		if logs[id] == nil {
+			l.stop()
 		}
 	}
-	close(next)
-	workers.Wait()
-}
-
-// checkLog rotates one log if it has grown too large.
-func (r *Rotator) checkLog(ctx context.Context, id, path string) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	size, err := r.cfg.Reader.LogSize(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		// The log was renamed but not reopened.
-		return r.cfg.Runtime.ReopenLog(ctx, id)
-	}
-	if err != nil || size < r.cfg.Policy.MaxSize {
-		return err
-	}
-	return r.rotate(ctx, id, path)
-}
-
-func (r *Rotator) rotate(ctx context.Context, id, path string) error {
-	rotated, err := r.cfg.Reader.RotatedLogs(path)
-	if err != nil {
-		return err
-	}
-	remove, compress := planCleanup(rotated, r.cfg.Policy.MaxFiles)
-	for _, name := range remove {
-		if err := r.cfg.Writer.RemoveFile(name); err != nil {
-			return err
-		}
-	}
-
-	for _, name := range compress {
-		if err := r.cfg.Writer.CompressLog(name); err != nil {
-			return fmt.Errorf("compress %s: %w", name, err)
-		}
-	}
-
-	name := nextName(path, rotated, time.Now())
-	if err := r.cfg.Writer.RenameLog(path, name); err != nil {
-		return err
-	}
-	if err := r.cfg.Runtime.ReopenLog(ctx, id); err != nil {
-		// Restore the name so that readers find the log while the runtime is unavailable. If the
-		// runtime did create a new file, leave that one in place.
-		if restoreErr := r.cfg.Writer.RenameLog(name, path); !errors.Is(restoreErr, fs.ErrExist) {
-			err = errors.Join(err, restoreErr)
-		}
-		return err
-	}
-	r.log.Debug("log rotated", "container", id, "path", name)
-	return nil
-}
-
-// logResult logs each distinct rotation error once, and the recovery from it.
-func (r *Rotator) logResult(ctx context.Context, c observed.ContainerStatus, err error) {
-	if ctx.Err() != nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	lastErr, failing := r.failed[c.ID]
-	switch {
-	case err == nil && failing:
-		delete(r.failed, c.ID)
-		r.log.Info("log rotation recovered", "container", c.ID, "path", c.LogPath)
-	case err != nil && err.Error() != lastErr:
-		r.failed[c.ID] = err.Error()
-		r.log.Warn("cannot rotate log; will retry", "container", c.ID, "path", c.LogPath, "err", err)
-	}
-}
-
-// forget drops the errors of containers that are not running.
-func (r *Rotator) forget(running []observed.ContainerStatus) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.failed) == 0 {
-		return
-	}
-	old := r.failed
-	r.failed = map[string]string{}
-	for _, c := range running {
-		if why, ok := old[c.ID]; ok {
-			r.failed[c.ID] = why
-		}
-	}
+	r.logs = logs
+	return logs
 }

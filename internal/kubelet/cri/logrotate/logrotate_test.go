@@ -3,6 +3,7 @@ package logrotate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -273,8 +274,8 @@ func TestStopsBetweenLogs(t *testing.T) {
 		}
 		stop := start(t, h, Policy{MaxSize: 5, MaxFiles: 5, Workers: 1, Interval: 10 * time.Second})
 		stop() // during the first compression, which still completes
-		if h.reopens != 1 {
-			t.Errorf("%d logs rotated, want only the one in progress", h.reopens)
+		if compressed := strings.Count(fmt.Sprint(h.files), ".gz"); compressed != 1 {
+			t.Errorf("%d logs compressed, want only the one in progress", compressed)
 		}
 	})
 }

@@ -15,15 +15,33 @@ type Policy struct {
 	// MaxFiles is the maximum number of files per container, including the active one. The default
 	// is 5 and the minimum 2.
 	MaxFiles int
-	// Workers is the number of logs rotated concurrently. The default is 1.
+	// Workers is the number of logs compressed concurrently. The default is 1.
 	Workers int
-	// Interval is the time between size checks. The default is 10s.
+	// Interval is the longest time between size checks. The default is 10s.
 	Interval time.Duration
 }
 
 // DefaultPolicy returns upstream's defaults.
 func DefaultPolicy() Policy {
 	return Policy{MaxSize: 10 << 20, MaxFiles: 5, Workers: 1, Interval: 10 * time.Second}
+}
+
+const (
+	// maxRate is the fastest output, in bytes a second, at which a log stays within twice its limit.
+	maxRate = 250 << 20
+	// maxCompressionRate is the fastest output that is compressed.
+	maxCompressionRate = 2 << 20
+	minPause           = 20 * time.Millisecond
+)
+
+// limit returns the size of all files of one log.
+func (p Policy) limit() int64 { return p.MaxSize * int64(p.MaxFiles) }
+
+// pause returns how long a log that grows by rate bytes a second may remain unchecked. In that time it grows by a
+// quarter of a file, or, if a flood begins, by less than its limit.
+func (p Policy) pause(rate float64) time.Duration {
+	seconds := min(float64(p.MaxSize)/4/rate, float64(p.limit())/2/maxRate, p.Interval.Seconds())
+	return max(time.Duration(seconds*float64(time.Second)), minPause)
 }
 
 // Rotated logs have upstream's names, which log shippers recognize: 0.log.20260102-150405, with .gz
@@ -34,7 +52,7 @@ const (
 	unfinishedSuffix = ".tmp"
 )
 
-// planCleanup returns the rotated files to remove and then to compress before the next rotation. It
+// planCleanup returns the rotated files to remove before the next rotation, and to compress after it. It
 // retains the newest files, so that at most maxFiles exist afterwards. A file is compressed only one
 // full rotation after it was renamed, which gives readers time to finish it.
 func planCleanup(rotated []string, maxFiles int) (remove, compress []string) {

@@ -32,6 +32,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // runtime is the container runtime. All methods may be called concurrently and return when their
@@ -51,6 +52,8 @@ type Config struct {
 	Runtime runtime         // required
 	Cache   *observed.Cache // required
 	Log     *slog.Logger    // optional
+	// Inspected is notified after a new status is in the cache. Optional.
+	Inspected notify.Signal
 	// Registerer registers the metrics. Optional.
 	Registerer prometheus.Registerer
 	// Period is the time from the end of a relist to the next one while the event stream is absent

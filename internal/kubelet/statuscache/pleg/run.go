@@ -366,6 +366,7 @@ func (l *loop) handleInspection(result inspectResult) {
 	}
 	p.foundByList = false
 	l.cfg.Cache.Set(p.uid, l.withLastIPs(result.status), nil, result.began)
+	l.cfg.Inspected.Notify()
 	if changed || failedBefore {
 		l.resetSlowPeriod(now)
 		p.notified = true
