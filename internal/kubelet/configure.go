@@ -77,7 +77,7 @@ func EvictionPolicy(k *v1beta1.KubeletConfiguration) (eviction.Policy, error) {
 	return eviction.Parse(eviction.Settings{
 		Hard: k.EvictionHard, Soft: k.EvictionSoft, SoftGracePeriod: k.EvictionSoftGracePeriod, MinimumReclaim: k.EvictionMinimumReclaim,
 		TransitionPeriod: k.EvictionPressureTransitionPeriod.Duration, MaxPodGracePeriod: int64(k.EvictionMaxPodGracePeriod),
-		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"),
+		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"), WatchMemory: k.KernelMemcgNotification,
 	})
 }
 

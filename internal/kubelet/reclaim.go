@@ -2,6 +2,7 @@ package kubelet
 
 import (
 	"context"
+	"runtime/debug"
 	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -9,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // reclaimGroup prevents the node from running out of disk space, memory and process IDs.
@@ -36,12 +38,14 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 	})
 
 	logs := logrotate.New(logrotate.Config{
-		Policy:     e.LogRotation,
-		Runtime:    e.runtime.client,
-		Containers: e.runtime.runningContainers,
-		Reader:     pods.dirs,
-		Writer:     pods.dirs,
-		Log:        e.logger("logrotate"),
+		Policy:      e.LogRotation,
+		Runtime:     e.runtime.client,
+		Containers:  e.runtime.runningContainers,
+		Changed:     e.runtime.inspected,
+		WatchWrites: true,
+		Reader:      pods.dirs,
+		Writer:      pods.dirs,
+		Log:         e.logger("logrotate"),
 	})
 
 	evictionConfig := eviction.Config{
@@ -61,6 +65,8 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Known:             pods.loop.Synced(),
 		Images:            images.DeleteUnused,
 		Containers:        func(ctx context.Context) error { return pods.syncer.RemoveFinished(ctx, pods.removable()) },
+		ReleaseMemory:     debug.FreeOSMemory,
+		LargestChild:      child.Largest,
 		Changed:           e.nodeState.Trigger,
 		Node:              e.nodeInfo.Reference(),
 		Recorder:          e.events,

@@ -50,7 +50,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		RootDir:           owner.Root,
 		NewNode:           owner.New,
 		NoErase:           env.isFallback(),
-		EvictionThreshold: env.cfg.DiskEvictionThreshold,
+		EvictionThreshold: env.cfg.DiskEvictionThreshold(env.in),
 	})
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ import (
 )
 
 // TestEvictions exhausts a small disk, memory and PIDs. The offending pod is evicted, the node
-// reports pressure and admits no pod meanwhile, and other pods are unaffected.
+// reports pressure and other pods are unaffected.
 func TestEvictions(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "busybox")
@@ -56,11 +56,8 @@ func TestEvictions(t *testing.T) {
 	n.condition(v1.NodeDiskPressure, v1.ConditionTrue) // checked first: the condition is transient, the eviction is not
 	grows := n.evicted("grows-edge-1", "The node was low on resource: ephemeral-storage. Threshold quantity: 150Mi, available: ")
 	n.busyboxPod("late", "sleep 100000", "", "")
-	n.eventually("the API pod is pending", func() error {
-		return containsAll(n.kubectl("get", "events"), "node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }")
-	})
-	n.condition(v1.NodeDiskPressure, v1.ConditionFalse)
 	n.running("late")
+	n.condition(v1.NodeDiskPressure, v1.ConditionFalse)
 	images := n.images()
 	if err := containsAll(images, "holdfast.local/once:test", busyboxImage); err != nil || strings.Contains(images, unused) {
 		t.Errorf("images, without the unused one: %v\n%s", err, images)

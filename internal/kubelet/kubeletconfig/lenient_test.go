@@ -20,7 +20,6 @@ func TestWarnings(t *testing.T) {
 		"featureGates: {CSIMigrationAWS: true}":         "Kubernetes has removed it",
 		"featureGates: {AllBeta: true}":                 "featureGates.AllBeta has no effect",
 		"tlsCipherSuites: [TLS_AES_128_GCM_SHA256]":     "TLS 1.3 suites are not configurable",
-		"--kernel-memcg-notification":                   "--kernel-memcg-notification: kernelMemcgNotification has no effect: ",
 		"--vmodule=kubelet*=4":                          "--vmodule: logging.vmodule has no effect: ",
 		"--reserved-memory=0:memory=1Gi":                "reservedMemory has no effect: ",
 		"--log-text-info-buffer-size=1Mi":               "infoBufferSize has no effect: ",

@@ -147,7 +147,7 @@ var rules = []rule{
 	{field: "defaultPodSysctls", rejection: removeIt + "set securityContext.sysctls in the pods"},
 	{field: "volumePluginDir", flag: "volume-plugin-dir", warning: noEffect + "FlexVolume is not supported, and a pod that uses it does not start"},
 	{field: "providerID", flag: "provider-id", usage: "the cloud provider's identifier of this host"},
-	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", warning: noEffect + "memory is measured every ten seconds"},
+	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", usage: "evict as soon as a memory threshold is crossed, not at the next periodic check"},
 	{field: "logging.format", flag: "logging-format", usage: "text or json"},
 	{field: "logging.flushFrequency", flag: "log-flush-frequency", warning: noLogOptions, alsoDefault: []string{"5000000000"}},
 	{field: "logging.verbosity", flag: "v", usage: "log verbosity"},

@@ -46,3 +46,29 @@ func TestCancellationIsNoShortage(t *testing.T) {
 		t.Errorf("got %v, want an error other than ErrKilled", err)
 	}
 }
+
+func TestLargest(t *testing.T) {
+	other := exec.CommandContext(t.Context(), "sleep", "600")
+	if err := other.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Wait() })
+	if p, err := Largest(); err != nil || p.Memory != 0 {
+		t.Fatalf("got %s, %v; want no process that Run has not started", p.Name, err)
+	}
+
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", awaitScore+"; echo; read -r _")
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd.Stdout = onWrite(func() {
+		if p, err := Largest(); err != nil || p.Name != "sh" || p.Kill() != nil {
+			t.Errorf("got %q, %v; want the shell", p.Name, err)
+			_ = stdin.Close()
+		}
+	})
+	if err := Run(cmd); !errors.Is(err, ErrKilled) {
+		t.Errorf("got %v, want ErrKilled", err)
+	}
+}

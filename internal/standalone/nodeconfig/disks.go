@@ -37,7 +37,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
 		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.HasCautiousDefaults()),
-		EvictionThreshold: c.DiskEvictionThreshold,
+		EvictionThreshold: c.DiskEvictionThreshold(in),
 	}
 	if c.Disks.Confine {
 		cfg.ConfineDir = in.Path("host-volumes")
@@ -60,9 +60,13 @@ func SavedGate(in *instance.Instance) (*claimdata.Gate, error) {
 	return last.Gate(in), nil
 }
 
-// DiskEvictionThreshold returns the free bytes below which a filesystem of that size may be under
-// disk pressure.
-func (c Config) DiskEvictionThreshold(size int64) int64 {
-	policy, _ := c.Kubelet.policy() // Complete has rejected invalid settings.
-	return policy.DiskThreshold(size)
+// DiskEvictionThreshold returns a function for the free bytes below which a filesystem of a given size may
+// be under disk pressure.
+func (c Config) DiskEvictionThreshold(in *instance.Instance) func(size int64) int64 {
+	return func(size int64) int64 {
+		effective := c.Kubelet.EvictionSettings
+		effective.EvictionHard = c.hardThresholds(in, size)
+		policy, _ := effective.policy() // Complete has rejected invalid settings.
+		return policy.DiskThreshold(size)
+	}
 }

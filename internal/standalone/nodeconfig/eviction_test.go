@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func TestEvictionSettings(t *testing.T) {
@@ -73,5 +74,26 @@ func TestEvictionSettingsValidated(t *testing.T) {
 				t.Errorf("got %+v, %v, want %q in the error", cfg.Kubelet, err, test.want)
 			}
 		})
+	}
+}
+
+func TestThresholdOfLargeDisk(t *testing.T) {
+	for name, test := range map[string]struct {
+		defaults   int
+		hard       map[string]string
+		size, want int64 // GiB
+	}{
+		"new node":      {instance.ApplicationDefaults, nil, 1000, 15},
+		"small disk":    {instance.ApplicationDefaults, nil, 20, 3},
+		"upgraded node": {instance.CautiousDefaults, nil, 1000, 150},
+		"configured":    {instance.ApplicationDefaults, map[string]string{"nodefs.available": "10%"}, 1000, 100},
+		"none":          {instance.ApplicationDefaults, map[string]string{}, 1000, 0},
+	} {
+		var c Config
+		c.Kubelet.EvictionHard = test.hard
+		threshold := c.DiskEvictionThreshold(&instance.Instance{Defaults: test.defaults})
+		if got := threshold(test.size<<30) >> 30; got != test.want {
+			t.Errorf("%s: got %d GiB, want %d", name, got, test.want)
+		}
 	}
 }

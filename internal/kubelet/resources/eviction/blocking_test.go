@@ -39,7 +39,7 @@ func TestBlocking(t *testing.T) {
 		{"other data on a cluster's node", false, 920, 1, "[DiskPressure]"},
 		{"other data on a single node", true, 920, 1, "[]"},
 		{"other data leaves no space", true, 995, 1, "[DiskPressure]"},
-		{"a pod is evicted", true, 920, 30 * diskUnit, "[DiskPressure]"},
+		{"a large pod on a single node", true, 920, 30 * diskUnit, "[]"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -7,7 +7,8 @@
 // are those of the upstream eviction manager, with these exceptions:
 //
 //   - Missing stats never cause an eviction: a pod of unknown usage is retained.
-//   - Under disk pressure, pods are evicted only if that can free enough space.
+//   - A pod is evicted only if it causes the shortage or holds a real share of it; see chooseVictim.
+//   - The agent and its child programs give up memory before any pod.
 //   - Static pods are evicted like any other, unless their priority is critical.
 //
 // Without the last rule, a node that runs only static pods could never evict.
@@ -33,7 +34,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
 // machine provides the host's resource usage. Calls read current values and do not block.
@@ -97,7 +98,7 @@ type statuses interface {
 // Config configures a Manager. Fields are required unless noted otherwise.
 type Config struct {
 	Policy Policy
-	// SingleNode means that pods have no other node to run on; see Blocking. Optional.
+	// SingleNode means that pods have no other node to run on; see Blocking and chooseVictim. Optional.
 	SingleNode bool
 
 	Dir     string // the kubelet's root directory, whose filesystem is nodefs
@@ -120,6 +121,10 @@ type Config struct {
 	// Images removes unused images and Containers removes exited containers. They may block, and
 	// are called from one goroutine.
 	Images, Containers func(ctx context.Context) error
+	// ReleaseMemory returns this process's unused memory to the kernel. Optional.
+	ReleaseMemory func()
+	// LargestChild is [child.Largest]. Optional.
+	LargestChild func() (child.Process, error)
 	// Changed is called after Conditions or Blocking changes. It must not block.
 	Changed func()
 	// Known is closed once all running pods are known. Until then Run publishes conditions but evicts no
@@ -156,9 +161,10 @@ type Manager struct {
 	mountsAt   time.Time         // when the runtime last reported mounts
 	mounts     mounts            // the runtime's last report
 	lastErrors map[string]string // last error of each failing source
-
-	evictedForDisk bool // a pod was evicted for the current disk pressure, and that can relieve it
-	diskExhausted  bool // a filesystem under pressure has too little space to start a pod
+	baselines  map[Signal]*baseline
+	trends     map[Signal]map[string]volumeTrend // by persistentName
+	started    time.Time
+	releasedAt time.Time // the last call of ReleaseMemory
 
 	mu struct {
 		sync.Mutex
@@ -171,7 +177,10 @@ type Manager struct {
 
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(), lastErrors: map[string]string{}}
+	m := &Manager{
+		cfg: cfg.withDefaults(), metrics: newMetrics(), lastErrors: map[string]string{},
+		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{},
+	}
 	m.metrics.register(cfg.Metrics)
 	return m
 }
@@ -179,6 +188,7 @@ func New(cfg Config) *Manager {
 // Run evaluates the thresholds once per period, and immediately after an evicted pod has
 // terminated, until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
+	m.started = time.Now()
 	if m.cfg.Known != nil {
 		m.evaluate(ctx)
 		sleep(ctx, m.cfg.Period, m.cfg.Known)
@@ -188,7 +198,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			m.waitForCleanup(ctx, victims)
 			continue
 		}
-		sleep(ctx, notify.UntilTick(m.cfg.Period), nil)
+		m.awaitRound(ctx)
 	}
 	return nil
 }

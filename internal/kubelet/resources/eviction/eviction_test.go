@@ -259,24 +259,23 @@ type rig struct {
 	metrics *prometheus.Registry
 }
 
-func start(t *testing.T, h *host, settings Settings) *rig {
-	t.Helper()
-	return startKnown(t, h, settings, nil)
-}
-
-func startKnown(t *testing.T, h *host, settings Settings, known <-chan struct{}) *rig {
+func start(t *testing.T, h *host, settings Settings, changes ...func(*Config)) *rig {
 	t.Helper()
 	p, err := Parse(settings)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := &rig{t: t, host: h, events: record.NewFakeRecorder(1000), metrics: prometheus.NewRegistry()}
-	r.Manager = New(Config{
+	cfg := Config{
 		Policy: p, Dir: nodeDir, Machine: h, Runtime: h, Cgroups: h, Logs: h, Volumes: h, Files: otherFiles{h}, Workers: h, Statuses: h,
 		RunningContainers: func(types.UID) []string { return []string{"c"} },
-		Images:            h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
+		Images:            h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) },
 		Recorder: r.events, Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.DiscardHandler),
-	})
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	r.Manager = New(cfg)
 	testkit.Run(t, r.Run)
 	synctest.Wait()
 	return r
@@ -358,7 +357,7 @@ func TestPodsAreNotKnownYet(t *testing.T) {
 				h := newHost()
 				h.memory = 950
 				known := make(chan struct{})
-				r := startKnown(t, h, hard("memory.available", "100"), known)
+				r := start(t, h, hard("memory.available", "100"), func(c *Config) { c.Known = known })
 				r.after(3*time.Second, "MemoryPressure", "changed")
 				if problems := r.Problems(); len(problems) != 1 || strings.Contains(problems[0].Message, "no pod") {
 					t.Errorf("problems %v", problems)
@@ -511,7 +510,7 @@ func TestMissingStats(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newHost(subjectOf("a", memory(10), layer(10, 1), volume(10, 1)))
+				h := newHost(subjectOf("a", memory(300), layer(300, 1), volume(300, 1)))
 				usage := h.pods["a"].usage
 				test.fail(h)
 				start(t, h, test.settings)

@@ -32,19 +32,19 @@ const (
 )
 
 // measure returns the usage of pods and their containers for a signal. It omits pods whose usage is
-// unknown.
+// unknown, and returns nil if the pods cannot be compared.
 func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]podUsage {
 	all := map[types.UID]podUsage{}
 	_, containsLayers := l.contains(s)
 	needsLayers := s.isDisk() && containsLayers
 	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
-		return all // a layer is still being measured, and without it the wrong pod might rank first
+		return nil // a layer is still being measured, and without it the wrong pod might rank first
 	}
 
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
 	if err != nil && needsLayers {
-		return all // the usage of writable layers is unknown
+		return nil // the usage of writable layers is unknown
 	}
 	if s.isDisk() {
 		m.refresh(ctx, pods)

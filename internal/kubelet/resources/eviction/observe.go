@@ -14,24 +14,28 @@ type mounts struct{ images, layers string }
 
 // observe reads every signal, omitting those that cannot be read.
 func (m *Manager) observe(ctx context.Context) (observations, layout) {
+	seen := m.observeMachine()
+	l := m.observeDisks(ctx, seen, time.Now())
+	return seen, l
+}
+
+// observeMachine reads the signals of memory and PIDs.
+func (m *Manager) observeMachine() observations {
 	seen := observations{}
 	now := time.Now()
 	free, err := m.cfg.Machine.Free()
 	m.logChange("machine", err)
-	if err == nil {
-		m.observeMachine(seen, &free, now)
+	if err != nil {
+		return seen
 	}
-	l := m.observeDisks(ctx, seen, now)
-	return seen, l
-}
 
-func (m *Manager) observeMachine(seen observations, free *stats.NodeStats, now time.Time) {
 	if free.Memory != nil {
 		m.observeMemory(seen, free.Memory, now)
 	}
 	if free.Rlimit != nil {
 		observePIDs(seen, free.Rlimit, now)
 	}
+	return seen
 }
 
 func (m *Manager) observeMemory(seen observations, memory *stats.MemoryStats, now time.Time) {

@@ -16,7 +16,7 @@ func TestMemoryOfPods(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := &Manager{cfg: Config{Cgroups: newHost(subjectOf("p", memory(100))), PodMemory: test.limit}, lastErrors: map[string]string{}}
 			seen := observations{}
-			m.observeMachine(seen, &stats.NodeStats{Memory: &stats.MemoryStats{AvailableBytes: new(uint64(400)), WorkingSetBytes: new(uint64(600))}}, time.Now())
+			m.observeMemory(seen, &stats.MemoryStats{AvailableBytes: new(uint64(400)), WorkingSetBytes: new(uint64(600))}, time.Now())
 			got := seen[AllocatableMemoryAvailable]
 			if got.available != test.wantLeft || got.capacity != test.wantAll {
 				t.Errorf("got %d of %d, want %d of %d", got.available, got.capacity, test.wantLeft, test.wantAll)

@@ -23,6 +23,7 @@ type Settings struct {
 	SoftGracePeriod   map[string]string // durations for which a soft threshold must be crossed before eviction
 	MinimumReclaim    map[string]string // amounts to reclaim beyond a threshold once it is crossed
 	TransitionPeriod  time.Duration     // how long a condition persists after its thresholds clear; default 5m
+	WatchMemory       bool              // kernelMemcgNotification: act on a memory threshold between rounds too
 	PodsUnbounded     bool              // there is no memory limit on all pods together
 	MaxPodGracePeriod int64             // maximum termination grace period at a soft threshold, in seconds; 0 means the minimum
 }
@@ -53,6 +54,7 @@ type Policy struct {
 	thresholds       []threshold // most urgent signal first, hard before soft
 	transitionPeriod time.Duration
 	maxPodGrace      int64 // seconds
+	watchMemory      bool
 }
 
 // A threshold is crossed when the available amount of a signal is below value.
@@ -90,7 +92,7 @@ func DefaultPolicy() Policy {
 // Parse validates settings and returns their Policy. The error lists every problem, each starting
 // with the name of its field.
 func Parse(s Settings) (Policy, error) {
-	p := Policy{transitionPeriod: s.TransitionPeriod, maxPodGrace: s.MaxPodGracePeriod}
+	p := Policy{transitionPeriod: s.TransitionPeriod, maxPodGrace: s.MaxPodGracePeriod, watchMemory: s.WatchMemory}
 	if p.transitionPeriod == 0 {
 		p.transitionPeriod = DefaultTransitionPeriod
 	}

@@ -1,8 +1,8 @@
 package eviction
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -37,12 +37,20 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	}
 	m.lastSeen = seen
 
-	victims := m.evictOverLimits(ctx, l)
-	if len(victims) > 0 || ctx.Err() != nil {
-		return victims
+	// Memory cannot wait for the walks that storage limits need.
+	memoryFirst := len(act) > 0 && m.cfg.Policy.thresholds[act[0]].signal.resource() == v1.ResourceMemory
+	if !memoryFirst {
+		if victims := m.evictOverLimits(ctx, l); len(victims) > 0 || ctx.Err() != nil {
+			return victims
+		}
 	}
 	if e := m.relievePressure(ctx, act, seen, l); e != nil {
 		return []evicted{*e}
+	}
+
+	m.updateBaselines(ctx, seen, l)
+	if memoryFirst {
+		return m.evictOverLimits(ctx, l)
 	}
 	return nil
 }
@@ -64,7 +72,6 @@ func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l
 // but a threshold that cannot be relieved does not block the next.
 func (m *Manager) relievePressure(ctx context.Context, act []int, seen observations, l layout) *evicted {
 	unrelieved := map[Signal]string{}
-	diskUnrelieved := false
 	reported := map[v1.ResourceName]bool{}
 	for _, i := range act {
 		t := m.cfg.Policy.thresholds[i]
@@ -73,8 +80,7 @@ func (m *Manager) relievePressure(ctx context.Context, act []int, seen observati
 			m.cfg.Recorder.Eventf(m.cfg.Node, v1.EventTypeWarning, reason.EvictionThresholdMet, "Attempting to reclaim %s", name)
 		}
 
-		if t.signal.isDisk() {
-			m.reclaim(ctx, t.signal, l)
+		if m.reclaim(ctx, t.signal, l) {
 			seen, l = m.observe(ctx)
 			if ctx.Err() != nil {
 				return nil
@@ -92,57 +98,69 @@ func (m *Manager) relievePressure(ctx context.Context, act []int, seen observati
 		}
 		if why != "" {
 			unrelieved[t.signal] = why
-			if t.signal.isDisk() {
-				diskUnrelieved = true
-			}
 		}
 	}
 
-	if diskUnrelieved {
-		m.setEvictedForDisk(false)
-	}
 	m.setUnrelieved(unrelieved)
 	return nil
 }
 
-// reclaim frees unused space on the filesystem of a signal. Exited containers are removed first
-// because they reference images.
-func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) {
+// reclaim frees what no pod uses, and reports whether the signal may have changed. Exited containers are
+// removed before images, which they reference.
+func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) bool {
+	if !s.isDisk() {
+		return s == MemoryAvailable && m.releaseMemory()
+	}
+
 	err := m.cfg.Containers(ctx)
 	m.logChange("dead containers", err)
 	if l.containsImages(s) {
 		err := m.cfg.Images(ctx)
 		m.logChange("unused images", err)
 	}
+	return true
 }
 
-// evictOne evicts the highest-ranked pod, or returns why no pod is evicted.
+// candidates measures the running pods and ranks them. ok is false if their usage is not known yet.
+func (m *Manager) candidates(ctx context.Context, s Signal, l layout) (order []candidate, ok bool) {
+	pods := m.running()
+	usages := m.measure(ctx, s, l, pods)
+	if usages == nil || ctx.Err() != nil {
+		return nil, false
+	}
+	return rank(s, l, pods, func(p *v1.Pod) (podUsage, bool) {
+		u, ok := usages[p.UID]
+		return u, ok
+	}), true
+}
+
+// evictOne evicts the pod that chooseVictim selects, or returns why no pod is evicted.
 func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, l layout) (e *evicted, why string) {
 	if !t.crossed(seen, true) {
 		return nil, "" // reclaim cleared this threshold, though not another threshold of the same disk
 	}
-	pods := m.running()
-	usages := m.measure(ctx, t.signal, l, pods)
-	if ctx.Err() != nil {
-		return nil, ""
-	}
-
-	order := rank(t.signal, l, pods, func(p *v1.Pod) (podUsage, bool) {
-		u, ok := usages[p.UID]
-		return u, ok
-	})
-	if why := whyNotEvict(t, seen, order); why != "" {
+	s := t.shortage(seen, m.cfg.SingleNode)
+	if why := m.yieldOwnWork(s); why != "" {
 		return nil, why
 	}
-	if t.signal.isDisk() {
-		// This precedes the eviction, so that the pod's replacement waits.
-		m.setEvictedForDisk(true)
+	order, ok := m.candidates(ctx, t.signal, l)
+	if !ok {
+		return nil, "the usage of pods is not known yet"
 	}
+
+	before := m.baselines[t.signal]
+	first, why := chooseVictim(s, order, before)
+	if first == nil {
+		if before.outdated(s) {
+			m.setBaseline(s, order)
+		}
+		return nil, cmp.Or(m.growingVolume(s), why)
+	}
+	before.forget(first)
 
 	statsAge := time.Since(seen[t.signal].at)
 	m.metrics.age.WithLabelValues(string(t.signal)).Observe(statsAge.Seconds())
 
-	first := order[0]
 	grace := int64(minGrace)
 	if t.soft {
 		grace = m.cfg.Policy.maxPodGrace
@@ -151,7 +169,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		}
 	}
 
-	text, annotations := message(t, seen[t.signal], l, first)
+	text, annotations := message(t, seen[t.signal], l, *first)
 	victim := m.evict(first.pod, eviction{
 		signal:      string(t.signal),
 		grace:       grace,
@@ -178,25 +196,6 @@ func (m *Manager) evict(pod *v1.Pod, e eviction) evicted {
 	m.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &e.grace})
 	m.metrics.evictions.WithLabelValues(e.signal).Inc()
 	return evicted{uid: pod.UID, grace: e.grace}
-}
-
-// whyNotEvict returns the reason to evict no pod, or "" if eviction would help.
-func whyNotEvict(t threshold, seen observations, order []candidate) string {
-	if len(order) == 0 {
-		return "no evictable pod uses this resource"
-	}
-	if !t.signal.isDisk() {
-		return ""
-	}
-	var evictable int64
-	for _, c := range order {
-		evictable += c.used
-	}
-	if missing := t.missing(seen, true); evictable < missing {
-		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it",
-			t.signal.format(evictable))
-	}
-	return ""
 }
 
 // running returns the pods whose workers are syncing them, sorted by UID.
@@ -256,8 +255,12 @@ func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations) 
 		why = append(why, c.text)
 	}
 
+	blocking := m.blocking(conditions, seen)
+
 	m.mu.Lock()
 	before := m.mu.conditions
+	blockingChanged := !slices.Equal(m.mu.blocking, blocking)
+	m.mu.blocking = blocking
 	m.mu.conditions = conditions
 	m.mu.crossings = crossings
 	m.mu.Unlock()
@@ -267,12 +270,6 @@ func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations) 
 		m.cfg.Log.Warn("node pressure conditions changed", "conditions", conditions, "detail", strings.Join(why, "; "))
 	}
 
-	m.diskExhausted = m.cfg.Policy.exhaustsDisk(seen)
-	if !slices.Contains(conditions, v1.NodeDiskPressure) {
-		m.evictedForDisk = false
-	}
-
-	blockingChanged := m.publishBlocking()
 	if changed || blockingChanged {
 		m.cfg.Changed()
 	}

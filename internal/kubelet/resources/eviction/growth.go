@@ -1,0 +1,146 @@
+package eviction
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+)
+
+// startupTimeout is how long the first baselines wait for the pods and their volumes. Data that is found
+// after a baseline would look like growth.
+const startupTimeout = 2 * time.Minute
+
+// updateBaselines renews the outdated baselines of the thresholds that are not crossed. Only a single node
+// needs them: a cluster's node can evict a pod for its size alone.
+func (m *Manager) updateBaselines(ctx context.Context, seen observations, l layout) {
+	for _, t := range m.cfg.Policy.thresholds {
+		if _, known := seen[t.signal]; !known || m.history.crosses(&m.cfg.Policy, t.signal) {
+			continue
+		}
+		delete(m.trends, t.signal)
+		if !m.cfg.SingleNode {
+			delete(m.baselines, t.signal)
+			continue
+		}
+
+		s := t.shortage(seen, true)
+		if !m.baselines[t.signal].outdated(s) {
+			continue
+		}
+		if order, ok := m.candidates(ctx, t.signal, l); ok {
+			m.setBaseline(s, order)
+		}
+	}
+}
+
+// crosses reports whether any threshold of a signal is crossed.
+func (h history) crosses(p *Policy, s Signal) bool {
+	for i := range h.crossedSince {
+		if p.thresholds[i].signal == s {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Manager) setBaseline(s shortage, order []candidate) {
+	if m.baselines[s.signal] == nil && time.Since(m.started) < startupTimeout && !m.knowsAllData() {
+		return
+	}
+	m.baselines[s.signal] = &baseline{available: s.available, used: usageByWorkload(order)}
+}
+
+// knowsAllData reports whether all pods are known, and all of their emptyDirs have been measured.
+func (m *Manager) knowsAllData() bool {
+	if m.cfg.Known != nil {
+		select {
+		case <-m.cfg.Known:
+		default:
+			return false
+		}
+	}
+	for _, pod := range m.running() {
+		measured := m.cfg.Volumes.Volumes(pod)
+		for i := range pod.Spec.Volumes {
+			v := &pod.Spec.Volumes[i]
+			if podvolumes.OnDisk(v) && !slices.ContainsFunc(measured, func(m podvolumes.Measurement) bool { return m.Name == v.Name }) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// A volumeTrend follows a claim or a hostPath volume during disk pressure.
+type volumeTrend struct {
+	used      int64
+	measured  time.Time
+	available int64   // on the disk, when the measurement was first seen
+	rate      float64 // bytes a second, between the last two measurements
+}
+
+// next returns the trend after a measurement. Growth counts only if the disk has lost space too, because the
+// volume may be on another disk.
+func (t volumeTrend) next(v *podvolumes.Measurement, available int64) volumeTrend {
+	if !v.Time.After(t.measured) {
+		return t
+	}
+	next := volumeTrend{used: value(v.UsedBytes), measured: v.Time, available: available}
+	if grown := next.used - t.used; !t.measured.IsZero() && t.available-available >= grown/10 {
+		next.rate = float64(grown) / v.Time.Sub(t.measured).Seconds()
+	}
+	return next
+}
+
+// growingVolume describes the claim or hostPath volume that fills the disk fastest, or returns "". No eviction
+// would free its data.
+func (m *Manager) growingVolume(s shortage) string {
+	if s.signal.resource() != v1.ResourceEphemeralStorage {
+		return ""
+	}
+	trends := map[string]volumeTrend{}
+	var fastest string
+	for _, pod := range m.running() {
+		for _, v := range m.cfg.Volumes.Volumes(pod) {
+			name := persistentName(pod, &v)
+			if _, shared := trends[name]; shared || name == "" {
+				continue
+			}
+			trends[name] = m.trends[s.signal][name].next(&v, s.available)
+			if trends[name].rate > trends[fastest].rate {
+				fastest = name
+			}
+		}
+	}
+	m.trends[s.signal] = trends
+
+	const horizon = 30 * 24 * time.Hour
+	rate := trends[fastest].rate
+	if rate*horizon.Seconds() <= float64(s.available) {
+		return ""
+	}
+	left := time.Duration(float64(s.available)/rate) * time.Second
+	return fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
+		fastest, units.Size(trends[fastest].used), units.Size(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
+}
+
+// persistentName names a directory whose data outlives the pod. It returns "" for any other volume.
+func persistentName(pod *v1.Pod, v *podvolumes.Measurement) string {
+	switch {
+	case v.Method != podvolumes.ByWalk && v.Method != podvolumes.ByQuota:
+		return ""
+	case v.Claim != "":
+		return "claim " + pod.Namespace + "/" + v.Claim
+	case v.Source == "hostPath":
+		return "hostPath volume " + v.Name + " of pod " + pod.Namespace + "/" + pod.Name
+	default:
+		return ""
+	}
+}

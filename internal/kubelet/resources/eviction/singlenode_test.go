@@ -1,0 +1,81 @@
+package eviction
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/child"
+)
+
+func singleNode(c *Config) { c.SingleNode = true }
+
+func TestOnlyTheLeakPays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("database", memory(300)), subjectOf("leak", memory(10)))
+		r := start(t, h, hard("memory.available", "100"), singleNode)
+		h.do(func() { memory(110)(&h.pods["leak"].subject) })
+		r.after(15*time.Second, "MemoryPressure", "changed", "Evicted leak disrupted=true", "kill leak in 1s")
+		if got := r.Blocking(); len(got) > 0 {
+			t.Errorf("after the eviction, %v blocks new pods", got)
+		}
+	})
+}
+
+func TestWatchMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("leak", memory(10)))
+		settings := hard("memory.available", "100")
+		settings.WatchMemory = true
+		r := start(t, h, settings)
+		h.do(func() { memory(450)(&h.pods["leak"].subject) })
+		r.after(minWatchInterval, "MemoryPressure", "changed", "Evicted leak disrupted=true", "kill leak in 1s")
+	})
+}
+
+func TestOwnWorkYieldsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("web", memory(300)))
+		kill := func() error {
+			h.do(func() { h.say("kill helm"); h.memory = 500 })
+			return nil
+		}
+		r := start(t, h, hard("memory.available", "100"), func(c *Config) {
+			c.ReleaseMemory = func() { h.do(func() { h.say("release") }) }
+			c.LargestChild = func() (child.Process, error) { return child.Process{Name: "helm", Memory: 110, Kill: kill}, nil }
+		})
+		h.do(func() { h.memory = 610 })
+		r.after(20*time.Second, "MemoryPressure", "changed", "release")
+		h.do(func() { h.memory = 690 })
+		r.after(20*time.Second, "MemoryPressure", "kill helm")
+	})
+}
+
+// claimHost reports the data outside pods as a claim of every pod.
+type claimHost struct{ *host }
+
+func (h claimHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
+	claim := podvolumes.Measurement{Name: "data", Claim: "videos", Time: time.Now()}
+	h.do(func() { claim.Usage = podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(uint64(h.others))} })
+	return append([]podvolumes.Measurement{claim}, h.host.Volumes(pod)...)
+}
+
+func TestGrowingClaimIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("web", volume(300, 1)))
+		h.others = 600
+		r := start(t, h, hard("nodefs.available", "100"), singleNode, func(c *Config) { c.Volumes = claimHost{h} })
+		h.do(func() { h.others++ })
+		r.after(10*time.Second, "DiskPressure", "changed", "remove containers")
+		h.do(func() { h.others++ })
+		r.after(10*time.Second, "DiskPressure", "remove containers")
+		const want = "claim default/videos holds 602 and grows by 360 an hour, which fills the disk in 16m"
+		if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].Message, want) {
+			t.Errorf("got %v, want %q", got, want)
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package eviction
+
+import (
+	"fmt"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+)
+
+// A shortage is the state of one threshold. Amounts are in the unit of its signal.
+type shortage struct {
+	signal     Signal
+	threshold  int64
+	available  int64
+	missing    int64 // the amount to free, including the minimum reclaim
+	singleNode bool
+}
+
+func (t threshold) shortage(seen observations, singleNode bool) shortage {
+	o := seen[t.signal]
+	return shortage{signal: t.signal, threshold: t.value.of(o.capacity), available: o.available, missing: t.missing(seen, true), singleNode: singleNode}
+}
+
+// noise returns the amount below which usage and growth are ordinary, like a log that grows until it is rotated.
+func (s shortage) noise() int64 {
+	limit := int64(64 << 20)
+	switch s.signal.resource() {
+	case inodes:
+		limit = 1000
+	case pids:
+		limit = 100
+	default:
+	}
+	return max(min(s.threshold/10, limit), 1)
+}
+
+// A pod can start on a filesystem only if these amounts are available.
+const (
+	minFreeBytes  = 100 << 20
+	minFreeInodes = 1000
+)
+
+// severe reports whether the node has too little left to start a pod, or to wait for the cause to show itself.
+func (s shortage) severe() bool {
+	switch {
+	case !s.signal.isDisk():
+		return s.threshold-s.available >= 4*s.noise()
+	case s.signal.resource() == inodes:
+		return s.available < min(s.threshold, minFreeInodes)
+	default:
+		return s.available < min(s.threshold, minFreeBytes)
+	}
+}
+
+// A baseline is the earlier measurement against which growth is computed.
+type baseline struct {
+	available int64
+	used      map[workload.Key]int64
+}
+
+// outdated reports whether so much has changed that old growth could hide a new cause. Baselines follow
+// the available amount and not the clock, so growth is found at any rate, and an idle node measures nothing.
+// b may be nil.
+func (b *baseline) outdated(s shortage) bool {
+	if b == nil {
+		return true
+	}
+	change := max(b.available-s.available, s.available-b.available)
+	return change >= max(s.available/4, 4*s.noise())
+}
+
+// forget removes an evicted pod's usage, so that the growth of its replacement counts from zero. b may be nil.
+func (b *baseline) forget(victim *candidate) {
+	if b == nil {
+		return
+	}
+	key := workload.Of(victim.pod)
+	freed := min(b.used[key], victim.used)
+	b.used[key] -= freed
+	b.available += freed
+}
+
+func usageByWorkload(pods []candidate) map[workload.Key]int64 {
+	used := map[workload.Key]int64{}
+	for i := range pods {
+		used[workload.Of(pods[i].pod)] += pods[i].used
+	}
+	return used
+}
+
+// chooseVictim returns the pod to evict, or else the reason to evict none. order is the result of rank, and
+// before may be nil.
+//
+// A pod is evicted only if its workload causes the growth, or holds a real share of the shortage. In a
+// cluster, the first such pod in upstream's order is chosen. On a single node an evicted pod has nowhere
+// to go, so a workload that merely holds a share is the last resort.
+func chooseVictim(s shortage, order []candidate, before *baseline) (victim *candidate, why string) {
+	if len(order) == 0 {
+		return nil, "no evictable pod uses this resource"
+	}
+	used := usageByWorkload(order)
+	growth := s.growth(used, before)
+	holders := s.holders(used)
+
+	for i := range order {
+		c := &order[i]
+		key := workload.Of(c.pod)
+		if growth[key] > 0 && s.worthEvicting(used[key]) && c.overRequest(s.signal.resource()) > 0 {
+			return c, ""
+		}
+		if holders[key] && !s.singleNode {
+			return c, ""
+		}
+	}
+
+	// Without memory or PIDs, the kernel would soon choose. A disk that other data fills would only fill again,
+	// so there the last resort applies only if the cause is unknown.
+	if s.severe() && (!s.signal.isDisk() || before == nil) {
+		for i := range order {
+			if holders[workload.Of(order[i].pod)] {
+				return &order[i], ""
+			}
+		}
+	}
+	return nil, s.explain(order, used, growth)
+}
+
+// growth returns the growth of the workloads that cause the consumption since before. Together they account
+// for at least a quarter of that consumption, and each has grown at least half as much as any other.
+func (s shortage) growth(used map[workload.Key]int64, before *baseline) map[workload.Key]int64 {
+	if before == nil {
+		return nil
+	}
+	consumed := before.available - s.available
+
+	var most int64
+	for key := range used {
+		most = max(most, used[key]-before.used[key])
+	}
+
+	growth := map[workload.Key]int64{}
+	var total int64
+	for key := range used {
+		if grown := used[key] - before.used[key]; grown >= max(most/2, s.noise()) {
+			growth[key] = grown
+			total += grown
+		}
+	}
+	if consumed < s.noise() || total < consumed/4 {
+		return nil
+	}
+	return growth
+}
+
+// worthEvicting reports whether a growing workload has become large enough. A disk below its threshold may
+// still have ample space for a cache. A workload that grows without end qualifies before the disk is full.
+func (s shortage) worthEvicting(used int64) bool {
+	if !s.signal.isDisk() || used >= s.available/4 {
+		return true
+	}
+	return !s.singleNode && used >= s.missing
+}
+
+// holders returns the workloads that hold a real share of the shortage. The share is measured against the
+// threshold, because just below it any pod holds more than is missing. A disk has holders only if
+// their eviction would end the shortage.
+func (s shortage) holders(used map[workload.Key]int64) map[workload.Key]bool {
+	share := s.noise()
+	if s.signal.isDisk() {
+		share = min(s.threshold/5, 16*s.noise())
+	}
+
+	holders := map[workload.Key]bool{}
+	var total int64
+	for key, n := range used {
+		if n >= share {
+			holders[key] = true
+			total += n
+		}
+	}
+
+	needed := s.missing
+	if s.available < s.threshold {
+		needed = s.threshold - s.available // the minimum reclaim may be out of reach
+	}
+	if s.signal.isDisk() && total < needed {
+		return nil
+	}
+	return holders
+}
+
+// explain says why no pod is evicted. order must not be empty.
+func (s shortage) explain(order []candidate, used, growth map[workload.Key]int64) string {
+	var total int64
+	largest := workload.Of(order[0].pod)
+	for i := range order {
+		key := workload.Of(order[i].pod)
+		if growth[key] > 0 {
+			return fmt.Sprintf("%s has grown to %s, and may be evicted if it continues", key, s.signal.format(used[key]))
+		}
+		if used[key] > used[largest] {
+			largest = key
+		}
+		total += order[i].used
+	}
+
+	if s.signal.isDisk() && len(s.holders(used)) == 0 {
+		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it", s.signal.format(total))
+	}
+	return fmt.Sprintf("no pod is growing; %s uses the most, %s", largest, s.signal.format(used[largest]))
+}
