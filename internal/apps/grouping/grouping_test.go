@@ -173,6 +173,7 @@ func TestInvalidFiles(t *testing.T) {
 		{"a gathered object", gathered, files{"a/all.yaml": a + object("v1", "Secret", "s", "x: 1")}, "a(a s !a/) b(b)"},
 		{"a gathered directory is removed", gathered, files{"a/all.yaml": "{", k: "resources: [a]"}, "a(a s !a/)"},
 		{"a gathered directory is renamed", gathered, files{k: "resources: [x, b]", "x/" + k: "{"}, "a(a s !x/) b(b)"},
+		{"a directory lists its parent", gathered, files{"a/" + k: "resources: [..]"}, "a(a s !a/) b(b)"},
 		{"the gathering kustomization", gathered, files{k: "{"}, "a(a s !) b(b !)"},
 		{"one that gathers from outside", outside, files{"node/" + k: ""}, "a(a !node/) b(b !node/)"},
 		{"split and broken at once", files{k: all, "all.yaml": a}, files{k: "resources: [a]", "a/" + k: "{"}, "main(a !a/)"},

@@ -88,6 +88,7 @@ func TestBuild(t *testing.T) {
 		{"a base is not applied by itself", files{"base/" + kustomization: listsA, "base/a.yaml": a, "prod/" + kustomization: overlay}, "prod-a=1", ""},
 		{"an unused component", files{"c/" + kustomization: "kind: Component\n" + listsA, "c/a.yaml": a}, "", ""},
 		{"a generator's input is unchanged", files{kustomization: "configMapGenerator: [{name: g, files: [v=in.yaml]}]\n", "in.yaml": "x: 1\r\n"}, "g-HASH=x: 1\r\n", ""},
+		{"a generator's input is empty", files{kustomization: "configMapGenerator: [{name: g, files: [v=in.yaml]}]\n", "in.yaml": ""}, "g-HASH=", ""},
 		{"CR line endings", files{kustomization: "# c\r" + "resources: [a.yaml]\r", "a.yaml": strings.ReplaceAll("# c\n"+a+"---\n"+configMap("b", "2"), "\n", "\r")}, "a=1 b=2", ""},
 		{"a URL as data", files{kustomization: listsA, "a.yaml": configMap("a", "https://example.com/builtin")}, "a=https://example.com/builtin", ""},
 		{"missing resource", files{kustomization: listsA}, "!" + kustomization, "a.yaml"},

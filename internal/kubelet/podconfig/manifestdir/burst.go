@@ -37,6 +37,12 @@ func (b *burst) observe(prev, next state, r scanResult, now time.Time, quiet tim
 		return nil, 0
 	}
 
+	// A git operation may outlast the limit, so its end begins another burst.
+	if prev.set.Git.Name != "" && r.git.Name == "" {
+		for name := range b.files {
+			b.files[name] = now
+		}
+	}
 	if b.files == nil {
 		b.files = map[string]time.Time{}
 	}

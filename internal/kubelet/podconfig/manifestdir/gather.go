@@ -44,6 +44,9 @@ func (b *build) parseLayer(path string, text []byte) layer {
 
 	for _, name := range slices.Concat(k.Resources, k.Bases) {
 		dir := resolve(filepath.Join(l.dir(), name))
+		if within(dir, path) {
+			continue // kustomize rejects a directory that contains the kustomization
+		}
 		if info, err := b.scanner.fsys.Stat(dir); err == nil && info.IsDir() {
 			l.dirs = append(l.dirs, dir)
 		}
@@ -177,7 +180,7 @@ func (b *build) isolate(chain []layer, dir string) *attempt {
 		return whole
 	}
 	self := layer{path: filepath.Join(dir, kustomizationFile), malformed: true}
-	if len(whole.layers) > 0 {
+	if len(whole.layers) > 0 && whole.layers[0].dir() == dir { // not so if the file is a symlink
 		self = whole.layers[0]
 	}
 	if slices.ContainsFunc(chain, func(l layer) bool { return l.dir() == dir }) {
@@ -239,7 +242,7 @@ const separator = "\n---\n"
 // second build, so that its annotations cannot affect the objects that are applied.
 func (a *attempt) split() map[string][]byte {
 	unsplit := map[string][]byte{a.name: a.objects}
-	if len(a.layers) < 2 {
+	if len(a.layers) < 2 || a.layers[0].dir() != a.root {
 		return unsplit
 	}
 	marked := (&attempt{build: a.build, omitted: a.omitted, mark: true}).run(a.root)

@@ -1,0 +1,110 @@
+package manifestdir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+func TestIgnorePatterns(t *testing.T) {
+	for _, tt := range []struct {
+		patterns, name string // a directory's name ends in a slash
+		want           bool
+	}{
+		{"*.json", "a/b.json", true},
+		{"/b.json", "a/b.json", false},
+		{"a/*.json", "a/b.json", true},
+		{"a/*.json", "x/a/b.json", false},
+		{"docs/", "a/docs/", true},
+		{"docs/", "docs", false},
+		{"a/**/c", "a/c", true},
+		{"a/**/c", "a/x/y/c", true},
+		{"a/**", "a/", false},
+		{"overlays/*\r\n!overlays/prod\r\n", "overlays/prod/", false},
+		{"overlays/*\r\n!overlays/prod\r\n", "overlays/test/", true},
+		{"[!a]", "b", true},
+		{"#a", "#a", false},
+	} {
+		patterns, err := parseIgnoreFile("top", []byte(tt.patterns))
+		must(t, err)
+		name, isDir := strings.CutSuffix(tt.name, "/")
+		if got := excludes(patterns, "top/"+name, isDir); got != tt.want {
+			t.Errorf("%q excludes %s: got %t, want %t", tt.patterns, tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestIgnoreFile(t *testing.T) {
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "a", "x.yaml"), configMap("x", "1"))
+	write(t, filepath.Join(dir, "a", "draft.yaml"), configMap("draft", "1"))
+	write(t, filepath.Join(dir, "a", IgnoreFile), "draft.*\n")
+	write(t, filepath.Join(dir, "b", "draft.yaml"), configMap("z", "1"))
+	r := start(t, dir)
+	r.want("x=1@a/x.yaml z=1@b/draft.yaml")
+
+	write(t, filepath.Join(dir, ".new"), "draft[\n")
+	must(t, os.Rename(filepath.Join(dir, ".new"), filepath.Join(dir, "a", IgnoreFile)))
+	r.want("x=1@a/x.yaml* z=1@b/draft.yaml !a")
+	write(t, filepath.Join(dir, IgnoreFile), "/a\n")
+	r.want("z=1@b/draft.yaml")
+}
+
+func TestDeepDirectoryIsReported(t *testing.T) {
+	dir := t.TempDir()
+	deepest := strings.Repeat("d/", maxDepth)
+	write(t, filepath.Join(dir, deepest, "a.yaml"), configMap("x", "1"))
+	write(t, filepath.Join(dir, deepest, "d", "a.yaml"), configMap("z", "1"))
+	start(t, dir).want("x=1@" + deepest + "a.yaml !" + deepest + "d")
+}
+
+func TestRenamedInvalidFileAfterRestart(t *testing.T) {
+	dir, stateFile := t.TempDir(), filepath.Join(t.TempDir(), "state.json")
+	withState := func(c *Config) { c.StateFile = stateFile }
+	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n"+configMap("z", "1"))
+	r := start(t, dir, withState)
+	r.want("x=1@a.yaml z=1@a.yaml")
+	r.stop()
+
+	must(t, os.Remove(filepath.Join(dir, "a.yaml")))
+	write(t, filepath.Join(dir, "b.yaml"), configMap("x", "1")+"---\n{\n")
+	for range 2 {
+		r = start(t, dir, withState)
+		r.want("x=1@b.yaml z=1@a.yaml* !b.yaml")
+		r.stop()
+	}
+}
+
+func TestIsForeign(t *testing.T) {
+	for text, want := range map[string]bool{
+		"{\n\t\"extends\": [\"config:base\"]\n}": true,
+		"apiVersion: v2\nname: chart":            true,
+		"kind: DaemonSet\nimage: {tag: x}":       true,
+		"- hosts: all":                           true,
+		"apiVersion: v1\nknd: Pod\nmetadata: {}": false,
+		"a: b\n---\nKind: Pod\nspec: {}":         false,
+		"- {apiVersion: v1, kind: Pod}":          false,
+		"apiVersion: v1":                         false,
+		"services: {web: {image: web}}":          false,
+		"a: [":                                   false,
+		"":                                       false,
+	} {
+		if got := isForeign([]byte(text)); got != want {
+			t.Errorf("%q: got %t, want %t", text, got, want)
+		}
+	}
+}
+
+func FuzzUnparsedText(f *testing.F) {
+	f.Add([]byte("a/**/[!b]*\n!c/\n"), "a/c")
+	f.Add([]byte("services: {a: &x {kind: Pod, name: *x}}"), "")
+	f.Fuzz(func(_ *testing.T, data []byte, name string) {
+		patterns, _ := parseIgnoreFile("", data)
+		excludes(patterns, name, true)
+		isForeign(data)
+		outlineOf([]manifest.Problem{{}}, data)
+	})
+}
