@@ -4,14 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
+	"maps"
 	"os"
-	"path"
+	"slices"
 	"strings"
 	"syscall"
 
-	"github.com/go-git/go-git/v5/plumbing"
 	"github.com/go-git/go-git/v5/plumbing/filemode"
 	"github.com/go-git/go-git/v5/plumbing/object"
 	"github.com/go-git/go-git/v5/plumbing/storer"
@@ -20,7 +19,7 @@ import (
 // The reasons for which a path is omitted.
 const (
 	omittedSubmodule = "it is a submodule, and submodules are not fetched"
-	omittedLFS       = "it is stored in Git LFS, which is not fetched"
+	omittedLFS       = "it is stored in Git LFS, which is not fetched" // package gitrepo knows this text
 	omittedLink      = "it is a symlink that leaves the repository"
 	omittedLoop      = "it is a symlink in a loop"
 )
@@ -30,20 +29,16 @@ const lfsPointer = "version https://git-lfs.github.com/spec/"
 
 // A checkout writes the tree of one commit to a directory.
 type checkout struct {
-	objects  storer.EncodedObjectStorer
-	root     *os.Root
-	maxBytes int64
+	objects storer.EncodedObjectStorer
+	root    *os.Root
 
-	// entries and bytes count what has been read so far, for maxEntries and maxBytes.
-	entries int
-	bytes   int64
 	links   map[string]string // targets by path
 	omitted map[string]string // reasons by path
 }
 
-// checkOut writes a tree to the new directory dir, and returns the paths that it has omitted, each with
+// checkOut writes selected entries to the new directory dir, and returns the paths that it has omitted, each with
 // the reason. No link in dir leads out of it.
-func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string, maxBytes int64) (map[string]string, error) {
+func checkOut(objects storer.EncodedObjectStorer, entries map[string]object.TreeEntry, dir string) (map[string]string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -53,9 +48,11 @@ func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string
 	}
 	defer func() { _ = root.Close() }() // a directory has nothing to flush
 
-	c := &checkout{objects: objects, root: root, maxBytes: maxBytes, links: map[string]string{}, omitted: map[string]string{}}
-	if err := c.writeTree("", tree); err != nil {
-		return nil, describeWriteError(err)
+	c := &checkout{objects: objects, root: root, links: map[string]string{}, omitted: map[string]string{}}
+	for _, name := range slices.Sorted(maps.Keys(entries)) { // a directory precedes its entries
+		if err := c.writeEntry(name, entries[name]); err != nil {
+			return nil, describeWriteError(err)
+		}
 	}
 	// The links come last, so that no file is written through a link.
 	if err := c.writeLinks(); err != nil {
@@ -73,45 +70,16 @@ func describeWriteError(err error) error {
 	return fmt.Errorf("write the files of the commit: %w", err)
 }
 
-func (c *checkout) writeTree(dir string, hash plumbing.Hash) error {
-	tree, err := object.GetTree(c.objects, hash)
-	if err != nil {
-		return rejectf("the directory %q of the commit is invalid: %v", dir, err)
-	}
-	for _, entry := range tree.Entries {
-		if !isValidName(entry.Name) {
-			return rejectf("the commit has the invalid name %q in the directory %q", entry.Name, dir)
-		}
-		c.entries++
-		if c.entries > maxEntries {
-			return errTooManyEntries
-		}
-		if err := c.writeEntry(path.Join(dir, entry.Name), entry); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func isValidName(name string) bool {
-	isOneElement := name != "" && !strings.Contains(name, "/")
-	isReserved := name == "." || name == ".." || strings.EqualFold(name, ".git")
-	return isOneElement && !isReserved
-}
-
 func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
 	if entry.Mode == filemode.Submodule {
 		c.omitted[name] = omittedSubmodule
 		return nil
 	}
 	if entry.Mode == filemode.Dir {
-		if err := c.root.Mkdir(name, 0o700); err != nil {
-			return err
-		}
-		return c.writeTree(name, entry.Hash)
+		return c.root.Mkdir(name, 0o700)
 	}
 
-	content, err := c.readBlob(entry.Hash)
+	content, err := readBlob(c.objects, entry.Hash)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
@@ -125,25 +93,6 @@ func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
 		// The node only reads these files, so none is executable.
 		return c.root.WriteFile(name, content, 0o600)
 	}
-}
-
-// readBlob returns the content of a file. It adds the size to the total at each call, because any number of
-// paths can share one blob.
-func (c *checkout) readBlob(hash plumbing.Hash) ([]byte, error) {
-	blob, err := object.GetBlob(c.objects, hash)
-	if err != nil {
-		return nil, err
-	}
-	c.bytes += blob.Size
-	if c.bytes > c.maxBytes {
-		return nil, errTooLarge(c.maxBytes)
-	}
-	r, err := blob.Reader()
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(r)
 }
 
 // writeLinks creates the links, and then removes the links that lead out of the directory. A link's target

@@ -43,11 +43,14 @@ func TestInvalidTrees(t *testing.T) {
 		"a million files":                doubled,
 	} {
 		parent := t.TempDir()
-		_, err := checkOut(objects, tree, filepath.Join(parent, "checkout"), 100)
+		selected, err := selectPaths(objects, tree, []string{"."}, 100, nil)
+		if err == nil {
+			_, err = checkOut(objects, selected, filepath.Join(parent, "checkout"))
+		}
 		if _, ok := errors.AsType[rejection](err); !ok {
 			t.Errorf("%s: got %v, want a rejection", name, err)
 		}
-		if entries, _ := os.ReadDir(parent); len(entries) != 1 {
+		if entries, _ := os.ReadDir(parent); len(entries) > 1 {
 			t.Errorf("%s: got %v beside the checkout", name, entries)
 		}
 	}

@@ -21,7 +21,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-git/go-git/v5/plumbing"
 	"github.com/go-git/go-git/v5/plumbing/object"
+	"github.com/go-git/go-git/v5/storage/memory"
 )
 
 // A request names a commit, and says how to reach it. Package gitrepo has the same type.
@@ -36,6 +38,8 @@ type request struct {
 
 	// Known lists the commits that need not be downloaded.
 	Known []string
+	// Paths select the files. Without any, all are written.
+	Paths []string
 	// Dir receives the files. It must not exist.
 	Dir      string
 	MaxBytes int64
@@ -115,11 +119,10 @@ func fetch(ctx context.Context, req request) (result, error) {
 		return res, nil
 	}
 
-	pack, err := server.download(ctx, target.object)
-	if err != nil {
-		return res, err
+	if len(req.Paths) == 0 {
+		req.Paths = []string{"."}
 	}
-	objects, err := readPack(pack, req.MaxBytes)
+	objects, err := downloadCommit(ctx, server, target, req)
 	if err != nil {
 		return res, err
 	}
@@ -134,8 +137,34 @@ func fetch(ctx context.Context, req request) (result, error) {
 			return res, err
 		}
 	}
-	res.Omitted, err = checkOut(objects, commit.TreeHash, req.Dir, req.MaxBytes)
+	selected, err := selectPaths(objects, commit.TreeHash, req.Paths, req.MaxBytes, func(files []plumbing.Hash) error {
+		pack, err := server.downloadFiles(ctx, files)
+		if err != nil {
+			return err
+		}
+		return readPack(pack, objects, req.MaxBytes)
+	})
+	if err != nil {
+		return res, err
+	}
+	res.Omitted, err = checkOut(objects, selected, req.Dir)
 	return res, err
+}
+
+// downloadCommit returns the objects of a commit. It leaves out the files if only some are needed, and the
+// server can send those separately.
+func downloadCommit(ctx context.Context, server *server, target target, req request) (*memory.Storage, error) {
+	partial := !slices.Contains(req.Paths, ".")
+	pack, err := server.download(ctx, target.object, partial && server.canFilter())
+	if err != nil {
+		return nil, err
+	}
+	objects := memory.NewStorage()
+	err = readPack(pack, objects, req.MaxBytes)
+	if reason, ok := errors.AsType[rejection](err); ok && partial && !server.canFilter() {
+		err = rejectf("%s, and the server cannot send only the node's paths: enable uploadpack.allowFilter and version 2 of the protocol there", reason)
+	}
+	return objects, err
 }
 
 func connect(ctx context.Context, req request) (connection, error) {

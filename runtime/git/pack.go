@@ -11,33 +11,34 @@ import (
 	"github.com/go-git/go-git/v5/storage/memory"
 )
 
-// maxEntries limits the files, links and directories of a commit.
-const maxEntries = 10_000
-
-var errTooManyEntries = rejectf("the commit has more than %d files and directories", maxEntries)
+const (
+	// maxEntries limits the selected files, links and directories.
+	maxEntries = 10_000
+	// maxObjects limits a pack, which has at least all directories of the commit.
+	maxObjects = 200_000
+)
 
 func errTooLarge(maxBytes int64) error {
 	return rejectf("the files of the commit are larger than %.4g MiB (manifestRepository.maxBytes)", float64(maxBytes)/(1<<20))
 }
 
-// readPack downloads a pack, and decodes it in memory if its objects fit into maxBytes.
-func readPack(r io.Reader, maxBytes int64) (*memory.Storage, error) {
+// readPack downloads a pack, and decodes it into objects if they fit into maxBytes.
+func readPack(r io.Reader, objects *memory.Storage, maxBytes int64) error {
 	pack, err := io.ReadAll(io.LimitReader(r, maxBytes+1))
 	if err != nil {
-		return nil, fmt.Errorf("download the commit: %w", err)
+		return fmt.Errorf("download the commit: %w", err)
 	}
 	if int64(len(pack)) > maxBytes {
-		return nil, errTooLarge(maxBytes)
+		return errTooLarge(maxBytes)
 	}
 	if err := checkSizes(pack, maxBytes); err != nil {
-		return nil, fmt.Errorf("read the server's pack: %w", err)
+		return fmt.Errorf("read the server's pack: %w", err)
 	}
 
-	objects := memory.NewStorage()
 	if err := packfile.UpdateObjectStorage(objects, bytes.NewReader(pack)); err != nil {
-		return nil, fmt.Errorf("read the server's pack: %w", err)
+		return fmt.Errorf("read the server's pack: %w", err)
 	}
-	return objects, nil
+	return nil
 }
 
 // checkSizes adds up the sizes that the objects of a pack declare. A small pack can hold gigabytes, so
@@ -48,9 +49,8 @@ func checkSizes(pack []byte, maxBytes int64) error {
 	if err != nil {
 		return err
 	}
-	const otherObjects = 3 // the tag, the commit and its top directory
-	if count > maxEntries+otherObjects {
-		return errTooManyEntries
+	if count > maxObjects {
+		return rejectf("the commit has more than %d files and directories", maxObjects)
 	}
 
 	left := uint64(maxBytes)

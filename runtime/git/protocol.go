@@ -156,37 +156,70 @@ func (s *server) listRefs(ctx context.Context, names []string) (map[string]targe
 	return parseRefs(lines), err
 }
 
-// download returns the pack, git's archive of objects, that contains an object and the files of its commit.
-func (s *server) download(ctx context.Context, object plumbing.Hash) (io.Reader, error) {
+// canFilter reports whether the server can send a commit without its files, and single files later.
+func (s *server) canFilter() bool {
+	return s.version2 && slices.ContainsFunc(s.capabilities, func(capability string) bool {
+		features, ok := strings.CutPrefix(capability, "fetch=")
+		return ok && slices.Contains(strings.Fields(features), "filter")
+	})
+}
+
+// download returns the pack, git's archive of objects, that contains an object and the tree of its commit.
+// withoutFiles requires [server.canFilter].
+func (s *server) download(ctx context.Context, object plumbing.Hash, withoutFiles bool) (io.Reader, error) {
 	want := "want " + object.String()
-	// lastLine is the line of the response after which the pack begins.
-	var body, lastLine string
-	if s.version2 {
-		body = packet("command=fetch") + delimiterPacket + packet("ofs-delta") + packet("no-progress") +
-			packet(want) + packet("deepen 1") + packet("done") + flushPacket
-		lastLine = "packfile"
-	} else {
-		if !slices.Contains(s.capabilities, "shallow") || !slices.Contains(s.capabilities, "side-band-64k") {
-			return nil, errors.New("the server does not support shallow fetches")
-		}
-		want += " shallow side-band-64k"
-		for _, optional := range []string{"ofs-delta", "no-progress", "multi_ack_detailed"} {
-			if slices.Contains(s.capabilities, optional) {
-				want += " " + optional
-			}
-		}
-		body = packet(want) + packet("deepen 1") + flushPacket + packet("done")
-		lastLine = "NAK"
+	switch {
+	case withoutFiles:
+		return s.fetchPack(ctx, want, "deepen 1", "filter blob:none")
+	case s.version2:
+		return s.fetchPack(ctx, want, "deepen 1")
 	}
 
+	if !slices.Contains(s.capabilities, "shallow") || !slices.Contains(s.capabilities, "side-band-64k") {
+		return nil, errors.New("the server does not support shallow fetches")
+	}
+	want += " shallow side-band-64k"
+	for _, optional := range []string{"ofs-delta", "no-progress", "multi_ack_detailed"} {
+		if slices.Contains(s.capabilities, optional) {
+			want += " " + optional
+		}
+	}
+	return s.requestPack(ctx, packet(want)+packet("deepen 1")+flushPacket+packet("done"), "NAK")
+}
+
+// downloadFiles returns a pack with the content of files. It requires [server.canFilter].
+func (s *server) downloadFiles(ctx context.Context, files []plumbing.Hash) (io.Reader, error) {
+	if !s.canFilter() {
+		return nil, errors.New("the server's pack lacks files of the commit")
+	}
+	wants := make([]string, len(files))
+	for i, hash := range files {
+		wants[i] = "want " + hash.String()
+	}
+	return s.fetchPack(ctx, wants...)
+}
+
+// fetchPack sends the fetch command of version 2.
+func (s *server) fetchPack(ctx context.Context, arguments ...string) (io.Reader, error) {
+	var body strings.Builder
+	body.WriteString(packet("command=fetch") + delimiterPacket + packet("ofs-delta") + packet("no-progress"))
+	for _, argument := range arguments {
+		body.WriteString(packet(argument))
+	}
+	body.WriteString(packet("done") + flushPacket)
+	return s.requestPack(ctx, body.String(), "packfile")
+}
+
+// requestPack sends a request, and returns the pack that follows lastLine in the response.
+func (s *server) requestPack(ctx context.Context, body, lastLine string) (io.Reader, error) {
 	response, err := s.conn.send(ctx, []byte(body), s.version2)
 	if err != nil {
-		return nil, fmt.Errorf("request %s: %w", object, err)
+		return nil, fmt.Errorf("request the commit: %w", err)
 	}
 	for {
 		line, _, err := readPacket(response)
 		if err != nil {
-			return nil, fmt.Errorf("request %s: %w", object, err)
+			return nil, fmt.Errorf("request the commit: %w", err)
 		}
 		if line == lastLine {
 			return sideband.NewDemuxer(sideband.Sideband64k, response), nil

@@ -25,11 +25,16 @@ type Checkout struct {
 	Paths []string
 	// Omitted maps the paths of the commit that Dir lacks, such as submodules, to the reason.
 	Omitted map[string]string
+	// Previous is the revision that the commit would replace. Invalid files retain its documents.
+	Previous manifestdir.Revision
 }
 
-// Read reads the paths as the manifest directory is read, with the Parser, Check and Kustomize of cfg.
-// The file names in the result begin with [manifestdir.RevisionPrefix]. A missing path is a problem, and so
-// is a kustomization that refers to something outside the checkout.
+// omittedLFS is the reason that holdfast-git gives for a file in Git LFS.
+const omittedLFS = "it is stored in Git LFS, which is not fetched"
+
+// Read reads the paths as the manifest directory is read, with the parser and the functions of cfg. The file
+// names in the result begin with [manifestdir.RevisionPrefix]. A kustomization that refers to something
+// outside the checkout is invalid. If a path is missing, the set is not Known, and has only problems.
 func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {
@@ -42,11 +47,7 @@ func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 
 	set := manifestdir.Set{Problems: c.checkPaths()}
 	if len(set.Problems) == 0 {
-		cfg.Root = c.Dir
-		cfg.Paths = c.Paths
-		cfg.Recursive = true
-		cfg.Kustomize = c.confine(cfg.Kustomize)
-		set, _, err = manifestdir.Read(cfg)
+		set, _, err = manifestdir.Read(c.complete(cfg))
 		if err != nil {
 			return manifestdir.Set{}, err
 		}
@@ -63,7 +64,46 @@ func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 	for i := range set.Ignored {
 		set.Ignored[i] = revisionName(set.Ignored[i])
 	}
+	for i := range set.Invalid {
+		set.Invalid[i].File = revisionName(set.Invalid[i].File)
+	}
+	set.Roots = roots(c.Paths)
 	return set, nil
+}
+
+// complete fills in the fields of cfg that describe the checkout.
+func (c Checkout) complete(cfg manifestdir.ReadConfig) manifestdir.ReadConfig {
+	cfg.Root = c.Dir
+	cfg.Paths = c.Paths
+	cfg.Recursive = true
+	cfg.Kustomize = c.confine(cfg.Kustomize)
+
+	// Unlike a submodule or a symlink, a file in LFS cannot be a directory of manifests.
+	cfg.Omitted = maps.Clone(c.Omitted)
+	maps.DeleteFunc(cfg.Omitted, func(name, reason string) bool {
+		base := filepath.Base(name)
+		return reason == omittedLFS && !manifest.IsManifest(base) && !manifestdir.IsKustomization(base) && base != manifestdir.IgnoreFile
+	})
+
+	cfg.Bases = c.Previous.Bases
+	for _, d := range c.Previous.Documents {
+		d.File = strings.TrimPrefix(d.File, manifestdir.RevisionPrefix)
+		cfg.Active = append(cfg.Active, d)
+	}
+	for _, f := range c.Previous.Invalid {
+		f.File = strings.TrimPrefix(f.File, manifestdir.RevisionPrefix)
+		cfg.Invalid = append(cfg.Invalid, f)
+	}
+	return cfg
+}
+
+// roots returns the value of [manifestdir.Revision.Roots] for the configured paths.
+func roots(paths []string) []string {
+	dirs := manifestdir.Roots(paths)
+	for i, dir := range dirs {
+		dirs[i] = revisionName(dir)
+	}
+	return dirs
 }
 
 // revisionName returns the name by which the node knows a file of a commit. Git allows any bytes in a name, but
@@ -72,45 +112,25 @@ func revisionName(file string) string {
 	return manifestdir.RevisionPrefix + strings.ToValidUTF8(file, "\uFFFD")
 }
 
-// checkPaths returns the problems of paths that are missing, or lack some of their files.
+// checkPaths returns the problems of paths that are missing or omitted.
 func (c Checkout) checkPaths() []manifest.Problem {
 	var problems []manifest.Problem
-	for _, name := range slices.Sorted(maps.Keys(c.Omitted)) {
-		isNeeded := slices.ContainsFunc(c.Paths, func(path string) bool { return c.needs(path, name) })
-		if isNeeded {
+	for _, name := range c.Paths {
+		path := filepath.Join(c.Dir, name)
+		if err := c.checkInput(path); err != nil {
 			problems = append(problems, manifest.Problem{
 				File: name, Reason: manifest.ReasonUnreadable,
-				Message: c.Omitted[name], Hint: "commit its content as ordinary files, or move it out of manifestRepository.paths",
+				Message: strings.TrimPrefix(err.Error(), name+": "), Hint: "commit its content as ordinary files, or remove it from manifestRepository.paths",
 			})
-		}
-	}
-	if len(problems) > 0 {
-		return problems
-	}
-
-	for _, path := range c.Paths {
-		if _, err := os.Stat(filepath.Join(c.Dir, path)); err != nil {
+		} else if _, err := os.Stat(path); err != nil {
 			problems = append(problems, manifest.Problem{
-				File: path, Reason: manifest.ReasonUnreadable,
+				File: name, Reason: manifest.ReasonUnreadable,
 				Message: "the commit lacks this path of manifestRepository.paths",
 				Hint:    "add it; git needs a file in a directory, such as .gitkeep",
 			})
 		}
 	}
 	return problems
-}
-
-// needs reports whether reading a configured path would reach an omitted path. Either path may contain the other.
-func (c Checkout) needs(path, omitted string) bool {
-	if _, ok := relativeTo(omitted, path); ok {
-		return true
-	}
-	if resolved, err := filepath.EvalSymlinks(filepath.Join(c.Dir, path)); err == nil {
-		path, _ = relativeTo(c.Dir, resolved)
-	}
-	rest, ok := relativeTo(path, omitted)
-	isHidden := strings.Contains("/"+rest, "/.")
-	return ok && !isHidden
 }
 
 // relativeTo returns path relative to dir, and whether it is dir or inside it.

@@ -27,6 +27,12 @@ type state struct {
 	// damage is why the stored revision is unreadable, or nil.
 	damage error
 
+	// checked is the last commit that was downloaded, checks times in a row. If it has a Secret that cannot be
+	// decrypted, it is read again at recheckAt, because the host may get the key without a new commit.
+	checked   string
+	checks    int
+	recheckAt time.Time
+
 	rejected *rejection // nil unless the ref points to a rejected commit
 
 	// lastContact is the time of the last successful fetch of this process, or zero.
@@ -47,18 +53,14 @@ type rejection struct {
 	problems  []manifest.Problem
 	// removesAll is set if the commit is valid, and waits for a confirmation.
 	removesAll bool
-
-	// checks counts how often the commit has been checked.
-	checks int
-	// recheckAt is when the commit is checked again, or zero for never. It is set after a failed decryption,
-	// because the host may get the key without a new commit.
-	recheckAt time.Time
 }
 
 // revision returns what the reader of the manifest directory is to apply.
 func (s state) revision(isConfigured bool) manifestdir.Revision {
-	if s.applied != nil {
-		return manifestdir.Revision{Documents: s.applied.documents}
+	if a := s.applied; a != nil {
+		return manifestdir.Revision{
+			Commit: a.Commit, Documents: a.documents, Problems: a.Problems, Invalid: a.Invalid, Roots: roots(a.Paths), Bases: a.Bases,
+		}
 	}
 	isLost := s.damage != nil
 	return manifestdir.Revision{Unknown: isConfigured || isLost, Lost: isLost}
@@ -75,34 +77,38 @@ func (s state) isApplied(commit, selection string) bool {
 // hasStoredRevision reports whether a revision is stored, even an unreadable one.
 func (s state) hasStoredRevision() bool { return s.applied != nil || s.damage != nil }
 
-// knownCommits returns the commits whose download would change nothing. If recheck is set, a rejected commit
-// is not among them.
+// knownCommits returns the commits whose download would change nothing. If recheck is set, a commit that is
+// rejected or has problems is not among them.
 func (s state) knownCommits(selection string, recheck bool, now time.Time) []string {
-	var known []string
-	if s.applied != nil && s.applied.Selection == selection {
-		known = append(known, s.applied.Commit)
+	stale := func(problems []manifest.Problem) bool {
+		undecrypted := slices.ContainsFunc(problems, func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption })
+		return recheck || undecrypted && now.After(s.recheckAt)
 	}
-	if r := s.rejected; r != nil && r.selection == selection {
-		isDue := !r.recheckAt.IsZero() && now.After(r.recheckAt)
-		if !recheck && !isDue {
-			known = append(known, r.commit)
-		}
+	var known []string
+	if a := s.applied; a != nil && a.Selection == selection && (len(a.Problems) == 0 || !stale(a.Problems)) {
+		known = append(known, a.Commit)
+	}
+	if r := s.rejected; r != nil && r.selection == selection && !stale(r.problems) {
+		known = append(known, r.commit)
 	}
 	return known
 }
 
-// reject records a rejection. If the same commit was rejected before, its time and count of checks carry over.
-func (s *state) reject(r rejection, interval time.Duration, now time.Time) {
+// recordCheck records that a commit has been downloaded.
+func (s *state) recordCheck(commit string, interval time.Duration, now time.Time) {
+	if commit != s.checked {
+		s.checked = commit
+		s.checks = 0
+	}
+	s.checks++
+	s.recheckAt = now.Add(retry.Backoff(s.checks, interval/2, maxRecheckBackoff))
+}
+
+// reject records a rejection. If the same commit was rejected before, its time carries over.
+func (s *state) reject(r rejection, now time.Time) {
 	r.since = now
-	r.checks = 1
 	if previous := s.rejected; previous != nil && previous.commit == r.commit {
 		r.since = previous.since
-		r.checks = previous.checks + 1
-	}
-
-	isDecryption := func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption }
-	if slices.ContainsFunc(r.problems, isDecryption) {
-		r.recheckAt = now.Add(retry.Backoff(r.checks, interval/2, maxRecheckBackoff))
 	}
 	s.rejected = &r
 }

@@ -2,6 +2,7 @@ package gitrepo
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,9 +28,17 @@ func TestKnownCommits(t *testing.T) {
 		{"a key may have been installed", manifest.ReasonDecryption, "s", false, defaultInterval, []string{"good"}},
 	} {
 		s := state{applied: &revision{origin: origin{Commit: "good", Selection: "s"}}}
-		s.reject(rejection{commit: "bad", selection: "s", problems: []manifest.Problem{{Reason: test.reason}}}, defaultInterval, start)
+		s.reject(rejection{commit: "bad", selection: "s", problems: []manifest.Problem{{Reason: test.reason}}}, start)
+		s.recordCheck("bad", defaultInterval, start)
 		if diff := cmp.Diff(s.knownCommits(test.selection, test.recheck, start.Add(test.elapsed)), test.want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", test.name, diff)
+		}
+
+		// An applied commit with such a problem is read again at the same times.
+		s.applied.Problems = s.rejected.problems
+		known := s.knownCommits(test.selection, test.recheck, start.Add(test.elapsed))
+		if got, want := slices.Contains(known, "good"), slices.Contains(test.want, "bad"); got != want {
+			t.Errorf("%s: the applied commit is known: got %t, want %t", test.name, got, want)
 		}
 	}
 }
@@ -81,7 +90,7 @@ func TestStaysUnreachable(t *testing.T) {
 
 func TestRejectionOfTheAppliedCommit(t *testing.T) {
 	s := state{applied: &revision{origin: origin{Commit: "abc"}}}
-	s.reject(rejection{commit: "abc", problems: []manifest.Problem{{Message: "the commit is not signed"}}}, defaultInterval, time.Now())
+	s.reject(rejection{commit: "abc", problems: []manifest.Problem{{Message: "the commit is not signed"}}}, time.Now())
 	got := s.problems(Settings{URL: "https://git.example.com/fleet.git"}, time.Now())[0].Message
 	if want := "commit abc is rejected with the present settings: the commit is not signed"; got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -1,7 +1,7 @@
-// Package gitrepo follows a git repository of manifests. It polls one ref, checks each new commit as a
-// whole, stores the documents of the last commit that has passed, and passes them to the reader of the
-// manifest directory. From there on they are documents like any other, so pruning, rollouts and rollbacks
-// go by file.
+// Package gitrepo follows a git repository of manifests. It polls one ref, reads each new commit, stores
+// its documents, and passes them to the reader of the manifest directory. From there on they are documents
+// like any other. An invalid file retains its documents of the previous commit, as it would in the directory.
+// A commit is rejected only for what concerns all of it, such as its signature.
 //
 //	poll ─► holdfast-git ─► checkout ─► check ─┬─► state file ─► Config.Publish
 //	                                           └─► rejected: nothing changes

@@ -32,6 +32,7 @@ type (
 		Proxy                      string
 
 		Known    []string
+		Paths    []string
 		Dir      string
 		MaxBytes int64
 		Timeout  time.Duration
@@ -44,9 +45,9 @@ type (
 	}
 )
 
-// fetch resolves the ref, and writes the files of its commit to dir unless the commit is among the known
+// fetch resolves the ref, and writes the files that paths need to dir unless the commit is among the known
 // ones.
-func fetch(ctx context.Context, binary string, s Settings, known []string, dir string) (result, error) {
+func fetch(ctx context.Context, binary string, s Settings, paths, known []string, dir string) (result, error) {
 	e, err := parseURL(s.URL)
 	if err != nil {
 		return result{}, fmt.Errorf("manifestRepository.url: %w", err)
@@ -55,7 +56,7 @@ func fetch(ctx context.Context, binary string, s Settings, known []string, dir s
 		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
 		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
 		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
-		Known: known, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(),
+		Known: known, Paths: paths, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(),
 	})
 	if err != nil {
 		return result{}, err

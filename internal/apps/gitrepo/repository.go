@@ -29,7 +29,7 @@ type Config struct {
 	Parser    *manifest.Parser
 	// CheckoutDir is created for each new commit, and removed after its check. Its parent must exist.
 	CheckoutDir string
-	// Check reads a checkout. A set with problems is rejected.
+	// Check reads a checkout. See [Checkout.Read].
 	Check func(Checkout) (manifestdir.Set, error)
 	// HasObjects reports whether documents of a revision are active.
 	HasObjects func() bool
@@ -116,7 +116,7 @@ func (r *Repository) do(ctx context.Context, f func(context.Context) error) erro
 
 // pollOptions modify a poll that the operator requests. They are zero for a scheduled poll.
 type pollOptions struct {
-	// recheck is set if a rejected commit is to be downloaded and checked again.
+	// recheck is set if a commit that is rejected or has problems is to be downloaded and checked again.
 	recheck bool
 	// confirm is the parameter of [Repository.Fetch].
 	confirm string
@@ -125,7 +125,7 @@ type pollOptions struct {
 // ErrNotConfigured is returned by Fetch on a node whose settings name no repository.
 var ErrNotConfigured = errors.New("the node's settings have no manifestRepository")
 
-// Fetch polls now, and checks a rejected commit again. A rejection is not an error; see [Repository.Status].
+// Fetch polls now, and checks a rejected or invalid commit again. A rejection is not an error; see [Repository.Status].
 // confirm is empty, or a prefix of a commit's hash. That commit is accepted even if it removes all objects.
 func (r *Repository) Fetch(ctx context.Context, confirm string) error {
 	if !r.cfg.Settings.IsSet() {
@@ -192,13 +192,14 @@ func (r *Repository) update(ctx context.Context, options pollOptions) (err error
 
 	selection := r.selection()
 	known := r.state.knownCommits(selection, options.recheck, time.Now())
-	fetched, err := fetch(ctx, binary, r.cfg.Settings, known, r.cfg.CheckoutDir)
+	fetched, err := fetch(ctx, binary, r.cfg.Settings, r.cfg.Settings.PathsOf(r.cfg.Node), known, r.cfg.CheckoutDir)
 	if err != nil {
 		return err
 	}
 	r.state.lastContact = time.Now()
 
 	if !slices.Contains(known, fetched.Commit) {
+		r.state.recordCheck(fetched.Commit, r.cfg.Settings.interval(), time.Now())
 		return r.consider(fetched, selection, options)
 	}
 	if r.state.isApplied(fetched.Commit, selection) {
@@ -207,12 +208,16 @@ func (r *Repository) update(ctx context.Context, options pollOptions) (err error
 	return nil
 }
 
+// readerVersion changes whenever a release reads the same commit differently.
+const readerVersion = 2
+
 // selection returns a digest of the address, the ref, the paths and the allowed signers. These settings decide
 // whether a commit is accepted and which documents it has, so a commit is checked again when they change.
+// The digest also covers readerVersion.
 func (r *Repository) selection() string {
 	s := r.cfg.Settings
 	signers, _ := os.ReadFile(s.AllowedSignersFile) // the fetch reports an error
-	text := fmt.Appendf(nil, "%q %q %q %q", s.Address(), s.ref(), s.PathsOf(r.cfg.Node), signers)
+	text := fmt.Appendf(nil, "%d %q %q %q %q", readerVersion, s.Address(), s.ref(), s.PathsOf(r.cfg.Node), signers)
 	return fmt.Sprintf("%x", sha256.Sum256(text))[:16]
 }
 
@@ -226,7 +231,7 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 	}
 
 	settings := r.cfg.Settings
-	checkout := Checkout{Dir: r.cfg.CheckoutDir, Paths: settings.PathsOf(r.cfg.Node), Omitted: fetched.Omitted}
+	checkout := Checkout{Dir: r.cfg.CheckoutDir, Paths: settings.PathsOf(r.cfg.Node), Omitted: fetched.Omitted, Previous: r.state.revision(true)}
 	set, err := r.cfg.Check(checkout)
 	if err != nil {
 		return fmt.Errorf("read the commit %s: %w", short(fetched.Commit), err)
@@ -236,7 +241,8 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 	removesAll := len(set.Documents) == 0 && r.hasObjects()
 	needsConfirmation := removesAll && !isConfirmed
 	switch {
-	case len(set.Problems) > 0:
+	case !set.Known, len(set.Invalid) > 0 && r.state.applied == nil && r.hasObjects():
+		// Without the stored revision, an invalid file could not retain its documents.
 		rejected.problems = set.Problems
 		r.reject(rejected)
 		return nil
@@ -250,6 +256,7 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 		origin: origin{
 			Address: settings.Address(), Ref: settings.ref(), Paths: checkout.Paths, Selection: selection,
 			Commit: fetched.Commit, Subject: fetched.Subject, Accepted: time.Now().UTC().Truncate(time.Second), Ignored: set.Ignored,
+			Problems: set.Problems, Invalid: set.Invalid, Bases: set.Bases,
 		},
 		documents: set.Documents,
 	})
@@ -264,13 +271,18 @@ func (r *Repository) hasObjects() bool {
 }
 
 func (r *Repository) reject(rejected rejection) {
-	r.state.reject(rejected, r.cfg.Settings.interval(), time.Now())
-	if r.state.rejected.checks == 1 {
+	r.state.reject(rejected, time.Now())
+	if r.state.checks == 1 {
 		r.cfg.Log.Warn("rejected a commit; keeping the last good revision", "commit", short(rejected.commit), "problem", rejected.reason())
 	}
 }
 
 func (r *Repository) accept(accepted *revision) error {
+	if r.state.isApplied(accepted.Commit, accepted.Selection) && slices.Equal(r.state.applied.Problems, accepted.Problems) {
+		r.state.rejected = nil
+		return nil
+	}
+
 	// A revision that is not stored is not applied. The next start would return to the older revision, whose
 	// applications may be unable to read the data that the newer applications have written.
 	if err := save(r.cfg.StateFile, accepted); err != nil {

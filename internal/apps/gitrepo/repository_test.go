@@ -4,6 +4,7 @@ package gitrepo_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -130,6 +131,15 @@ func (f *follower) rejects(commit, reason string) {
 	}
 	if !health.Has(status.Problems, health.RevisionRejected) || f.published.Load() != before {
 		f.t.Fatalf("got the problems %v and the revision %+v, want a rejection that changes nothing", status.Problems, f.published.Load())
+	}
+}
+
+// holds fetches, and checks that a commit is applied with a problem.
+func (f *follower) holds(commit, problem string, names ...string) {
+	f.t.Helper()
+	f.accepts(commit, names...)
+	if got := fmt.Sprint(f.published.Load().Problems); !strings.Contains(got, problem) {
+		f.t.Fatalf("got the problems %s, want %q", got, problem)
 	}
 }
 
@@ -300,7 +310,7 @@ func TestRejections(t *testing.T) {
 	// What is outside the node's paths does not matter.
 	link("outside", "/etc")
 	s.Commit("first", files{
-		"common/a.yaml": configMap("a"), "nodes/edge-2/broken.yaml": "{", "docs/video.mp4": lfsPointer,
+		"common/a.yaml": configMap("a"), "common/renovate.json": "{}", "nodes/edge-2/broken.yaml": "{", "common/video.mp4": lfsPointer,
 		"base/kustomization.yaml": "resources: [b.yaml]\n", "base/b.yaml": configMap("b"), "shared/c.yaml": configMap("c"),
 		"nodes/edge-1/app/kustomization.yaml": "namePrefix: one-\nresources: [../../../base]\n",
 	})
@@ -309,18 +319,30 @@ func TestRejections(t *testing.T) {
 	f := follow(t, settings)
 	f.accepts(good, "a", "one-b", "c")
 
+	if got := f.published.Load().Problems; len(got) > 0 {
+		t.Errorf("got %v from files that are no manifests", got)
+	}
+
+	half := strings.Repeat("0", 600<<10)
+	for want, changes := range map[string]files{
+		"git:common: the commit lacks this path": {"common/a.yaml": "", "common/renovate.json": "", "common/video.mp4": ""},
+		"uploadpack.allowFilter":                 {"docs/zeros": half + half},
+		"larger than 1 MiB":                      {"common/x": half, "shared/y": half},
+	} {
+		f.rejects(s.Commit("bad", changes), want)
+		s.Git("reset", "--hard", good)
+	}
+
+	// An invalid file removes nothing, and rejects no commit.
 	commit := func(changes files) func() string { return func() string { return s.Commit("bad", changes) } }
 	const overlay = "nodes/edge-1/app/kustomization.yaml"
 	for _, test := range []struct {
 		push func() string
 		want string
 	}{
-		{commit(files{"common/new.yaml": configMap("new"), "common/a.yaml": "kind: [\n"}), "git:common/a.yaml:"},
+		{commit(files{"common/a.yaml": "kind: [\n"}), "git:common/a.yaml:"},
 		{commit(files{"common/again.yaml": configMap("c")}), "duplicate"},
-		{commit(files{"common/a.yaml": ""}), "git:common: the commit lacks this path"},
 		{commit(files{"common/big.yaml": lfsPointer}), "Git LFS"},
-		{commit(files{"docs/zeros": strings.Repeat("0", 2<<20)}), "larger than 1 MiB"},
-		{commit(files{"x": strings.Repeat("0", 600<<10), "y": strings.Repeat("0", 600<<10)}), "larger than 1 MiB"},
 		{commit(files{overlay: "resources: [" + strings.Repeat("../", 20) + outside + "]\n"}), "outside the repository"},
 		{commit(files{overlay: "resources: [../../../outside]\n"}), "leaves the repository"},
 		{commit(files{"base/b.yaml": ""}), "base/b.yaml does not exist"},
@@ -339,12 +361,64 @@ func TestRejections(t *testing.T) {
 			return s.Push()
 		}, "submodule"},
 	} {
-		f.rejects(test.push(), test.want)
+		f.holds(test.push(), test.want, "a", "one-b", "c")
 		s.Git("reset", "--hard", good)
 	}
 	f.accepts(s.Push(), "a", "one-b", "c")
 	if left, _ := filepath.Glob(filepath.Join(f.dir, "*")); !cmp.Equal(left, []string{f.stateFile()}) {
 		t.Errorf("got %v, want only the state file", left)
+	}
+}
+
+func TestInvalidFiles(t *testing.T) {
+	s := gitserver.Start(t)
+	f := follow(t, overHTTPS(s))
+	f.accepts(s.Commit("first", files{
+		"a.yaml": configMap("a"), "b.yaml": configMap("b"), "prod/kustomization.yaml": "resources: [../base]\nnamePrefix: prod-\n",
+		"base/kustomization.yaml": "resources: [c.yaml]\n", "base/c.yaml": configMap("c"),
+	}), "a", "b", "prod-c")
+	f.holds(s.Commit("rename and break", files{"a.yaml": "", "x.yaml": "{", "b.yaml": configMap("new")}), "git:x.yaml", "a", "new", "prod-c")
+
+	f.restart(overHTTPS(s))
+	f.holds(s.Commit("remove another", files{"b.yaml": ""}), "git:x.yaml", "a", "prod-c")
+	f.holds(s.Commit("lose the base", files{"prod/kustomization.yaml": "resources: [../typo]\n"}), "git:prod/", "a", "prod-c")
+	last := s.Commit("remove the invalid file", files{"x.yaml": ""})
+	f.holds(last, "git:prod/", "prod-c")
+
+	// Without the stored revision, nothing would retain the documents.
+	f.stop()
+	must(t, os.WriteFile(f.stateFile(), nil, 0o600))
+	f.restart(overHTTPS(s))
+	if status := f.fetch(); status.Rejected == nil || !f.published.Load().Lost {
+		t.Errorf("got %+v, want a rejection", status)
+	}
+}
+
+func TestLimitsCountOnlyThePaths(t *testing.T) {
+	s := gitserver.Start(t)
+	s.Git("-C", s.Git("remote", "get-url", "origin"), "config", "uploadpack.allowFilter", "true")
+	content := files{
+		"docs/large": strings.Repeat("0", 2<<20), manifestdir.IgnoreFile: "draft.yaml\n", "nodes/one/draft.yaml": configMap("draft"),
+		"nodes/one/app/kustomization.yaml":   "resources: [../../../link/an overlay]\n",
+		"apps/an overlay/kustomization.yaml": "resources: [../base]\n",
+		"apps/base/kustomization.yaml":       "resources: [a.yaml]\n", "apps/base/a.yaml": configMap("a"),
+	}
+	for i := range 10_001 {
+		content["docs/"+strconv.Itoa(i)] = "text"
+	}
+	must(t, os.Symlink("apps", filepath.Join(s.Work, "link")))
+	commit := s.Commit("first", content)
+
+	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+		settings.MaxBytes = new(resource.MustParse("1Mi"))
+		settings.Paths = []string{"nodes/one"}
+		f := follow(t, settings)
+		f.accepts(commit, "a")
+		for path, want := range map[string]string{"docs": "more than 10000 files", "docs/large": "larger than 1 MiB"} {
+			settings.Paths = []string{path}
+			f.restart(settings)
+			f.rejects(commit, want)
+		}
 	}
 }
 
@@ -474,7 +548,7 @@ func TestPolls(t *testing.T) {
 	must(t, err)
 
 	awaitPolls(2)
-	s.Commit("bad", files{"a.yaml": "{\n"})
+	s.Commit("remove all", files{"a.yaml": ""})
 	awaitPolls(4)
 	after, err := os.Stat(f.stateFile())
 	must(t, err)

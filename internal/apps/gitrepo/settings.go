@@ -50,7 +50,7 @@ type Settings struct {
 
 	// Timeout bounds one fetch. Default 2m; at least 1s.
 	Timeout *metav1.Duration `json:"timeout,omitempty"`
-	// MaxBytes limits the files of a commit, including those outside Paths. Default 32Mi; at most 1Gi.
+	// MaxBytes limits the files that Paths need, and each download. Default 32Mi; at most 1Gi.
 	MaxBytes *resource.Quantity `json:"maxBytes,omitempty"`
 }
 

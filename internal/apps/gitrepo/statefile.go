@@ -2,13 +2,13 @@ package gitrepo
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
@@ -32,20 +32,19 @@ type origin struct {
 	Subject  string    `json:"subject,omitempty"`
 	Accepted time.Time `json:"accepted"`
 	Ignored  []string  `json:"ignored,omitempty"`
+
+	// These are as in [manifestdir.Revision].
+	Problems []manifest.Problem        `json:"problems,omitempty"`
+	Invalid  []manifestdir.InvalidFile `json:"invalid,omitempty"`
+	Bases    []string                  `json:"bases,omitempty"`
 }
 
 // stateFile is a revision on disk. The keyring encrypts the Secrets in a list of the shape of Documents.
 type stateFile struct {
 	Version int `json:"version"`
 	origin
-	Documents []savedDocument `json:"documents"`
-	Checksum  string          `json:"checksum"`
-}
-
-type savedDocument struct {
-	File    string          `json:"file"`
-	Line    int             `json:"line"`
-	Written json.RawMessage `json:"written"`
+	Documents []manifest.Saved `json:"documents"`
+	Checksum  string           `json:"checksum"`
 }
 
 // checksum detects a damaged or missing document, whose object would otherwise be pruned. It leaves out
@@ -63,9 +62,9 @@ func checksum(commit string, docs []manifest.Document) string {
 }
 
 func save(path string, r *revision) error {
-	state := stateFile{Version: stateVersion, origin: r.origin, Documents: []savedDocument{}, Checksum: checksum(r.Commit, r.documents)}
+	state := stateFile{Version: stateVersion, origin: r.origin, Documents: []manifest.Saved{}, Checksum: checksum(r.Commit, r.documents)}
 	for _, d := range r.documents {
-		state.Documents = append(state.Documents, savedDocument{d.File, d.Line, d.Written})
+		state.Documents = append(state.Documents, d.Saved())
 	}
 	return keyring.SaveState(path, state)
 }

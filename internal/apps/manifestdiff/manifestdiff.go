@@ -39,6 +39,8 @@ const (
 type Change struct {
 	Action Action `json:"action"`
 	Object string `json:"object"` // "Pod default/web"
+	// Application is empty for a static pod. Compare does not set it.
+	Application string `json:"application,omitempty"`
 	// Place is the document's position, such as web.yaml:3. For a removal it is the former
 	// position.
 	Place string `json:"place"`
@@ -134,7 +136,7 @@ func (c *Change) updateObject(before, after manifest.Document) {
 		c.Effect = "its pods are replaced according to its update strategy"
 		c.stopPods(before)
 	case after.Key.Kind == "Job":
-		c.Effect = "a Job's template is immutable: delete the Job to run the new version"
+		c.Effect = "the Job is replaced once it has finished"
 	default:
 		c.Effect = "only new pods use the new template"
 	}

@@ -14,6 +14,7 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 		return err
 	}
 	w = cli.Escape(w)
+	printGroups(w, c.Applications, format)
 	for _, f := range c.Problems {
 		line := ProblemLine(f)
 		if f.Hint != "" {

@@ -20,7 +20,8 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	w = cli.Escape(w)
 	unchanged := 0
 	erasing := 0
-	for _, c := range d.Changes {
+	application := ""
+	for _, c := range byApplication(d.Changes) {
 		if c.ErasesData {
 			erasing++
 		}
@@ -29,6 +30,10 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 			if format != cli.Wide {
 				continue
 			}
+		}
+		if c.Application != application {
+			application = c.Application
+			fmt.Fprintf(w, "Application %s:\n", application)
 		}
 		line := fmt.Sprintf("%-9s  %s  (%s)", strings.ToUpper(string(c.Action)), c.Object, cli.Visible(c.Place))
 		if c.Effect != "" {

@@ -10,11 +10,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// PrintRepository writes the revisions of the manifest repository, with all causes of a rejection.
+// PrintRepository writes the revisions of the manifest repository, with their problems.
 func PrintRepository(w io.Writer, s control.Source, now time.Time) {
 	width := cli.Width(w)
 	w = cli.Escape(w)
 	printRevisions(w, s, now)
+	if applied := s.Repository.Applied; applied != nil && len(applied.Problems) > 0 {
+		printProblems(w, "Problems of the commit:", applied.Problems, width, now)
+	}
 	printRejection(w, s, width, now)
 }
 

@@ -12,6 +12,16 @@ type Check struct {
 	Skipped   int              `json:"skipped,omitempty"` // number of custom resources without a definition
 	Problems  []health.Problem `json:"faults"`
 	Ignored   []IgnoredFile    `json:"ignored"`
+
+	Applications []Group `json:"applications"`
+}
+
+// A Group lists the manifests that form an application.
+type Group struct {
+	Name    string   `json:"name"`
+	Files   []string `json:"files"`
+	Objects []string `json:"objects"`          // "Deployment default/web"
+	HeldBy  []string `json:"heldBy,omitempty"` // the invalid files that hold it
 }
 
 // A Difference compares manifests with a node's applied state.
@@ -22,6 +32,9 @@ type Difference struct {
 	// Problems are the problems of the documents that would be rejected.
 	Problems []health.Problem `json:"faults"`
 	Ignored  []IgnoredFile    `json:"ignored"`
+
+	// Applications are those that the node would have.
+	Applications []Group `json:"applications"`
 }
 
 // None reports whether the manifests are valid and match the applied state.

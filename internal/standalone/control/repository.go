@@ -31,7 +31,8 @@ type Commit struct {
 	Subject string    `json:"subject,omitempty"`
 	Since   time.Time `json:"since,omitzero"` // when it was accepted or rejected
 
-	// Reason says in one line why the commit is rejected, and Problems lists all causes.
+	// Reason says in one line why the commit is rejected, and Problems lists all causes. For the applied
+	// commit, Problems lists the errors in its files.
 	Reason   string           `json:"reason,omitempty"`
 	Problems []health.Problem `json:"faults,omitempty"`
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -89,6 +90,8 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
 		Ignored:   ignoredFiles(set.Ignored),
+
+		Applications: describeGroups(grouping.Group(set)),
 	}
 	// Capabilities that have no effect are errors here. A node only warns of them, because it must not stop
 	// what runs.
@@ -109,7 +112,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 // the kubelet's check, to which DocumentCheck adds the checks of annotations and charts.
 func DocumentCheck(kubeletCheck func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
 	return func(d manifest.Document) []manifest.Problem {
-		return slices.Concat(kubeletCheck(d), applier.CheckAnnotations(d), rollout.CheckAnnotations(d), helmchart.Check(d))
+		return slices.Concat(kubeletCheck(d), applier.CheckAnnotations(d), rollout.CheckAnnotations(d), helmchart.Check(d), grouping.CheckAnnotation(d))
 	}
 }
 

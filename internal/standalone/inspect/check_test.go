@@ -14,6 +14,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -74,11 +75,12 @@ func TestCheckMatchesNode(t *testing.T) {
 	want := control.Check{
 		Documents: len(set.Documents) - len(custom), Files: got.Files,
 		Problems: ManifestProblems(mergeProblems(set.Problems, custom)), Ignored: ignoredFiles(set.Ignored),
+		Applications: describeGroups(grouping.Group(set)),
 	}
 	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{})); diff != "" {
 		t.Errorf("check (-), node (+):\n%s", diff)
 	}
-	if got.Documents < 2 || got.Files < 55 || len(got.Ignored) != 1 {
+	if got.Documents < 2 || got.Files < 55 || len(got.Ignored) != 2 {
 		t.Errorf("%d good documents in %d files, ignored: %v", got.Documents, got.Files, got.Ignored)
 	}
 	for _, name := range []string{"pod-unsupported.yaml", "pod-sysctl.yaml", "pod-volume.yaml", "pod-elsewhere.yaml", "sub/copy.yaml", "kind-crd.yaml", "job-unsupported.yaml"} {

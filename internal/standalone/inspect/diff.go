@@ -102,6 +102,12 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
+	before := manifestdir.Set{Documents: active, Roots: savedRoots(in, settings, parser)}
+	after := set
+	if !wholeDir {
+		after = withFiles(before, set)
+	}
+	applications := noteApplications(changes, before, after)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteDeletedClaims(changes, report.Warnings)
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
@@ -123,6 +129,8 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		Changes:  changes,
 		Problems: ManifestProblems(mergeProblems(problems, invalid)),
 		Ignored:  ignoredFiles(set.Ignored),
+
+		Applications: applications,
 	}, nil
 }
 
@@ -136,11 +144,17 @@ func desiredRevision(in *instance.Instance, settings nodeconfig.Config, workTree
 	if !settings.ManifestRepository.IsSet() {
 		return manifestdir.Revision{}, nil, gitrepo.ErrNotConfigured
 	}
-	set, err := CheckRevision(gitrepo.Checkout{Dir: workTree, Paths: saved.Paths}, cfg.Parser, cfg.Check)
-	if err != nil || len(set.Problems) > 0 {
+	set, err := CheckRevision(gitrepo.Checkout{Dir: workTree, Paths: saved.Paths, Previous: saved.Revision}, cfg.Parser, cfg.Check)
+	if err != nil || !set.Known {
 		return saved.Revision, set.Problems, err
 	}
-	return manifestdir.Revision{Documents: set.Documents}, nil, nil
+	return manifestdir.Revision{Documents: set.Documents, Problems: set.Problems, Invalid: set.Invalid, Roots: set.Roots}, nil, nil
+}
+
+// savedRoots returns the roots of the stored revision.
+func savedRoots(in *instance.Instance, settings nodeconfig.Config, parser *manifest.Parser) []string {
+	saved, _ := gitrepo.Saved(in.RepositoryState(), parser, settings.ManifestRepository, settings.NodeName)
+	return saved.Revision.Roots
 }
 
 // loadApplied reads two sets of documents from the node's saved state. active are the documents that the

@@ -1,8 +1,6 @@
 package inspect
 
 import (
-	"strings"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -13,22 +11,14 @@ import (
 // CheckRevision reads a commit, and finds the problems that "holdfast check --skip-unknown-kinds" would.
 // check validates each document, as the result of [DocumentCheck] does.
 func CheckRevision(checkout gitrepo.Checkout, parser *manifest.Parser, check func(manifest.Document) []manifest.Problem) (manifestdir.Set, error) {
-	set, err := checkout.Read(manifestdir.ReadConfig{Parser: parser, Check: check, Kustomize: kustomize.Build})
-	if err != nil {
-		return set, err
+	checkSet := func(docs []manifest.Document) map[manifest.Key][]manifest.Problem {
+		invalid, _ := checkApplicable(docs, nil, true)
+		for _, d := range docs {
+			invalid[d.Key] = append(invalid[d.Key], manifest.CheckCapabilities(d)...)
+		}
+		return invalid
 	}
-	for i, p := range set.Problems {
-		// This part of a hint is true only of a directory, whose other files are still applied.
-		hint := strings.TrimSuffix(p.Hint, "keeping the last valid version")
-		set.Problems[i].Hint = strings.TrimSuffix(hint, "; ")
-	}
-
-	invalid, _ := checkApplicable(set.Documents, nil, true)
-	for _, d := range set.Documents {
-		invalid[d.Key] = append(invalid[d.Key], manifest.CheckCapabilities(d)...)
-	}
-	set.Problems = mergeProblems(set.Problems, invalid)
-	return set, nil
+	return checkout.Read(manifestdir.ReadConfig{Parser: parser, Check: check, CheckSet: checkSet, Kustomize: kustomize.Build})
 }
 
 // FileSources describes the manifest directory and the repository, whose documents are both in s.
@@ -58,6 +48,9 @@ func repositorySource(node string, s gitrepo.Status, active manifestdir.Set) con
 	}
 	if s.Detached {
 		source.Message = "the settings no longer name the repository"
+	}
+	if applied := source.Repository.Applied; applied != nil {
+		applied.Problems = ManifestProblems(s.Revision.Problems)
 	}
 	if rejected := source.Repository.Rejected; rejected != nil {
 		rejected.Reason = s.Reason

@@ -44,7 +44,7 @@ func ignoredFiles(names []string) []control.IgnoredFile {
 		case strings.HasSuffix(name, "/"):
 			files[i].Reason = "subdirectories are not read"
 		case manifest.IsManifest(filepath.Base(name)):
-			files[i].Reason = "the kustomization in its directory does not list it"
+			files[i].Reason = "it lacks apiVersion and kind, or the kustomization in its directory does not list it"
 		}
 	}
 	return files

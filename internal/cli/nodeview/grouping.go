@@ -1,0 +1,43 @@
+package nodeview
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// maxGroupFiles is how many files of an application are named without "-o wide".
+const maxGroupFiles = 3
+
+// printGroups writes a line for each application. The wide format adds its objects.
+func printGroups(w io.Writer, groups []control.Group, format cli.Format) {
+	for _, g := range groups {
+		files := strings.Join(g.Files, ", ")
+		if more := len(g.Files) - maxGroupFiles; more > 0 && format != cli.Wide {
+			files = fmt.Sprintf("%s and %d more", strings.Join(g.Files[:maxGroupFiles], ", "), more)
+		}
+		line := fmt.Sprintf("Application %s: %s in %s", g.Name, count(len(g.Objects), "object"), files)
+		if len(g.HeldBy) > 0 {
+			line += "; held by " + strings.Join(g.HeldBy, ", ")
+		}
+		fmt.Fprintln(w, cli.Visible(line))
+		if format == cli.Wide {
+			for _, object := range g.Objects {
+				fmt.Fprintln(w, "  "+cli.Visible(object))
+			}
+		}
+	}
+}
+
+// byApplication returns changes sorted by application. Those without an application come first.
+func byApplication(changes []manifestdiff.Change) []manifestdiff.Change {
+	return slices.SortedStableFunc(slices.Values(changes), func(a, b manifestdiff.Change) int {
+		return cmp.Compare(a.Application, b.Application)
+	})
+}
