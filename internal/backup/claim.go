@@ -54,7 +54,7 @@ func Export(ctx context.Context, c ClaimConfig, claim string, w io.Writer) error
 
 			buffered := bufio.NewWriterSize(w, streamBuffer)
 			archive := session.NewWriter(buffered)
-			if err := session.Read(ctx, v, archive, "."); err != nil {
+			if err := session.Read(ctx, []*claimdata.Volume{v}, archive, func(string) string { return "." }); err != nil {
 				return err
 			}
 			if err := archive.Close(); err != nil {

@@ -155,7 +155,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 			if err != nil {
 				return err
 			}
-			return b.write(output, func(w io.Writer) error { return writeWithVolumes(ctx, w, s.index, content, session) })
+			return b.write(output, func(w io.Writer) error { return writeWithVolumes(ctx, w, s, content, session) })
 		})
 	})
 	b.done.Omitted = s.index.Omitted

@@ -211,19 +211,20 @@ func (u *upload) discard(ctx context.Context, snapshot string) {
 // volumeRepository implements [claimdata.Repository].
 type volumeRepository struct{ *upload }
 
-func (r volumeRepository) Has(snapshot string) bool { return r.catalog.Has(snapshot) }
+func (r volumeRepository) Has(_ context.Context, snapshot string) bool {
+	return r.catalog.Has(snapshot)
+}
 
 func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (string, error) {
 	v := data.Volume
 	b := restic.Backup{
-		Path:         catalog.VolumePath(v.Claim),
-		Mount:        data.Mount,
-		Tags:         catalog.DataTags(r.in.ID, string(v.ClaimUID)),
-		Parent:       data.Parent,
-		IgnoreInodes: data.Pass != claimdata.Live,
-		Omit:         data.Omit,
-		OmitName:     data.OmitName,
-		Progress:     data.Progress,
+		Path:     catalog.VolumePath(v.Claim),
+		Mount:    data.Mount,
+		Tags:     catalog.DataTags(r.in.ID, string(v.ClaimUID)),
+		Parent:   data.Parent,
+		Omit:     data.Omit,
+		OmitName: data.OmitName,
+		Progress: data.Progress,
 	}
 	if data.Device != nil {
 		b.Path += "/" + claimdata.ImageName
@@ -242,14 +243,6 @@ func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (st
 		return "", fmt.Errorf("%w: %w", claimdata.ErrIncomplete, err)
 	}
 	return snapshot, err
-}
-
-func (r volumeRepository) List(ctx context.Context, v *claimdata.Volume, snapshot string, visit func(claimdata.CopiedFile)) error {
-	top := catalog.VolumePath(v.Claim) + "/"
-	return r.restic.Files(ctx, snapshot, func(f restic.File) {
-		f.Path = strings.TrimPrefix(f.Path, top)
-		visit(claimdata.CopiedFile(f))
-	})
 }
 
 // FailureOf returns an error of a scheduled backup with its remedy, if one is known.

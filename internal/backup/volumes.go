@@ -30,7 +30,7 @@ func volumeDir(claim string) string { return "volumes/" + claim }
 
 // writeWithVolumes writes a backup that ends with the data of the index's volumes. content yields the
 // index's files, one after the other.
-func writeWithVolumes(ctx context.Context, w io.Writer, index Index, content io.Reader, session *claimdata.Session) (err error) {
+func writeWithVolumes(ctx context.Context, w io.Writer, s *state, content io.Reader, session *claimdata.Session) (err error) {
 	zip, err := zstd.NewWriter(w, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
 		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
 	if err != nil {
@@ -48,13 +48,20 @@ func writeWithVolumes(ctx context.Context, w io.Writer, index Index, content io.
 	}()
 
 	archive := session.NewWriter(zip)
+	groups := groupByPod(s.index.Volumes, s.claimsOfPods)
+	index := s.index
+	index.Volumes = slices.Concat(groups...)
 	index.Version = volumesVersion
 	if err := writeState(archive.Writer, index, content); err != nil {
 		return err
 	}
-	for _, v := range index.Volumes {
-		if err := session.Read(ctx, v, archive, volumeDir(v.Claim)); err != nil {
-			return fmt.Errorf("claim %s: %w", v.Claim, err)
+	for _, group := range groups {
+		err := session.Read(ctx, group, archive, volumeDir)
+		if err != nil && len(group) == 1 {
+			return fmt.Errorf("claim %s: %w", group[0].Claim, err)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return archive.Close()

@@ -26,8 +26,6 @@ type Backup struct {
 	Tags []string
 	// Parent is the snapshot that supplies unchanged files. Without it, all files are read.
 	Parent string
-	// IgnoreInodes makes a file count as unchanged if its size and modification time are unchanged.
-	IgnoreInodes bool
 	// Omit lists paths relative to Mount, and OmitName a name, that are left out.
 	Omit     []string
 	OmitName string
@@ -87,9 +85,6 @@ func (b Backup) args() []string {
 		args = append(args, "--force")
 	} else {
 		args = append(args, "--parent", b.Parent)
-	}
-	if b.IgnoreInodes {
-		args = append(args, "--ignore-inode")
 	}
 	for _, omitted := range b.Omit {
 		args = append(args, "--exclude", escapePattern(path.Join(b.DraftDir+b.Path, omitted)))

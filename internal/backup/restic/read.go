@@ -27,35 +27,6 @@ func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapsho
 	return snapshots, err
 }
 
-// A File is a regular file in a snapshot.
-type File struct {
-	Path     string    `json:"path"`
-	Inode    uint64    `json:"inode"`
-	Size     int64     `json:"size"`
-	Modified time.Time `json:"mtime"`
-	Changed  time.Time `json:"ctime"`
-}
-
-// Files enumerates the regular files of a snapshot.
-func (c *Client) Files(ctx context.Context, snapshot string, visit func(File)) error {
-	var errDecode error
-	handle := func(line []byte) {
-		var node struct {
-			File
-			Type string `json:"type"`
-		}
-		if err := json.Unmarshal(line, &node); err != nil {
-			errDecode = err
-		} else if node.Type == "file" {
-			visit(node.File)
-		}
-	}
-	if err := c.run(ctx, call{args: []string{"ls", "--no-lock", "--json", snapshot}, stdout: &lineWriter{handle: handle}}); err != nil {
-		return err
-	}
-	return errDecode
-}
-
 // Dump writes a file of a snapshot to w, or a directory as a tar archive.
 func (c *Client) Dump(ctx context.Context, snapshot, path string, w io.Writer) error {
 	return c.run(ctx, call{args: []string{"dump", "--no-lock", snapshot, path}, stdout: w})
@@ -72,6 +43,7 @@ func (c *Client) Restore(ctx context.Context, snapshot, path, dir string, progre
 			counter.setTotal(event.Done)
 		}
 	}
-	args := []string{"restore", "--no-lock", "--json", "--sparse", "--target", dir, snapshot + ":" + path}
+	// The files inherit the SELinux label of dir, which restic would otherwise try to remove.
+	args := []string{"restore", "--no-lock", "--json", "--sparse", "--exclude-xattr", "security.selinux", "--target", dir, snapshot + ":" + path}
 	return c.run(ctx, call{args: args, stdout: &lineWriter{handle: handle}})
 }

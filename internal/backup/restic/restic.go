@@ -148,6 +148,8 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, c.cfg.Binary, withFlags...)
 	// restic stores times as text, which drops the seconds from the offsets of some time zones.
 	cmd.Env = append(slices.Clone(c.env), "TZ=UTC", "RESTIC_PROGRESS_FPS=2")
+	// The device number of a mount may differ in each run, and restic would then store all directories again.
+	cmd.Env = append(cmd.Env, "RESTIC_FEATURES=device-id-for-hardlinks")
 	if c.cfg.TempDir != "" {
 		cmd.Env = append(cmd.Env, "TMPDIR="+c.cfg.TempDir)
 	}

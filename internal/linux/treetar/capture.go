@@ -1,48 +1,50 @@
 package treetar
 
 import (
-	"archive/tar"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"path"
-	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// captureChunk is the amount of content that is copied between two reports of progress.
-const captureChunk = 8 << 20
+const (
+	// captureChunk is the amount of content that is copied between two reports of progress.
+	captureChunk = 8 << 20
+	// cloneAlignment is a multiple of every block size. A reflink must begin at a block.
+	cloneAlignment = 64 << 10
+)
 
 // ErrOverBudget is returned when the changed files of a tree need more space than they may take.
 var ErrOverBudget = errors.New("the changed files exceed the free space")
 
-// CaptureConfig says what a capture starts from, and where it puts files.
+// CaptureConfig says what a capture starts from, and where it puts content.
 type CaptureConfig struct {
 	// Scanned is a recent inventory of the tree.
 	Scanned *Inventory
-	// Earlier describes the last copy of the tree that the archiver, such as restic, has stored.
-	Earlier Ledger
-	// Dir is an empty directory in which the content of the changed files is set aside.
-	Dir string
-	// Budget is the number of bytes that may be copied into Dir. Reflinks do not count.
+	// Spool is an empty file. It receives the content of the files that have changed after Since, so that
+	// they can be read once the tree is in use again. If it is nil, nothing is set aside.
+	Spool *os.File
+	Since time.Time
+	// Budget is the number of bytes that may be copied into Spool. Reflinks do not count.
 	Budget int64
 	// Progress is called for each file, and for each chunk that is copied.
 	Progress func()
 }
 
-// A Capture is a tree as of one instant: the metadata of all files, and the content that an earlier
-// copy lacks. Together with that copy it describes the tree completely.
+// A Capture is a tree as of one instant: the metadata of all files, and the content of those that have
+// changed recently. The content of any other file is available for as long as its original is unchanged.
 type Capture struct {
 	Inventory
 	// Copied is the number of bytes that were taken from the budget.
 	Copied int64
 
-	cfg   CaptureConfig
-	aside map[inode]bool // the files whose content is in cfg.Dir
+	cfg       CaptureConfig
+	offsets   map[inode]int64 // where the content of a file begins in the spool
+	spoolSize int64
 }
 
 // NewCapture captures a tree, which must not change meanwhile.
@@ -54,7 +56,7 @@ func NewCapture(ctx context.Context, tree Tree, cfg CaptureConfig) (*Capture, er
 		}
 	}
 
-	c := &Capture{cfg: cfg, aside: map[inode]bool{}}
+	c := &Capture{Inventory: Inventory{Started: cfg.Scanned.Started}, cfg: cfg, offsets: map[inode]int64{}}
 	visit := func(e *entry) error {
 		cfg.Progress()
 		r, err := currentRecord(e, scanned[e.path])
@@ -62,16 +64,22 @@ func NewCapture(ctx context.Context, tree Tree, cfg CaptureConfig) (*Capture, er
 			return err
 		}
 		c.records = append(c.records, r)
-		if !r.hasContent() || cfg.Earlier.hasContentOf(r) || c.aside[r.inode()] {
+		if _, ok := c.offsets[r.inode()]; ok || cfg.Spool == nil || !c.hasChanged(r, cfg.Since) {
 			return nil
 		}
-		c.aside[r.inode()] = true
 		return c.setAside(ctx, e, r)
 	}
 	if err := (walker{visit: visit}).walk(ctx, tree); err != nil {
 		return nil, err
 	}
 	return c, nil
+}
+
+// Settled returns a capture of a tree that is in use. It lacks the files that are being written, and
+// sets nothing aside.
+func (i *Inventory) Settled() *Capture {
+	records := slices.DeleteFunc(slices.Clone(i.records), func(r *record) bool { return r.hasContent() && !r.settled })
+	return &Capture{Inventory: Inventory{Started: i.Started, records: records}}
 }
 
 // currentRecord returns the record of a file. If the file is unchanged, it reuses scanned, which
@@ -89,24 +97,19 @@ func currentRecord(e *entry, scanned *record) (*record, error) {
 	return &inSnapshot, nil
 }
 
-func (c *Capture) asidePath(r *record) string {
-	return filepath.Join(c.cfg.Dir, fmt.Sprintf("%d-%d", r.device, r.number))
-}
-
-// setAside stores the content of a file in cfg.Dir, as a reflink if possible and otherwise as a copy.
-func (c *Capture) setAside(ctx context.Context, e *entry, r *record) (err error) {
+// setAside appends the content of a file to the spool, as a reflink if possible and otherwise as a copy.
+func (c *Capture) setAside(ctx context.Context, e *entry, r *record) error {
 	from, err := e.openContent()
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	to, err := os.OpenFile(c.asidePath(r), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, to.Close()) }()
 
-	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) == nil {
+	offset := (c.spoolSize + cloneAlignment - 1) / cloneAlignment * cloneAlignment
+	c.offsets[r.inode()] = offset
+	c.spoolSize = offset + r.size
+	clone := &unix.FileCloneRange{Src_fd: int64(from.Fd()), Src_length: uint64(r.size), Dest_offset: uint64(offset)}
+	if unix.IoctlFileCloneRange(int(c.cfg.Spool.Fd()), clone) == nil {
 		return nil
 	}
 
@@ -119,24 +122,26 @@ func (c *Capture) setAside(ctx context.Context, e *entry, r *record) (err error)
 		if c.Copied > c.cfg.Budget {
 			return ErrOverBudget
 		}
-		if err := c.copyExtent(ctx, to, from, data); err != nil {
+		if err := c.copyExtent(ctx, from, data, offset); err != nil {
 			return err
 		}
 	}
-	return to.Truncate(r.size)
+	return c.cfg.Spool.Truncate(c.spoolSize)
 }
 
-func (c *Capture) copyExtent(ctx context.Context, to, from *os.File, data extent) error {
-	for _, f := range []*os.File{to, from} {
-		if _, err := f.Seek(data.offset, io.SeekStart); err != nil {
-			return err
-		}
+// copyExtent copies a part of the file whose content begins at base in the spool.
+func (c *Capture) copyExtent(ctx context.Context, from *os.File, data extent, base int64) error {
+	if _, err := from.Seek(data.offset, io.SeekStart); err != nil {
+		return err
+	}
+	if _, err := c.cfg.Spool.Seek(base+data.offset, io.SeekStart); err != nil {
+		return err
 	}
 	for left := data.length; left > 0; left -= captureChunk {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		_, err := io.CopyN(to, from, min(left, captureChunk))
+		_, err := io.CopyN(c.cfg.Spool, from, min(left, captureChunk))
 		if errors.Is(err, io.EOF) {
 			return errChanged
 		}
@@ -148,116 +153,51 @@ func (c *Capture) copyExtent(ctx context.Context, to, from *os.File, data extent
 	return nil
 }
 
-// BuildOutline creates an outline of the captured tree in the empty directory dir, which must be on the
-// filesystem of [CaptureConfig.Dir]. An outline has every file with its metadata, but only the changed
-// files have their content. Each unchanged file is only a hole of the right size. So the outline is
-// valid only for an archiver that takes the unchanged files from the earlier copy.
-//
-// BuildOutline returns the ledger of the copy that the archiver will make.
-func (c *Capture) BuildOutline(ctx context.Context, dir string) (Ledger, error) {
-	b, err := newBuilder(dir)
+// A content yields the bytes that a file had when it was recorded, or an error.
+type content interface {
+	io.ReaderAt
+	io.Closer
+}
+
+// open returns the content of a file. originals is the top of the captured tree.
+func (c *Capture) open(originals *os.Root, r *record) (content, error) {
+	if offset, ok := c.offsets[r.inode()]; ok || r.size == 0 {
+		return spooled{io.NewSectionReader(c.cfg.Spool, offset, r.size)}, nil
+	}
+	return openOriginal(originals, r)
+}
+
+// spooled is content that was set aside.
+type spooled struct{ *io.SectionReader }
+
+func (spooled) Close() error { return nil }
+
+// An original is a file in the tree itself, which may be in use.
+type original struct {
+	file     *os.File
+	recorded stamp
+}
+
+func openOriginal(top *os.Root, r *record) (content, error) {
+	f, err := top.OpenFile(r.path, os.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	defer b.close()
-
-	names := map[inode][]*record{}
-	for _, r := range c.records {
-		if r.hasLinks {
-			names[r.inode()] = append(names[r.inode()], r)
-		}
-	}
-
-	ledger := Ledger{}
-	for _, r := range c.records {
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
-		all := []*record{r}
-		if r.hasLinks {
-			all = names[r.inode()]
-		}
-		if err := c.addToOutline(b, r, all, ledger); err != nil {
-			return nil, fmt.Errorf("%s: %w", r.path, err)
-		}
-	}
-	return ledger, b.finish()
+	return original{f, r.stamp}, nil
 }
 
-// addToOutline creates one file. names are the records of all its hard links, in the tree's order.
-func (c *Capture) addToOutline(b *builder, r *record, names []*record, ledger Ledger) error {
-	h := r.header()
-	if first := names[0]; first != r {
-		h.Typeflag = tar.TypeLink
-		h.Linkname = first.path
-		return b.add(h, nil)
+// ReadAt returns errChanged unless the file still has its recorded stamp. A write stamps a file before it
+// changes the content, so the stamp is checked after the read.
+func (o original) ReadAt(p []byte, offset int64) (int, error) {
+	n, errRead := o.file.ReadAt(p, offset)
+	var now entry
+	if err := unix.Statx(int(o.file.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_BASIC_STATS, &now.stat); err != nil {
+		return 0, os.NewSyscallError("statx", err)
 	}
-	if !r.hasContent() {
-		return b.add(h, func(*os.File) error { return nil })
+	if now.stamp() != o.recorded {
+		return 0, errChanged
 	}
-
-	isAside := c.aside[r.inode()]
-	var err error
-	if isAside {
-		h.ModTime = c.distinctTime(names)
-		err = b.moveIn(c.asidePath(r), h)
-	} else {
-		err = b.add(h, func(f *os.File) error { return f.Truncate(r.size) })
-	}
-	if err != nil {
-		return err
-	}
-
-	// The archiver must read exactly the files that were set aside, and it decides by their time. If the
-	// filesystem had rounded the time, the archiver would store a hole, or skip new content.
-	created, err := newEntry(node{b.innermost().File, path.Base(r.path)}, r.path)
-	if err != nil {
-		return err
-	}
-	modified := created.stamp().modified
-	for _, name := range names {
-		key := keyOf(name.path, r.size, modified)
-		_, isSkipped := c.cfg.Earlier[key]
-		if isSkipped == isAside {
-			return fmt.Errorf("the filesystem of %s cannot store its modification time exactly", c.cfg.Dir)
-		}
-		ledger[key] = ledgerEntry{} // The next capture does not trust the content of a zero entry.
-		if name.settled && modified == name.modified {
-			ledger[key] = name.ledgerEntry()
-		}
-	}
-	return nil
+	return n, errRead
 }
 
-// distinctTime returns a modification time that makes the archiver read a changed file. That is usually
-// the file's own time. If the earlier copy has the file with the same size and time, the archiver would
-// skip it, so the time is advanced until it differs.
-func (c *Capture) distinctTime(names []*record) time.Time {
-	tick := time.Nanosecond
-	if names[0].changed.Nsec == 0 {
-		tick = time.Second // The filesystem seems to store whole seconds.
-	}
-	for modified := names[0].modified.time(); ; modified = modified.Add(tick) {
-		isKnown := false
-		for _, name := range names {
-			_, known := c.cfg.Earlier[keyOf(name.path, name.size, instantOf(modified))]
-			isKnown = isKnown || known
-		}
-		if !isKnown {
-			return modified
-		}
-	}
-}
-
-// moveIn makes the file at from the regular file that h describes.
-func (b *builder) moveIn(from string, h *tar.Header) error {
-	parent, err := b.enter(path.Dir(h.Name))
-	if err != nil {
-		return err
-	}
-	n := node{parent.File, path.Base(h.Name)}
-	if err := unix.Renameat(unix.AT_FDCWD, from, n.dirFD(), n.name); err != nil {
-		return os.NewSyscallError("rename", err)
-	}
-	return b.restore(n, h.Name, h)
-}
+func (o original) Close() error { return o.file.Close() }

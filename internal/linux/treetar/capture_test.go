@@ -4,75 +4,89 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
+	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // An archived file is a file in a snapshot, which is a model of one of restic.
 type archived struct {
-	CopiedFile
-	content string
+	attributes fuse.Attr
+	content    string
 }
 
 type snapshot map[string]archived
 
-// archiveOf copies the regular files in dir. Like restic, it does not read a file whose size and
-// modification time are those in parent.
-func archiveOf(t *testing.T, dir string, parent snapshot) snapshot {
+// archiveOf copies the regular files of a capture's view, and counts those that it cannot read. Like restic,
+// it does not read a file that has the attributes which it has in parent.
+func archiveOf(t *testing.T, c *Capture, dir string, parent snapshot) (copied snapshot, failures int) {
 	t.Helper()
-	copied := snapshot{}
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return err
+	originals, err := os.OpenRoot(dir)
+	must(t, err)
+	defer func() { must(t, originals.Close()) }()
+	view := newViewFS(c, originals)
+
+	copied = snapshot{}
+	for i, r := range c.records {
+		if !r.hasContent() {
+			continue
 		}
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		stat := info.Sys().(*syscall.Stat_t)
-		name := path[len(dir)+1:]
-		f := archived{CopiedFile: CopiedFile{name, stat.Ino, info.Size(), info.ModTime(), time.Unix(stat.Ctim.Unix())}}
-		if old, ok := parent[name]; ok && old.Size == f.Size && old.Modified.Equal(f.Modified) {
-			f.content = old.content
+		node := uint64(i + 1)
+		if old := parent[r.path]; old.attributes == view.attributes(node) {
+			copied[r.path] = old
+		} else if content, ok := readNode(view, node); ok {
+			copied[r.path] = archived{view.attributes(node), content}
 		} else {
-			data, err := os.ReadFile(path)
-			if err != nil {
-				return err
-			}
-			f.content = string(data)
+			failures++
 		}
-		copied[name] = f
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
-	return copied
+	return copied, failures
 }
 
-func (a snapshot) contents() map[string]string {
-	contents := map[string]string{}
-	for name, f := range a {
-		contents[name] = f.content
+func readNode(view *viewFS, node uint64) (content string, ok bool) {
+	header := fuse.InHeader{NodeId: node}
+	var file fuse.OpenOut
+	if !view.Open(nil, &fuse.OpenIn{InHeader: header}, &file).Ok() {
+		return "", false
 	}
+	defer view.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	result, status := view.Read(nil, &fuse.ReadIn{InHeader: header, Fh: file.Fh, Size: 100}, make([]byte, 100))
+	if !status.Ok() {
+		return "", false
+	}
+	data, _ := result.Bytes(nil)
+	return string(data), true
+}
+
+func contentsOf(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	contents := map[string]string{}
+	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		contents[path[len(dir)+1:]] = string(data)
+		return err
+	}))
 	return contents
 }
 
-func (a snapshot) list(visit func(CopiedFile)) error {
-	for _, f := range a {
-		visit(f.CopiedFile)
-	}
-	return nil
+func newSpool(t *testing.T) *os.File {
+	t.Helper()
+	spool, err := os.Create(filepath.Join(t.TempDir(), "spool"))
+	must(t, err)
+	t.Cleanup(func() { must(t, spool.Close()) })
+	return spool
 }
 
 // settledScan is Scan without the wait for the clock, and without the sync of the whole filesystem. It
@@ -113,9 +127,9 @@ func settledScan(t *testing.T, dir string) *Inventory {
 // mutate changes a tree in the ways that hide best from an archiver. Many of its attempts fail.
 func mutate(random *rand.Rand, dir string) {
 	name := func() string {
-		return filepath.Join(dir, []string{".", "a", "b"}[random.IntN(3)], []string{"x", "y", "\xff", "\xfe"}[random.IntN(4)])
+		return filepath.Join(dir, []string{".", "\xfc", "\xf6"}[random.IntN(3)], []string{"x", "y", "\xff", "\xfe"}[random.IntN(4)])
 	}
-	subdir := func() string { return filepath.Join(dir, []string{"a", "b"}[random.IntN(2)]) }
+	subdir := func() string { return filepath.Join(dir, []string{"\xfc", "\xf6"}[random.IntN(2)]) }
 	for range random.IntN(5) {
 		switch path := name(); random.IntN(8) {
 		case 0, 1, 2: // all files have one size and one time
@@ -135,50 +149,80 @@ func mutate(random *rand.Rand, dir string) {
 	}
 }
 
-// TestOutlineModel checks that the archive of an outline has the content that the tree had at its
-// capture, whatever changes before and after each step.
-func TestOutlineModel(t *testing.T) {
+// TestViewModel checks that the archive of a view has the content that the tree had at its capture, or
+// reports a failure, whatever changes before and after each step and whichever files were set aside.
+func TestViewModel(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 	dir := filepath.Join(t.TempDir(), "tree")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Mkdir(dir, 0o700))
 	var parent snapshot
-	var ledger Ledger
-	var holes int
-	for round := range 60 {
+	var failedRounds int
+	for round := range 200 {
 		mutate(random, dir)
 		scanned := settledScan(t, dir)
 		if random.IntN(3) == 0 {
 			mutate(random, dir)
-			draft := archiveOf(t, dir, parent)
-			ledger, _ = scanned.LedgerOfCopy(ledger, draft.list)
-			parent = draft
+			parent, _ = archiveOf(t, scanned.Settled(), dir, parent)
 			scanned = settledScan(t, dir)
 		}
 		mutate(random, dir)
 
-		want := archiveOf(t, dir, nil).contents()
-		capture, err := NewCapture(t.Context(), Tree{Dir: dir}, CaptureConfig{Scanned: scanned, Earlier: ledger, Dir: t.TempDir(), Budget: 1 << 20, Progress: func() {}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		// A time in the future is the worst estimate: no settled file is set aside.
+		since := []time.Time{{}, time.Now().Add(time.Hour)}[random.IntN(2)]
+		want := contentsOf(t, dir)
+		capture, err := NewCapture(t.Context(), Tree{Dir: dir}, CaptureConfig{Scanned: scanned, Spool: newSpool(t), Since: since, Budget: 1 << 20, Progress: func() {}})
+		must(t, err)
 		mutate(random, dir)
-		outline := t.TempDir()
-		if ledger, err = capture.BuildOutline(t.Context(), outline); err != nil {
-			t.Fatal(err)
+
+		var failures int
+		parent, failures = archiveOf(t, capture, dir, parent)
+		for name, f := range parent {
+			if f.content != want[name] {
+				t.Fatalf("round %d: %q has %q, want %q", round, name, f.content, want[name])
+			}
 		}
-		parent = archiveOf(t, outline, parent)
-		if diff := cmp.Diff(want, parent.contents()); diff != "" {
-			t.Fatalf("round %d (-want +got):\n%s", round, diff)
+		if len(parent)+failures != len(want) || (since.IsZero() && failures > 0) {
+			t.Fatalf("round %d: got %d files and %d failures, want %d files", round, len(parent), failures, len(want))
 		}
-		if slices.Contains(slices.Collect(maps.Values(archiveOf(t, outline, nil).contents())), string(make([]byte, 8))) {
-			holes++
-		}
+		failedRounds += min(failures, 1)
 	}
-	if holes == 0 {
-		t.Error("every capture has copied all files")
+	if failedRounds == 0 {
+		t.Error("no original has changed before it was read")
 	}
+}
+
+// TestView compares what GNU tar finds in a view with what it found in the tree.
+func TestView(t *testing.T) {
+	testenv.Need(t, "root", "tar")
+	dir := t.TempDir()
+	shell := func(script string, files ...*os.File) string {
+		t.Helper()
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.Dir = dir
+		cmd.ExtraFiles = files
+		cmd.Stderr = t.Output()
+		out, err := cmd.Output()
+		must(t, err)
+		return string(out)
+	}
+	shell(`mkdir many empty; (cd many; touch $(seq 300)); head -c 3000001 /dev/urandom >big; ln big many/twin; ln -s big link
+		echo x >sparse; truncate -s 2M sparse; mkfifo fifo; mknod device c 300 70000; echo odd >"$(printf 'M\374ller')"
+		chown 12:34 . big; chmod 4750 big; touch -d 1960-01-01 sparse`)
+	const acl = "\x02\x00\x00\x00\x01\x00\x06\x00\xff\xff\xff\xff\x02\x00\x04\x00\x07\x00\x00\x00" + // user 7 may read
+		"\x04\x00\x04\x00\xff\xff\xff\xff\x10\x00\x04\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"
+	must(t, syscall.Setxattr(dir+"/big", "user.a=%b", []byte("\x00\xff"), 0), syscall.Setxattr(dir+"/sparse", accessACL, []byte(acl), 0))
+	const archive = `tar -c --sort=name --xattrs --xattrs-exclude=security.selinux --pax-option=exthdr.name=pax,delete=atime,delete=ctime . | sha256sum`
+	want := shell(archive)
+
+	capture, err := NewCapture(t.Context(), Tree{Dir: dir}, CaptureConfig{Scanned: &Inventory{}, Spool: newSpool(t), Budget: 1 << 30, Progress: func() {}})
+	must(t, err)
+	shell("rm -r ./*")
+	view, err := capture.View(dir)
+	must(t, err)
+	if got := shell("cd /proc/self/fd/3; "+archive, view.Mount); got != want {
+		t.Errorf("the view differs from the tree:\n%.3000s", shell("ls -lR /proc/self/fd/3/", view.Mount))
+	}
+	must(t, view.Close())
 }
 
 func TestCaptureBudget(t *testing.T) {
@@ -186,7 +230,7 @@ func TestCaptureBudget(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "file"), make([]byte, 100), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	capture, err := NewCapture(t.Context(), Tree{Dir: dir}, CaptureConfig{Scanned: &Inventory{}, Dir: t.TempDir(), Budget: 99, Progress: func() {}})
+	capture, err := NewCapture(t.Context(), Tree{Dir: dir}, CaptureConfig{Scanned: &Inventory{}, Spool: newSpool(t), Budget: 99, Progress: func() {}})
 	isReflinked := err == nil && capture.Copied == 0
 	if !errors.Is(err, ErrOverBudget) && !isReflinked {
 		t.Errorf("got %v, want %v", err, ErrOverBudget)

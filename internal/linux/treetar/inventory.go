@@ -1,7 +1,6 @@
 package treetar
 
 import (
-	"archive/tar"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -18,6 +17,8 @@ const (
 	// resolution of a filesystem that stores whole seconds.
 	fineTick   = 100 * time.Millisecond
 	coarseTick = 2 * time.Second
+	// SettleTime is how long after its last change a file is settled on most filesystems; see [Scan].
+	SettleTime = 2 * fineTick
 	// longestWrite is how long after its timestamp a write call may still be changing a file.
 	longestWrite = time.Hour
 )
@@ -70,11 +71,9 @@ type record struct {
 	link      string            // the target of a symbolic link
 	xattrs    map[string]string // as PAX records
 	uid, gid  uint32
-	major     uint32
-	minor     uint32
-	mode      uint16
-	typeflag  byte
-	hasLinks  bool // whether the file has several hard links
+	rdev      uint32 // the number of a device file
+	links     uint32
+	mode      uint16 // with the type of the file
 	// settled indicates that the file cannot change after the scan and retain its stamp.
 	settled bool
 }
@@ -93,36 +92,26 @@ func newRecord(e *entry) (*record, error) {
 		xattrs:    h.PAXRecords,
 		uid:       e.stat.Uid,
 		gid:       e.stat.Gid,
-		major:     uint32(h.Devmajor),
-		minor:     uint32(h.Devminor),
-		mode:      uint16(h.Mode),
-		typeflag:  h.Typeflag,
-		hasLinks:  h.Typeflag != tar.TypeDir && e.stat.Nlink > 1,
+		rdev:      uint32(unix.Mkdev(e.stat.Rdev_major, e.stat.Rdev_minor)),
+		links:     e.stat.Nlink,
+		mode:      e.stat.Mode,
 	}, nil
 }
 
 func (r *record) inode() inode { return inode{r.device, r.number} }
 
-func (r *record) hasContent() bool { return r.typeflag == tar.TypeReg && r.size > 0 }
+func (r *record) hasContent() bool { return r.mode&unix.S_IFMT == unix.S_IFREG && r.size > 0 }
 
-func (r *record) header() *tar.Header {
-	return &tar.Header{
-		Typeflag:   r.typeflag,
-		Name:       r.path,
-		Linkname:   r.link,
-		Mode:       int64(r.mode),
-		Uid:        int(r.uid),
-		Gid:        int(r.gid),
-		ModTime:    r.modified.time(),
-		Devmajor:   int64(r.major),
-		Devminor:   int64(r.minor),
-		PAXRecords: r.xattrs,
-	}
-}
+func (r *record) isDir() bool { return r.mode&unix.S_IFMT == unix.S_IFDIR }
 
 // An Inventory lists the files of a tree, each directory before its content. Unlike the rest of the
 // package, it takes memory for each file.
-type Inventory struct{ records []*record }
+type Inventory struct {
+	// Started is when the scan began.
+	Started time.Time
+
+	records []*record
+}
 
 // Scan lists a tree that may be in use. It marks a file as settled if any later change is certain
 // to give the file another stamp. A settled file that is read after Scan has returned, and that
@@ -140,7 +129,7 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 
 	// The clock is read before the files, so that a slow scan settles nothing that was stamped meanwhile.
 	started := time.Now()
-	inventory := &Inventory{}
+	inventory := &Inventory{Started: started}
 	visit := func(e *entry) error {
 		r, err := newRecord(e)
 		if err != nil {
@@ -214,15 +203,49 @@ func (i *Inventory) Usage() (usage Usage) {
 		if r.hasContent() && !counted[r.inode()] {
 			bytes = r.allocated
 		}
-		if r.hasLinks {
+		if r.hasContent() && r.links > 1 {
 			counted[r.inode()] = true
 		}
-		usage.Add(bytes, r.typeflag == tar.TypeDir)
+		usage.Add(bytes, r.isDir())
 	}
 	return usage
 }
 
 // HasFiles reports whether the tree has anything but directories.
 func (i *Inventory) HasFiles() bool {
-	return slices.ContainsFunc(i.records, func(r *record) bool { return r.typeflag != tar.TypeDir })
+	return slices.ContainsFunc(i.records, func(r *record) bool { return !r.isDir() })
+}
+
+// hasChanged estimates whether a file has content that it did not have, settled, at an earlier scan that began
+// at since. It overlooks the files of a directory that was renamed, which have retained their stamps.
+func (i *Inventory) hasChanged(r *record, since time.Time) bool {
+	if !r.hasContent() {
+		return false
+	}
+	if since.IsZero() || !r.settled || !r.isSettled(since) {
+		return true
+	}
+	// A time in the future is from before the clock was set back.
+	return r.changed.time().After(since) && r.changed.time().Before(i.Started)
+}
+
+// Changes sums up the files that have changed since an earlier scan.
+type Changes struct {
+	All Usage
+	// Settled omits the files that are being written; see [Scan].
+	Settled Usage
+}
+
+// Changes estimates what has changed since the scan that began at since. For the zero time, that is all.
+func (i *Inventory) Changes(since time.Time) (c Changes) {
+	for _, r := range i.records {
+		if !i.hasChanged(r, since) {
+			continue
+		}
+		c.All.Add(r.allocated, false)
+		if r.settled {
+			c.Settled.Add(r.allocated, false)
+		}
+	}
+	return c
 }

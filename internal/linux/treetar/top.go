@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // StageName is the name of the directory inside a tree that is never part of its data.
@@ -49,6 +51,10 @@ func Fill(dir string, top Attributes, fill func() error) (warnings []string, err
 	// The new files must not inherit an ACL.
 	if err := n.removeACLs(); err != nil {
 		return nil, err
+	}
+	// They do inherit the SELinux label, which a [View] cannot show. A failure is reported as a loss below.
+	if label, ok := top.Records[xattrPrefix+selinuxLabel]; ok {
+		_ = unix.Fsetxattr(int(f.Fd()), selinuxLabel, label, 0)
 	}
 	if err := fill(); err != nil {
 		return nil, err

@@ -7,8 +7,8 @@
 // followed out of it. Memory grows with the depth of a tree and its hard links, not with its size.
 //
 // Three types serve an incremental archiver such as restic, so that only changed files are copied while
-// the tree's writers are frozen. An [Inventory] lists the files of a tree. A [Ledger] records which
-// version of each file the archiver's last copy has. A [Capture] contains the files that differ from it.
+// the tree's writers are frozen. An [Inventory] lists the files of a tree. A [Capture] is the tree as of
+// one instant. A [View] presents a capture to the archiver as a filesystem.
 //
 // The streams are PAX archives that GNU tar reads and writes. archive/tar alone cannot write holes.
 //

@@ -1,13 +1,13 @@
 package claimdata
 
 import (
-	"bytes"
-	"encoding/gob"
+	"context"
+	"encoding/json"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -16,30 +16,37 @@ import (
 // A baseline is the snapshot from which the next upload of a volume starts. Losing it costs only time:
 // the whole volume is then read again.
 type baseline struct {
-	Snapshot string
-	// Ledger says for which files the snapshot has the correct content.
-	Ledger treetar.Ledger
+	Snapshot string `json:"snapshot"`
+	// Scanned is when the snapshot's files were listed. The files that have changed since are set aside.
+	Scanned time.Time `json:"scanned,omitzero"`
 	// Digest covers exactly the files in the snapshot. It is "" for the snapshot of a [Draft] pass.
-	Digest string
+	Digest string `json:"digest,omitempty"`
+	// Incomplete indicates that the snapshot lacks content that it was expected to have. A draft adds that.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
-// baselinesDir is in StoreConfig.WorkDir, and has a file for each claim, named after its UID.
+// matches reports whether the snapshot of a baseline has exactly the files of an inventory.
+func (b baseline) matches(files *treetar.Inventory) bool {
+	return b.Digest != "" && b.Digest == files.Digest()
+}
+
+// baselinesDir is in StoreConfig.WorkDir, and has a file for each volume, named after its ID.
 const baselinesDir = "baselines"
 
 func (c StoreConfig) baselineFile(v *Volume) string {
-	return filepath.Join(c.WorkDir, baselinesDir, string(v.ClaimUID))
+	return filepath.Join(c.WorkDir, baselinesDir, v.ID())
 }
 
-// loadBaseline returns the zero baseline unless the repository still has its snapshot.
-func (c StoreConfig) loadBaseline(v *Volume) baseline {
-	f, err := os.Open(c.baselineFile(v))
-	if err != nil {
+// loadBaseline returns the zero baseline unless the repository still has its snapshot. The baselines of
+// 0.4.0 are not JSON, and must stay unreadable: their snapshots may have zeros in place of content.
+func (c StoreConfig) loadBaseline(ctx context.Context, v *Volume) baseline {
+	var b baseline
+	data, err := os.ReadFile(c.baselineFile(v))
+	if err != nil || json.Unmarshal(data, &b) != nil || !c.Repository.Has(ctx, b.Snapshot) {
 		return baseline{}
 	}
-	defer f.Close()
-	var b baseline
-	if gob.NewDecoder(f).Decode(&b) != nil || !c.Repository.Has(b.Snapshot) {
-		return baseline{}
+	if b.Scanned.After(time.Now()) {
+		b.Scanned = time.Time{} // The clock was set back.
 	}
 	return b
 }
@@ -47,23 +54,11 @@ func (c StoreConfig) loadBaseline(v *Volume) baseline {
 // saveBaseline ignores failures, because a full disk must not prevent a backup to another disk. The
 // previous baseline remains correct for its own snapshot.
 func (c StoreConfig) saveBaseline(v *Volume, b baseline) {
-	var data bytes.Buffer
 	file := c.baselineFile(v)
-	if err := gob.NewEncoder(&data).Encode(b); err != nil {
-		return
+	data, err := json.Marshal(b)
+	if err == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {
+		_ = atomicfile.Write(file, data, 0o600)
 	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-		return
-	}
-	_ = atomicfile.Write(file, data.Bytes(), 0o600)
-}
-
-func (c StoreConfig) dropBaseline(v *Volume) error {
-	err := os.Remove(c.baselineFile(v))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
 }
 
 // CleanWorkDir removes the scratch directories that a reboot has left in a StoreConfig.WorkDir, and the
@@ -72,7 +67,7 @@ func CleanWorkDir(dir string, retain []*Volume) error {
 	errs := []error{sweepScratch(dir)}
 	entries, _ := os.ReadDir(filepath.Join(dir, baselinesDir)) // The directory need not exist.
 	for _, e := range entries {
-		if !slices.ContainsFunc(retain, func(v *Volume) bool { return string(v.ClaimUID) == e.Name() }) {
+		if !slices.ContainsFunc(retain, func(v *Volume) bool { return v.ID() == e.Name() }) {
 			errs = append(errs, os.Remove(filepath.Join(dir, baselinesDir, e.Name())))
 		}
 	}

@@ -13,8 +13,7 @@
 // The operations are:
 //
 //	mountcheck.go  the kubelet mounts a volume
-//	read.go        a backup or an export reads a volume, as of one instant
-//	store.go       a scheduled backup stores volumes in a repository, as of one instant
+//	instant.go     volumes are read as of one instant: into a tar stream (read.go) or a repository (store.go)
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, swaps them, and retains the old in the trash
 //	pools.go       an operator takes a directory over, moves a pool, or uninstalls the node

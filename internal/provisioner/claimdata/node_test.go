@@ -257,7 +257,7 @@ func (n *testNode) read(v *Volume, cfg SessionConfig) (names []string, omitted [
 	}
 	var stream bytes.Buffer
 	w := s.NewWriter(&stream)
-	must(n.t, s.Read(n.t.Context(), v, w, "."))
+	must(n.t, s.Read(n.t.Context(), []*Volume{v}, w, func(string) string { return "." }))
 	must(n.t, w.Close())
 	for r := tar.NewReader(&stream); ; {
 		h, err := r.Next()

@@ -6,14 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
-	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
@@ -113,152 +110,61 @@ func (s *Session) diskDir(v *Volume, at place) string {
 	return at.path
 }
 
-// Read writes the data of a surveyed volume to w, under the name top, as of one instant. It uses the
-// first of these that works:
-//
-//  1. a btrfs snapshot, which pods do not notice;
-//  2. a reflinked copy, for which the pods are frozen;
-//  3. the volume itself, with the pods frozen until all of it is written.
-//
-// The first two need a place on the volume's filesystem but outside the volume, which only a pool has.
-func (s *Session) Read(ctx context.Context, v *Volume, w *Writer, top string) error {
-	at, err := s.locate(ctx, v)
+// Read writes the data of surveyed volumes to w, all as of one instant. top returns the name of a claim's
+// directory in the stream.
+func (s *Session) Read(ctx context.Context, volumes []*Volume, w *Writer, top func(claim string) string) error {
+	g, err := s.newGroup(ctx, volumes)
 	if err != nil {
 		return err
 	}
-	if s.agent != nil && v.Kind == Directory {
-		if done, err := s.readCopy(ctx, v, at, w, top); done || err != nil {
-			return err
-		}
-	}
-
-	return s.whileFrozen(ctx, v, at, "until it is read", func(ctx context.Context) error {
-		// A restore may have failed since the survey.
-		if err := s.checkWritten(v); err != nil {
-			return err
-		}
-		if v.Kind == Block {
-			return s.readDevice(ctx, v, at.path, w, top)
-		}
-		filesystem, err := openFilesystem(ctx, v, at.path, false)
-		if err != nil {
-			return err
-		}
-		defer filesystem.close()
-		s.progress.Begin(v.Claim, v.Bytes)
-		return w.WriteTree(ctx, treetar.Tree{Dir: filesystem.dir, Foreign: v.omittedPaths}, top)
-	})
-}
-
-// readCopy reads a Directory from a snapshot or a reflinked copy, if its filesystem offers one.
-func (s *Session) readCopy(ctx context.Context, v *Volume, at place, w *Writer, top string) (done bool, err error) {
-	scratch, err := s.newScratch(ctx, at.pool)
-	if err != nil {
-		return false, nil //nolint:nilerr // a full disk has no room for it, and can be read nevertheless
-	}
-	defer func() { err = errors.Join(err, scratch.remove()) }()
-	copied, err := s.copyVolume(ctx, v, at, scratch)
-	if err != nil || !copied {
-		return false, err
-	}
-	s.progress.Begin(v.Claim, v.Bytes)
-	return true, w.WriteTree(ctx, treetar.Tree{Dir: scratch.data(), Foreign: v.omittedPaths}, top)
-}
-
-// copyVolume makes a copy of a volume in a scratch directory, if its filesystem can do so without
-// copying data.
-func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *scratch) (copied bool, _ error) {
-	if !v.hasSubvolumes && scratch.snapshot(at.path) == nil {
-		s.progress.Step(v.Claim + ": reading a btrfs snapshot; its pods keep running")
-		return true, nil
-	}
-	if !scratch.canClone(at.path) {
-		return false, nil
-	}
-
-	// Without this, the clone would write the dirty pages while the pods are frozen.
-	if err := scratch.flush(); err != nil {
-		return false, err
-	}
-	var errClone error
-	err := s.whileFrozen(ctx, v, at, "for a reflink copy", func(ctx context.Context) error {
-		errClone = os.Mkdir(scratch.data(), 0o700)
-		if errClone == nil {
-			tree := treetar.Tree{Dir: at.path, Foreign: v.omittedPaths}
-			errClone = treetar.Clone(ctx, tree, scratch.data(), func() { s.activity.Add(1) })
-		}
-		return ctx.Err()
-	})
-	if err != nil {
-		return false, err
-	}
-
-	// Cloning fails, for example, for a file with the attribute nodatacow, or on a full disk.
-	if errClone != nil {
-		s.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", v.Claim, errClone))
-		return false, filetree.Remove(scratch.data())
-	}
-	return true, nil
-}
-
-// whileFrozen runs use while no pod of the node writes to a volume, through whichever claim, and
-// announces the freeze with its purpose.
-func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose string, use func(context.Context) error) error {
-	request, err := s.freezeRequest(v, at)
-	if err != nil {
-		return err
-	}
-	return s.freeze(ctx, request, v.Claim, purpose, use)
-}
-
-// freeze runs use while the pods of the request are frozen, and announces the freeze. In the
-// announcement, name identifies the claims and purpose follows "its pods are frozen".
-func (s *Session) freeze(ctx context.Context, request FreezeRequest, name, purpose string, use func(context.Context) error) error {
-	var since time.Time
-	err := s.requestFreeze(ctx, request, func(ctx context.Context, frozen []string) error {
-		if len(frozen) == 0 {
-			s.progress.Step(name + ": reading; no pod of the node uses it")
-		} else {
-			since = time.Now()
-			s.progress.Step(fmt.Sprintf("%s: its pods are frozen %s: %s", name, purpose, strings.Join(frozen, ", ")))
-		}
-		return use(ctx)
-	})
-	if err == nil && !since.IsZero() {
-		s.progress.Step(fmt.Sprintf("%s: its pods were thawed after %v", name, time.Since(since).Round(time.Millisecond)))
-	}
+	_, err = s.readAtInstant(ctx, g, archiver{s, w, top})
 	return err
 }
 
-// freezeRequest returns the pods to freeze while a volume is read, and warns of the writers that
-// the node cannot freeze.
-func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
-	r := FreezeRequest{Claims: []string{v.Claim}}
-	for _, n := range s.neighbors(v, at.path) {
-		// The pods of a claim that is omitted from this volume write nothing that is read.
-		relative, inside := below(n.dir, at.path)
-		isOmitted := inside && slices.ContainsFunc(v.omittedPaths, func(omitted string) bool { return within(relative, omitted) })
-		if !isOmitted {
-			r.Claims = append(r.Claims, n.claim)
-		}
-	}
+// An archiver is the [consumer] for a tar stream. It needs all files, so it sets them aside only as
+// reflinks. Those need a place on the volume's filesystem but outside the volume, which only a pool has.
+type archiver struct {
+	*Session
+	w   *Writer
+	top func(claim string) string
+}
 
-	if isDevice(at.path) {
-		return r, nil
-	}
-	writers, err := s.writers(at.path, v.omittedPaths)
-	if err != nil {
-		return r, err
-	}
+func (archiver) purpose() string { return "for a reflink copy" }
 
-	for _, w := range writers {
-		if w.own {
-			r.Pods = append(r.Pods, types.UID(w.Pod))
-		} else {
-			s.progress.Step(fmt.Sprintf("Warning: %s may change while it is read, because it is in use by %s", v.Claim, w))
-		}
+func (a archiver) prepare(ctx context.Context, m *member) (err error) {
+	if a.agent == nil || m.Kind != Directory {
+		return errInPlace
 	}
-	return r, nil
+	m.scratch, err = a.newScratch(ctx, m.at.pool)
+	if err != nil || !m.scratch.canClone(m.at.path) {
+		return errInPlace // A full disk can be read nevertheless.
+	}
+	// Without this, the clone would write the dirty pages while the pods are frozen.
+	return m.scratch.flush()
+}
+
+func (a archiver) setAside(ctx context.Context, m *member) error {
+	err := m.withTree(ctx, func(tree treetar.Tree) error {
+		if err := os.Mkdir(m.scratch.data(), 0o700); err != nil {
+			return err
+		}
+		return treetar.Clone(ctx, tree, m.scratch.data(), func() { a.activity.Add(1) })
+	})
+	// Cloning fails, for example, for a file with the attribute nodatacow, or on a full disk.
+	if err != nil && ctx.Err() == nil {
+		a.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", m.Claim, err))
+		return errInPlace
+	}
+	m.copy = m.scratch.data()
+	return err
+}
+
+func (a archiver) read(ctx context.Context, m *member) error {
+	if m.Kind == Block {
+		return a.readDevice(ctx, m.Volume, m.at.path, a.w, a.top(m.Claim))
+	}
+	a.progress.Begin(m.Claim, m.Bytes)
+	return m.withTree(ctx, func(tree treetar.Tree) error { return a.w.WriteTree(ctx, tree, a.top(m.Claim)) })
 }
 
 // birthTime returns when a file was created, or the zero time if that is unknown.

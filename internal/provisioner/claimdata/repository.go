@@ -14,19 +14,14 @@ import (
 // A Repository stores snapshots of volumes incrementally.
 type Repository interface {
 	// Has reports whether a snapshot exists.
-	Has(snapshot string) bool
+	Has(ctx context.Context, snapshot string) bool
 	// Upload stores a snapshot and returns its ID. Unless the upload is a draft, it stores none if any
 	// file cannot be read, or cannot be taken from the parent: the error then matches ErrIncomplete.
 	Upload(ctx context.Context, u Upload) (snapshot string, err error)
-	// List enumerates the regular files in a snapshot of a volume.
-	List(ctx context.Context, v *Volume, snapshot string, visit func(CopiedFile)) error
 }
 
 // ErrIncomplete is matched by the error of an upload that would have lacked some data.
 var ErrIncomplete = errors.New("not all of its data could be stored")
-
-// A CopiedFile is a regular file in a snapshot.
-type CopiedFile = treetar.CopiedFile
 
 // A Pass says what an Upload reads.
 type Pass int
@@ -36,8 +31,7 @@ const (
 	// Draft reads a volume in use. Its snapshot is not a backup. It only saves the Final pass from
 	// reading the files that do not change afterwards.
 	Draft Pass = iota
-	// Final reads an outline of a volume as of one instant. The outline has all files of the volume,
-	// but a file whose content the Parent has is only a hole; see [treetar.Capture.BuildOutline].
+	// Final reads a volume as of one instant.
 	Final
 	// Live reads a volume in use. Its snapshot is a backup, although its files may be of different
 	// instants.
@@ -48,9 +42,8 @@ const (
 type Upload struct {
 	Volume *Volume
 	Pass   Pass
-	// Parent is an earlier snapshot. A file is not read if Parent has it with the same path, size and
-	// modification time. In a Live pass, the inode and the change time must be equal too. Without a
-	// Parent, all files are read.
+	// Parent is an earlier snapshot. A file is not read if Parent has it with the same path, size, inode
+	// number, mtime and ctime. Without a Parent, all files are read.
 	Parent string
 	// Empty indicates that the volume has no files.
 	Empty bool
@@ -61,7 +54,7 @@ type Upload struct {
 	// name OmitName.
 	Omit     []string
 	OmitName string
-	// Device is the content of a raw device that is read in use.
+	// Device is the content of a raw device.
 	Device *os.File
 
 	// Progress is called with each amount of content that has been processed.
@@ -86,8 +79,8 @@ func restrict(mount *os.File) {
 	_ = unix.MountSetattr(int(mount.Fd()), "", unix.AT_EMPTY_PATH, attributes)
 }
 
-// uploadInUse uploads the files of a volume while pods may write to them.
-func (s *Session) uploadInUse(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
+// uploadDirectory uploads the files of a volume directly from path.
+func (s *Session) uploadDirectory(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
 	filesystem, err := openFilesystem(ctx, u.Volume, path, false)
 	if err != nil {
 		return "", err

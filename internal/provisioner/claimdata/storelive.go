@@ -58,7 +58,8 @@ func (s *Session) uploadDevice(ctx context.Context, repository Repository, path 
 	if _, err := device.Seek(0, io.SeekStart); err != nil {
 		return "", err
 	}
-	u.Volume.setDeviceSize(size)
+	u.Volume.Bytes = size
+	u.Volume.Usage = Usage{Space: size, Files: 1}
 	u.Device = device
 	u.Progress = s.advance
 	s.progress.Begin(u.Volume.Claim, size)
@@ -67,7 +68,8 @@ func (s *Session) uploadDevice(ctx context.Context, repository Repository, path 
 
 func (s *Session) uploadFiles(ctx context.Context, repository Repository, at place, u Upload) (snapshot string, _ error) {
 	v := u.Volume
-	err := withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
+	m := &member{Volume: v, at: at}
+	err := m.withTree(ctx, func(tree treetar.Tree) error {
 		top, err := treetar.ReadAttributes(tree.Dir)
 		if err != nil {
 			return err
@@ -86,5 +88,5 @@ func (s *Session) uploadFiles(ctx context.Context, repository Repository, at pla
 	if err != nil {
 		return "", err
 	}
-	return s.uploadInUse(ctx, repository, at.path, u)
+	return s.uploadDirectory(ctx, repository, at.path, u)
 }

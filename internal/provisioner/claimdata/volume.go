@@ -2,6 +2,7 @@ package claimdata
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -75,6 +76,11 @@ type Volume struct {
 	omittedPaths []string
 	// hasSubvolumes indicates btrfs subvolumes inside the volume, which a btrfs snapshot would omit.
 	hasSubvolumes bool
+}
+
+// ID identifies a claim or a host directory, and is a valid file name.
+func (v *Volume) ID() string {
+	return cmp.Or(string(v.ClaimUID), fmt.Sprintf("%.16x", sha256.Sum256([]byte(v.Claim))))
 }
 
 // dirName returns the name of a Directory in its pool.
