@@ -132,6 +132,8 @@ type Config struct {
 	LocalImageFallback bool
 	// ImagePins makes containers start from the digests in their pod's annotation; see package imagepin.
 	ImagePins bool
+	// CoverDeclaredVolumes keeps an image's VOLUME from hiding a part of a claim or a hostPath volume.
+	CoverDeclaredVolumes bool
 	// FingerprintKey, if not nil, makes containers record which values of ConfigMaps and Secrets they
 	// start with; see package configuse. NextStartProblems requires it.
 	FingerprintKey func() []byte

@@ -195,6 +195,9 @@ func newSyncer(e *env, objects *objectGroup, cfg podsync.Config) *podsync.Syncer
 	cfg.LocalImageFallback = e.LocalImageFallback
 	cfg.ImagePins = e.ImagePins
 	cfg.FingerprintKey = e.FingerprintKey
+	if e.CoverDeclaredVolumes {
+		cfg.DeclaredVolumes = declaredVolumes{e.runtime.client}
+	}
 	if e.checkpointer != nil {
 		cfg.Offline = e.checkpointer.Restored
 	}

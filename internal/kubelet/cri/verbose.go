@@ -11,12 +11,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 )
 
-// verboseInfo is what containerd and CRI-O have in common in the verbose status of a container or
-// sandbox.
+// verboseInfo is what containerd and CRI-O have in common in the verbose status of a container, a
+// sandbox or an image.
 type verboseInfo struct {
-	PID         int    `json:"pid"`
-	Image       string `json:"image"`
+	PID       int    `json:"pid"`
+	Image     string `json:"image"`
+	ImageSpec struct {
+		Config struct{ Volumes map[string]struct{} } `json:"config"`
+	} `json:"imageSpec"`
 	RuntimeSpec struct {
+		Process struct {
+			User struct{ UID, GID int } `json:"user"`
+		} `json:"process"`
 		Mounts []struct {
 			Source      string   `json:"source"`
 			Destination string   `json:"destination"`

@@ -16,6 +16,12 @@ const (
 	BackupRetentionFailed Code = "BackupRetentionFailed"
 	// NoBackup means that claims have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
+	// HostPathNotBackedUp means that a pod can write to a directory of the host that scheduled backups omit.
+	HostPathNotBackedUp Code = "HostPathNotBackedUp"
+	// VolumeHidden means that a VOLUME of a container's image hides a part of a claim, so the files there are erased with the container.
+	VolumeHidden Code = "VolumeHidden"
+	// DataInImageVolume means that a container writes to a VOLUME of its image at which no volume is mounted, so the files are erased with the container.
+	DataInImageVolume Code = "DataInImageVolume"
 	// ClaimFrozen means that the pods of a claim are frozen, and respond to nothing, while a backup or an export reads the claim.
 	ClaimFrozen Code = "ClaimFrozen"
 	// RestoreUnfinished means that a restore was interrupted while it replaced the data of claims, and has not been repeated.

@@ -30,9 +30,14 @@ type scanner struct {
 // A container holds what does not change while a container runs.
 type container struct {
 	id       string
+	name     string
+	created  time.Time
 	layer    diskusage.Mount  // its root filesystem; zero if unknown
 	volumes  []ephemeral.Bind // the runtime's directories for the image's VOLUME instructions
 	podFiles []ephemeral.Bind // the runtime's files for the whole pod
+	others   []ephemeral.Bind // the pod's volumes
+	// firstSizes has the bytes in each of volumes at its first measurement.
+	firstSizes map[ephemeral.Bind]uint64
 }
 
 // scan measures a pod. work is how long that took, not counting the wait for the runtime.
@@ -61,7 +66,9 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 	counted := map[string]bool{}
 	for _, c := range running {
 		for _, b := range c.volumes {
-			u.ImageVolumes[c.id] = u.ImageVolumes[c.id].Plus(measure(b.HostPath))
+			used := measure(b.HostPath)
+			u.ImageVolumes[c.id] = u.ImageVolumes[c.id].Plus(used)
+			u.Declared = append(u.Declared, c.describe(b, used))
 		}
 		for _, b := range c.podFiles {
 			if !counted[b.HostPath] {
@@ -122,7 +129,7 @@ func (s *scanner) inspect(ctx context.Context, pod *v1.Pod) (running []*containe
 // newContainer selects the binds that the runtime created. Runtimes store them below a directory
 // named after the ID of the container or its sandbox. The path of a pod's volume has no such directory.
 func newContainer(status *observed.ContainerStatus, layout ephemeral.Layout) *container {
-	c := &container{id: status.ID}
+	c := &container{id: status.ID, name: status.Name, created: status.CreatedAt, firstSizes: map[ephemeral.Bind]uint64{}}
 	// Only an overlay root counts as the container's layer. Any other root may be shared: a privileged
 	// container can switch to the host's root.
 	if root, err := diskusage.RootMount(layout.PID); err == nil && root.Type == "overlay" {
@@ -134,6 +141,8 @@ func newContainer(status *observed.ContainerStatus, layout ephemeral.Layout) *co
 			c.volumes = append(c.volumes, b)
 		case isBelow(b.HostPath, status.SandboxID) && isOnDisk(b.HostPath):
 			c.podFiles = append(c.podFiles, b)
+		default:
+			c.others = append(c.others, b)
 		}
 	}
 	return c

@@ -33,7 +33,19 @@ type Usage struct {
 	// ImageVolumes lists, by container ID, the directories that the runtime created for an image's
 	// VOLUME instructions.
 	ImageVolumes map[string]Amount
+	Declared     []DeclaredVolume // the same directories, one by one
 	Deleted      []DeletedFile
+}
+
+// A DeclaredVolume is the directory that the runtime created for one VOLUME instruction of an image.
+type DeclaredVolume struct {
+	Container string // its name
+	Bind
+	Amount
+	// Written indicates that the container has added to what the image had there.
+	Written bool
+	// Hidden is the host's path of the directory that it covers in a volume of the pod, or "".
+	Hidden string
 }
 
 // A File is a file that the kubelet or the runtime mounts into a pod's containers.

@@ -370,7 +370,11 @@ func (r *run) startOne(ctx context.Context, st start) error {
 		return err
 	}
 
-	config, err := r.containerConfig(ctx, st, image)
+	covering, err := r.coveringMounts(ctx, st.container, image)
+	if err != nil {
+		return r.configError(err)
+	}
+	config, err := r.containerConfig(ctx, st, image, covering)
 	if err != nil {
 		return r.configError(err)
 	}
@@ -378,6 +382,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	if err != nil {
 		return failedStart(reason.CreateContainerError, err)
 	}
+	r.grantMounts(ctx, id, config, covering)
 
 	r.s.rememberSize(r.pod.UID, id, config.GetLinux().GetResources())
 	if !st.failed.IsZero() {

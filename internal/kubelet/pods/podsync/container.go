@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -17,7 +18,7 @@ import (
 )
 
 // containerConfig builds a container's CRI configuration.
-func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*runtimeapi.ContainerConfig, error) {
+func (r *run) containerConfig(ctx context.Context, st start, image pulled, moreMounts []v1.VolumeMount) (*runtimeapi.ContainerConfig, error) {
 	c := st.container
 	if err := podadmit.CheckEphemeral(r.pod, c.Name); err != nil {
 		return nil, err
@@ -34,7 +35,9 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	}
 
 	attempt := r.attempt(st)
-	mounts, err := r.mounts(ctx, c, env, attempt)
+	extended := *c
+	extended.VolumeMounts = slices.Concat(c.VolumeMounts, moreMounts)
+	mounts, err := r.mounts(ctx, &extended, env, attempt)
 	if err != nil {
 		return nil, err
 	}

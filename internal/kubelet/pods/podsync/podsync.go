@@ -227,6 +227,8 @@ type Config struct {
 	LocalImageFallback bool
 	// ImagePins makes containers start from the digests in their pod's annotation; see package imagepin.
 	ImagePins bool
+	// DeclaredVolumes keeps an image's VOLUME from hiding a part of a persistent volume. Optional.
+	DeclaredVolumes declaredVolumes
 	// FingerprintKey makes containers record which values of ConfigMaps and Secrets they start with;
 	// see package configuse. Optional.
 	FingerprintKey func() []byte
