@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
@@ -39,7 +40,7 @@ type application struct {
 	// then, or the owner may have prepared data for the change, so the active revision is not applied.
 	resumed bool
 	// stopping is set while a command deletes the workloads.
-	stopping bool
+	stopping atomic.Bool
 }
 
 func newApplication(name string, record *revision.Record) *application {

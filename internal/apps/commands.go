@@ -73,7 +73,7 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 
 // setMode changes the mode of an application durably.
 func (c *Controller) setMode(a *application, mode revision.State) error {
-	if a.stopping {
+	if a.stopping.Load() && mode != revision.Stopped {
 		return errors.New("it is being stopped")
 	}
 	before := a.Mode
@@ -142,7 +142,7 @@ func (c *Controller) Stop(ctx context.Context, name string) error {
 		if err := c.setMode(a, cmp.Or(a.Mode, revision.Paused)); err != nil {
 			return err
 		}
-		a.stopping = true
+		a.stopping.Store(true)
 		app = a
 		objects = slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
 		return nil
@@ -150,6 +150,7 @@ func (c *Controller) Stop(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	defer app.stopping.Store(false)
 
 	var deletions errgroup.Group
 	workloads := sets.New[manifest.Key]()
@@ -159,18 +160,10 @@ func (c *Controller) Stop(ctx context.Context, name string) error {
 			deletions.Go(func() error { return c.cfg.Applier.Delete(ctx, d.Key) })
 		}
 	}
-	err = deletions.Wait()
-
-	// The timeout matters only if the agent is stopping.
-	finishCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-	defer cancel()
-	return c.call(finishCtx, func(context.Context) error {
-		app.stopping = false
-		if err != nil {
-			return fmt.Errorf("application %s is paused, and only partly stopped: %w", name, err)
-		}
-		return c.setMode(app, revision.Stopped)
-	})
+	if err := deletions.Wait(); err != nil {
+		return fmt.Errorf("application %s is paused, and only partly stopped: %w", name, err)
+	}
+	return c.call(ctx, func(context.Context) error { return c.setMode(app, revision.Stopped) })
 }
 
 // Restart replaces the pods of an application, with the same images.

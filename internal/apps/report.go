@@ -124,9 +124,12 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 func (a *application) rolledBackProblem() health.Problem {
 	p := a.failureProblem(health.RolledBack, "the edit was rolled back", a.Rollback.Failure)
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
+	if left := a.Numbered(a.Rollback.Number); left != nil && left.Outcome == revision.Good {
+		p.Severity = health.Warning // nothing has failed
+	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
-		p.Hint = fmt.Sprintf("the last good images run instead; run holdfast update %s when there is a corrected image, or edit the application", shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s"; or edit the application`, shellword.Quote(a.name))
 	}
 	return p
 }

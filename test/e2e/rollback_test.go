@@ -374,7 +374,7 @@ func TestRollbacksAreChecked(t *testing.T) {
 		{"gone", app("gone", uses("by-hand", "k")), app("gone", broken), health.RolloutFailed, "ConfigMap default/by-hand does not exist"},
 		{
 			"image", strings.Replace(strings.Replace(app("image", ""), demoImage, oldImage, 1), "IfNotPresent", "Never", 1), app("image", broken),
-			health.RolloutFailed, oldImage,
+			health.RolloutFailed, "127.0.0.1:9/demo@sha256:",
 		},
 		{
 			"frozen", configMap("frozen", "k: a") + app("frozen", ""), strings.Replace(configMap("frozen", "k: b"), " data:", " immutable: true, data:", 1) + app("frozen", broken),

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
@@ -145,7 +144,7 @@ func (o *operation) caFile(ctx context.Context) (string, error) {
 	spec := &o.chart.spec
 	certificates := spec.RepoCA
 	if name := spec.RepoCAConfigMap.Name; name != "" {
-		configMap, err := o.core.ConfigMaps(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+		configMap, err := o.configMap(ctx, name)
 		if err != nil {
 			return "", referenceError("spec.repoCAConfigMap", "ConfigMap", o.chart.namespace(), name, err)
 		}
@@ -159,7 +158,7 @@ func (o *operation) caFile(ctx context.Context) (string, error) {
 
 // secretData returns the values of keys in the Secret that a field names.
 func (o *operation) secretData(ctx context.Context, field, name string, keys ...string) ([]string, error) {
-	secret, err := o.core.Secrets(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+	secret, err := o.secret(ctx, name)
 	if err != nil {
 		return nil, referenceError(field, "Secret", o.chart.namespace(), name, err)
 	}
@@ -190,7 +189,7 @@ func (o *operation) credentials(ctx context.Context) (credentials, error) {
 		return urlCredentials(spec.Repo), nil
 	}
 
-	secret, err := o.core.Secrets(o.chart.namespace()).Get(ctx, spec.AuthSecret.Name, metav1.GetOptions{})
+	secret, err := o.secret(ctx, spec.AuthSecret.Name)
 	if err != nil {
 		return credentials{}, referenceError(field, "Secret", o.chart.namespace(), spec.AuthSecret.Name, err)
 	}
