@@ -170,7 +170,10 @@ func (a *application) learn(d manifest.Document, running pinning.Digests) (outda
 		switch pin, digest := a.Active.Pins.Get(image), running[image.Container.Image]; {
 		case pin == "":
 			a.Active.Pins = a.Active.Pins.With(image, digest)
-		case digest != "" && digest != pin:
+		case digest == "":
+			// The pod of a failed restart has no pin, and would wait for the registry for ever.
+			outdated = outdated || a.Phase == revision.RollingBack
+		case digest != pin:
 			outdated = true
 		}
 	}
