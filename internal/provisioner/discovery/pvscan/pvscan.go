@@ -40,13 +40,19 @@ func (f Filter) LoopConfig(client kubernetes.Interface, sink *listwatch.Funcs[*v
 		pv.ManagedFields = nil
 		return f.Match(pv)
 	}
+	cfg := LoopConfig(client, sink)
+	cfg.LabelSelector = f.Selector
+	return cfg
+}
+
+// LoopConfig returns the configuration of a loop that delivers all PersistentVolumes to sink.
+func LoopConfig(client kubernetes.Interface, sink listwatch.Sink[*v1.PersistentVolume]) listwatch.Config[*v1.PersistentVolume] {
 	return listwatch.Config[*v1.PersistentVolume]{
-		Source:        listwatch.Typed[*v1.PersistentVolume](client.CoreV1().PersistentVolumes()),
-		Sink:          sink,
-		LabelSelector: f.Selector,
-		Stream:        !watchlist.DoesClientNotSupportWatchListSemantics(client),
-		PageSize:      pageSize,
-		ListTimeout:   listTimeout,
+		Source:      listwatch.Typed[*v1.PersistentVolume](client.CoreV1().PersistentVolumes()),
+		Sink:        sink,
+		Stream:      !watchlist.DoesClientNotSupportWatchListSemantics(client),
+		PageSize:    pageSize,
+		ListTimeout: listTimeout,
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
@@ -40,7 +39,7 @@ type Config struct {
 	ClaimDelay time.Duration
 	// Interval is how often unbound volumes are deleted and failures are retried.
 	Interval time.Duration
-	// Resync is the informers' resync period; zero means none.
+	// Resync is the node informer's resync period; zero means none.
 	Resync time.Duration
 	// Workers bounds the deletions in flight.
 	Workers int
@@ -63,8 +62,7 @@ func New(cfg Config) *Collector {
 
 // An orphan is a volume whose node is gone, with the progress of its cleanup.
 type orphan struct {
-	pv     *v1.PersistentVolume
-	target target
+	pv     *localVolume
 	due    time.Time // when the claim is to be deleted
 	warned bool      // the event on the claim was emitted
 	failed bool      // the last step failed; retry at the next interval
@@ -82,12 +80,12 @@ func (c *Collector) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("watch nodes and volumes: %w", err)
 	}
-	var informers sync.WaitGroup
-	defer informers.Wait()
+	var watches sync.WaitGroup
+	defer watches.Wait()
 
-	informers.Go(func() { cached.nodes.RunWithContext(ctx) })
-	informers.Go(func() { cached.volumes.RunWithContext(ctx) })
-	if !cache.WaitForCacheSync(ctx.Done(), cached.nodes.HasSynced, cached.volumes.HasSynced) {
+	watches.Go(func() { cached.nodes.RunWithContext(ctx) })
+	watches.Go(func() { c.watchVolumes(ctx, cached.volumes) })
+	if !cache.WaitForCacheSync(ctx.Done(), cached.nodes.HasSynced, cached.volumes.hasSynced) {
 		return nil
 	}
 	c.cfg.Log.Info("watching for deleted nodes")
@@ -115,31 +113,24 @@ func (c *Collector) Run(ctx context.Context) error {
 
 // findOrphans returns the orphans in the caches, carrying over their progress from before.
 func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) orphans {
-	nodes := cached.nodeSet()
+	lost := cached.volumes.lost(cached.nodeSet())
 	found := orphans{}
-	count := 0
-	for _, pv := range list[*v1.PersistentVolume](cached.volumes) {
-		isInScope := pv.Spec.Local != nil && slices.Contains(c.cfg.Classes, pv.Spec.StorageClassName)
-		if !isInScope || !nodes.lost(pv) {
+	for _, pv := range lost {
+		if pv.target == targetNone {
 			continue
 		}
-		count++
-		target := targetOf(pv)
-		uid := pv.UID
-		if target == targetNone {
-			continue
-		}
-		if target == targetClaim {
-			uid = pv.Spec.ClaimRef.UID
+		uid := pv.uid
+		if pv.target == targetClaim {
+			uid = pv.claimUID
 		}
 		o := before[uid]
 		if o == nil {
-			o = &orphan{target: target, due: now.Add(c.cfg.ClaimDelay)}
+			o = &orphan{due: now.Add(c.cfg.ClaimDelay)}
 		}
 		o.pv = pv
 		found[uid] = o
 	}
-	c.metrics.orphans.Set(float64(count))
+	c.metrics.orphans.Set(float64(len(lost)))
 	return found
 }
 
@@ -150,7 +141,7 @@ func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 		switch {
 		case o.done:
 			return true
-		case o.failed, o.target == targetVolume:
+		case o.failed, o.pv.target == targetVolume:
 			return !sweep
 		default:
 			return o.warned && now.Before(o.due)
@@ -165,7 +156,7 @@ func (all orphans) nextDue(now time.Time) <-chan time.Time {
 	var first time.Time
 	for _, o := range all {
 		isFirst := first.IsZero() || o.due.Before(first)
-		if o.target == targetClaim && o.due.After(now) && isFirst {
+		if o.pv.target == targetClaim && o.due.After(now) && isFirst {
 			first = o.due
 		}
 	}

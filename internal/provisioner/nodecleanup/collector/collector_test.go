@@ -206,6 +206,32 @@ func TestClaimReplacedDuringTheDelay(t *testing.T) {
 	})
 }
 
+func TestClassChangedDuringTheDelay(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.start()
+		w.within(time.Second, warned)
+		w.pv.Spec.StorageClassName = "precious"
+		w.must(w.client.Tracker().Update(v1.SchemeGroupVersion.WithResource("persistentvolumes"), w.pv, ""))
+		w.within(2 * delay)
+	})
+}
+
+func TestListDropsDeletedVolumes(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		volumes := &volumeCache{classes: w.cfg.Classes, byName: map[string]cachedVolume{}}
+		deleted := w.pv.DeepCopy()
+		deleted.Name = "deleted"
+		volumes.BeginList() // This list is interrupted.
+		volumes.Put(deleted)
+		volumes.BeginList()
+		volumes.Put(w.pv)
+		volumes.EndList()
+		if got := volumes.lost(nodeSet{}); len(got) != 1 || got[0].name != w.pv.Name {
+			w.t.Errorf("got the volumes %+v, want only %s", got, w.pv.Name)
+		}
+	})
+}
+
 func TestStaleCacheDeletesNothing(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.nodes.PrependWatchReactor("nodes", clienttesting.DefaultWatchReactor(watch.NewFake(), nil))

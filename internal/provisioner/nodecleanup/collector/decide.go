@@ -5,10 +5,48 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/component-helpers/storage/volume"
 )
+
+// A localVolume is what cleanup needs to know of a PersistentVolume, of which a cluster may have
+// tens of thousands. It is immutable.
+type localVolume struct {
+	name            string
+	uid             types.UID
+	resourceVersion string
+	phase           v1.PersistentVolumePhase
+	terminating     bool
+	waitsForNode    bool // see [waitsForNode]
+
+	affinity *v1.VolumeNodeAffinity
+	hosts    []string // see [hosts]
+
+	target   target
+	claim    types.NamespacedName // set for targetClaim, as is claimUID
+	claimUID types.UID
+}
+
+func newLocalVolume(pv *v1.PersistentVolume) *localVolume {
+	v := &localVolume{
+		name:            pv.Name,
+		uid:             pv.UID,
+		resourceVersion: pv.ResourceVersion,
+		phase:           pv.Status.Phase,
+		terminating:     pv.DeletionTimestamp != nil,
+		waitsForNode:    waitsForNode(pv),
+		affinity:        pv.Spec.NodeAffinity,
+		hosts:           hosts(pv),
+		target:          targetOf(pv),
+	}
+	if v.target == targetClaim {
+		v.claim = types.NamespacedName{Namespace: pv.Spec.ClaimRef.Namespace, Name: pv.Spec.ClaimRef.Name}
+		v.claimUID = pv.Spec.ClaimRef.UID
+	}
+	return v
+}
 
 // A nodeSet is a snapshot of a cluster's nodes.
 type nodeSet struct {
@@ -32,12 +70,11 @@ func newNodeSet(nodes []*metav1.PartialObjectMetadata) nodeSet {
 //
 // Weaker conditions are not sufficient. A zone may be temporarily empty, and a node that merely
 // lost a label still has its disks.
-func (s nodeSet) lost(pv *v1.PersistentVolume) bool {
-	named := hosts(pv)
-	if len(named) == 0 || s.hosts.HasAny(named...) {
+func (s nodeSet) lost(pv *localVolume) bool {
+	if len(pv.hosts) == 0 || s.hosts.HasAny(pv.hosts...) {
 		return false
 	}
-	selector, err := nodeaffinity.NewNodeSelector(pv.Spec.NodeAffinity.Required)
+	selector, err := nodeaffinity.NewNodeSelector(pv.affinity.Required)
 	if err != nil {
 		return false
 	}

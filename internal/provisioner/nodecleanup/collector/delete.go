@@ -26,20 +26,20 @@ const (
 func (c *Collector) step(ctx context.Context, o *orphan) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if o.target == targetVolume {
+	if o.pv.target == targetVolume {
 		err := c.deleteVolume(ctx, o.pv)
 		o.done = err == nil
 		return err
 	}
 
-	ref := o.pv.Spec.ClaimRef
+	ref := o.pv.claim
 	claim, err := c.cfg.Client.CoreV1().PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	switch {
 	case err != nil && !apierrors.IsNotFound(err):
 		return fmt.Errorf("get claim %s/%s: %w", ref.Namespace, ref.Name, err)
-	case err == nil && claim.UID == ref.UID && claim.Spec.VolumeName == "":
-		return fmt.Errorf("claim %s/%s is still being bound to volume %s", ref.Namespace, ref.Name, o.pv.Name)
-	case err != nil, claim.UID != ref.UID, claim.Spec.VolumeName != o.pv.Name, claim.DeletionTimestamp != nil:
+	case err == nil && claim.UID == o.pv.claimUID && claim.Spec.VolumeName == "":
+		return fmt.Errorf("claim %s/%s is still being bound to volume %s", ref.Namespace, ref.Name, o.pv.name)
+	case err != nil, claim.UID != o.pv.claimUID, claim.Spec.VolumeName != o.pv.name, claim.DeletionTimestamp != nil:
 		// The claim is gone or terminating, or the name belongs to a claim of another volume.
 		o.done = true
 		return nil
@@ -63,10 +63,10 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 	if c.cfg.DryRun {
 		return
 	}
-	ref := o.pv.Spec.ClaimRef
-	node := strings.Join(hosts(o.pv), ", ")
+	ref := o.pv.claim
+	node := strings.Join(o.pv.hosts, ", ")
 	now := metav1.Now()
-	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.Name, "node", node)
+	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.name, "node", node)
 	log.Info("the node of a claim is gone", "duration", c.cfg.ClaimDelay)
 	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{
 		ObjectMeta: metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
@@ -75,12 +75,12 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 			Kind:       "PersistentVolumeClaim",
 			Namespace:  ref.Namespace,
 			Name:       ref.Name,
-			UID:        ref.UID,
+			UID:        o.pv.claimUID,
 		},
 		Type:   v1.EventTypeWarning,
 		Reason: reasonNodeDeleted,
 		Message: fmt.Sprintf("Volume %s is on node %s, which was deleted. This claim will be deleted at %s unless the node returns.",
-			o.pv.Name, node, o.due.UTC().Format(time.RFC3339)),
+			o.pv.name, node, o.due.UTC().Format(time.RFC3339)),
 		Source:         v1.EventSource{Component: component},
 		FirstTimestamp: now,
 		LastTimestamp:  now,
@@ -97,7 +97,7 @@ func (c *Collector) deleteClaim(ctx context.Context, claim *v1.PersistentVolumeC
 		log.Info("dry run: would delete claim")
 		return nil
 	}
-	err := c.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, ifUnchanged(claim))
+	err := c.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, ifUnchanged(claim.UID, claim.ResourceVersion))
 	switch {
 	case err == nil:
 		c.metrics.claimsDeleted.Inc()
@@ -109,9 +109,9 @@ func (c *Collector) deleteClaim(ctx context.Context, claim *v1.PersistentVolumeC
 	return nil
 }
 
-func (c *Collector) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) error {
-	phase := string(pv.Status.Phase)
-	log := c.cfg.Log.With("volume", pv.Name, "state", phase, "node", strings.Join(hosts(pv), ", "))
+func (c *Collector) deleteVolume(ctx context.Context, pv *localVolume) error {
+	phase := string(pv.phase)
+	log := c.cfg.Log.With("volume", pv.name, "state", phase, "node", strings.Join(pv.hosts, ", "))
 	if c.cfg.DryRun {
 		log.Info("dry run: would delete volume")
 		return nil
@@ -123,29 +123,31 @@ func (c *Collector) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) e
 		log.Info("deleted volume")
 	case !apierrors.IsNotFound(err):
 		c.metrics.volumesFailed.WithLabelValues(phase).Inc()
-		return fmt.Errorf("delete volume %s: %w", pv.Name, err)
+		return fmt.Errorf("delete volume %s: %w", pv.name, err)
 	}
 	return nil
 }
 
 // finalizeAndDelete deletes a volume. It first removes the finalizer of the node's provisioner,
 // which is gone along with its node and would block the deletion forever.
-func (c *Collector) finalizeAndDelete(ctx context.Context, pv *v1.PersistentVolume) (err error) {
+func (c *Collector) finalizeAndDelete(ctx context.Context, pv *localVolume) error {
 	volumes := c.cfg.Client.CoreV1().PersistentVolumes()
-	if waitsForNode(pv) {
+	version := pv.resourceVersion
+	if pv.waitsForNode {
 		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`,
-			pv.ResourceVersion, volume.PVDeletionProtectionFinalizer)
-		pv, err = volumes.Patch(ctx, pv.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+			version, volume.PVDeletionProtectionFinalizer)
+		patched, err := volumes.Patch(ctx, pv.name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
 		if err != nil {
 			return fmt.Errorf("remove its finalizer: %w", err)
 		}
+		version = patched.ResourceVersion
 	}
-	if pv.DeletionTimestamp != nil {
+	if pv.terminating {
 		return nil
 	}
-	return volumes.Delete(ctx, pv.Name, ifUnchanged(pv))
+	return volumes.Delete(ctx, pv.name, ifUnchanged(pv.uid, version))
 }
 
-func ifUnchanged(o metav1.Object) metav1.DeleteOptions {
-	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: new(o.GetUID()), ResourceVersion: new(o.GetResourceVersion())}}
+func ifUnchanged(uid types.UID, resourceVersion string) metav1.DeleteOptions {
+	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid, ResourceVersion: &resourceVersion}}
 }
