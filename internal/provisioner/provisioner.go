@@ -236,6 +236,7 @@ func (p *Provisioner) addDiscovery() {
 		Jobs:        jobs,
 		ResetRoot:   wiper.ResetRoot,
 		VerifyCache: pvPopulator.Verify,
+		WatchAllPVs: pvPopulator.WatchAllPVs,
 		ListPVs:     pvPopulator.ListPVs,
 		Period:      cfg.DiscoveryPeriod,
 		Events:      p.events,

@@ -57,6 +57,9 @@ type Provenance struct {
 	Retired bool
 	// OldHostname is set if the PV selects a hostname label that the node no longer has.
 	OldHostname bool
+	// LabelChanges are the labels that an unbound PV must change to follow the Node's; see
+	// [localpv.LabelChanges].
+	LabelChanges map[string]*string
 	// JustBound is set if the PV was claimed too recently for a pod to have used it and left.
 	JustBound bool
 	// PatchDenied is set if RBAC does not permit changing the PV.

@@ -40,6 +40,9 @@ func offered(f Facts) Step {
 	if err := unsafeToOffer(f); err != nil {
 		return withdraw(err.Error())
 	}
+	if len(f.LabelChanges) > 0 && f.PatchDenied && offeredBlank(f) {
+		return withdraw("has labels that differ from the Node's") // The volume is then offered again.
+	}
 
 	step := inService(f)
 	if step.Reason == ReasonShrunk {

@@ -137,6 +137,26 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 	return pv
 }
 
+// LabelChanges returns the labels of nodeLabelsForPV in which pv differs from node. As in a merge
+// patch, nil stands for a label to remove.
+func LabelChanges(pv *v1.PersistentVolume, node *v1.Node, s *settings.Settings) map[string]*string {
+	changes := map[string]*string{}
+	for _, key := range s.NodeLabelsForPV {
+		if _, fixed := s.LabelsForPV[key]; fixed {
+			continue
+		}
+		desired, onNode := node.Labels[key]
+		actual, onPV := pv.Labels[key]
+		switch {
+		case onNode && (!onPV || actual != desired):
+			changes[key] = &desired
+		case onPV && !onNode:
+			changes[key] = nil
+		}
+	}
+	return changes
+}
+
 // OnNode reports whether pv is a local volume on node, regardless of its creator.
 func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
 	by := pv.Annotations[AnnProvisionedBy]

@@ -80,12 +80,19 @@ func Mislabelled(pv *v1.PersistentVolume, node *v1.Node) bool {
 
 var trailingUID = regexp.MustCompile(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
+// CreatorNames returns the names that the Node which created pv may have. There are two, because the
+// name in [AnnProvisionedBy] may be followed by a UID.
+func CreatorNames(pv *v1.PersistentVolume) []string {
+	creator, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], provisionerPrefix)
+	if !ok {
+		return nil
+	}
+	return []string{trailingUID.ReplaceAllString(creator, ""), creator}
+}
+
 // possibleNodeNames returns the names that the affinity and the creator of pv suggest for its node.
 func possibleNodeNames(pv *v1.PersistentVolume) []string {
-	var names []string
-	if creator, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], provisionerPrefix); ok {
-		names = append(names, creator, trailingUID.ReplaceAllString(creator, ""))
-	}
+	names := CreatorNames(pv)
 	for _, term := range nodeTerms(pv) {
 		for _, requirement := range slices.Concat(term.MatchExpressions, term.MatchFields) {
 			names = append(names, requirement.Values...)

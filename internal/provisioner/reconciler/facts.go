@@ -116,6 +116,9 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 	f.ClassName = pv.Spec.StorageClassName
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
 	f.OldHostname = !r.cfg.Node.Standalone && localpv.ForOldHostname(pv, r.cfg.Cache.Node())
+	if localpv.Unbound(pv) && !localpv.Elsewhere(pv, r.cfg.Cache.Node()) {
+		f.LabelChanges = localpv.LabelChanges(pv, r.cfg.Cache.Node(), scan.Settings)
+	}
 	f.Node = r.cfg.Node
 	f.History = r.history(pv)
 	f.Record = r.recordOf(pv)

@@ -264,12 +264,13 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 		annotations[localpv.AnnCondition] = condition
 	}
 
-	labels := map[string]string{}
+	labels := map[string]*string{}
+	maps.Copy(labels, f.LabelChanges)
 	// A user may have copied the PV for another node. This node's labels would hide it from that node.
 	elsewhere := localpv.Elsewhere(f.PV, r.cfg.Cache.Node())
 	for key, value := range r.nodeLabels() {
 		if value != f.PV.Labels[key] && !elsewhere {
-			labels[key] = value
+			labels[key] = &value
 		}
 	}
 

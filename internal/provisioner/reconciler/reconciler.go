@@ -64,6 +64,8 @@ type Config struct {
 	// VerifyCache reports whether the cache has contained every PV of this node since the given time.
 	// It is expensive. If it returns false, the cache is being completed.
 	VerifyCache func(ctx context.Context, since time.Time) (bool, error)
+	// WatchAllPVs makes the cache include hidden PVs from now on, because of the given one.
+	WatchAllPVs func(hidden *v1.PersistentVolume)
 	// ListPVs returns this node's PVs as the API had them at or after the given time. It is expensive.
 	ListPVs func(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error)
 	// ResetRoot resets the root directory of an empty mount point.

@@ -187,3 +187,10 @@ func (r *Reconciler) classProblems() (problems []error, classes int) {
 	}
 	return problems, len(scan.Settings.StorageClassMap)
 }
+
+// reportedState returns the state that was last published for a path.
+func (r *Reconciler) reportedState(path string) lifecycle.State {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reports[path].State
+}

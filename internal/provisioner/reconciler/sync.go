@@ -194,7 +194,9 @@ func (r *Reconciler) detachRecords(ctx context.Context, path string, live, delet
 		if i := slices.IndexFunc(deleted, func(pv *v1.PersistentVolume) bool { return pv.UID == rec.PVUID }); i >= 0 {
 			last = deleted[i]
 		} else {
-			if err := r.confirmGone(ctx, rec); err != nil {
+			var err error
+			last, err = r.confirmGone(ctx, rec)
+			if err != nil {
 				return err
 			}
 			// The deletion was not observed, so a claim may have been bound and deleted during the cleaning.
@@ -209,20 +211,21 @@ func (r *Reconciler) detachRecords(ctx context.Context, path string, live, delet
 	return nil
 }
 
-// confirmGone returns nil if the API confirms that the PV of rec, which the cache lacks, is deleted.
-func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) error {
+// confirmGone returns an error unless the PV of rec, which the cache lacks, is deleted. last is the
+// PV's final state, or nil if that is unknown.
+func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) (last *v1.PersistentVolume, _ error) {
 	pv, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, rec.PV, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil
+		return nil, nil
 	case err != nil:
-		return fmt.Errorf("get PersistentVolume %s: %w", rec.PV, err)
+		return nil, fmt.Errorf("get PersistentVolume %s: %w", rec.PV, err)
 	case rec.Describes(pv) && localpv.OnNode(pv, r.cfg.Cache.Node()):
-		return r.awaitInCache(ctx, pv)
+		return nil, r.awaitInCache(ctx, pv)
 	case pv.UID == rec.PVUID:
-		return fmt.Errorf("its PersistentVolume %s was created for another node name; delete that to free the volume", pv.Name)
+		return pv, r.withdrawFromOldNode(ctx, rec, pv)
 	}
-	return nil
+	return nil, nil
 }
 
 // awaitInCache returns the error for a PV of this node that exists, and that the cache lacks. The
@@ -301,8 +304,9 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 	return failed(f, ctx.Err())
 }
 
-// checkNoHiddenPV guards a step that offers the volume or decides to erase it. It returns an error if
-// the facts may lack a PV that shares the volume's storage, because the watch may have omitted it.
+// checkNoHiddenPV guards a step that offers the volume, decides to erase it, or advises an operator
+// to. It returns an error if the facts may lack a PV that shares the volume's storage, because the
+// watch may have omitted it.
 //
 // The ordinary wipe of a released volume is not checked here. Other PVs only delay that wipe, so it
 // suffices that [Reconciler.ConfirmWipe] checks it when it begins.
@@ -314,7 +318,9 @@ func (r *Reconciler) checkNoHiddenPV(ctx context.Context, scan *volumecache.Scan
 	if decidesOnWipe && (f.PV == nil || f.WipeRequested) {
 		return r.checkUnshared(ctx, f, f.DueAt)
 	}
-	if step.Action != lifecycle.Create {
+	// A held volume is polled, and only its first report is worth a scan of all PVs.
+	becomesHeld := f.PV == nil && step.State == lifecycle.StateHeld && r.reportedState(f.Path) != lifecycle.StateHeld
+	if step.Action != lifecycle.Create && !becomesHeld {
 		return nil
 	}
 	if err := r.verifyCache(ctx, f.DueAt); err != nil {
@@ -407,8 +413,8 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 	if step.RetryAfter > 0 {
 		out.retryAt = time.Now().Add(step.RetryAfter)
 	}
-	if step.Policy != "" && !f.PatchDenied && r.patchDenied.Load() {
-		// The patch of the policy has just been denied. Decide chooses another step once it knows that.
+	if (step.Policy != "" || len(f.LabelChanges) > 0) && !f.PatchDenied && r.patchDenied.Load() {
+		// The patch has just been denied. Decide chooses another step once it knows that.
 		out.poll = true
 	}
 	return out

@@ -23,15 +23,18 @@ import (
 // TestNodeLabels checks that a PV that the watch omits because of its labels weakens no decision.
 func TestNodeLabels(t *testing.T) {
 	runAll(t, startAsRoot(t), map[string]func(*testing.T, *Cluster){
-		"the server selects":                  testServerSelects,
-		"a hidden PV prevents an offer":       testHiddenBeforeOffer,
-		"a hidden PV prevents a wipe":         testHiddenBeforeWipe,
-		"a relabelled PV is not deleted":      testRelabelled,
-		"the source node unlabels a copy":     testCopyUnlabelled,
-		"a silent watch permits no wipe":      testSilentWatch,
-		"a new node label prevents an offer":  testLabelBeforeOffer,
-		"a new node label withdraws an offer": testLabelAfterOffer,
-		"a new hostname renews an offer":      testNewHostname,
+		"the server selects":                   testServerSelects,
+		"a hidden PV prevents an offer":        testHiddenBeforeOffer,
+		"a hidden PV prevents a wipe":          testHiddenBeforeWipe,
+		"a relabelled PV is not deleted":       testRelabelled,
+		"the source node unlabels a copy":      testCopyUnlabelled,
+		"a silent watch permits no wipe":       testSilentWatch,
+		"a new node label prevents an offer":   testLabelBeforeOffer,
+		"a new node label withdraws an offer":  testLabelAfterOffer,
+		"a new hostname renews an offer":       testNewHostname,
+		"a renamed node retains its disks":     testRenamedNode,
+		"a hidden PV's data is not foreign":    testHiddenIsNotForeign,
+		"unbound PVs follow the node's labels": testFollowLabels,
 	})
 }
 
@@ -258,5 +261,93 @@ func testNewHostname(t *testing.T, c *Cluster) {
 	wantSecret(t, device.Path, true)
 	if got := strings.Join(n.Warnings(), "\n"); !strings.Contains(got, used.Name) {
 		t.Errorf("the warnings do not name the bound PV: %s", got)
+	}
+}
+
+func testHiddenIsNotForeign(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	disktest.Tmpfs(t, n.Path("a"))
+	writeSecret(t, n.Path("a"))
+	byHand := n.copyByHand("another node", n.HostPath("a"))
+	n.Start()
+	n.AwaitState("a", lifecycle.StateInUse, byHand.Name)
+}
+
+func testRenamedNode(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	for _, entry := range []string{"free", "moved", "copied"} {
+		n.addDevice(entry)
+	}
+	n.Start()
+	free, moved, copied := n.AwaitOffer("free"), use(t, n, "moved"), use(t, n, "copied")
+	n.AwaitState("moved", lifecycle.StateBound, "")
+	n.AwaitState("copied", lifecycle.StateBound, "")
+	n.Stop()
+
+	nodes, volumes := c.Client.CoreV1().Nodes(), c.Client.CoreV1().PersistentVolumes()
+	name := "renamed-" + n.Object.Name
+	_, err := nodes.Create(t.Context(), &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}}, metav1.CreateOptions{})
+	must(t, err)
+	n.Config.NodeName = name
+	n.Start()
+	n.AwaitState("free", lifecycle.StateFailed, "kubectl delete node "+n.Object.Name)
+	n.wantSame("free", free)
+	must(t, nodes.Delete(t.Context(), n.Object.Name, metav1.DeleteOptions{}))
+	n.AwaitGone(free)
+	n.AwaitOffer("free", free)
+
+	recreate := func(entry string, pv *v1.PersistentVolume) *v1.PersistentVolume {
+		n.AwaitState(entry, lifecycle.StateFailed, "another node name")
+		must(t, volumes.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
+		n.Patch(pv, `{"metadata":{"finalizers":null}}`)
+		n.AwaitState(entry, lifecycle.StateHeld, "")
+		pv.ResourceVersion = ""
+		pv.Spec.NodeAffinity.Required.NodeSelectorTerms = []v1.NodeSelectorTerm{term(v1.LabelHostname, name)}
+		pv, err := volumes.Create(t.Context(), pv, metav1.CreateOptions{})
+		must(t, err)
+		return pv
+	}
+
+	t.Log("a copy in which only the hostname was changed protects its disk")
+	recreate("copied", copied)
+	n.AwaitState("copied", lifecycle.StateInUse, copied.Name)
+	wantSecret(t, n.Path("copied"), true)
+
+	t.Log("a copy that follows the manual is adopted")
+	moved.Labels = nil
+	moved.Annotations[localpv.AnnProvisionedBy] = "local-volume-provisioner-" + name
+	moved = recreate("moved", moved)
+	n.AwaitState("moved", lifecycle.StateBound, "")
+	n.awaitCondition("moved", "")
+	wantSecret(t, n.Path("moved"), true)
+	n.Release(moved)
+	awaitWiped(t, n, "moved", moved)
+}
+
+func testFollowLabels(t *testing.T, c *Cluster) {
+	for role, kubeconfig := range map[string]string{"Holdfast's role": c.HoldfastKubeconfig, "upstream's role": c.UpstreamKubeconfig} {
+		t.Run(role, func(t *testing.T) {
+			n := c.NewNode(t, func(node *v1.Node) { node.Labels["rack"], node.Labels["row"] = "a", "1" })
+			n.Kubeconfig = kubeconfig
+			n.Set("nodeLabelsForPV", "[rack, row]")
+			n.addDevice("free")
+			n.addDevice("used")
+			n.Start()
+			n.AwaitOffer("free")
+			used := use(t, n, "used")
+			n.AwaitState("used", lifecycle.StateBound, "")
+
+			relabel := []byte(`{"metadata":{"labels":{"rack":"b","row":null}}}`)
+			_, err := c.Client.CoreV1().Nodes().Patch(t.Context(), n.Object.Name, types.MergePatchType, relabel, metav1.PatchOptions{})
+			must(t, err)
+			n.addDevice("new") // its offer reads the Node, so that the test need not wait for a poll
+			n.AwaitPV("free", "has the Node's labels", func(pv *v1.PersistentVolume) bool {
+				return pv.Labels["rack"] == "b" && !metav1.HasLabel(pv.ObjectMeta, "row")
+			})
+			n.wantSame("used", used)
+			if got := n.PV("used").Labels["rack"]; got != "a" {
+				t.Errorf("the bound PV has the rack %q, want it unchanged", got)
+			}
+		})
 	}
 }

@@ -44,7 +44,7 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 		return false, err
 	}
 	if len(hidden) > 0 {
-		p.watchAllPVs(hidden[0])
+		p.WatchAllPVs(hidden[0])
 		return false, nil
 	}
 	return p.labels.currentSince(since), nil
@@ -67,8 +67,8 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 && p.completeSince.Load() == nil {
-		p.watchAllPVs(pvs[i])
+	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 {
+		p.WatchAllPVs(pvs[i])
 	}
 	return pvs, nil
 }
@@ -96,8 +96,11 @@ func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
 	return p.concernsNode(pv) && localpv.Hidden(pv, p.cfg.NodeName)
 }
 
-// watchAllPVs makes the populator watch all PVs, because the selector has hidden a PV of this node.
-func (p *Populator) watchAllPVs(hidden *v1.PersistentVolume) {
+// WatchAllPVs makes the populator watch all PVs, because the selector has hidden a PV of this node.
+func (p *Populator) WatchAllPVs(hidden *v1.PersistentVolume) {
+	if p.completeSince.Load() != nil {
+		return
+	}
 	p.cfg.Log.Warn("a PersistentVolume of this node has another node's holdfast.dev/node-hash labels; watching all PersistentVolumes", "volume", hidden.Name)
 	p.dropSelector.Notify()
 }
@@ -207,7 +210,7 @@ func (p *Populator) handleRemoval(ctx context.Context, last *v1.PersistentVolume
 			return fmt.Errorf("confirm the deletion of PersistentVolume %s: %w", last.Name, err)
 		}
 		if err == nil && current.UID == last.UID {
-			p.watchAllPVs(current)
+			p.WatchAllPVs(current)
 		} else {
 			p.cfg.Cache.DeletePV(last)
 		}

@@ -136,6 +136,9 @@ func (c *Cache) SetNode(node *v1.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.node = node
+	if s := c.scan.Settings; s != nil && len(s.NodeLabelsForPV) > 0 {
+		c.touchAllLocked() // Unbound PVs follow the Node's labels.
+	}
 }
 
 // Node returns the Node, or nil before the populator has read it.
