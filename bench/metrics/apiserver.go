@@ -18,8 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// resourceVersion is the version of every listed object. Changes are sent only to a watch, so each
-// server starts with the same cluster.
+// resourceVersion is the version of every listed object.
 const resourceVersion = "1"
 
 // handler implements as much of an API server as a metrics server needs. A real one with 150,000
@@ -51,7 +50,16 @@ func (c *cluster) handler() http.Handler {
 
 // pods returns the collection of pods in one form.
 func (c *cluster) pods(apiVersion, kind string, form func(*corev1.Pod) message) *collection {
-	all := newCollection(apiVersion, kind, len(c.kubelets)*podsPerNode, func(i int) message { return form(c.pod(i/podsPerNode, i%podsPerNode, 0)) })
+	count := len(c.generations)
+	item := func(i int) message { return form(c.pod(i/podsPerNode, i%podsPerNode, int(c.generations[i].Load()))) }
+	all := newCollection(apiVersion, kind, count, item)
+	initial := all.items
+	all.items = func() [][]byte {
+		if c.replaced.Load() == 0 {
+			return initial()
+		}
+		return marshalAll(count, item)
+	}
 	all.changes = c.changes
 	all.encode = func(p *corev1.Pod) []byte {
 		item := marshal(form(p))
@@ -78,13 +86,15 @@ type collection struct {
 
 // newCollection encodes the objects once, when a server first lists them.
 func newCollection(apiVersion, kind string, count int, item func(int) message) *collection {
-	return &collection{apiVersion: apiVersion, kind: kind, items: sync.OnceValue(func() [][]byte {
-		items := make([][]byte, count)
-		for i := range count {
-			items[i] = marshal(item(i))
-		}
-		return items
-	})}
+	return &collection{apiVersion: apiVersion, kind: kind, items: sync.OnceValue(func() [][]byte { return marshalAll(count, item) })}
+}
+
+func marshalAll(count int, item func(int) message) [][]byte {
+	items := make([][]byte, count)
+	for i := range count {
+		items[i] = marshal(item(i))
+	}
+	return items
 }
 
 func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -144,12 +154,12 @@ func (c *collection) envelope(kind string, size int) []byte {
 
 func (c *collection) list(out io.Writer) {
 	meta := marshal(&metav1.List{ListMeta: metav1.ListMeta{ResourceVersion: resourceVersion}})
-	size := len(meta)
-	for _, item := range c.items() {
+	size, items := len(meta), c.items()
+	for _, item := range items {
 		size += len(field(2, len(item))) + len(item)
 	}
 	fmt.Fprintf(out, "%s%s", c.envelope(c.kind+"List", size), meta)
-	for _, item := range c.items() {
+	for _, item := range items {
 		fmt.Fprintf(out, "%s%s", field(2, len(item)), item)
 	}
 }

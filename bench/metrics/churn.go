@@ -77,6 +77,7 @@ func (c *cluster) churn(ctx context.Context) {
 				return
 			}
 		}
+		c.generations[node*podsPerNode+app].Add(1)
 		c.replaced.Add(1)
 		c.newest.Store(&simulated[node][app])
 	}

@@ -36,6 +36,7 @@ type cluster struct {
 
 	changes     chan change                    // consumed by the single pod watch
 	changeBytes atomic.Int64                   // total size of the pods sent for those changes
+	generations []atomic.Int32                 // how often each pod was replaced, by node and then by app
 	replaced    atomic.Int64                   // pods
 	newest      atomic.Pointer[kubeletsim.Pod] // the last replacement
 }
@@ -44,6 +45,7 @@ type cluster struct {
 func startCluster(ctx context.Context, nodes int, compact bool) (*cluster, error) {
 	c := &cluster{ca: kubeletsim.NewAuthority(), kubelets: make([]*kubeletsim.Kubelet, nodes), created: metav1.NewTime(time.Now().Add(-time.Hour))}
 	c.changes = make(chan change)
+	c.generations = make([]atomic.Int32, nodes*podsPerNode)
 	var starts errgroup.Group
 	starts.SetLimit(runtime.GOMAXPROCS(0))
 	for node := range nodes {

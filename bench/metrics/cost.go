@@ -20,9 +20,10 @@ import (
 // Measuring begins one period and settleTime after the last server is ready.
 const settleTime = 5 * time.Second
 
-// A scenario is a server with default flags in a cluster of its own, and what it costs a minute.
+// A scenario is a server in a cluster of its own, and what it costs a minute.
 type scenario struct {
 	program  string
+	flags    []string
 	compact  bool // the kubelets are Holdfast's
 	reader   bool // a client lists all volumes once a minute
 	upstream bool // the program is upstream's
@@ -41,10 +42,10 @@ type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float
 func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
 	all := []*scenario{
 		{program: o.upstream, upstream: true},
-		{program: o.holdfast, compact: true},
-		{program: o.holdfast, compact: true, reader: true},
 		{program: o.holdfast},
+		{program: o.holdfast, flags: []string{"--pod-metadata-only"}},
 		{program: o.holdfast, reader: true},
+		{program: o.holdfast, compact: true},
 	}
 	log.Info("starting kubelets")
 	for _, s := range all {
@@ -62,7 +63,7 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 		running.Go(func() error {
 			started := sync.OnceFunc(starting.Done)
 			defer started()
-			return withServer(ctx, s.cluster, o.resolution, s.program, func(server *server) error {
+			return withServer(ctx, s.cluster, o.resolution, append([]string{s.program}, s.flags...), func(server *server) error {
 				return s.run(ctx, server, o, func(ctx context.Context) {
 					started()
 					starting.Wait()
@@ -160,8 +161,11 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 			}
 			return fmt.Sprintf("%s (%.2f)", format(value), value/upstream)
 		}
-		base := all[0]
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", whose[!s.upstream], whose[s.compact], yes[s.reader],
+		base, server := all[0], whose[!s.upstream]
+		for _, flag := range s.flags {
+			server += " `" + flag + "`"
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", server, whose[s.compact], yes[s.reader],
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
 			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced,
 			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)

@@ -1,5 +1,5 @@
 // Command metrics compares Holdfast's metrics server with upstream's. Each runs as a separate
-// process with default flags, against simulated kubelets and a simulated API server.
+// process, against simulated kubelets and a simulated API server.
 //
 // By default it measures the cost of collecting while pods are replaced. With -requests it measures
 // requests instead, starting the servers alternately and several times. `bench/run metrics` builds

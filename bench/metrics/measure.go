@@ -116,7 +116,7 @@ type trial struct {
 
 func (t trial) run(ctx context.Context, program string) (*result, error) {
 	t.log = t.log.With("file", filepath.Base(program))
-	return &t.result, withServer(ctx, t.cluster, t.resolution, program, func(s *server) error {
+	return &t.result, withServer(ctx, t.cluster, t.resolution, []string{program}, func(s *server) error {
 		t.server = s
 		return t.measure(ctx, queries(t.result.nodes))
 	})

@@ -45,7 +45,7 @@ type server struct {
 }
 
 // withServer runs a program for the duration of use. After an error, its output is retained.
-func withServer(ctx context.Context, c *cluster, resolution time.Duration, program string, use func(*server) error) error {
+func withServer(ctx context.Context, c *cluster, resolution time.Duration, command []string, use func(*server) error) error {
 	dir, err := os.MkdirTemp("", "bench-metrics-")
 	if err != nil {
 		return err
@@ -55,19 +55,19 @@ func withServer(ctx context.Context, c *cluster, resolution time.Duration, progr
 		return err
 	}
 	defer output.Close()
-	s, err := startServer(ctx, c, resolution, output, program)
+	s, err := startServer(ctx, c, resolution, output, command)
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer s.stop()
 	if err := use(s); err != nil {
-		return fmt.Errorf("%s, whose output is in %s: %w", program, output.Name(), err)
+		return fmt.Errorf("%s, whose output is in %s: %w", command[0], output.Name(), err)
 	}
 	return os.RemoveAll(dir)
 }
 
 // startServer starts a program, with its output in log and its files in the same directory.
-func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, program string) (*server, error) {
+func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, command []string) (*server, error) {
 	dir := filepath.Dir(log.Name())
 	config := filepath.Join(dir, "kubeconfig")
 	if err := os.WriteFile(config, fmt.Appendf(nil, kubeconfig, c.api.URL, base64.StdEncoding.EncodeToString(c.ca.PEM()), token), 0o600); err != nil {
@@ -83,7 +83,7 @@ func startServer(ctx context.Context, c *cluster, resolution time.Duration, log 
 		return nil, err
 	}
 	s := &server{
-		cmd: exec.CommandContext(ctx, program),
+		cmd: exec.CommandContext(ctx, command[0], command[1:]...),
 		url: "https://" + address.String(),
 		// HTTP/2 and an unverified certificate, like the aggregation layer.
 		client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true}},

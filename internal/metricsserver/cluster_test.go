@@ -129,7 +129,7 @@ func TestCluster(t *testing.T) {
 			if c.cutOff.Load() {
 				return nil, errors.New("cut off")
 			}
-			if r.URL.Path == "/api/v1/pods" && !r.URL.Query().Has("watch") {
+			if r.URL.Path == "/api/v1/pods" && r.URL.Query().Has("sendInitialEvents") {
 				c.podLists.Add(1)
 			}
 			return next.RoundTrip(r)

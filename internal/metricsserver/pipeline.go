@@ -60,6 +60,9 @@ type PipelineConfig struct {
 	MaxAge time.Duration
 	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
 	EphemeralStorage bool
+	// PodMetadataOnly watches only the metadata of pods until a request needs more. Meanwhile the kubelets
+	// are trusted about which pods and containers they run. It has no effect with History.
+	PodMetadataOnly bool
 	// History retains the last hour of usage, in 1 to 3 KB a container.
 	History bool
 	// HistoryDir, with History, retains a week in that directory. It is for a cluster whose only
@@ -87,7 +90,7 @@ type Pipeline struct {
 	store             *store.Store
 	readers           *notify.Readers   // nil unless OnDemand is set
 	persistentHistory *history.Recorder // nil without a HistoryDir
-	pods              *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
+	pods              *podWatch
 	nodes             *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper           *scrape.Scraper
 	peers             *replicas.Set // nil without sharding
@@ -120,6 +123,11 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		p.readers = notify.NewReaders(scrapeWait)
 		storeConfig.MaxAge = cmp.Or(cfg.MaxAge, scrape.IdlePeriod+2*cfg.Resolution)
 	}
+	var locator *store.Locator
+	if cfg.PodMetadataOnly {
+		locator = store.NewLocator()
+		storeConfig.Observer = locator
+	}
 	var recorder *history.Recorder
 	if cfg.History {
 		recorder = history.New(pods, func() { p.store.Demand() })
@@ -147,10 +155,15 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
-	p.pods = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
-	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
+	stream := !cfg.OnDemand // A single node's API is in this process, so compression would save nothing.
+	p.pods = newPodWatch(apiwatch.Config{API: cluster, WatchAPI: watches, Stream: stream, MetadataOnly: cfg.PodMetadataOnly, Log: cfg.Log}, pods)
+	if cfg.History {
+		p.pods.widen()
+	}
+	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Stream: stream, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
 	p.API = api.New(api.Config{
 		Pods: pods, Nodes: nodes, Store: p.store, History: recorder, Readers: p.readers, WatchInterval: cfg.Resolution / watchChecks,
+		AwaitPods: p.pods.awaitActive, AwaitStorage: p.scraper.AwaitStorage, Locator: locator,
 		EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry,
 	})
 	p.StorageSeries = freshCollector{scrape.NewStorageCollector(p.store, pods.Runs), p.readers}

@@ -76,7 +76,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, MaxWatch: api.MaxWatch, Registry: cfg.Registry, Log: cfg.Log,
 		Handlers: map[string]http.Handler{
 			"/apis": p.API, "/apis/": p.API, "/openapi/v2": p.API, "/openapi/v3": p.API, "/openapi/v3/": p.API,
-			"/metrics/storage": storagePage(p.StorageSeries),
+			"/metrics/storage": p.storagePage(),
 		},
 		Healthy: []serving.Check{{Name: metadataSync}},
 		Live:    []serving.Check{{Name: "metric-collection-timely", Err: p.scraper.Live}, {Name: metadataSync}},
@@ -90,13 +90,21 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// storagePage serves series separately from /metrics, which the Helm value metrics.enabled opens to
+// storagePage serves StorageSeries separately from /metrics, which the Helm value metrics.enabled opens to
 // unauthenticated clients.
-func storagePage(series prometheus.Collector) http.Handler {
+func (p *Pipeline) storagePage() http.Handler {
 	const maxReaders = 4 // each holds a series for every pod in memory
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(series)
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxReaders})
+	registry.MustRegister(p.StorageSeries)
+	page := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxReaders})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := p.pods.awaitActive(r.Context()); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		p.scraper.AwaitStorage(r.Context())
+		page.ServeHTTP(w, r)
+	})
 }
 
 func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Guard, error) {

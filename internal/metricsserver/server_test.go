@@ -128,6 +128,10 @@ func startAlone(t *testing.T, kubelets *kubeletsim.Authority, nodes, pods []meta
 	t.Helper()
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		items, out := map[string][]metav1.Object{"/api/v1/nodes": nodes, "/api/v1/pods": pods}[r.URL.Path], json.NewEncoder(w)
+		if r.URL.Query().Has("sendInitialEvents") {
+			w.WriteHeader(http.StatusUnprocessableEntity) // as a server without streaming lists
+			return
+		}
 		if !r.URL.Query().Has("watch") {
 			_ = out.Encode(map[string]any{"metadata": metav1.ListMeta{ResourceVersion: "1"}, "items": items})
 			return

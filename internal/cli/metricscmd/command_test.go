@@ -54,6 +54,7 @@ func TestCommandLines(t *testing.T) {
 		{"--metric-resolution=10s", "nine tenths"},
 		{"--kubelet-request-timeout=0", "must be positive"},
 		{"--metric-max-age=1m", "twice"},
+		{"--history --pod-metadata-only", "omit one of them"},
 		{"--ephemeral-storage-usage --volume-metric-resolution=0", "omit one of them"},
 		{"--node-selector=a===b", "--node-selector: "},
 		{"--node-field-selector=spec.x=1", `"spec.x" is not a known field`},

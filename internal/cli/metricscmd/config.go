@@ -61,6 +61,7 @@ func (f *flags) completeCollection(p *problems) {
 	p.addIf(c.Resolution*9/10 < c.Timeout, "--kubelet-request-timeout %v is more than nine tenths of --metric-resolution %v: lower the first or raise the second", c.Timeout, c.Resolution)
 	p.addIf(c.MaxAge != 0 && c.MaxAge < 2*c.Resolution, "--metric-max-age %v would let samples expire between scrapes: it must be at least twice --metric-resolution", c.MaxAge)
 	p.addIf(c.VolumeResolution < 0, "--volume-metric-resolution %v must not be negative", c.VolumeResolution)
+	p.addIf(c.History && c.PodMetadataOnly, "--history needs the whole pods that --pod-metadata-only does not watch: omit one of them")
 	p.addIf(c.EphemeralStorage && c.VolumeResolution == 0, "--ephemeral-storage-usage needs the collection that --volume-metric-resolution 0 disables: omit one of them")
 	var err error
 	c.Nodes.Labels, err = labels.Parse(f.nodeSelector)

@@ -53,6 +53,7 @@ func (f *flags) addCollection(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.VolumeResolution, "volume-metric-resolution", time.Minute, "period in which volumes and ephemeral storage are collected, from upstream kubelets only while a client reads them; 0 turns that off")
 	fs.BoolVar(&c.EphemeralStorage, "ephemeral-storage-usage", false, "add ephemeral-storage to the usage of nodes and containers in metrics.k8s.io")
 	fs.BoolVar(&c.History, "history", false, "retain the last hour of usage for metrics.holdfast.dev, in 1 to 3 KB a container")
+	fs.BoolVar(&c.PodMetadataOnly, "pod-metadata-only", false, "watch only the metadata of pods until a request needs more, and trust the kubelets about which pods they run, as upstream does")
 	fs.StringVarP(&f.nodeSelector, "node-selector", "l", "", "scrape only the nodes that match this label selector")
 	fs.StringVar(&f.nodeFieldSelector, "node-field-selector", "", "scrape only the nodes that match this selector of metadata.name and spec.unschedulable")
 	fs.StringSliceVar(&c.Nodes.SkipTaints, "skip-node-taints", nil, "do not scrape nodes that have a taint with one of these keys")

@@ -68,7 +68,7 @@ type Config[T Object] struct {
 	// PageSize is the number of objects in one response. Default: all.
 	PageSize int64
 	// Stream tries a streaming list first: a watch that begins with an event for each existing object.
-	// It costs the server less memory.
+	// It costs the server less memory. T must have the method GetAnnotations.
 	Stream bool
 	// StaleFirstList lets the server's cache serve the first list. A later list is never older
 	// than what the sink has received.

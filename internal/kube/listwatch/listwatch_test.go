@@ -101,6 +101,10 @@ func TestSync(t *testing.T) {
 			[]response{page("5", "", "a"), refused, silent, page("5", "", "x"), silent},
 			"list , =a, watch 5, error, watch 5, list 1, watch 5",
 		},
+		"a watch that ends at once may hide an outage": {
+			[]response{page("5", "", "a"), {}, silent, page("5", "", "x")},
+			"list , =a, watch 5, error, watch 5, list 1",
+		},
 		"a silent watch is not checked after status 429": {
 			[]response{page("5", "", "a"), throttled, silent},
 			"list , =a, watch 5, error, watch 5",

@@ -66,7 +66,7 @@ func (l *Loop[T]) stream(ctx context.Context, follow func(context.Context, Event
 
 // endsInitialEvents reports whether the object of a bookmark marks the end of a streaming list.
 func endsInitialEvents(bookmark Object) bool {
-	object, ok := bookmark.(metav1.Object)
+	object, ok := bookmark.(interface{ GetAnnotations() map[string]string })
 	return ok && object.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true"
 }
 

@@ -9,6 +9,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -36,6 +37,12 @@ type Config struct {
 	Pods  *inventory.Pods
 	Nodes *inventory.Nodes
 	Store *store.Store
+	// Locator is required if Pods may have only the metadata of a pod.
+	Locator *store.Locator
+	// AwaitPods, if not nil, precedes a request that needs pending pods or more than their metadata.
+	// AwaitStorage, if not nil, precedes one that needs storage usage or details.
+	AwaitPods    func(context.Context) error
+	AwaitStorage func(context.Context)
 	// History is nil if history is disabled.
 	History *history.Recorder
 	// Readers, if not nil, is notified of each request. If the scraper has skipped a scrape for lack of
@@ -158,13 +165,39 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	}
 	stop := h.cfg.Readers.Watch(r.Context())
 	defer stop()
+	if err := h.awaitData(r.Context(), res, q); err != nil {
+		return err
+	}
 
 	q.handler = h
+	q.now = time.Now()
 	q.resourceVersion = h.cfg.Store.Version()
 	if q.extended() {
 		q.resourceVersion = h.baselines.nextVersion()
 	}
 	return res.serve(w, r, q)
+}
+
+// awaitData waits for the data that a query needs, and that is collected only for its readers.
+func (h *Handler) awaitData(ctx context.Context, res *resource, q *query) error {
+	needsPods := q.extended() && res.name != v1alpha1.NodeScrapes
+	if h.cfg.Locator != nil && q.selectsNode() {
+		needsPods = true
+	}
+	if needsPods && h.cfg.AwaitPods != nil {
+		if err := h.cfg.AwaitPods(ctx); err != nil {
+			return err
+		}
+	}
+
+	needsStorage := res.name == v1alpha1.Volumes || res.name == v1alpha1.PodStorage
+	if res.name == v1alpha1.PodUsages || res.name == v1alpha1.NodeUsages {
+		needsStorage = q.details
+	}
+	if needsStorage && h.cfg.AwaitStorage != nil {
+		h.cfg.AwaitStorage(ctx)
+	}
+	return nil
 }
 
 // hasPath reports whether the path of a request for the resource exists.

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -70,7 +71,7 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 	params := r.URL.Query()
 	q := &query{
 		kind: schema.GroupVersionKind{Group: info.APIGroup, Version: info.APIVersion, Kind: res.kind},
-		verb: info.Verb, list: info.Verb == "list", namespace: info.Namespace, name: info.Name, now: time.Now(),
+		verb: info.Verb, list: info.Verb == "list", namespace: info.Namespace, name: info.Name,
 		labels: labels.Everything(), fields: fields.Everything(),
 		include: cmp.Or(metav1.IncludeObjectPolicy(params.Get("includeObject")), metav1.IncludeMetadata),
 	}
@@ -164,6 +165,11 @@ func parseWatchOptions(options *internalversion.ListOptions) watchOptions {
 		o.timeout = time.Duration(*seconds) * time.Second
 	}
 	return o
+}
+
+// selectsNode reports whether the field selector depends on the node of a pod.
+func (q *query) selectsNode() bool {
+	return slices.ContainsFunc(q.fields.Requirements(), func(r fields.Requirement) bool { return r.Field == nodeNameField })
 }
 
 func (q *query) matchesFields(m *inventory.Meta, node string) bool {

@@ -19,8 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// retryHint ends the errors about missing storage usage. The first read after a time without reads finds no
-// data. It only causes the next scrape to fetch the kubelet's Summary, which contains that data.
+// retryHint ends the errors about missing storage usage.
 const retryHint = "; try again after the next scrape, and see `holdfast metrics status`"
 
 // A volume is the data from which one VolumeMetrics is built.

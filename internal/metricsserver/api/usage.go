@@ -292,6 +292,9 @@ func appendPodProto(b []byte, p podUsage) []byte {
 
 func (h *Handler) whyNoPod(pod *inventory.Object) string {
 	node := pod.Node.Value()
+	if node == "" {
+		return "no node has reported the usage of all its containers; see `holdfast metrics status`"
+	}
 	if sampled := h.cfg.Store.Snapshot(node).Pod(pod.Namespace, pod.Name); sampled != nil {
 		if name := pod.Unmeasured(sampled.Has); name != "" {
 			return sampled.WhyNo(name)
@@ -300,11 +303,30 @@ func (h *Handler) whyNoPod(pod *inventory.Object) string {
 	return h.cfg.Store.WhyNoPod(node, pod.Namespace, pod.Name)
 }
 
+// located returns a pod of which only the metadata is known, with the node that reports it.
+func (h *Handler) located(pod *inventory.Object) *inventory.Object {
+	located := *pod
+	if h.cfg.Locator != nil {
+		located.Node = unique.Make(h.cfg.Locator.Node(pod.Namespace, pod.Name))
+	}
+	return &located
+}
+
+// reportedUsage returns the usage of a pod whose status is unknown. Any container that the kubelet
+// reports may be running, so all must be measured.
+func reportedUsage(pod *inventory.Object, s *samples) (podUsage, bool) {
+	item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
+	return item, item.Pod != nil && len(item.Pending) == 0
+}
+
 func (h *Handler) podMetrics() resource {
 	c := collection[podUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, podUsage] {
 			samplesOf := memoizeByNode(h.samples)
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
+				if pod.Node.Value() == "" {
+					return reportedUsage(pod, samplesOf(h.located(pod)))
+				}
 				s := samplesOf(pod)
 				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
 				// A pod that is measured only in part is omitted. An autoscaler would divide the usage of

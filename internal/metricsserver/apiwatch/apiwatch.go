@@ -34,6 +34,7 @@ type Object[T any] interface {
 	// Unmarshal decodes protobuf. It must not retain data.
 	Unmarshal(data []byte) error
 	GetResourceVersion() string
+	GetAnnotations() map[string]string
 }
 
 // Config names a collection.
@@ -44,7 +45,12 @@ type Config struct {
 	Path     string // such as /api/v1/pods
 	// FieldSelector narrows the collection. Default: everything.
 	FieldSelector string
-	Log           *slog.Logger
+	// MetadataOnly requests the objects as PartialObjectMetadata.
+	MetadataOnly bool
+	// Stream requests lists as the start of a watch. Since Kubernetes 1.37 the server compresses such
+	// a watch, and no other.
+	Stream bool
+	Log    *slog.Logger
 }
 
 // A Watcher passes the changes of one collection to one sink.
@@ -90,6 +96,7 @@ func (w *Watcher[T, P]) Run(ctx context.Context) error {
 		Source:         source[T, P]{w.cfg},
 		Sink:           syncedSink[P]{w.sink, sync.OnceFunc(func() { close(w.synced) })},
 		FieldSelector:  w.cfg.FieldSelector,
+		Stream:         w.cfg.Stream,
 		PageSize:       pageSize,
 		ListTimeout:    listTimeout,
 		StaleFirstList: true,

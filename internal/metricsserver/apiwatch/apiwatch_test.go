@@ -2,6 +2,8 @@ package apiwatch
 
 import (
 	"bytes"
+	"compress/gzip"
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -167,4 +169,38 @@ func FuzzDecoder(f *testing.F) {
 			_ = d.object(event.Object.Raw, &metav1.PartialObjectMetadata{})
 		}
 	})
+}
+
+// The API server compresses each batch of a streamed list's events as a gzip member of its own. An
+// event must not wait for the next member.
+func TestCompressedStream(t *testing.T) {
+	for _, w := range wires() {
+		synctest.Test(t, func(t *testing.T) {
+			body, stream := io.Pipe()
+			server := transport(func(r *http.Request) (*http.Response, error) {
+				if !r.URL.Query().Has("sendInitialEvents") || r.Header.Get("Accept-Encoding") != "gzip" {
+					t.Errorf("unexpected request %s, %v", r.URL, r.Header)
+				}
+				context.AfterFunc(r.Context(), func() { stream.CloseWithError(context.Canceled) })
+				return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {w.MediaType}, "Content-Encoding": {"gzip"}}, Body: body}, nil
+			})
+			var got trace
+			testkit.Run(t, New(Config{API: apiclient.Client{HTTP: &http.Client{Transport: server}}, Stream: true, Log: slog.New(slog.DiscardHandler)}, &got).Run)
+
+			end := node("", "2")
+			end.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
+			want := trace{"+a", "end", "-a"}
+			for i, event := range [][]byte{w.event("ADDED", node("a", "1")), w.event("BOOKMARK", end), w.event("DELETED", node("a", "3"))} {
+				member := gzip.NewWriter(stream)
+				_, err := member.Write(event)
+				utilruntime.Must(err)
+				utilruntime.Must(member.Flush())
+				utilruntime.Must(member.Close())
+				synctest.Wait()
+				if !slices.Equal(got, want[:i+1]) {
+					t.Errorf("%s: got %q, want %q", w.MediaType, got, want[:i+1])
+				}
+			}
+		})
+	}
 }

@@ -1,11 +1,14 @@
 package apiwatch
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 
+	"github.com/klauspost/compress/gzip"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/conversion/queryparams"
@@ -55,16 +58,44 @@ func (s source[T, P]) get(ctx context.Context, api apiclient.Client, options met
 	if err != nil {
 		return nil, nil, err
 	}
-	req.Header.Set("Accept", runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON)
+	req.Header.Set("Accept", s.accept(options.Watch))
+	if options.SendInitialEvents != nil {
+		// This keeps the transport from decompressing. Its reads would be small, and a batching client
+		// waits after each small read.
+		req.Header.Set("Accept-Encoding", "gzip")
+	}
 	resp, err := api.HTTP.Do(req)
 	if err != nil {
 		return nil, nil, err
+	}
+	if resp.Header.Get("Content-Encoding") == "gzip" {
+		inflated, err := gzip.NewReader(bufio.NewReaderSize(resp.Body, readAhead))
+		if err != nil {
+			resp.Body.Close()
+			return nil, nil, fmt.Errorf("decompress the response: %w", err)
+		}
+		resp.Body = struct {
+			io.Reader
+			io.Closer
+		}{inflated, resp.Body}
 	}
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		return nil, nil, responseError(resp)
 	}
 	return resp.Body, newDecoder(resp.Header.Get("Content-Type"), resp.Body), nil
+}
+
+// accept returns the Accept header of a list or a watch.
+func (s source[T, P]) accept(watching bool) string {
+	var form string
+	if s.cfg.MetadataOnly {
+		form = ";g=meta.k8s.io;v=v1;as=PartialObjectMetadata"
+		if !watching {
+			form += "List"
+		}
+	}
+	return runtime.ContentTypeProtobuf + form + "," + runtime.ContentTypeJSON + form
 }
 
 type events[T any, P Object[T]] struct {

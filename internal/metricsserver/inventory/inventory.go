@@ -90,7 +90,7 @@ func (l Labels) Get(label string) string {
 // An Object is a pod or a node.
 type Object struct {
 	Meta
-	Node unique.Handle[string] // a pod's node, or a node's own name
+	Node unique.Handle[string] // a pod's node, or a node's own name; "" if only the pod's metadata is known
 	// UID is a hash of a pod's UID. It distinguishes successive pods of one name.
 	UID uint32
 	// Pending is set for a pod that is not yet in phase Running. Its init containers may run.

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // A PartialPod decodes the fields of a Pod that the inventory needs, and skips the rest. Managed
@@ -17,6 +18,9 @@ type PartialPod struct {
 		ResourceVersion string            `json:"resourceVersion"`
 		Labels          map[string]string `json:"labels"`
 		Owners          []PartialOwner    `json:"ownerReferences"`
+		Annotations     struct {
+			InitialEventsEnd string `json:"k8s.io/initial-events-end"`
+		} `json:"annotations"`
 	} `json:"metadata"`
 	Spec struct {
 		NodeName       string             `json:"nodeName"`
@@ -78,6 +82,11 @@ type Quantities struct {
 // GetResourceVersion returns the pod's resource version.
 func (p *PartialPod) GetResourceVersion() string { return p.Metadata.ResourceVersion }
 
+// GetAnnotations returns the one annotation that is decoded, with which a bookmark ends a streaming list.
+func (p *PartialPod) GetAnnotations() map[string]string {
+	return map[string]string{metav1.InitialEventsAnnotationKey: p.Metadata.Annotations.InitialEventsEnd}
+}
+
 // Unmarshal decodes the protobuf form of a Pod. The numbers are those of generated.proto in
 // k8s.io/api/core/v1 and k8s.io/apimachinery/pkg/apis/meta/v1.
 func (p *PartialPod) Unmarshal(data []byte) error {
@@ -109,6 +118,12 @@ func (p *PartialPod) setMetadata(number int, value []byte) (err error) {
 		var key []byte
 		key, value, err = entry(value)
 		m.Labels[string(key)] = string(value)
+	case 12:
+		var key []byte
+		key, value, err = entry(value)
+		if string(key) == metav1.InitialEventsAnnotationKey {
+			m.Annotations.InitialEventsEnd = string(value)
+		}
 	case 13:
 		var owner PartialOwner
 		err = eachField(value, owner.set)

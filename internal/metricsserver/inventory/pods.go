@@ -10,10 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// PodSelector is the field selector of the pods that can have usage: those that are bound to a node,
-// and pending or running.
-const PodSelector = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed,status.phase!=Unknown"
-
 // Pods holds the pods of a cluster. The zero value is empty.
 type Pods struct {
 	mu         sync.Mutex // guards namespaces

@@ -6,7 +6,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
 const (
@@ -49,11 +48,14 @@ func (s schedule) phase(node string, d time.Duration) time.Duration {
 // roundUp rounds t up to half the shortest slot, so that unscheduled work is batched too.
 func (s schedule) roundUp(t time.Time) time.Time { return notify.Align(t, s.period/maxSlots/2, 0) }
 
-// first returns when to scrape a new node.
-func (s schedule) first(node string, now time.Time) time.Time {
+// soon returns a node's turn when all nodes are needed now.
+func (s schedule) soon(node string, now time.Time) time.Time {
 	spread := min(time.Duration(s.nodes)*startStagger, s.period/8)
-	return s.roundUp(now.Add(s.phase(node, spread)))
+	return now.Add(s.phase(node, spread))
 }
+
+// first returns when to scrape a new node.
+func (s schedule) first(node string, now time.Time) time.Time { return s.roundUp(s.soon(node, now)) }
 
 // second returns when to take a node's second sample, which yields its first rate. That is normally within the
 // first period. It is later if the first sample arrived so late that the rate's window would be too short, as
@@ -84,13 +86,6 @@ func idleScrape(t time.Time) time.Time {
 // expiry returns when the result of a scrape at t is too old for a reader, who then gets a new scrape. The
 // result lasts less than a period, so that a client that reads once a period never gets the same sample twice.
 func (s schedule) expiry(t time.Time) time.Time { return t.Add(s.period * 2 / 3) }
-
-// idleSummary returns when, at or after t, a node's Summary is due while no client demands its data (see
-// [store.Store.Demand]). Nodes are spread evenly over the idle period.
-func idleSummary(node string, t time.Time) time.Time {
-	phase := time.Duration(crc32.ChecksumIEEE([]byte(node))) * time.Millisecond % store.IdleSummaryPeriod
-	return notify.Align(t, store.IdleSummaryPeriod, phase)
-}
 
 // afterFailure returns when to retry after the given number of consecutive failures.
 func (s schedule) afterFailure(node string, now time.Time, failures int, ready bool) time.Time {

@@ -216,6 +216,8 @@ func (s *Scraper) Run(ctx context.Context) error {
 		case <-s.wake:
 		case <-s.cfg.Readers.Waiting():
 			s.scrapeNow()
+		case <-s.cfg.Store.DemandBegins():
+			s.fetchSummaries()
 		case <-period.C:
 			s.endPeriod()
 		case <-ctx.Done():

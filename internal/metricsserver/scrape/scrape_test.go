@@ -223,6 +223,7 @@ func TestReadyWithinOnePeriod(t *testing.T) {
 func TestStartupWithScarceCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
+		f.store.Demand()
 		f.add(names(80)...)
 		dispatch := func() time.Time {
 			var visits sync.WaitGroup

@@ -1,7 +1,6 @@
 package scrape
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -26,24 +25,24 @@ func TestSummariesFollowDemand(t *testing.T) {
 		idle := func() {
 			t.Helper()
 			f.take("disk a")
-			for range 3 * store.IdleSummaryPeriod / period {
-				wait(period)
-				f.diskAge("a") // the first reader finds something
-			}
-			if calls := f.take("disk a"); len(calls) != 3 {
+			wait(time.Hour)
+			if calls := f.take("disk a"); len(calls) > 0 {
 				t.Errorf("without demand, requested at %v", calls)
+			}
+			began := time.Now()
+			f.AwaitStorage(t.Context())
+			if waited := time.Since(began); waited > time.Second || f.diskAge("a") > waited {
+				t.Errorf("the first reader waited %s for storage that is %s old", waited, f.diskAge("a"))
 			}
 		}
 		idle()
-		f.store.Disk("a")
-		wait(period)
 		for range 10 {
-			if age, rss := f.diskAge("a"), f.store.Snapshot("a").Node.RSS; age > time.Minute || rss != 9 {
+			if age, rss := f.diskAge("a"), f.store.Snapshot("a").Node.RSS; age > time.Minute+period/2 || rss != 9 {
 				t.Errorf("with demand, the storage is %s old, and the RSS %d", age, rss)
 			}
 			wait(time.Minute)
 		}
-		wait(store.IdleSummaryPeriod)
+		wait(store.DemandPeriod)
 		idle()
 	})
 }
@@ -60,14 +59,24 @@ func TestStorageExpiresSoonIfSummariesFail(t *testing.T) {
 	})
 }
 
-func TestIdleSummariesAreSpread(t *testing.T) {
-	now, perMinute := time.Now(), make([]int, store.IdleSummaryPeriod/time.Minute)
-	for _, name := range names(2000) {
-		perMinute[idleSummary(name, now).Sub(now)/time.Minute]++
-	}
-	if slices.Min(perMinute) < 50 || slices.Max(perMinute) > 150 {
-		t.Errorf("Summaries in each minute: %v, want about 100", perMinute)
-	}
+func TestFailedSummaryDelaysNoReader(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.fail("disk a", v1alpha1.Forbidden)
+		f.add("a")
+		wait(time.Minute)
+		began := time.Now()
+		f.AwaitStorage(t.Context())
+		if waited := time.Since(began); waited > time.Second || f.status("a").DiskFailure == nil {
+			t.Errorf("after %s: %+v", waited, f.status("a"))
+		}
+
+		wait(store.DemandPeriod + period)
+		f.fail("disk a", "")
+		f.AwaitStorage(t.Context())
+		if f.store.Disk("a") == nil {
+			t.Error("the permission was granted, and the next reader finds no storage")
+		}
+	})
 }
 
 func TestCompactReportsNeedNoSummary(t *testing.T) {

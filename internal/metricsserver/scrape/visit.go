@@ -37,9 +37,6 @@ type carriedState struct {
 	failures int
 	// diskDue is when storage usage is next collected. Zero means as soon as the node has usage.
 	diskDue time.Time
-	// idleSummaryDue is when the kubelet's Summary is next fetched even if no client demands its data. Zero
-	// means as soon as the node has usage.
-	idleSummaryDue time.Time
 	// idleScrapeDue is when a scrape is due even if no client reads. It is zero if no scrape may be skipped.
 	idleScrapeDue time.Time
 	// emptyReports counts the consecutive reports that had no containers while pods were running.
@@ -106,6 +103,11 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 		return next
 	}
 
+	if before.Status.DiskFailure != nil && !v.hasDemand() {
+		// Without demand no Summary is requested, so the failure would outlast its cause.
+		before.Status.DiskFailure = nil
+		v.diskDue = time.Time{}
+	}
 	record := v.scrapeUsage(ctx, before.Status)
 	if owned && record.Snapshot != nil {
 		record.OwnerSampled = record.Snapshot.Received
@@ -129,14 +131,7 @@ func (v *visit) diskIsDue() bool { return v.cfg.DiskResolution > 0 && !v.start.B
 
 // summaryIsDue reports whether to fetch the Summary for the node's storage usage and details. It is never true
 // for a node whose reports include storage, because such a report advances diskDue.
-func (v *visit) summaryIsDue() bool {
-	if !v.diskIsDue() || v.skipDisk {
-		return false
-	}
-	hasDemand := v.cfg.AlwaysDemand || v.start.Sub(v.cfg.Store.Demanded()) < store.IdleSummaryPeriod
-	isDueWithoutDemand := !v.start.Before(v.idleSummaryDue)
-	return hasDemand || isDueWithoutDemand
-}
+func (v *visit) summaryIsDue() bool { return v.diskIsDue() && !v.skipDisk && v.hasDemand() }
 
 // scheduleDisk sets when storage is next collected. That is half a period early, because visits do not start
 // exactly on time.
@@ -194,11 +189,9 @@ func (v *visit) scrapeSummary(ctx context.Context, usage store.Record) store.Rec
 	v.scheduleDisk()
 	status := usage.Status
 	if err == nil {
-		v.idleSummaryDue = idleSummary(v.name, v.diskDue)
 		status.DiskFailure = nil
 		return store.Record{Status: status, Snapshot: v.cfg.Store.WithDetails(usage.Snapshot, details), Disk: disk}
 	}
-	v.idleSummaryDue = time.Time{}
 	status.DiskFailure = asFailure(err)
 	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
 		v.diskDue = v.start.Add(max(diskDeniedBackoff, v.cfg.DiskResolution))

@@ -18,18 +18,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // retentionPeriods is the default lifetime of a sample, in periods.
 const retentionPeriods = 3
-
-// IdleSummaryPeriod is how often a kubelet's Summary (/stats/summary) is fetched while no client reads its
-// data. It is also how long a call of [Store.Demand] has an effect.
-const IdleSummaryPeriod = 20 * time.Minute
 
 // Config configures a Store.
 type Config struct {
@@ -57,8 +53,8 @@ type Observer interface {
 
 // A Store holds a Record for each node that was added.
 type Store struct {
-	cfg      Config
-	demanded atomic.Pointer[time.Time] // the last call of Demand
+	cfg    Config
+	demand demand
 
 	mu      sync.RWMutex // guards the fields below
 	nodes   map[string]*entry
@@ -85,7 +81,7 @@ type entry struct {
 // New returns an empty Store.
 func New(cfg Config) *Store {
 	cfg.MaxAge = cmp.Or(cfg.MaxAge, retentionPeriods*cfg.Resolution)
-	return &Store{cfg: cfg, nodes: map[string]*entry{}}
+	return &Store{cfg: cfg, demand: demand{begins: notify.NewSignal()}, nodes: map[string]*entry{}}
 }
 
 // Version increases with every write. It does not change when samples expire.
@@ -103,27 +99,6 @@ func (s *Store) Snapshot(node string) *Snapshot {
 		return e.Snapshot
 	}
 	return nil
-}
-
-// Demand records that a client reads data that most kubelets offer only in their Summary: a Disk,
-// Detail or Network. Summaries are large, so they are fetched rarely unless there is demand.
-func (s *Store) Demand() { s.DemandAt(time.Now()) }
-
-// DemandAt is like Demand for a read at an earlier time, such as on another replica.
-func (s *Store) DemandAt(at time.Time) {
-	// Ignore a demand within a second of the last demand: a list calls Demand for every node, and replicas
-	// send each other's demands back.
-	if at.Sub(s.Demanded()) >= time.Second {
-		s.demanded.Store(new(at))
-	}
-}
-
-// Demanded returns the time of the last demand, or zero.
-func (s *Store) Demanded() time.Time {
-	if at := s.demanded.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
 }
 
 // Disk returns a node's storage usage, or nil if there is none or it has expired. It calls Demand.
@@ -164,11 +139,7 @@ func (s *Store) current(r Record) Record {
 	if r.Snapshot == nil {
 		r.Status.Points = 0
 	}
-	diskAge := s.diskAge()
-	if r.Snapshot != nil && r.Status.DiskFailure == nil {
-		diskAge += IdleSummaryPeriod // Without demand, a Summary is fetched only this often.
-	}
-	if r.Disk != nil && time.Since(r.Disk.Received) > diskAge {
+	if r.Disk != nil && time.Since(r.Disk.Received) > s.diskAge() {
 		r.Disk = nil
 	}
 	return r

@@ -31,7 +31,7 @@ func startScraper(t *testing.T, ca *kubeletsim.Authority, period, timeout time.D
 	check(t, err)
 	samples := store.New(store.Config{Resolution: period, MaxAge: 10 * time.Minute})
 	scraper := scrape.New(scrape.Config{
-		Store: samples, Client: client, Resolution: period, DiskResolution: 4 * period, Timeout: timeout,
+		Store: samples, Client: client, Resolution: period, DiskResolution: 4 * period, AlwaysDemand: true, Timeout: timeout,
 		Registerer: prometheus.NewRegistry(), Log: log,
 	})
 	testkit.Run(t, scraper.Run)

@@ -1,0 +1,51 @@
+package scrape
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+const (
+	// storageWait is how long after the beginning of demand a request waits for Summaries. A hung kubelet
+	// therefore delays only the first requests.
+	storageWait = 15 * time.Second
+	storagePoll = 100 * time.Millisecond
+)
+
+// AwaitStorage creates demand for storage usage and details; see [store.Store.Demand]. If there was
+// none, it waits until this replica or another has collected them.
+func (s *Scraper) AwaitStorage(ctx context.Context) {
+	s.cfg.Store.Demand()
+	ctx, cancel := context.WithDeadline(ctx, s.cfg.Store.DemandedSince().Add(storageWait))
+	defer cancel()
+	for ctx.Err() == nil && slices.ContainsFunc(s.cfg.Store.Records(), s.awaitsSummary) {
+		retry.Sleep(ctx, storagePoll)
+	}
+}
+
+// awaitsSummary reports whether a node's next visit can be expected to add its storage usage.
+func (s *Scraper) awaitsSummary(r store.Record) bool {
+	_, hasUsage := r.Snapshot.NodeUsage()
+	return s.cfg.DiskResolution > 0 && hasUsage && r.Status.State == v1alpha1.OK && r.Disk == nil && r.Status.DiskFailure == nil
+}
+
+// fetchSummaries visits the nodes without storage usage ahead of their slots.
+func (s *Scraper) fetchSummaries() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	for name, n := range s.nodes {
+		if r, _ := s.cfg.Store.Record(name); s.awaitsSummary(r) {
+			s.dueByLocked(n, s.scheduleLocked().soon(name, now))
+		}
+	}
+}
+
+func (s *Scraper) hasDemand() bool {
+	return s.cfg.AlwaysDemand || time.Since(s.cfg.Store.Demanded()) < store.DemandPeriod
+}
