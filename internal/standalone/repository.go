@@ -74,7 +74,10 @@ func (a *agent) fetchRepository(ctx context.Context, confirm string) error {
 	if n.sources.repository == nil {
 		return gitrepo.ErrNotConfigured
 	}
-	return n.sources.repository.Fetch(ctx, confirm)
+	if err := n.sources.repository.Fetch(ctx, confirm); err != nil {
+		return err
+	}
+	return n.sources.dir.Rescan(ctx)
 }
 
 // forgetRepository serves "holdfast sources forget".

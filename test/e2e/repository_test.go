@@ -114,15 +114,16 @@ func TestFleet(t *testing.T) {
 		n.waitForApp("web", "serve")
 	}
 
-	// An error in the files of one node holds up only that node, but all of its files.
+	// An invalid file holds only its own application.
 	repair := web(demoImage, "serve")
 	repair["common/web.yaml"] = annotated(repair["common/web.yaml"], "repaired: 'yes'")
 	repair["nodes/shop-2/site.yaml"] = strings.Replace(configMap("site", "name: x"), " data:", " dta:", 1)
 	partly := s.Commit("repair", repair)
 	fleet[0].waitForCommit(partly)
-	fleet[1].waitForFileProblem(health.RevisionRejected, "", partly[:12], "git:nodes/shop-2/site.yaml:2", "dta")
-	fleet[1].wantResult("sources", 4, "Rejected", partly[:12]+" (repair)", "(crash)", "Last contact", `did you mean "data"`)
-	fleet[1].waitForFileProblem(health.RolledBack, "git:common/web.yaml")
+	fleet[1].waitForFileProblem(health.ManifestInvalid, "git:nodes/shop-2/site.yaml")
+	fleet[1].wantResult("sources fetch", 4, partly[:12]+" (repair)", "git:nodes/shop-2/site.yaml:2", `did you mean "data"`)
+	fleet[1].awaitOutput("kubectl get deployment web -o yaml", "repaired")
+	fleet[1].awaitOutput("kubectl get configmap site -o yaml", "name: shop-2")
 
 	repaired := s.Commit("repair shop-2", commitFiles{"nodes/shop-2/site.yaml": configMap("site", "name: shop-2")})
 	for _, n := range fleet {
@@ -263,7 +264,7 @@ func TestSOPS(t *testing.T) {
 	n.write("db.yaml", encrypted("db", password))
 	n.wantResult("check "+s.Work+" "+filepath.Join(n.root, "manifests"), 0)
 	n.waitForFileProblem(health.ManifestInvalid, "db.yaml", "cannot be decrypted", keyFile)
-	n.waitForFileProblem(health.RevisionRejected, "", "cannot be decrypted")
+	n.waitForFileProblem(health.ManifestInvalid, "git:kustomization.yaml", "cannot be decrypted")
 	writeFile(t, keyFile, identity+"\n")
 	n.waitForCommit(first)
 	hasValue("db", password)

@@ -133,6 +133,7 @@ func TestGroup(t *testing.T) {
 		{"gathered", files{k: "resources: [apps]\nnamePrefix: p-", "apps/" + k: "resources: [a, b]", "apps/a/" + k: all, "apps/a/all.yaml": a, "apps/b/" + k: all, "apps/b/all.yaml": b}, "a(p-a) b(p-b)"},
 		{"gathered from outside", files{"node/" + k: "resources: [../a, ../b]", "a/" + k: all, "a/all.yaml": a, "b/" + k: all, "b/all.yaml": b}, "a(a) b(b)"},
 		{"an overlay", files{"x/overlays/prod/" + k: "resources: [../../base, b.yaml]", "x/overlays/prod/b.yaml": b, "x/base/" + k: all, "x/base/all.yaml": a}, "x-prod(a b)"},
+		{"an overlay above its base", files{"x/" + k: "resources: [base, b.yaml]", "x/b.yaml": b, "x/base/" + k: all, "x/base/all.yaml": a}, "x(a b)"},
 		{"a directory that is also a base", files{k: "resources: [a, test]", "test/" + k: "resources: [../a]\nnamePrefix: t-", "a/" + k: all, "a/all.yaml": a}, "a(a) test(t-a)"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -28,9 +28,10 @@ func newCheck(g *global) *cobra.Command {
 		Short: "Check manifests or a configuration file without a node",
 		Long: `Validates manifests as a node would and prints one line per problem, with file,
 line, object and field. It needs neither a node nor root, and changes nothing.
+It also lists the applications that the files form; -o wide adds their objects.
 
 A directory is read like a manifest directory: recursively, and skipping files
-with other suffixes, which are listed. Two documents for the same object are a
+that are no manifests, which are listed. Two documents for the same object are a
 problem wherever they are in the input. A file given by name must be one that a
 manifest directory would read. "-" is standard input. A directory with a
 kustomization.yaml is built first. A custom resource is validated against its

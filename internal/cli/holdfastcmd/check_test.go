@@ -45,7 +45,8 @@ func TestCheck(t *testing.T) {
   "documents": 1,
   "files": 1,
   "faults": [],
-  "ignored": []
+  "ignored": [],
+  "applications": []
 }
 `},
 	} {

@@ -25,11 +25,11 @@ func newSourcesFetch(g *global) *cobra.Command {
 		Use:   "fetch",
 		Short: "Fetch the manifest repository now",
 		Long: `Makes the node poll its manifest repository, and waits until it has accepted or
-rejected the commit. A commit that was rejected before is checked again. The
+rejected the commit. A commit that had problems before is checked again. The
 rollout of an accepted commit follows; "holdfast status" shows its progress.
 
-The exit code is 0 if the commit is applied, 4 if it is rejected, and 1 if the
-repository cannot be fetched.`,
+The exit code is 0 if the commit is accepted, 4 if it is rejected or has an
+invalid file, and 1 if the repository cannot be fetched.`,
 		Example: `  holdfast sources fetch
   holdfast sources fetch --confirm 3f2a9c1e7b40   # this commit may remove all objects`,
 		Args: cobra.NoArgs,
@@ -58,7 +58,7 @@ func fetchRepository(ctx context.Context, in *instance.Instance, confirm string,
 		return err
 	}
 	nodeview.PrintRepository(out, source, time.Now())
-	if source.Repository.Rejected != nil {
+	if r := source.Repository; r.Rejected != nil || r.Applied != nil && len(r.Applied.Problems) > 0 {
 		return &exitError{code: exitProblems}
 	}
 	return nil

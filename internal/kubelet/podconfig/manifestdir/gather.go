@@ -80,6 +80,7 @@ func (b *build) owner(chain []layer) layer {
 		switch parent := chain[i]; {
 		case !slices.Contains(parent.dirs, child.dir()): // a component has added it
 			return owner
+		case child.dir() == filepath.Join(parent.dir(), "base"): // by convention, not gathered
 		case within(parent.dir(), child.dir()):
 			owner = child
 		case parent.renames && (i > 0 || !b.top):
