@@ -1,0 +1,40 @@
+//go:build full
+
+package e2e
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// TestClaimWinsOverImageVolume runs an image that declares a VOLUME below the mount of its claim.
+func TestClaimWinsOverImageVolume(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root")
+	n := newIsolatedHost(t).startNode(t)
+	var archive strings.Builder
+	_, err := ociimage.Build(&archive, ociimage.Image{
+		Refs: []string{"holdfast.local/db:latest"}, Entrypoint: []string{"/demo"}, User: "db", Volumes: []string{"/data/tables"},
+		Files: map[string]ociimage.File{
+			"/demo":       {Mode: 0o755, Content: []byte(read(t, filepath.Join(testenv.RuntimeDir(t), "demo")))},
+			"/etc/passwd": {Mode: 0o644, Content: []byte("db:x:999:998::/:/demo\n")},
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "db.tar")
+	writeFile(t, file, archive.String())
+	n.holdfast("image", "load", file)
+	n.write("app.yaml", strings.Replace(claimAndPod("app", "10Mi", ""), "holdfast.local/demo", "holdfast.local/db", 1))
+	n.running(appPod)
+
+	n.demo(appPod, "write", "/data/tables/note", "precious")
+	tables := filepath.Join(n.disk("default/app", lifecycle.StateBound).Path, "tables")
+	n.wantOutput(n.mustShell("cd "+tables+"; cat note; stat -c %u:%g ."), "precious", "999:998")
+}
