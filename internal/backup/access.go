@@ -145,14 +145,19 @@ func objectsOf(store storefile.Contents) claimdata.Objects {
 
 // objects returns the node's claims and PersistentVolumes.
 func (a access) objects(ctx context.Context) (claimdata.Objects, error) {
+	store, err := a.contents(ctx)
+	return objectsOf(store), err
+}
+
+// contents summarizes the node's store.
+func (a access) contents(ctx context.Context) (store storefile.Contents, _ error) {
 	dir := a.in.Root
 	if a.running {
 		dir = a.in.Run() // The run directory is in memory, so data can be exported from a full disk.
 	}
-	var store storefile.Contents
 	err := a.withStoreCopy(ctx, dir, reserve{}, func(path string) (err error) {
 		store, err = readStore(path)
 		return err
 	})
-	return objectsOf(store), err
+	return store, err
 }

@@ -10,7 +10,7 @@
 // A Snapshotter is the only part of it that runs in the agent.
 //
 // A scheduled backup stores the same state in a restic repository, and each volume as a snapshot of its
-// own: see upload.go, maintain.go and download.go. The directories are:
+// own: see upload.go, commit.go, maintain.go and download.go. The directories are:
 //
 //	catalog    the layout of a repository, and which backup is restored or removed
 //	offsite    the agent's schedule, and the problems of scheduled backups
@@ -106,6 +106,8 @@ type Part struct {
 	Identity string `json:"identity,omitempty"`
 	Origin   string `json:"origin,omitempty"`
 	Snapshot string `json:"snapshot"` // the ID of a restic snapshot
+	// Application is the application that used the volume, if that is known.
+	Application string `json:"application,omitempty"`
 	// Time is the instant at which the data was copied.
 	Time time.Time `json:"time"`
 	// IsCarriedOver indicates that the volume could not be read, so Snapshot is its last good snapshot.
@@ -115,8 +117,11 @@ type Part struct {
 
 func (p Part) isHostPath() bool { return p.Volume != nil && strings.HasPrefix(p.Name, "/") }
 
-// path returns the directory of a volume in its snapshot, or the image of a raw device.
+// path returns the directory of a volume in its snapshot, the image of a raw device, or the archive of images.
 func (p Part) path() string {
+	if p.Volume == nil {
+		return catalog.ImagesPath
+	}
 	if p.Volume.Kind == claimdata.Block {
 		return catalog.VolumePath(p.Name) + "/" + claimdata.ImageName
 	}
@@ -132,6 +137,18 @@ func (i Index) part(name string) *Part {
 	}
 	return nil
 }
+
+// follow gives the parts the IDs that their snapshots have now.
+func (i Index) follow(run catalog.Run) {
+	for _, present := range run.Parts {
+		if p := i.part(present.Name); p != nil {
+			p.Snapshot = present.Snapshot
+		}
+	}
+}
+
+// Has reports whether the backup has the data of a claim or a host directory.
+func (i Index) Has(name string) bool { return i.volume(name) != nil || i.part(name) != nil }
 
 // TimeOf returns the instant at which the data of a claim was copied.
 func (i Index) TimeOf(claim string) time.Time {

@@ -25,6 +25,8 @@ type ClaimConfig struct {
 	Instance *instance.Instance
 	// Overwrite permits replacing the data of claims.
 	Overwrite bool
+	// AnyClaim restores those of the claims that the backup has, and does not reject the others.
+	AnyClaim bool
 	// DryRun makes all checks, and changes nothing.
 	DryRun   bool
 	Progress claimdata.Progress
@@ -81,7 +83,8 @@ func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error
 }
 
 // RestoreClaims fills claims from a backup with volumes, and creates the claims that a running node lacks.
-// No pod may use their directories. It returns the backup's index.
+// It stops the applications that use them for as long as it must. No other pod may use their directories.
+// claims may include the paths of host directories. It returns the backup's index.
 func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source Source) (Index, error) {
 	source.KeyFile = cmp.Or(source.KeyFile, KeyFileOf(c.Instance.Root))
 	backup, err := source.open()
@@ -89,8 +92,9 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 		return Index{}, err
 	}
 	defer backup.close()
+	mayLack := c.AnyClaim && slices.ContainsFunc(claims, backup.Has)
 	for _, claim := range claims {
-		if backup.volume(claim) == nil {
+		if !backup.Has(claim) && !mayLack {
 			return backup.Index, errNotInBackup(backup.Index, claim)
 		}
 	}
@@ -108,11 +112,17 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 		source:      data,
 		backups:     source.files(),
 		isRestore:   true,
+		retainOld:   source.Partial,
 		unverified:  !backup.verified,
 	}
 	for _, v := range backup.Volumes {
 		if slices.Contains(claims, v.Claim) {
 			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, need: needOf(v)})
+		}
+	}
+	for _, p := range backup.Parts {
+		if source.remote != nil && p.isHostPath() && slices.Contains(claims, p.Name) {
+			f.claims = append(f.claims, fillingClaim{name: p.Name, hostDir: p.Volume, need: needOf(p.Volume)})
 		}
 	}
 	return backup.Index, f.run(ctx)
@@ -147,6 +157,9 @@ type filling struct {
 	isRestore bool
 	// unverified indicates that the source is a backup whose checksum is known only at its end.
 	unverified bool
+	// retainOld and ignoreOwnPods are as in [claimdata.PlanOptions].
+	retainOld     bool
+	ignoreOwnPods bool
 }
 
 // A fillingClaim is a claim that gets new data.
@@ -154,6 +167,8 @@ type fillingClaim struct {
 	name string
 	// spec is used to create the claim if the node lacks it. If spec is nil, the claim must exist.
 	spec *corev1.PersistentVolumeClaimSpec
+	// hostDir is set if name is a directory of the host, and not a claim.
+	hostDir *claimdata.Volume
 	// need is what the new data occupies. It is zero for an import, whose size is unknown.
 	need claimdata.Usage
 }
@@ -168,11 +183,18 @@ func (f filling) names() (names []string) {
 func (f filling) run(ctx context.Context) error {
 	return withNode(f.Instance, func(a access) error {
 		return a.withClaims(ctx, f.Progress, f.backups, func(session *claimdata.Session) error {
-			// Pods are excluded before a claim is bound, so that a pod that waits for the claim does not start on the
-			// empty volume.
-			return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
+			if f.isRestore && a.running {
+				return f.fillApplications(ctx, a, session)
+			}
+			return f.fillUnused(ctx, a, session)
 		})
 	})
+}
+
+// fillUnused fills claims that no running pod uses. Pods are excluded before a claim is bound, so that a pod
+// that waits for the claim does not start on the empty volume.
+func (f filling) fillUnused(ctx context.Context, a access, session *claimdata.Session) error {
+	return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
 }
 
 func (f filling) fill(ctx context.Context, a access, session *claimdata.Session) error {
@@ -230,6 +252,10 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 	session.SetObjects(objects)
 	var targets []claimdata.Target
 	for _, claim := range f.claims {
+		if claim.hostDir != nil {
+			targets = append(targets, claimdata.Target{Volume: claim.hostDir, Need: claim.need})
+			continue
+		}
 		v, err := objects.Find(claim.name)
 		hasNoVolume := errors.Is(err, claimdata.ErrNoVolume)
 		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
@@ -246,7 +272,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		return nil, nil, &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
 	}
 
-	options := claimdata.PlanOptions{Conflict: claimdata.Reject}
+	options := claimdata.PlanOptions{Conflict: claimdata.Reject, RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods}
 	if f.Overwrite {
 		options.Conflict = claimdata.Overwrite
 	}

@@ -180,7 +180,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 func (b *creation) writeWithoutVolumes(output io.Writer, s *state, content io.Reader) error {
 	volumes := omitVolumes(s.objects, "--volumes includes it")
 	s.index.Omitted = slices.Concat(s.index.Omitted, volumes, b.gate.Unbound(s.objects))
-	s.omitHostPaths()
+	s.omitHostPaths(nil)
 	return b.write(output, func(w io.Writer) error { return writeArchive(w, s.index, content) })
 }
 
@@ -249,6 +249,6 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *st
 		s.index.Omitted = append(s.index.Omitted, omittedInside...)
 	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, b.gate.Unbound(s.objects))
-	s.omitHostPaths()
+	s.omitHostPaths(s.index.Volumes)
 	return unreadable, context.Cause(ctx)
 }

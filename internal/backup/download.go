@@ -8,47 +8,84 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// WithRepository runs use with the backup in a repository that a query selects.
-func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, progress claimdata.Progress, use func(Source) error) error {
-	client, err := newRestic(settings, restic.Config{})
+// withRemote runs use with a repository that is only read. Without a cache, restic would fetch each
+// directory by itself. The cache is encrypted like the repository.
+func withRemote(ctx context.Context, settings nodeconfig.Backups, use func(*remote) error) (err error) {
+	cache, err := os.MkdirTemp("", "holdfast-restore-")
 	if err != nil {
 		return err
 	}
-	progress.Step("opening the repository " + settings.Repository)
-	content, err := readCatalog(ctx, client)
+	defer func() { err = errors.Join(err, filetree.Remove(cache)) }()
+
+	r := &remote{settings: settings}
+	r.restic, err = newRestic(settings, restic.Config{CacheDir: cache})
+	if err != nil {
+		return err
+	}
+	r.catalog, err = readCatalog(ctx, r.restic)
 	if err != nil {
 		return fmt.Errorf("open the repository: %w", err)
 	}
+	return use(r)
+}
 
-	run, incomplete, err := content.Choose(q)
+// ListRepository returns the backups in a repository that match a query.
+func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query) (entries []catalog.Entry, err error) {
+	err = withRemote(ctx, settings, func(r *remote) error {
+		entries, err = r.catalog.List(q)
+		return err
+	})
+	return entries, err
+}
+
+// WithRepository runs use with the backup in a repository that a query selects. If use succeeds although
+// some data was not restored, the error names that data; see [Source.Partial].
+func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, progress claimdata.Progress, use func(Source) error) error {
+	progress.Step("opening the repository " + settings.Repository)
+	return withRemote(ctx, settings, func(r *remote) error {
+		if err := r.choose(q, progress); err != nil {
+			return err
+		}
+		// The root directory may not exist yet, and a dry run must not create it.
+		err := withState(ctx, r.restic, r.run, os.TempDir(), func(source Source) error {
+			source.remote = r
+			return use(source)
+		})
+		if err != nil || len(r.losses) == 0 {
+			return err
+		}
+		return fmt.Errorf("the restore is incomplete, because the repository cannot provide:\n%s", strings.Join(r.losses, "\n"))
+	})
+}
+
+func (r *remote) choose(q catalog.Query, progress claimdata.Progress) error {
+	run, incomplete, err := r.catalog.Choose(q)
 	if err != nil {
 		return err
 	}
-	for _, r := range incomplete {
-		progress.Step("Warning: passing over the backup of " + catalog.FormatTime(r.Time) + ", because the repository lacks some of its snapshots")
+	for _, newer := range incomplete {
+		progress.Step("Warning: passing over the backup of " + catalog.FormatTime(newer.Time) + ", because the repository lacks some of its snapshots")
 	}
 	for _, p := range run.Parts {
 		isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name)
 		if isRestored {
-			noteLostData(content, run, p, progress)
+			noteLostData(r.catalog, run, p, progress)
 		}
 	}
-
-	// The root directory may not exist yet, and a dry run must not create it.
-	return withState(ctx, client, run, os.TempDir(), func(source Source) error {
-		source.remote = &remote{restic: client, settings: settings, run: run}
-		return use(source)
-	})
+	r.run = run
+	return nil
 }
 
 // noteLostData points out an earlier backup of a part, if the operator's data may be only in that backup.
@@ -91,7 +128,10 @@ func withState(ctx context.Context, client *restic.Client, run catalog.Run, dir 
 type remote struct {
 	restic   *restic.Client
 	settings nodeconfig.Backups
+	catalog  *catalog.Catalog
 	run      catalog.Run
+	// losses describes the data that was not restored.
+	losses []string
 }
 
 func (r *remote) name() string {
@@ -103,6 +143,7 @@ func (r *remote) name() string {
 type remoteSource struct {
 	*remote
 	index    Index
+	partial  bool // see [Source.Partial]
 	progress claimdata.Progress
 	// dumps are the processes that stream raw devices, and pipes their outputs.
 	dumps sync.WaitGroup
@@ -113,7 +154,18 @@ func (s *remoteSource) Top(claim string) claimdata.Attributes { return *s.index.
 
 func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress func(int64)) error {
 	s.progress.Step(claim + ": restoring its data")
-	return s.restic.Restore(ctx, s.index.part(claim).Snapshot, catalog.VolumePath(claim), dir, progress)
+	part := s.index.part(claim)
+	if err := s.checkUnrepaired(ctx, part); err != nil {
+		return err
+	}
+	err := s.restic.Restore(ctx, restic.Restore{Snapshot: part.Snapshot, Path: part.path(), Target: dir, Progress: progress})
+	if unreadable, ok := errors.AsType[*restic.UnreadableError](err); ok {
+		return s.salvage(claim, dir, unreadable)
+	}
+	if err != nil && strings.Contains(err.Error(), "Unknown blob") {
+		return fmt.Errorf(`%w: the repository has lost data: run restic's "repair snapshots --forget", and then restore with --partial`, err)
+	}
+	return err
 }
 
 // Volume returns the image of a raw device.
@@ -144,7 +196,11 @@ func (s *remoteSource) verify(ctx context.Context, claim string) error {
 	part := s.index.part(claim)
 	s.progress.Step(claim + ": verifying its data")
 	s.progress.Begin(claim, part.Volume.Bytes)
-	if err := s.restic.Dump(ctx, part.Snapshot, part.path(), progressWriter{s.progress}); err != nil {
+	err := s.checkUnrepaired(ctx, part)
+	if err == nil {
+		err = s.dump(ctx, part, progressWriter{s.progress})
+	}
+	if err != nil {
 		return fmt.Errorf("claim %s: %w", claim, err)
 	}
 	return nil
@@ -203,15 +259,24 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 		return nil
 	}
 	r.Progress.Step("reading the images that were loaded")
-	if r.DryRun {
-		return r.remote.restic.Dump(ctx, part.Snapshot, catalog.ImagesPath, io.Discard)
+	source := &remoteSource{remote: r.remote, partial: r.Partial}
+	losses := len(source.losses)
+	if err := source.checkUnrepaired(ctx, part); err != nil {
+		return err
 	}
+	if r.DryRun {
+		return source.dump(ctx, part, io.Discard)
+	}
+
 	file, err := os.OpenFile(r.stage.Path(instance.RestoredImages), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	return r.remote.restic.Dump(ctx, part.Snapshot, catalog.ImagesPath, file)
+	if err := source.dump(ctx, part, file); err != nil || len(source.losses) == losses {
+		return err
+	}
+	return os.Remove(file.Name()) // The runtime cannot load a part of an archive.
 }
 
 // restoreHostPaths fills the host directories of the backup that are missing or empty. A directory with
@@ -224,6 +289,9 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 		err := r.restoreHostPath(ctx, session, source, p.Volume)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if errors.Is(err, errPartial) || isRepositoryFailure(err) {
+			r.remote.lose(p.Name, "the whole directory")
 		}
 		if err != nil {
 			left := LeftHostPath{Path: p.Name, Snapshot: fmt.Sprintf("%.8s:%s", p.Snapshot, p.path()), Cause: err}

@@ -56,6 +56,7 @@ func (r *restoration) adoptKey() error {
 // gets a file of its own, because it would otherwise rotate or prune the keys of its original.
 func (r *restoration) stageKey() error {
 	settings, _ := keyring.ReadSettings(r.stage.Path("state")) // the start reports damaged settings
+	former := settings.KeyFile
 	if r.backup.key != "" {
 		settings = keyring.Settings{KeyFile: r.KeyFile}
 	}
@@ -75,6 +76,9 @@ func (r *restoration) stageKey() error {
 		settings.KeyFile = ownKeyFile
 	}
 	r.KeyFile = settings.KeyFile
+	if former != "" && rebase(former, r.backup.RootDir, r.in.Root) != r.KeyFile && former != r.KeyFile {
+		r.done.MovedKey = KeyChange{From: former, To: r.KeyFile}
+	}
 	return keyring.WriteSettings(r.stage.Path("state"), settings)
 }
 

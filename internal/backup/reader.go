@@ -29,6 +29,8 @@ type Source struct {
 	Input io.Reader
 	// KeyFile decrypts an encrypted backup. Default: the key file of the node that is restored.
 	KeyFile string
+	// Partial restores what is readable of a damaged repository. The data that it replaces is retained.
+	Partial bool
 
 	// remote is set by WithRepository. Input then has only the state.
 	remote *remote
@@ -99,6 +101,7 @@ func (s Source) open() (*reader, error) {
 		return nil, err
 	}
 	if s.remote != nil {
+		r.follow(s.remote.run)
 		// The index of a backup in a repository lists the volumes of claims among its parts.
 		for _, p := range r.Parts {
 			if p.Volume != nil && !p.isHostPath() {

@@ -104,9 +104,28 @@ var (
 	errOwnDisk        = errors.New("the repository would be on the node's own disk, where the node does not create one by itself")
 )
 
-// openRepository lists the repository. It creates the repository only if the node has never found a
+// refreshCatalog lists the repository.
+func (u *upload) refreshCatalog(ctx context.Context) (*catalog.Catalog, error) {
+	content, err := readCatalog(ctx, u.restic)
+	if err != nil {
+		return nil, err
+	}
+	u.catalog.Store(content)
+	return content, nil
+}
+
+// openRepository lists or creates the repository, and removes the locks of runs that were killed.
+func (u *upload) openRepository(ctx context.Context) error {
+	u.Progress.Step("opening the repository " + u.config.Backups.Repository)
+	if err := withFileLock(ctx, u.in, commitLock, func() error { return u.findRepository(ctx) }); err != nil {
+		return err
+	}
+	return u.restic.RemoveStaleLocks(ctx)
+}
+
+// findRepository lists the repository. It creates the repository only if the node has never found a
 // repository at that address.
-func (u *upload) openRepository(ctx context.Context) (err error) {
+func (u *upload) findRepository(ctx context.Context) error {
 	settings := u.config.Backups
 	address := settings.Repository
 	if dir := settings.Dir(); dir != "" {
@@ -117,12 +136,12 @@ func (u *upload) openRepository(ctx context.Context) (err error) {
 		return err
 	}
 
-	u.Progress.Step("opening the repository " + settings.Repository)
-	u.catalog, err = readCatalog(ctx, u.restic)
+	_, err = u.refreshCatalog(ctx)
 	if errors.Is(err, restic.ErrNoRepository) {
 		if isKnown {
 			return errRepositoryGone
 		}
+		u.catalog.Store(catalog.New(nil))
 		err = u.createRepository(ctx)
 	}
 	if err != nil || isKnown {
@@ -193,10 +212,7 @@ func (u *upload) withLock(ctx context.Context, command func() error) error {
 func (u *upload) backup(ctx context.Context, b restic.Backup) (snapshot string, _ error) {
 	b.Host = u.config.NodeName
 	stored, err := u.restic.Backup(ctx, b)
-	u.done.Sent += stored.Added
-	if err != nil && stored.Snapshot != "" {
-		u.discard(ctx, stored.Snapshot)
-	}
+	u.sent.Add(stored.Added)
 	return stored.Snapshot, err
 }
 
@@ -211,8 +227,12 @@ func (u *upload) discard(ctx context.Context, snapshot string) {
 // volumeRepository implements [claimdata.Repository].
 type volumeRepository struct{ *upload }
 
-func (r volumeRepository) Has(_ context.Context, snapshot string) bool {
-	return r.catalog.Has(snapshot)
+func (r volumeRepository) Has(ctx context.Context, snapshot string) bool {
+	if r.catalog.Load().Has(snapshot) {
+		return true
+	}
+	content, err := r.refreshCatalog(ctx) // The snapshot may be newer than the list.
+	return err == nil && content.Has(snapshot)
 }
 
 func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (string, error) {
@@ -222,6 +242,7 @@ func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (st
 		Mount:    data.Mount,
 		Tags:     catalog.DataTags(r.in.ID, string(v.ClaimUID)),
 		Parent:   data.Parent,
+		InUse:    data.Pass == claimdata.Live,
 		Omit:     data.Omit,
 		OmitName: data.OmitName,
 		Progress: data.Progress,
@@ -239,6 +260,9 @@ func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (st
 		r.hasDrafts = true
 	}
 	snapshot, err := r.backup(ctx, b)
+	if err != nil && snapshot != "" {
+		r.discard(ctx, snapshot)
+	}
 	if errors.Is(err, restic.ErrFile) {
 		return "", fmt.Errorf("%w: %w", claimdata.ErrIncomplete, err)
 	}
@@ -261,11 +285,11 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
 	case errors.Is(err, restic.ErrFull):
-		f.Hint = fmt.Sprintf(`the earlier backups are intact; give the storage more space, or remove old backups with "%s restic forget --prune"`, command)
+		f.Hint = "the earlier backups are intact; give the storage more space, or lower backups.retention: the node then removes the expired backups"
 	case errors.Is(err, restic.ErrLocked):
 		f.Hint = "wait for that process; the node removes a lock once it has seen no renewal for 30 minutes"
 	case errors.Is(err, claimdata.ErrNoSpace):
-		f.Hint = "free some space; or, if its files need not be of one instant, annotate the claim with holdfast.dev/backup=live"
+		f.Hint = "free some space; or annotate the claim with holdfast.dev/backup=frozen, which needs none, but freezes its pods until its changes are uploaded"
 	}
 	return f
 }

@@ -58,6 +58,10 @@ type Restored struct {
 	Inherited []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
+	// MissingFiles are the files that the restored settings name, and that this host lacks.
+	MissingFiles []Prerequisite
+	// MovedKey is set if the encryption key is no longer where the operator had put it.
+	MovedKey KeyChange
 }
 
 // ErrIdentityInUse is returned when another node on this host has the backup's identity.
@@ -252,6 +256,7 @@ func (r *restoration) stageFiles() (err error) {
 	if err := r.stageSettings(); err != nil {
 		return err
 	}
+	r.done.MissingFiles = slices.DeleteFunc(filesOf(r.config), func(p Prerequisite) bool { return exists(p.Where) })
 	return r.stageManifests()
 }
 
@@ -273,7 +278,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 		}
 	}
 	claims := Selection{Except: r.Exclude}
-	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true}
+	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial}
 
 	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
 	// plan has the exact sizes, which the verification has measured.

@@ -74,7 +74,7 @@ type dataSource interface {
 func (s Source) data(r *reader, progress claimdata.Progress) dataSource {
 	if s.remote != nil {
 		noteOlderParts(r.Index, progress)
-		return &remoteSource{remote: s.remote, index: r.Index, progress: progress}
+		return &remoteSource{remote: s.remote, index: r.Index, partial: s.Partial, progress: progress}
 	}
 	return &volumeSource{backup: r, progress: progress}
 }

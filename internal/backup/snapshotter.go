@@ -193,7 +193,7 @@ func (s *Snapshotter) write(sequence int, lastDigest string) (err error) {
 
 	state.index.Sequence = sequence
 	state.index.Omitted = append(state.index.Omitted, omitVolumes(state.objects, "snapshots hold no volumes")...)
-	state.omitHostPaths()
+	state.omitHostPaths(nil)
 	err = state.withContent(s.dir, reserved, func(content io.Reader) error {
 		return seal(in, file.writer(), func(w io.Writer) error { return writeArchive(w, state.index, content) })
 	})

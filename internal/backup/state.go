@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -35,9 +36,9 @@ type state struct {
 	index   Index
 	objects claimdata.Objects
 	// hostPaths are the paths of the host that pods write to without a claim.
-	hostPaths []string
-	// claimsOfPods has the claims of each pod that has several.
-	claimsOfPods [][]string
+	hostPaths []storefile.HostPath
+	// volumesOfPods has the volumes of each pod that has several.
+	volumesOfPods [][]string
 
 	store       string // the path of a copy of the store
 	storeDigest string
@@ -76,11 +77,11 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &state{
-		objects:      objectsOf(contents),
-		hostPaths:    contents.HostPaths,
-		claimsOfPods: contents.ClaimsOfPods,
-		store:        store,
-		storeDigest:  contents.Digest,
+		objects:       objectsOf(contents),
+		hostPaths:     contents.HostPaths,
+		volumesOfPods: contents.VolumesOfPods,
+		store:         store,
+		storeDigest:   contents.Digest,
 		index: Index{
 			Created:        time.Now().UTC().Truncate(time.Second),
 			Holdfast:       version.Version,
@@ -116,20 +117,18 @@ func (s *state) omit(path, reason string) {
 	s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Path: path, Reason: reason})
 }
 
-// omitHostPaths names the pods' own hostPath volumes, unless the backup has them as part of a claim.
-func (s *state) omitHostPaths() {
-	volumes := slices.Clone(s.index.Volumes)
-	for _, p := range s.index.Parts {
-		if p.Volume != nil {
-			volumes = append(volumes, p.Volume)
+// omitHostPaths names the pods' own hostPath volumes as omitted, unless they are in one of the directories.
+func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []storefile.HostPath) {
+	for _, p := range s.hostPaths {
+		if !slices.ContainsFunc(covered, func(v *claimdata.Volume) bool { return isWithin(p.Path, v.Path) }) {
+			omitted = append(omitted, p)
 		}
 	}
-	for _, path := range s.hostPaths {
-		isInClaim := func(v *claimdata.Volume) bool { return path == v.Path || strings.HasPrefix(path, v.Path+"/") }
-		if !slices.ContainsFunc(volumes, isInClaim) {
-			s.omit(path, "it is a pod's own hostPath volume; only claims, and in a scheduled backup backups.hostPaths, are backed up")
-		}
+	omitted = slices.CompactFunc(omitted, func(a, b storefile.HostPath) bool { return a.Path == b.Path })
+	for _, p := range omitted {
+		s.omit(p.Path, "it is a pod's own hostPath volume; only scheduled backups include those, on request")
 	}
+	return omitted
 }
 
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the

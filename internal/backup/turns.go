@@ -16,16 +16,33 @@ import (
 
 // The lock files in the node's run directory.
 const (
-	// runLock is locked for a whole scheduled backup.
+	// runLock is shared by the runs that are storing data. The maintenance of the repository locks it exclusively.
 	runLock = "backup.lock"
+	// commitLock is locked while a run creates the repository, or adds a state to it.
+	commitLock = "backup-commit.lock"
+	// statusLock is locked while a run changes the recorded status.
+	statusLock = "backup-status.lock"
 	// claimsLock makes a scheduled backup and the operator's commands take turns. The agent rejects a second
 	// request for a claim, so either could otherwise make the other fail. Commands share the lock for as long
 	// as they use claims, and a scheduled backup locks it exclusively for each freeze.
 	claimsLock = "claims.lock"
 )
 
+// partLock names the file that is locked from the reading of a volume or the images until their commit.
+func partLock(id string) string { return "backup-part-" + id + ".lock" }
+
+// withFileLock runs use while one of the lock files is locked exclusively.
+func withFileLock(ctx context.Context, in *instance.Instance, name string, use func() error) error {
+	lock, err := awaitLock(ctx, in, name, unix.LOCK_EX, func() {})
+	if err != nil {
+		return err
+	}
+	err = use()
+	return errors.Join(err, lock.Close())
+}
+
 // awaitLock locks one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has
-// to wait.
+// to wait. If onWait is nil, it returns [filelock.ErrLocked] instead.
 func awaitLock(ctx context.Context, in *instance.Instance, name string, how int, onWait func()) (filelock.Lock, error) {
 	if err := os.MkdirAll(in.Run(), 0o711); err != nil {
 		return filelock.Lock{}, err
@@ -41,6 +58,9 @@ func awaitLock(ctx context.Context, in *instance.Instance, name string, how int,
 		}
 		if !errors.Is(err, unix.EWOULDBLOCK) {
 			return filelock.Lock{}, errors.Join(os.NewSyscallError("flock", err), f.Close())
+		}
+		if onWait == nil {
+			return filelock.Lock{}, errors.Join(filelock.ErrLocked, f.Close())
 		}
 		if attempt == 0 {
 			onWait()

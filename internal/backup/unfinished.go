@@ -91,7 +91,7 @@ func filledClaims(plan *claimdata.Plan) []string {
 
 func unfinishedClaims(root string) []string {
 	data, _ := os.ReadFile(filepath.Join(root, instance.UnfinishedClaims)) // there is usually no such file
-	return strings.Fields(string(data))
+	return strings.FieldsFunc(string(data), func(r rune) bool { return r == '\n' })
 }
 
 // editUnfinishedClaims adds claims to the list and removes claims from it, and writes only if the list
@@ -137,7 +137,7 @@ func claimRestoreProblems(root string) []health.Problem {
 		Object:   health.Object{Kind: "Host"},
 		Since:    info.ModTime(),
 		Message:  "the restore of these claims has not finished, and backups replace no file meanwhile: " + strings.Join(unfinishedClaims(root), ", "),
-		Hint: fmt.Sprintf(`unless the command is still running, stop their pods and repeat "holdfast restore --claim" with --overwrite; `+
+		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite; `+
 			"or accept the claims as they are, and remove %s", shellword.Quote(file)),
 	}}
 }

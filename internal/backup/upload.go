@@ -1,14 +1,12 @@
 package backup
 
 import (
-	"archive/tar"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,9 +14,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
-	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// The bounds of how long a stored part waits for others, with which it can share a commit.
+const (
+	minCommitDelay = 10 * time.Second
+	maxCommitDelay = time.Minute
 )
 
 // UploadConfig configures one run of the scheduled backup.
@@ -27,7 +31,9 @@ type UploadConfig struct {
 	// Scheduled indicates that the agent has started the run, and not an operator.
 	Scheduled bool
 	// Check verifies the repository even if that is not due.
-	Check    bool
+	Check bool
+	// Repair first removes damaged data from the repository, so that the run stores it again.
+	Repair   bool
 	Progress claimdata.Progress
 }
 
@@ -37,137 +43,209 @@ type Uploaded struct {
 	Omitted []claimdata.Omission
 	// Sent is the number of bytes that were added to the repository.
 	Sent int64
-	// PasswordFile and EnvironmentFile are needed for a restore, and are not in the repository.
-	PasswordFile    string
-	EnvironmentFile string
-	// IsFirst indicates that the operator has not run a backup to this repository before.
-	IsFirst bool
+	// Checked indicates that the run has checked the repository.
+	Checked bool
+	// Prerequisites is set if the operator has not yet been shown this list.
+	Prerequisites []Prerequisite
+	// HasEnvironment indicates that a restore needs an environment file.
+	HasEnvironment bool
 }
 
 // Upload backs the node up to its repository, applies the retention, and checks the repository if that
 // is due. It returns nil once the node's state is stored: the status of the result names what is missing.
-func Upload(ctx context.Context, cfg UploadConfig) (done Uploaded, err error) {
-	in := cfg.Instance
-	_, running := in.Running()
-	if cfg.Scheduled && !running {
-		return done, errors.New("the agent has exited")
+//
+// Runs may overlap, so that a slow upload delays only its own application. A scheduled run passes over the
+// volumes that another run is storing, and an operator's run waits for them.
+func Upload(ctx context.Context, cfg UploadConfig) (Uploaded, error) {
+	if _, running := cfg.Instance.Running(); cfg.Scheduled && !running {
+		return Uploaded{}, errors.New("the agent has exited")
 	}
-
-	onWait := func() { cfg.Progress.Step("waiting for the backup that is in progress") }
-	lock, err := awaitLock(ctx, in, runLock, unix.LOCK_EX, onWait)
-	if err != nil {
-		return done, err
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-
-	u := &upload{UploadConfig: cfg, started: time.Now()}
-	err = withNode(in, func(a access) error {
+	u := &upload{UploadConfig: cfg, started: time.Now(), indexes: map[string]Index{}}
+	err := withNode(cfg.Instance, func(a access) error {
 		u.access = a
 		u.yieldsToCommands = true
 		return u.run(ctx)
 	})
+	u.done.Sent = u.sent.Load()
 	return u.done, err
 }
 
-// An upload is one call of Upload.
+// An upload is one call of Upload. For the duration of storeAll it has two goroutines: one stores the parts,
+// and alone reports progress, and the other commits them.
 type upload struct {
 	UploadConfig
 	access
 
 	started time.Time
 	restic  *restic.Client
-	// catalog is the content of the repository as of the start of the run, until maintain reads it again.
-	catalog *catalog.Catalog
 	// workDir contains the files that outlast the run, and tmpDir the run's temporary files.
 	workDir string
 	tmpDir  string
+	// catalog is the content of the repository when it was last listed.
+	catalog atomic.Pointer[catalog.Catalog]
+	sent    atomic.Int64
 
-	state *state
-	// parts has the result for each claim, host directory and so on, for the status.
-	parts []offsite.Part
-	// indexes caches the indexes of earlier runs, by the ID of the run's snapshot.
-	indexes map[string]Index
-	// hasDrafts indicates that the run has stored a draft (see [claimdata.Draft]), which the retention
-	// removes.
+	// The goroutine that stores owns these fields.
+
+	// store summarizes the node's store at the start of the run.
+	store   storefile.Contents
+	samples []sample
+	// isDamaged indicates that earlier snapshots may lack data.
+	isDamaged bool
+	// hasDrafts indicates that the run has stored a [claimdata.Draft], which the retention removes.
 	hasDrafts bool
+	// hasPassedOver indicates that the run has left some parts to another run.
+	hasPassedOver bool
+
+	// The goroutine that commits owns these fields.
+
+	// indexes caches the indexes of runs, by the ID of the run's snapshot.
+	indexes map[string]Index
+	// errStatus is why done.Status is not recorded.
+	errStatus error
 	done      Uploaded
 }
 
 func (u *upload) run(ctx context.Context) error {
-	settings := u.config.Backups
-	if !settings.IsSet() {
+	if !u.config.Backups.IsSet() {
 		return ErrNoRepository
 	}
-	u.done.PasswordFile = settings.PasswordFile
-	u.done.EnvironmentFile = settings.EnvironmentFile
-	status := &u.done.Status
-	*status = offsite.LoadStatus(u.in, settings.Repository)
-	if status.Since.IsZero() || status.Since.After(u.started) {
-		status.Since = u.started
-	}
+	defer func() {
+		// A full disk must not fail a backup to another disk.
+		if u.errStatus != nil && ctx.Err() == nil {
+			u.Progress.Step(fmt.Sprintf("Warning: cannot record the result: %v", u.errStatus))
+		}
+	}()
 
-	if err := u.storeAll(ctx); err != nil {
+	if err := u.backUp(ctx); err != nil {
 		if ctx.Err() == nil {
-			status.Failure = FailureOf(err, u.in)
-			u.saveStatus()
+			u.updateStatus(ctx, func(s *offsite.Status) { s.Failure = FailureOf(err, u.in) })
 		}
 		return err
 	}
 
-	status.Succeeded = u.started
-	status.Failure = offsite.Failure{}
-	status.Parts = u.parts
-	u.done.IsFirst = !u.Scheduled && !status.Advised
-	status.Advised = status.Advised || u.done.IsFirst
-	u.saveStatus()
-
-	u.maintain(ctx)
-	u.saveStatus()
-	return context.Cause(ctx)
+	u.updateStatus(ctx, func(s *offsite.Status) {
+		s.Failure = offsite.Failure{}
+		// A run that began later may have ended first.
+		if s.Succeeded.Before(u.started) || s.Succeeded.After(time.Now()) {
+			s.Succeeded = u.started
+		}
+		if needed := prerequisites(u.config); !u.Scheduled && s.Advice != fmt.Sprint(needed) {
+			s.Advice = fmt.Sprint(needed)
+			u.done.Prerequisites = needed
+			u.done.HasEnvironment = u.config.Backups.EnvironmentFile != ""
+		}
+	})
+	return u.maintain(ctx)
 }
 
-// saveStatus records the status. It only warns of a failure, because a full disk must not fail a backup to
-// another disk.
-func (u *upload) saveStatus() {
-	if err := u.done.Status.Save(u.in); err != nil {
-		u.Progress.Step(fmt.Sprintf("Warning: cannot record the result: %v", err))
+// status returns the present status, which other runs may have changed.
+func (u *upload) status() offsite.Status {
+	if u.errStatus == nil {
+		u.done.Status = offsite.LoadStatus(u.in, u.config.Backups.Repository)
 	}
+	return u.done.Status
 }
 
-// storeAll stores the volumes and the images, and last the state that names their snapshots.
-func (u *upload) storeAll(ctx context.Context) error {
+func (u *upload) updateStatus(ctx context.Context, change func(*offsite.Status)) {
+	u.errStatus = withFileLock(ctx, u.in, statusLock, func() error {
+		status := u.status()
+		if status.Since.IsZero() || status.Since.After(u.started) {
+			status.Since = u.started
+		}
+		change(&status)
+		u.done.Status = status
+		return status.Save(u.in)
+	})
+}
+
+// withRunLock runs use with runLock, locked with unix.LOCK_SH or unix.LOCK_EX.
+func (u *upload) withRunLock(ctx context.Context, how int, use func(context.Context) error) error {
+	lock, err := awaitLock(ctx, u.in, runLock, how, func() { u.Progress.Step("waiting for the backup that is in progress") })
+	if err != nil {
+		return err
+	}
+	err = use(ctx)
+	return errors.Join(err, lock.Close())
+}
+
+// backUp opens the repository and stores everything. If the storage is full, it makes room and tries once more.
+func (u *upload) backUp(ctx context.Context) error {
 	if exists(u.in.Path(instance.UnfinishedRestore)) {
 		return errors.New("a restore of the node is unfinished, so its data may be a mixture: repeat the restore")
 	}
 	if err := u.prepare(); err != nil {
 		return err
 	}
+	if u.Repair {
+		if err := u.withRunLock(ctx, unix.LOCK_EX, u.repair); err != nil {
+			return fmt.Errorf("repair the repository: %w", err)
+		}
+	}
+
+	errStore := u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
+	if !errors.Is(errStore, restic.ErrFull) || u.store.UID == "" || !u.mayRemove(ctx) {
+		return errStore
+	}
+	if err := u.withRunLock(ctx, unix.LOCK_EX, u.makeRoom); err != nil {
+		return fmt.Errorf("%w; remove expired backups: %w", errStore, err)
+	}
+	return u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
+}
+
+// storeAll stores the volumes and the images, and commits them: at the end, and in between if the run is long.
+func (u *upload) storeAll(ctx context.Context) error {
 	if err := u.openRepository(ctx); err != nil {
 		return err
 	}
-	// A run that was killed may have left a lock that would block this run.
-	if err := u.restic.RemoveStaleLocks(ctx); err != nil {
-		return err
-	}
+	u.isDamaged = u.Repair || u.status().Check.Failure != offsite.Failure{}
 
-	u.Progress.Step("copying the store")
-	reserved := reserve{trash: u.gate.TrashReserve(u.tmpDir)}
-	return u.withStoreCopy(ctx, u.tmpDir, reserved, func(store string) (err error) {
-		u.state, err = readState(u.in, u.gate, store, stateOptions{})
-		if err != nil {
-			return err
+	batches := make(chan batch)
+	var errStore error
+	go func() {
+		defer close(batches)
+		errStore = u.storeParts(ctx, batches)
+	}()
+	pending := u.commitPeriodically(ctx, batches)
+	defer pending.release()
+
+	if errStore != nil {
+		if errors.Is(errStore, restic.ErrFull) && len(pending.outcomes) > 0 {
+			_ = u.commit(ctx, pending.outcomes) // The applications that did fit may still get their backup.
 		}
-		u.addKey()
-		return u.state.withContent(u.tmpDir, reserved, func(content io.Reader) error {
-			if err := u.storeVolumes(ctx); err != nil {
-				return err
+		return errStore
+	}
+	u.Progress.Step("uploading the node's state")
+	return u.commit(ctx, pending.outcomes)
+}
+
+// commitPeriodically commits batches until the channel is closed, and returns what is not committed yet.
+func (u *upload) commitPeriodically(ctx context.Context, batches <-chan batch) (pending batch) {
+	interval := maxCommitDelay
+	if schedule, err := u.config.Backups.Times(); err == nil {
+		interval = min(interval, max(offsite.Period(schedule)/2, minCommitDelay))
+	}
+	var due <-chan time.Time
+	for {
+		if due == nil && len(pending.outcomes) > 0 {
+			due = time.After(interval)
+		}
+		select {
+		case b, ok := <-batches:
+			if !ok {
+				return pending
 			}
-			if err := u.storeImages(ctx); err != nil {
-				return err
+			pending.outcomes = append(pending.outcomes, b.outcomes...)
+			pending.locks = append(pending.locks, b.locks...)
+		case <-due:
+			due = nil
+			// After a failure the batch stays pending, and the last commit reports the error if it persists.
+			if u.commit(ctx, pending.outcomes) == nil {
+				pending.release()
+				pending = batch{}
 			}
-			return u.storeState(ctx, content, reserved)
-		})
-	})
+		}
+	}
 }
 
 // prepare chooses the directories of the run, and configures restic.
@@ -194,94 +272,6 @@ func (u *upload) prepare() (err error) {
 	}
 	u.restic, err = newRestic(u.config.Backups, cfg)
 	return err
-}
-
-// addKey adds the key of the encrypted Secrets to the state. The repository's password protects it.
-func (u *upload) addKey() {
-	settings, err := keyring.ReadSettings(u.in.Path("state"))
-	if err == nil && settings.KeyFile == "" {
-		return
-	}
-	if err == nil {
-		_, err = keyring.Load(settings.KeyFile)
-	}
-	if err != nil {
-		const name = "the key of the encrypted Secrets"
-		u.state.omit("", name+": "+err.Error())
-		u.parts = append(u.parts, offsite.Part{Name: name, Failure: FailureOf(err, u.in)})
-		return
-	}
-	u.state.files = append(u.state.files, stateFile{name: instance.KeyFile, path: settings.KeyFile})
-}
-
-// storeState completes the run. Its archive is neither compressed nor encrypted, so that restic can
-// deduplicate it.
-func (u *upload) storeState(ctx context.Context, content io.Reader, reserved reserve) (err error) {
-	u.Progress.Step("uploading the node's state")
-	file, err := newTempFile(u.tmpDir, reserved)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, file.remove()) }()
-
-	index := u.state.index
-	index.Version = stateVersion
-	archive := tar.NewWriter(file.writer())
-	if err := writeState(archive, index, content); err != nil {
-		return err
-	}
-	if err := archive.Close(); err != nil {
-		return err
-	}
-	if _, err := file.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-
-	run := catalog.Run{Node: u.in.ID, Store: string(index.StoreUID), Number: 1}
-	if earlier := u.catalog.Runs(u.in.ID); len(earlier) > 0 {
-		run.Number = earlier[0].Number + 1
-	}
-	for _, p := range index.Parts {
-		run.Parts = append(run.Parts, catalog.Part{Snapshot: p.Snapshot, Name: p.Name, Identity: p.Identity, Origin: p.Origin})
-	}
-	_, err = u.backup(ctx, restic.Backup{Path: catalog.StatePath, File: file.File, Tags: run.AllTags()})
-	u.done.Omitted = index.Omitted
-	return err
-}
-
-// addPart makes a snapshot part of the run.
-func (u *upload) addPart(p Part, failure offsite.Failure) {
-	if p.Snapshot != "" {
-		u.state.index.Parts = append(u.state.index.Parts, p)
-	}
-	status := offsite.Part{Name: p.Name, Time: p.Time, Failure: failure}
-	if p.Name != catalog.ImagesName {
-		status.UID = p.Identity
-	}
-	u.parts = append(u.parts, status)
-}
-
-// earlierPart returns a part of an earlier run.
-func (u *upload) earlierPart(ctx context.Context, run catalog.Run, name string) (Part, error) {
-	index, ok := u.indexes[run.ID]
-	if !ok {
-		err := withState(ctx, u.restic, run, u.tmpDir, func(source Source) (err error) {
-			index, err = ReadIndex(source)
-			return err
-		})
-		if err != nil {
-			return Part{}, err
-		}
-		if u.indexes == nil {
-			u.indexes = map[string]Index{}
-		}
-		u.indexes[run.ID] = index
-	}
-	i := slices.IndexFunc(index.Parts, func(p Part) bool { return p.Name == name })
-	if i < 0 {
-		return Part{}, fmt.Errorf("%w: its index lacks %s", ErrDamaged, name)
-	}
-	return index.Parts[i], nil
 }
 
 // isRepositoryFailure reports whether an error would recur for everything else that the run stores.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
-	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -19,39 +19,26 @@ import (
 )
 
 // storeImages stores the images that were loaded or come from an archive, and so may be in no registry.
-func (u *upload) storeImages(ctx context.Context) error {
-	if u.config.ContainerRuntimeEndpoint != "" {
-		u.state.omit("", "the images, because the runtime is external")
-		return nil
-	}
-	var failure offsite.Failure
+// There is no outcome if the runtime cannot list them.
+func (u *upload) storeImages(ctx context.Context) ([]outcome, error) {
 	// While a restored archive of images waits to be loaded, the runtime does not have all images yet.
-	canList := u.running && !exists(u.in.Path(instance.RestoredImages))
-	if canList {
-		err := u.storePresentImages(ctx)
-		if err == nil || ctx.Err() != nil || isRepositoryFailure(err) {
-			return err
-		}
-		failure = FailureOf(err, u.in)
+	if u.config.ContainerRuntimeEndpoint != "" || !u.running || exists(u.in.Path(instance.RestoredImages)) {
+		return nil, nil
 	}
-
-	// The present images could not be stored. They are most likely the same as the images of the last run.
-	part := Part{Name: catalog.ImagesName}
-	if runs := u.catalog.Runs(u.in.ID); len(runs) > 0 {
-		if last, ok := runs[0].Part(catalog.ImagesName); ok && u.catalog.Has(last.Snapshot) {
-			part = Part{Name: last.Name, Identity: last.Identity, Snapshot: last.Snapshot, Time: runs[0].Time}
-		}
+	o := outcome{Part: Part{Name: catalog.ImagesName}}
+	err := u.storePresentImages(ctx, &o.Part)
+	if ctx.Err() != nil || isRepositoryFailure(err) {
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	if part.Snapshot == "" {
-		u.state.omit("", "the images that were loaded, if any, because the runtime could not list or save them")
+	if err != nil {
+		o.failure = FailureOf(err, u.in)
 	}
-	u.addPart(part, failure)
-	return nil
+	return []outcome{o}, nil
 }
 
-// storePresentImages adds the runtime's pinned images to the run. It reuses an earlier snapshot of the
-// same images, unless the last check of the repository has failed.
-func (u *upload) storePresentImages(ctx context.Context) (err error) {
+// storePresentImages completes part with the runtime's pinned images. It reuses an earlier snapshot of the
+// same images, unless that may be damaged or repaired.
+func (u *upload) storePresentImages(ctx context.Context, part *Part) (err error) {
 	cfg := nodeconfig.RuntimeHost(u.in, slog.New(slog.DiscardHandler), nil)
 	cfg.RuntimeDir, err = runtimehost.FindRuntimeDir()
 	if err != nil {
@@ -80,18 +67,15 @@ func (u *upload) storePresentImages(ctx context.Context) (err error) {
 		return nil
 	}
 
-	part := Part{Name: catalog.ImagesName, Identity: fmt.Sprintf("%.8x", digest.Sum(nil)), Time: time.Now()}
-	_, last, isUnchanged := u.catalog.LastWith(u.in.ID, part.Name, part.Identity)
+	part.Identity = fmt.Sprintf("%.8x", digest.Sum(nil))
+	part.Time = time.Now()
+	content := u.catalog.Load()
+	_, last, ok := content.LastWith(u.in.ID, part.Name, part.Identity)
 	part.Snapshot = last.Snapshot
-	isDamaged := u.done.Status.Check.Failure != offsite.Failure{}
-	if !isUnchanged || isDamaged {
+	if !ok || u.isDamaged || content.Snapshot(last.Snapshot).Original != "" {
 		part.Snapshot, err = u.uploadImages(ctx, host, names, size)
-		if err != nil {
-			return err
-		}
 	}
-	u.addPart(part, offsite.Failure{})
-	return nil
+	return err
 }
 
 // uploadImages saves the named images to a temporary archive, and stores that archive. size is their total

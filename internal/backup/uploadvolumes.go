@@ -1,213 +1,250 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-// storeVolumes stores the claims and the host directories. A volume that fails does not stop the other
-// volumes.
-func (u *upload) storeVolumes(ctx context.Context) error {
-	s := u.state
-	volumes, others := s.objects.List()
-	if err := claimdata.CleanWorkDir(u.workDir, volumes); err != nil {
-		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
+// storeParts stores the claims, the host directories and the images, and sends their outcomes. It returns an
+// error only if the run cannot go on.
+func (u *upload) storeParts(ctx context.Context, batches chan<- batch) (err error) {
+	u.Progress.Step("copying the store")
+	u.store, err = u.contents(ctx)
+	if err != nil {
+		return err
 	}
-	for _, path := range u.config.Backups.HostPaths {
-		volumes = append(volumes, claimdata.HostDirectory(path))
-	}
+	u.samples = nil
 
 	var repository []string
 	if dir := u.config.Backups.Dir(); dir != "" {
 		repository = []string{dir} // a volume may contain it
 	}
-	err := u.withClaims(ctx, u.Progress, repository, func(session *claimdata.Session) error {
-		session.SetObjects(s.objects)
-		var consistent, live []*claimdata.Volume
-		for _, v := range volumes {
-			mode, err := u.survey(ctx, session, v)
-			switch {
-			case err != nil:
-				if err := u.recordFailure(ctx, err, v); err != nil {
-					return err
-				}
-			case mode == wellknown.BackupLive:
-				live = append(live, v)
-			case mode != wellknown.BackupExclude:
-				consistent = append(consistent, v)
-			}
-		}
-
-		for _, group := range groupByPod(consistent, s.claimsOfPods) {
-			if err := u.storeGroup(ctx, session, group); err != nil {
-				return err
-			}
-		}
-		for _, v := range live {
-			if err := u.storeLive(ctx, session, v); err != nil {
-				return err
-			}
-		}
-		return nil
+	err = u.withClaims(ctx, u.Progress, repository, func(session *claimdata.Session) error {
+		v := &volumeUpload{upload: u, session: session, modes: map[string]string{}, outcomes: map[string]*outcome{}}
+		return v.storeVolumes(ctx, batches)
 	})
-
-	for _, o := range others {
-		u.recordSkipped(o)
+	if err != nil {
+		return err
 	}
-	s.index.Omitted = slices.Concat(s.index.Omitted, others, u.gate.Unbound(s.objects))
-	s.omitHostPaths()
+	return u.storeBatch(ctx, []string{catalog.ImagesName}, batches, func() ([]outcome, error) { return u.storeImages(ctx) })
+}
+
+// storeBatch locks the parts with the given IDs, runs store, and sends its outcomes along with the locks.
+func (u *upload) storeBatch(ctx context.Context, ids []string, batches chan<- batch, store func() ([]outcome, error)) (err error) {
+	var onWait func()
+	if !u.Scheduled {
+		onWait = func() { u.Progress.Step("waiting for the backup that is in progress") }
+	}
+	var b batch
+	for _, id := range slices.Sorted(slices.Values(ids)) {
+		lock, err := awaitLock(ctx, u.in, partLock(id), unix.LOCK_EX, onWait)
+		if errors.Is(err, filelock.ErrLocked) {
+			b.release()
+			u.hasPassedOver = true
+			return nil
+		}
+		if err != nil {
+			b.release()
+			return err
+		}
+		b.locks = append(b.locks, lock)
+	}
+
+	b.outcomes, err = store()
+	batches <- b
 	return err
 }
 
-// survey checks a volume, and returns its mode of backup: wellknown.BackupExclude for no backup,
-// wellknown.BackupLive for a backup without a freeze, or "" for a backup of one instant. The annotation of
-// a claim sets its mode. A host directory is always live.
-func (u *upload) survey(ctx context.Context, session *claimdata.Session, v *claimdata.Volume) (mode string, _ error) {
-	index := &u.state.index
-	mode = wellknown.BackupLive
-	if claim := u.state.objects.Claim(v.Claim); claim != nil {
-		mode = claim.Annotations[wellknown.Backup]
-	}
-	switch mode {
-	case wellknown.BackupExclude:
-		index.Omitted = append(index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: "its annotation " + wellknown.Backup + " excludes it"})
-		return mode, nil
-	case "", wellknown.BackupLive:
-	default:
-		return "", fmt.Errorf("its annotation %s has the value %q: want %s or %s", wellknown.Backup, mode, wellknown.BackupLive, wellknown.BackupExclude)
-	}
-	if slices.Contains(unfinishedClaims(u.in.Root), v.Claim) {
-		return "", errors.New("its restore is unfinished: repeat the restore")
-	}
-
-	omittedInside, err := session.Survey(ctx, v)
-	if errors.Is(err, claimdata.ErrNoData) && v.ClaimUID != "" {
-		omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error()}
-		index.Omitted = append(index.Omitted, omission)
-		u.recordSkipped(omission)
-		return wellknown.BackupExclude, nil
-	}
-	index.Omitted = append(index.Omitted, omittedInside...)
-	return mode, err
+// A volumeUpload stores the volumes of a run. Its maps have an entry for each volume, by name.
+type volumeUpload struct {
+	*upload
+	session  *claimdata.Session
+	modes    map[string]string
+	outcomes map[string]*outcome
 }
 
-// groupByPod returns the volumes in groups, so that the volumes of one pod are in the same group.
-func groupByPod(volumes []*claimdata.Volume, claimsOfPods [][]string) (groups [][]*claimdata.Volume) {
-	for _, v := range volumes {
-		groups = append(groups, []*claimdata.Volume{v})
-	}
-	for _, claims := range claimsOfPods {
-		var joined []*claimdata.Volume
-		groups = slices.DeleteFunc(groups, func(group []*claimdata.Volume) bool {
-			isOfPod := slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return slices.Contains(claims, v.Claim) })
-			if isOfPod {
-				joined = append(joined, group...)
-			}
-			return isOfPod
-		})
-		if len(joined) > 0 {
-			groups = append(groups, joined)
+func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) error {
+	objects := objectsOf(u.store)
+	u.session.SetObjects(objects)
+
+	var all, readable []*claimdata.Volume
+	for _, t := range targetsOf(objects, u.store.HostPaths, u.config.Backups.HostPaths) {
+		all = append(all, t.Volume)
+		if t.mode == wellknown.BackupExclude {
+			continue
 		}
+		o := &outcome{Part: Part{Name: t.Claim, Identity: string(t.ClaimUID), Volume: t.Volume}}
+		var err error
+		o.omitted, err = u.survey(ctx, t)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err == nil:
+			u.modes[t.Claim] = t.mode
+			u.outcomes[t.Claim] = o
+			readable = append(readable, t.Volume)
+			continue
+		case errors.Is(err, claimdata.ErrNoData) && t.ClaimUID != "":
+			o.skipped = err.Error()
+		default:
+			o.failure = FailureOf(err, u.in)
+		}
+		batches <- batch{outcomes: []outcome{*o}}
 	}
-	return groups
-}
+	if err := claimdata.CleanWorkDir(u.workDir, all); err != nil {
+		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
+	}
 
-// storeGroup stores the volumes of a group as of one instant, for which their pods are frozen.
-func (u *upload) storeGroup(ctx context.Context, session *claimdata.Session, group []*claimdata.Volume) error {
-	cfg := claimdata.StoreConfig{Repository: volumeRepository{u}, WorkDir: u.workDir}
-	stored, err := session.Store(ctx, group, cfg)
-	// One more attempt may succeed: a pod may have been terminated during the freeze, or the parent snapshot
-	// may have been found damaged.
-	wouldRecur := ctx.Err() != nil || isRepositoryFailure(err) || errors.Is(err, claimdata.ErrNoSpace)
-	if err != nil && !wouldRecur {
-		u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
-		stored, err = session.Store(ctx, group, cfg)
-	}
-	if err != nil {
-		return u.recordFailure(ctx, err, group...)
-	}
-	for i, v := range group {
-		u.addVolume(v, stored[i])
+	for _, group := range u.groups(ctx, readable) {
+		var ids []string
+		for _, v := range group {
+			ids = append(ids, v.ID())
+		}
+		if err := u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) }); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
+// survey checks a volume and its annotations, and returns what is inside it and will not be read.
+func (u *volumeUpload) survey(ctx context.Context, t target) ([]claimdata.Omission, error) {
+	if !slices.Contains(modes, t.mode) {
+		return nil, fmt.Errorf("its annotation %s has the value %q: want one of %s", t.annotation, t.mode, strings.Join(modes, ", "))
+	}
+	excluded, err := parseExcludePaths(t.excludePaths)
+	if err != nil {
+		return nil, err
+	}
+	if len(excluded) > 0 && t.Kind == claimdata.Block {
+		return nil, fmt.Errorf("a raw device has no paths: remove its annotation %s", wellknown.BackupExcludePaths)
+	}
+	if slices.Contains(unfinishedClaims(u.in.Root), t.Claim) {
+		return nil, errors.New("its restore is unfinished: repeat the restore")
+	}
+
+	t.Omit(excluded)
+	omitted, err := u.session.Survey(ctx, t.Volume)
+	for _, relative := range excluded {
+		omitted = append(omitted, claimdata.Omission{Claim: t.Claim, Path: relative, Reason: "the annotation " + wellknown.BackupExcludePaths + " excludes it"})
+	}
+	return omitted, err
+}
+
+// groups returns the volumes that are stored as of one instant, the smallest group first: those of an
+// application, or else of a pod. A live volume is a group by itself.
+func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) [][]*claimdata.Volume {
+	related := slices.Clone(u.store.VolumesOfPods)
+	if u.running && len(volumes) > 0 {
+		apps, err := listApplications(ctx, u.in)
+		if err != nil {
+			u.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so only the volumes of each pod are of one instant: %v", err))
+		}
+		for _, app := range apps {
+			related = append(related, volumesOf(app))
+			for _, name := range volumesOf(app) {
+				if o := u.outcomes[name]; o != nil {
+					o.Application = cmp.Or(o.Application, app.Name)
+				}
+			}
+		}
+	}
+	for i, names := range related {
+		related[i] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return u.modes[name] == wellknown.BackupLive })
+	}
+
+	groups := groupVolumes(volumes, related)
+	slices.SortStableFunc(groups, func(a, b []*claimdata.Volume) int { return cmp.Compare(sizeOf(a), sizeOf(b)) })
+	return groups
+}
+
+// sizeOf estimates the bytes in surveyed volumes. For a device, which a survey does not read, it takes the request.
+func sizeOf(volumes []*claimdata.Volume) (bytes int64) {
+	for _, v := range volumes {
+		bytes += cmp.Or(v.Usage.Space, v.Spec.Resources.Requests.Storage().Value())
+	}
+	return bytes
+}
+
+// storeGroup returns an outcome for each volume, or an error if the run cannot go on.
+func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume) (outcomes []outcome, err error) {
+	var stored []claimdata.Stored
+	if u.modes[group[0].Claim] == wellknown.BackupLive {
+		stored, err = u.storeLive(ctx, group[0])
+	} else {
+		stored, err = u.storeConsistent(ctx, group)
+	}
+	if ctx.Err() != nil || isRepositoryFailure(err) {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+
+	for i, v := range group {
+		o := *u.outcomes[v.Claim]
+		if err != nil {
+			o.failure = FailureOf(err, u.in)
+		} else {
+			o.Snapshot = stored[i].Snapshot
+			o.Time = stored[i].Time
+			o.Origin = originOf(v, o.omitted, u.store.Restored)
+			u.samples = append(u.samples, sample{v, stored[i]})
+		}
+		outcomes = append(outcomes, o)
+	}
+	return outcomes, nil
+}
+
+// storeConsistent stores volumes as of one instant, for which their pods are frozen.
+func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.Volume) ([]claimdata.Stored, error) {
+	cfg := claimdata.StoreConfig{
+		Repository: volumeRepository{u.upload},
+		WorkDir:    u.workDir,
+		InPlace:    slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return u.modes[v.Claim] == wellknown.BackupFrozen }),
+	}
+	stored, err := u.session.Store(ctx, group, cfg)
+	if err == nil || ctx.Err() != nil || isRepositoryFailure(err) || errors.Is(err, claimdata.ErrNoSpace) {
+		return stored, err
+	}
+	// One more attempt may succeed: a pod may have been terminated during the freeze, or the parent snapshot
+	// may have lacked a file.
+	u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
+	return u.session.Store(ctx, group, cfg)
+}
+
 // storeLive stores a volume while its pods keep running, so its files may be of different instants.
-func (u *upload) storeLive(ctx context.Context, session *claimdata.Session, v *claimdata.Volume) error {
-	_, last, _ := u.catalog.LastWith(u.in.ID, v.Claim, string(v.ClaimUID))
-	stored, err := session.StoreLive(ctx, v, last.Snapshot, volumeRepository{u})
+func (u *volumeUpload) storeLive(ctx context.Context, v *claimdata.Volume) ([]claimdata.Stored, error) {
+	repository := volumeRepository{u.upload}
+	_, last, _ := u.catalog.Load().LastWith(u.in.ID, v.Claim, string(v.ClaimUID))
+	stored, err := u.session.StoreLive(ctx, v, last.Snapshot, repository)
 	if errors.Is(err, claimdata.ErrIncomplete) && last.Snapshot != "" {
-		stored, err = session.StoreLive(ctx, v, "", volumeRepository{u}) // the parent may be damaged
+		stored, err = u.session.StoreLive(ctx, v, "", repository) // the parent may be damaged
 	}
 	if errors.Is(err, claimdata.ErrReplaced) {
 		u.discard(ctx, stored.Snapshot)
 	}
-	if err != nil {
-		return u.recordFailure(ctx, err, v)
-	}
-	u.addVolume(v, stored)
-	return nil
-}
-
-func (u *upload) addVolume(v *claimdata.Volume, stored claimdata.Stored) {
-	part := Part{Name: v.Claim, Identity: string(v.ClaimUID), Snapshot: stored.Snapshot, Time: stored.Time, Volume: v}
-	part.Origin = originOf(v, u.state.index)
-	u.addPart(part, offsite.Failure{})
+	return []claimdata.Stored{stored}, err
 }
 
 // originOf returns a digest that changes if a volume gets a new directory, another disk or a mount
 // inside it, or if the node is restored, perhaps to an earlier time or without this volume.
-func originOf(v *claimdata.Volume, index Index) string {
+func originOf(v *claimdata.Volume, omitted []claimdata.Omission, storeRestored string) string {
 	digest := sha256.New()
-	fmt.Fprintln(digest, v.Created.UTC(), v.Filesystem, index.StoreRestored)
-	for _, o := range index.Omitted {
-		if o.Claim == v.Claim && o.IsMount() {
+	fmt.Fprintln(digest, v.Created.UTC(), v.Filesystem, storeRestored)
+	for _, o := range omitted {
+		if o.IsMount() {
 			fmt.Fprintln(digest, o.Path)
 		}
 	}
 	return fmt.Sprintf("%.4x", digest.Sum(nil))
-}
-
-// recordSkipped records a claim whose kind of volume no backup can store, so that the node's status
-// reports it.
-func (u *upload) recordSkipped(o claimdata.Omission) {
-	if claim := u.state.objects.Claim(o.Claim); claim != nil {
-		u.parts = append(u.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
-	}
-}
-
-// recordFailure records that volumes could not be stored, and gives the run their last good snapshots
-// instead. It returns an error if the run cannot go on.
-func (u *upload) recordFailure(ctx context.Context, cause error, volumes ...*claimdata.Volume) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	if isRepositoryFailure(cause) {
-		return cause
-	}
-	for _, v := range volumes {
-		part := Part{Name: v.Claim, Identity: string(v.ClaimUID)}
-		run, _, found := u.catalog.LastWith(u.in.ID, part.Name, part.Identity)
-		if found {
-			earlier, err := u.earlierPart(ctx, run, part.Name)
-			if err != nil {
-				// The run must fail. Its restore would lack the volume, although the repository has the volume's data.
-				return fmt.Errorf("%s cannot be read (%w), nor can its last backup: %w", v.Claim, cause, err)
-			}
-			part = earlier
-			part.IsCarriedOver = true
-		} else {
-			omission := claimdata.Omission{Claim: v.Claim, Reason: cause.Error(), Missing: true}
-			u.state.index.Omitted = append(u.state.index.Omitted, omission)
-		}
-		u.addPart(part, FailureOf(cause, u.in))
-	}
-	return nil
 }

@@ -48,7 +48,7 @@ func writeWithVolumes(ctx context.Context, w io.Writer, s *state, content io.Rea
 	}()
 
 	archive := session.NewWriter(zip)
-	groups := groupByPod(s.index.Volumes, s.claimsOfPods)
+	groups := groupVolumes(s.index.Volumes, s.volumesOfPods)
 	index := s.index
 	index.Volumes = slices.Concat(groups...)
 	index.Version = volumesVersion

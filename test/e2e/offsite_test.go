@@ -140,7 +140,6 @@ func TestScheduledBackups(t *testing.T) {
 	want := n.fingerprint(data)
 	n.subtest("a claim is restored and the restore undone", func(*testing.T) {
 		writeFile(n.t, filepath.Join(data, "note"), "a mistake\n")
-		n.fails("holdfast restore --latest --claim app --overwrite", "in use by pod")
 		n.holdfast("down")
 		n.fails("holdfast restore --latest --claim app", "--overwrite")
 		n.fails("holdfast restore --at 2001-01-01 --claim app", "no backup is as old")
@@ -342,8 +341,8 @@ func testDamagedRepository(n *node, repo repository, data string) {
 	n.mustShell("find " + repo.dir + "/data -type f -size +4M -delete")
 	n.fails("holdfast backup --now --check", "the check of the repository has failed")
 	n.wantBackupProblems(health.BackupCheckFailed)
-	n.holdfast("restic", "repair", "index")
-	n.holdfast("backup", "--now")
+	n.fails("holdfast backup --now", "backup --now --repair")
+	n.holdfast("backup", "--now", "--repair")
 	n.wantBackupProblems()
 
 	// This time no check warns the node, and restic finds that the parent lacks the file's content.

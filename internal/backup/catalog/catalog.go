@@ -4,7 +4,7 @@
 // Each claim, each host directory and the images have snapshots of their own. A run ends with a snapshot
 // of the node's state, whose tags name the snapshots that belong to the run. Only what a run names is ever
 // restored, so an interrupted run is invisible. Runs are ordered by number, because the clock may be
-// wrong.
+// wrong. restic's copy, tag, rewrite and repair give snapshots new IDs, so a part is also known by its time.
 //
 // Everything here is a value or a pure function.
 package catalog
@@ -54,6 +54,7 @@ const (
 	claimKey = "claim="
 	runKey   = "run="
 	partKey  = "part="
+	takenKey = "taken="
 )
 
 // DataTags returns the tags of a node's data. claimUID is "" for all but claims.
@@ -83,6 +84,8 @@ type Part struct {
 	// Origin is a digest of where a volume's data is. If it differs between two runs, the later run may have
 	// other data under the same identity, such as a directory that an application has initialised again.
 	Origin string
+	// Taken is the time of the snapshot in Unix nanoseconds. It is 0 in the runs of 0.4.0.
+	Taken int64
 }
 
 // ImagesName is the name of the part with the images.
@@ -114,6 +117,9 @@ func (r Run) AllTags() []string {
 			snapshot += "/" + p.Origin
 		}
 		tags = append(tags, partKey+snapshot+":"+p.Identity+":"+name)
+		if p.Taken != 0 {
+			tags = append(tags, takenKey+short(p.Snapshot)+":"+strconv.FormatInt(p.Taken, 10))
+		}
 	}
 	return tags
 }
@@ -130,6 +136,7 @@ func (r Run) Part(name string) (Part, bool) {
 // parseRun is the inverse of [Run.AllTags].
 func parseRun(s restic.Snapshot) Run {
 	r := Run{Snapshot: s}
+	taken := map[string]int64{}
 	for _, tag := range s.Tags {
 		key, value, _ := strings.Cut(tag, "=")
 		switch key + "=" {
@@ -139,6 +146,9 @@ func parseRun(s restic.Snapshot) Run {
 			r.Store = value
 		case runKey:
 			r.Number, _ = strconv.Atoi(value) // a run without a number is the oldest
+		case takenKey:
+			snapshot, nanoseconds, _ := strings.Cut(value, ":")
+			taken[snapshot], _ = strconv.ParseInt(nanoseconds, 10, 64) // without a time, the ID must do
 		case partKey:
 			if fields := strings.SplitN(value, ":", 3); len(fields) == 3 {
 				name, _ := url.PathUnescape(fields[2]) // no claim has the empty name
@@ -146,6 +156,9 @@ func parseRun(s restic.Snapshot) Run {
 				r.Parts = append(r.Parts, Part{Snapshot: snapshot, Identity: fields[1], Name: name, Origin: origin})
 			}
 		}
+	}
+	for i, p := range r.Parts {
+		r.Parts[i].Taken = taken[p.Snapshot]
 	}
 	return r
 }
@@ -156,7 +169,7 @@ type Catalog struct {
 	snapshots map[string]restic.Snapshot // by short ID
 }
 
-// New returns the catalog of the snapshots that have Tag.
+// New returns the catalog of the snapshots that have Tag. The parts of its runs have their present IDs.
 func New(snapshots []restic.Snapshot) *Catalog {
 	c := &Catalog{snapshots: map[string]restic.Snapshot{}}
 	for _, s := range snapshots {
@@ -165,9 +178,39 @@ func New(snapshots []restic.Snapshot) *Catalog {
 			c.runs = append(c.runs, parseRun(s))
 		}
 	}
+	c.followRenames(snapshots)
 	slices.SortFunc(c.runs, func(a, b Run) int { return cmp.Or(cmp.Compare(b.Number, a.Number), b.Time.Compare(a.Time)) })
 	return c
 }
+
+// followRenames points each part whose snapshot no longer exists at the successor of that snapshot.
+func (c *Catalog) followRenames(snapshots []restic.Snapshot) {
+	byOriginal := map[string]string{}
+	byTime := map[int64][]restic.Snapshot{}
+	for _, s := range snapshots {
+		if s.Original != "" && slices.Contains(s.Tags, dataTag) {
+			byOriginal[short(s.Original)] = s.ID
+			byTime[s.Time.UnixNano()] = append(byTime[s.Time.UnixNano()], s)
+		}
+	}
+	for _, r := range c.runs {
+		for i, p := range r.Parts {
+			if c.Has(p.Snapshot) {
+				continue
+			}
+			successor := byOriginal[p.Snapshot]
+			for _, s := range byTime[p.Taken] {
+				if slices.Contains(s.Tags, nodeKey+r.Node) {
+					successor = cmp.Or(successor, s.ID)
+				}
+			}
+			r.Parts[i].Snapshot = cmp.Or(short(successor), p.Snapshot)
+		}
+	}
+}
+
+// Snapshot returns the snapshot with an ID, or the zero value.
+func (c *Catalog) Snapshot(id string) restic.Snapshot { return c.snapshots[short(id)] }
 
 // Has reports whether a snapshot exists.
 func (c *Catalog) Has(id string) bool {

@@ -50,7 +50,7 @@ func history(snapshots ...string) *Catalog {
 }
 
 func TestTagsRoundTrip(t *testing.T) {
-	want := Run{Node: "a", Store: "s", Number: 7, Parts: []Part{{"0123456789ab", "ns/db", "uid", "f00d"}, {"ba9876543210", "/srv/a,b: 100%", "", ""}}}
+	want := Run{Node: "a", Store: "s", Number: 7, Parts: []Part{{"0123456789ab", "ns/db", "uid", "f00d", 1e18}, {"ba9876543210", "/srv/a,b: 100%", "", "", 0}}}
 	tags := strings.Split(strings.Join(want.AllTags(), ","), ",")
 	want.Tags = tags
 	if diff := cmp.Diff(want, parseRun(restic.Snapshot{Tags: tags})); diff != "" {
@@ -84,6 +84,7 @@ func TestChoose(t *testing.T) {
 		{"a snapshot is gone", run("a", "s", 3, 3, "n/db:u:-d3"), Query{}, "a2"},
 		{"which is not needed", run("a", "s", 3, 3, "n/db:u:-d3"), Query{Except: db}, "a3"},
 		{"an unknown claim", nil, Query{Claims: []string{"n/other"}}, "has these claims: n/db"},
+		{"an application with an excluded claim", nil, Query{Claims: []string{"n/cache", "n/db"}, AnyClaim: true}, "a2"},
 		{"an unknown node", nil, Query{Node: "c"}, "only of edge (ID a)"},
 	} {
 		chosen, _, err := catalogOf(first, second, test.later).Choose(test.query)
@@ -153,6 +154,32 @@ func TestParseTime(t *testing.T) {
 	} {
 		if got, err := ParseTime(text); !got.Equal(want) || (err != nil) != want.IsZero() {
 			t.Errorf("%q: got %v, %v, want %v", text, got, err, want)
+		}
+	}
+}
+
+func TestRenamedSnapshots(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		taken          int64
+		original, node string
+		want           string
+	}{
+		{"a copy of a run of 0.4.0", 0, "old", "a", "new"},
+		{"a copy that was repaired", hour(1).UnixNano(), "copy", "a", "new"},
+		{"another backup", hour(2).UnixNano(), "other", "a", "old"},
+		{"another node", hour(1).UnixNano(), "other", "b", "old"},
+	} {
+		r := Run{Node: "a", Parts: []Part{{Snapshot: "old", Name: "n/db", Taken: test.taken}}}
+		c := New([]restic.Snapshot{
+			{ID: "state", Tags: r.AllTags()},
+			{ID: "new", Original: test.original, Time: hour(1), Tags: DataTags(test.node, "")},
+		})
+		if got := c.Runs("a")[0].Parts[0].Snapshot; got != test.want {
+			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+		if retained := len(c.Removable("a", []string{"new"}, 1)) == 0; retained != (test.want == "new") {
+			t.Errorf("%s: retained: %t", test.name, retained)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,6 +21,45 @@ type Query struct {
 	// Except.
 	Claims []string
 	Except []string
+	// AnyClaim accepts a run that has only some of Claims, as when the others are newer or excluded.
+	AnyClaim bool
+}
+
+func (q Query) isTooNew(r Run) bool {
+	return !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At)
+}
+
+// An Entry describes a run in a list of backups.
+type Entry struct {
+	Time    time.Time `json:"time"`
+	Node    string    `json:"node"`
+	ID      string    `json:"id"` // of the node
+	Number  int       `json:"number"`
+	Volumes []string  `json:"volumes"`
+	// Expired are the volumes of the run whose snapshots no longer exist.
+	Expired []string `json:"expired,omitempty"`
+}
+
+// List returns the runs that match a query, the oldest first.
+func (c *Catalog) List(q Query) ([]Entry, error) {
+	runs, err := c.matching(q)
+	entries := []Entry{}
+	for _, r := range slices.DeleteFunc(runs, q.isTooNew) {
+		e := Entry{Time: r.Time, Node: r.Hostname, ID: r.Node, Number: r.Number, Volumes: []string{}}
+		for _, p := range r.Parts {
+			if p.Name == ImagesName || (len(q.Claims) > 0 && !slices.Contains(q.Claims, p.Name)) {
+				continue
+			}
+			if c.Has(p.Snapshot) {
+				e.Volumes = append(e.Volumes, p.Name)
+			} else {
+				e.Expired = append(e.Expired, p.Name)
+			}
+		}
+		entries = append(entries, e)
+	}
+	slices.SortFunc(entries, func(a, b Entry) int { return a.Time.Compare(b.Time) })
+	return entries, err
 }
 
 // Choose returns the run to restore, and the newer runs that it has passed over because some of their
@@ -37,6 +77,16 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	if err != nil {
 		return Run{}, nil, err
 	}
+	if i := slices.IndexFunc(candidates, func(r Run) bool { return !q.isTooNew(r) }); q.AnyClaim && i >= 0 {
+		// The newest run decides which claims are needed.
+		q.AnyClaim = false
+		q.Claims = slices.DeleteFunc(slices.Clone(q.Claims), func(claim string) bool {
+			_, ok := candidates[i].Part(claim)
+			return !ok
+		})
+		return c.Choose(q)
+	}
+
 	nodes := sets.New[string]()
 	for _, r := range candidates {
 		nodes.Insert(r.Node)
@@ -53,8 +103,7 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	}
 
 	for _, r := range candidates {
-		isTooNew := !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At)
-		if isTooNew {
+		if q.isTooNew(r) {
 			continue
 		}
 		if c.isComplete(r, q) {
@@ -89,13 +138,12 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 	for _, r := range ofNode {
 		names := sets.New[string]()
 		for _, p := range r.Parts {
-			isClaim := p.Name != ImagesName && !strings.HasPrefix(p.Name, "/")
-			if isClaim {
+			if p.Name != ImagesName {
 				names.Insert(p.Name)
 			}
 		}
 		claims.Insert(names.UnsortedList()...)
-		if names.HasAll(q.Claims...) {
+		if names.HasAll(q.Claims...) || (q.AnyClaim && names.HasAny(q.Claims...)) {
 			matching = append(matching, r)
 		}
 	}
@@ -115,7 +163,7 @@ func (q Query) newestOfEachLineage(runs []Run) (heads []Run) {
 			lineage = ""
 			for _, claim := range q.Claims {
 				p, _ := r.Part(claim)
-				lineage += p.Identity + " "
+				lineage += cmp.Or(p.Identity, r.Node) + " " // A host directory has no identity.
 			}
 		}
 		if !seen.Has(lineage) {

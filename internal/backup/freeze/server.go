@@ -100,14 +100,19 @@ func (s *Server) Problems() (problems []health.Problem) {
 	defer s.mu.Unlock()
 	for claim, f := range s.freezes {
 		namespace, name, _ := strings.Cut(claim, "/")
-		problems = append(problems, health.Problem{
+		p := health.Problem{
 			Code:     health.ClaimFrozen,
 			Severity: health.Warning,
 			Object:   health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name},
 			Message:  "a backup or an export is reading it, and these pods are frozen until then: " + strings.Join(f.pods, ", "),
 			Hint:     "wait, or interrupt that command, which thaws them and changes no data",
 			Since:    f.since,
-		})
+		}
+		if namespace == "" { // It is the path of a host directory.
+			p.Object = health.Object{Kind: "Host"}
+			p.Field = claim
+		}
+		problems = append(problems, p)
 	}
 	return problems
 }

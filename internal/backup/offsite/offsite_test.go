@@ -42,6 +42,9 @@ func TestNextRun(t *testing.T) {
 		{"one was missed", ago(3 * time.Hour), attempts{}, -2 * time.Hour},
 		{"the clock was set back", ago(-Week), attempts{}, 0},
 		{"after a failure", ago(Day), attempts{failures: 1, ended: now}, time.Minute},
+		{"a run is in progress", ago(Day), attempts{running: 1, started: now, failures: 1}, time.Hour},
+		{"a slow run delays no other", ago(Day), attempts{running: 1, started: ago(time.Hour)}, 0},
+		{"but many do", ago(Day), attempts{running: maxRuns, started: ago(Day)}, clockInterval},
 		{"after many", ago(Day), attempts{failures: 30, ended: now}, 15 * time.Minute},
 		{"a failure in the future", ago(Day), attempts{failures: 1, ended: ago(-Week)}, 0},
 	} {
@@ -56,6 +59,7 @@ func TestProblems(t *testing.T) {
 	idle := attempts{agentStart: ago(Week), started: ago(time.Hour), ended: ago(time.Hour)}
 	running := attempts{agentStart: ago(Week), started: ago(5 * time.Hour)}
 	checked := Task{Attempted: ago(Day)}
+	with := func(p Part) Status { return Status{Succeeded: now, Check: checked, Parts: []Part{p}} }
 	lacksClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Failure: failure}}}
 	skipsClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Skipped: "it is on NFS"}}}
 	for _, test := range []struct {
@@ -78,6 +82,11 @@ func TestProblems(t *testing.T) {
 		{"it was deleted since", lacksClaim, idle, nil, ""},
 		{"no run can store a claim", skipsClaim, idle, claim(Day, ""), "BackupIncomplete warning"},
 		{"the operator knows that", skipsClaim, idle, claim(Day, wellknown.BackupExclude), ""},
+		{"an upload outlasts a run", with(Part{Waiting: ago(time.Hour)}), idle, nil, ""},
+		{"a first upload is long", with(Part{Waiting: ago(2 * time.Hour)}), idle, nil, "BackupOverdue warning"},
+		{"a later one is", with(Part{Waiting: ago(2 * time.Hour), Time: ago(Day)}), idle, nil, "BackupOverdue error"},
+		{"no FUSE", Status{Succeeded: now, Check: checked, LacksFUSE: true, Parts: []Part{{Mode: "consistent"}}}, idle, nil, "HostUnfit warning"},
+		{"a bind mount", with(Part{Name: "/srv", Undecided: "annotation"}), idle, nil, "HostPathNotBackedUp warning"},
 		{"the check has failed", Status{Succeeded: now, Check: Task{Attempted: now, Failure: failure}}, idle, nil, "BackupCheckFailed error"},
 		{"the check never finishes", Status{Succeeded: now, Since: ago(3 * Week)}, idle, nil, "BackupCheckFailed warning"},
 		{"nothing can be deleted", Status{Succeeded: now, Check: checked, Retention: Task{Failure: failure}}, idle, nil, "BackupRetentionFailed warning"},
@@ -111,6 +120,24 @@ func TestUnprotected(t *testing.T) {
 	} {
 		if got := Unprotected(test.claims, test.usage, func() Copies { return test.copies }, now); (len(got) > 0) != test.warns {
 			t.Errorf("%s: got %v", test.name, got)
+		}
+	}
+}
+
+func TestNextSubset(t *testing.T) {
+	failed := Task{Failure: Failure{Message: "damage"}}
+	for _, test := range []struct {
+		status Status
+		want   int
+	}{
+		{Status{}, 1},
+		{Status{Subset: 7}, 8},
+		{Status{Subset: 20}, 1},
+		{Status{Subset: 7, Check: failed}, 7},
+		{Status{Check: failed}, 0}, // 0.4.0 has found the damage, in a random sample
+	} {
+		if got := test.status.NextSubset(20); got != test.want {
+			t.Errorf("%+v: got %d, want %d", test.status, got, test.want)
 		}
 	}
 }

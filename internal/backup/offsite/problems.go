@@ -31,16 +31,12 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 	host := health.Object{Kind: "Host"}
 	all := runProblems(schedule, status, last, now)
 	for _, p := range status.Parts {
-		if p.Failure == (Failure{}) && p.Skipped == "" {
+		problem, ok := partProblem(schedule, p, status.Succeeded)
+		if !ok {
 			continue
 		}
-		problem := health.Problem{
-			Code:     health.BackupIncomplete,
-			Severity: health.Error,
-			Object:   host,
-			Field:    p.Name,
-			Hint:     p.Failure.Hint,
-		}
+		problem.Object = host
+		problem.Field = p.Name
 		if p.UID != "" { // The part is a claim.
 			i := slices.IndexFunc(claims, func(c *v1.PersistentVolumeClaim) bool { return string(c.UID) == p.UID })
 			if i < 0 || !needsBackup(claims[i]) {
@@ -49,17 +45,19 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 			problem.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: claims[i].Namespace, Name: claims[i].Name}
 			problem.Field = ""
 		}
-
-		problem.Message = fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message)
-		if p.Skipped != "" {
-			problem.Severity = health.Warning
-			problem.Message = "scheduled backups omit its data: " + p.Skipped
-			problem.Hint = "move the data to a directory volume; or back it up by other means, and annotate the claim with " +
-				wellknown.Backup + "=" + wellknown.BackupExclude
-		}
 		all = append(all, problem)
 	}
 
+	if status.LacksFUSE && slices.ContainsFunc(status.Parts, func(p Part) bool { return p.Mode == wellknown.BackupConsistent }) {
+		all = append(all, health.Problem{
+			Code:     health.HostUnfit,
+			Severity: health.Warning,
+			Object:   host,
+			Field:    "/dev/fuse",
+			Message:  "without FUSE, each backup freezes pods until their changes are uploaded",
+			Hint:     `run "modprobe fuse", or give the node's container that device; or accept it, with the annotation ` + wellknown.Backup + "=frozen on each claim",
+		})
+	}
 	if f := status.Check.Failure; f != (Failure{}) {
 		all = append(all, health.Problem{
 			Code:     health.BackupCheckFailed,
@@ -93,6 +91,50 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 	}
 	return all
 }
+
+// partProblem reports a part that the last run, which began at lastRun, has not stored.
+func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Problem, bool) {
+	switch {
+	case p.Undecided != "":
+		return health.Problem{
+			Code:     health.HostPathNotBackedUp,
+			Severity: health.Warning,
+			Message:  "a pod can write to this hostPath volume, and scheduled backups omit it",
+			Hint: fmt.Sprintf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup; "+
+				"the next backup then ends this warning", p.Undecided),
+		}, true
+	case p.Skipped != "":
+		return health.Problem{
+			Code:     health.BackupIncomplete,
+			Severity: health.Warning,
+			Message:  "scheduled backups omit its data: " + p.Skipped,
+			Hint: "move the data to a directory volume; or back it up by other means, and annotate the claim with " +
+				wellknown.Backup + "=" + wellknown.BackupExclude,
+		}, true
+	case p.Failure != Failure{}:
+		return health.Problem{
+			Code:     health.BackupIncomplete,
+			Severity: health.Error,
+			Message:  fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message),
+			Hint:     p.Failure.Hint,
+		}, true
+	case !p.Waiting.IsZero() && lastRun.After(schedule.Next(p.Waiting.Local()).Add(catchUpTime)):
+		severity := health.Error
+		if p.Time.IsZero() {
+			severity = health.Warning // the first run uploads everything
+		}
+		return health.Problem{
+			Code:     health.BackupOverdue,
+			Severity: severity,
+			Message:  fmt.Sprintf("its backup is overdue (%s): its upload has not finished", lastGood(p.Time)),
+			Hint:     slowHint,
+		}, true
+	default:
+		return health.Problem{}, false
+	}
+}
+
+const slowHint = "wait if there is much to upload; otherwise check backups.uploadLimit, the network, and that the repository's disk responds"
 
 // runProblems reports a run that has failed. The problem becomes an error once two runs in a row are
 // missing.
@@ -129,7 +171,7 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 		p.Message = fmt.Sprintf("the backup has failed (%s): %s", lastGood(status.Succeeded), status.Failure.Message)
 	case isOverdue && isRunning:
 		p.Message = overdue + ": the run that began at " + formatTime(last.started) + " has not finished"
-		p.Hint = "wait if there is much to upload; otherwise check backups.uploadLimit, the network, and that the repository's disk responds"
+		p.Hint = slowHint
 		if status.Succeeded.IsZero() {
 			p.Severity = health.Warning // the first run uploads everything
 		}
@@ -159,14 +201,14 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 		Repository: status.Repository,
 		Last:       status.Succeeded,
 		Checked:    status.Check.Succeeded,
-		Running:    !last.started.IsZero() && last.ended.IsZero(),
+		Running:    last.running > 0,
 		Volumes:    []control.VolumeBackup{},
 	}
 	for _, claim := range claims {
 		if claim.Status.Phase != v1.ClaimBound || lifecycle.Ephemeral(claim) {
 			continue
 		}
-		v := control.VolumeBackup{Name: nameOf(claim), Mode: cmp.Or(claim.Annotations[wellknown.Backup], "consistent")}
+		v := control.VolumeBackup{Name: nameOf(claim), Mode: cmp.Or(claim.Annotations[wellknown.Backup], wellknown.BackupConsistent)}
 		if i := slices.IndexFunc(status.Parts, func(p Part) bool { return p.UID == string(claim.UID) }); i >= 0 {
 			v.Last = status.Parts[i].Time
 		}
@@ -174,8 +216,8 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 	}
 	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
 	for _, p := range status.Parts {
-		if strings.HasPrefix(p.Name, "/") { // The part is a host directory.
-			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: wellknown.BackupLive, Last: p.Time})
+		if strings.HasPrefix(p.Name, "/") && p.Undecided == "" { // The part is a host directory.
+			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: cmp.Or(p.Mode, wellknown.BackupLive), Last: p.Time})
 		}
 	}
 	return report

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os/exec"
-	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -28,6 +27,10 @@ const (
 	// firstBackoff and maxBackoff bound the delay after a run that has failed.
 	firstBackoff = time.Minute
 	maxBackoff   = 15 * time.Minute
+	// A run that has lasted minOverlap no longer delays the next run, which stores the other applications.
+	// maxRuns bounds the memory that this takes.
+	minOverlap = 30 * time.Second
+	maxRuns    = 4
 	// stopTimeout is how long an interrupted run may take to clean up.
 	stopTimeout = 10 * time.Second
 )
@@ -56,6 +59,8 @@ type attempts struct {
 	// started and ended are the times of the last run. ended is zero while that run is in progress.
 	started time.Time
 	ended   time.Time
+	// running counts the runs in progress.
+	running int
 	// succeeded is the start of the last run that exited with 0.
 	succeeded time.Time
 	// failures counts the runs that have failed since then.
@@ -69,22 +74,24 @@ func NewScheduler(cfg SchedulerConfig) *Scheduler {
 	return &Scheduler{cfg: cfg, last: attempts{agentStart: time.Now()}}
 }
 
+// Period returns the time between the next two runs of a schedule.
+func Period(schedule cron.Schedule) time.Duration {
+	first := schedule.Next(time.Now())
+	return schedule.Next(first).Sub(first)
+}
+
 // Run starts each run when it is due, until ctx is done. A run that was missed is due at once.
 func (s *Scheduler) Run(ctx context.Context) error {
-	// The kernel sends a run its Pdeathsig when the thread that has started the run ends, so that thread must
-	// last.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-
-	first := s.cfg.Schedule.Next(time.Now())
-	period := s.cfg.Schedule.Next(first).Sub(first)
-	delay := min(period, clockInterval)
-	for retry.Sleep(ctx, delay) {
+	var runs sync.WaitGroup
+	defer runs.Wait()
+	longestSleep := min(Period(s.cfg.Schedule), clockInterval)
+	for delay := longestSleep; retry.Sleep(ctx, delay); {
 		status, last := s.state()
 		due := nextRun(s.cfg.Schedule, status, last, time.Now())
-		delay = min(time.Until(due), clockInterval)
+		delay = min(time.Until(due), longestSleep)
 		if delay <= 0 {
-			s.attempt(ctx)
+			started := s.begin()
+			runs.Go(func() { s.attempt(ctx, started) })
 		}
 	}
 	return nil
@@ -115,6 +122,12 @@ func (s *Scheduler) state() (Status, attempts) {
 
 // nextRun returns when the next run is due.
 func nextRun(schedule cron.Schedule, status Status, last attempts, now time.Time) time.Time {
+	if last.running >= maxRuns {
+		return now.Add(clockInterval)
+	}
+	if last.running > 0 && last.ended.IsZero() {
+		return schedule.Next(last.started.Add(max(minOverlap-Period(schedule), 0)))
+	}
 	if last.failures > 0 {
 		if last.ended.After(now) {
 			return now // the clock was set back
@@ -131,24 +144,33 @@ func nextRun(schedule cron.Schedule, status Status, last attempts, now time.Time
 	return schedule.Next(status.Succeeded.Local())
 }
 
-func (s *Scheduler) attempt(ctx context.Context) {
-	started := time.Now().Round(0) // the schedule goes by the wall clock
+// begin records the start of a run.
+func (s *Scheduler) begin() time.Time {
 	s.mu.Lock()
-	s.last.started = started
+	defer s.mu.Unlock()
+	s.last.started = time.Now().Round(0) // the schedule goes by the wall clock
 	s.last.ended = time.Time{}
-	s.mu.Unlock()
+	s.last.running++
+	return s.last.started
+}
 
+func (s *Scheduler) attempt(ctx context.Context, started time.Time) {
 	err := s.runProcess(ctx)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last.ended = time.Now().Round(0)
+	s.last.running--
+	if started.Equal(s.last.started) {
+		s.last.ended = time.Now().Round(0)
+	}
 	switch {
 	case ctx.Err() != nil:
 		// The agent is stopping, and has interrupted the run.
 	case err == nil:
-		s.cfg.Log.Info("the scheduled backup has finished", "duration", s.last.ended.Sub(started).Round(time.Millisecond))
-		s.last.succeeded = started
+		s.cfg.Log.Info("the scheduled backup has finished", "duration", time.Since(started).Round(time.Millisecond))
+		if started.After(s.last.succeeded) || started.Equal(s.last.started) {
+			s.last.succeeded = started
+		}
 		s.last.failures = 0
 	default:
 		if s.last.failures == 0 || s.last.err != err.Error() {

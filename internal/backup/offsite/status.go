@@ -1,7 +1,7 @@
 // Package offsite is the agent's side of scheduled backups. It starts each run as a process of its
 // own, so that the agent needs no memory for it, and derives problems from the status that runs record.
 //
-// Scheduler.Run owns one goroutine. All decisions are pure functions.
+// Scheduler.Run owns a goroutine for each run. All decisions are pure functions.
 package offsite
 
 import (
@@ -25,12 +25,26 @@ type Status struct {
 	// Failure is the error of the last run, if that run did not store the state.
 	Failure Failure `json:"failure,omitzero"`
 	Parts   []Part  `json:"parts,omitempty"`
+	// LacksFUSE indicates that the last run had to freeze pods for the whole read.
+	LacksFUSE bool `json:"lacksFUSE,omitempty"`
 
-	// Advised indicates that a command has shown the operator what must be stored away from the host.
-	Advised bool `json:"advised,omitempty"`
+	// Advice is the list of what must be stored away from the host, as a command has last shown it.
+	Advice string `json:"advice,omitempty"`
 
+	// Subset is the part of the repository's data that the last check has read, counted from 1. It is 0 for
+	// all data, or if it is unknown.
+	Subset    int  `json:"subset,omitempty"`
 	Check     Task `json:"check,omitzero"`
 	Retention Task `json:"retention,omitzero"`
+}
+
+// NextSubset returns the subset that the next check reads. The checks take turns through all subsets, but only
+// the data in which damage was found can show that the damage is gone.
+func (s Status) NextSubset(subsets int) int {
+	if s.Check.Failure != (Failure{}) {
+		return s.Subset
+	}
+	return s.Subset%subsets + 1
 }
 
 // A Failure is an error and its remedy.
@@ -39,7 +53,7 @@ type Failure struct {
 	Hint    string `json:"hint,omitempty"`
 }
 
-// A Part is a claim, a host directory, the images or the key file, as of the last run that succeeded.
+// A Part is a claim, a host directory, the images or the key file, as of the last state that was stored.
 type Part struct {
 	Name string `json:"name"`
 	// UID is set only for a claim.
@@ -49,6 +63,12 @@ type Part struct {
 	Failure Failure   `json:"failure,omitzero"`
 	// Skipped is the reason why no run can store a claim, such as the kind of its volume.
 	Skipped string `json:"skipped,omitempty"`
+	// Mode says how a volume is read; see [wellknown.Backup].
+	Mode string `json:"mode,omitempty"`
+	// Waiting is since when states have been stored without a new attempt at the part, or zero.
+	Waiting time.Time `json:"waiting,omitzero"`
+	// Undecided is set for a hostPath volume that is neither included nor excluded. It is the annotation that would decide.
+	Undecided string `json:"undecided,omitempty"`
 }
 
 // A Task is the status of work that only some runs do: the check of the repository, or the retention.

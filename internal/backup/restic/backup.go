@@ -6,7 +6,9 @@ import (
 	"errors"
 	"os"
 	"path"
+	"regexp"
 	"strings"
+	"sync/atomic"
 )
 
 // Backup describes one snapshot to store.
@@ -26,6 +28,8 @@ type Backup struct {
 	Tags []string
 	// Parent is the snapshot that supplies unchanged files. Without it, all files are read.
 	Parent string
+	// InUse indicates that files may vanish while they are read, which is then no error.
+	InUse bool
 	// Omit lists paths relative to Mount, and OmitName a name, that are left out.
 	Omit     []string
 	OmitName string
@@ -46,16 +50,20 @@ func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	var stored Stored
 	counter := progressCounter{report: b.Progress}
 	isDraft := b.DraftDir != ""
-	call := call{args: b.args(), stdin: b.File, strict: !isDraft}
+	call := call{args: b.args(), stdin: b.File, strict: !isDraft, progress: &counter}
+	if b.InUse {
+		call.tolerate = func(_, message string) bool { return hasVanished(message) }
+	}
 	call.stdout = &lineWriter{handle: func(line []byte) {
 		var event struct {
 			Stored
-			Done int64 `json:"bytes_done"`
+			Done  int64 `json:"bytes_done"`
+			Files int64 `json:"files_done"`
 		}
 		if json.Unmarshal(line, &event) != nil {
 			return
 		}
-		counter.setTotal(event.Done)
+		counter.setTotals(event.Done, event.Files)
 		if event.Snapshot != "" {
 			stored = event.Stored
 		}
@@ -65,13 +73,20 @@ func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	}
 
 	err := c.run(ctx, call)
-	if isDraft && errors.Is(err, ErrFile) {
+	if failure, ok := errors.AsType[*Error](err); ok && failure.exitCode == exitIncomplete && (isDraft || b.InUse) {
 		err = nil
 	}
 	if err == nil && stored.Snapshot == "" {
 		err = errors.New("restic has not reported the ID of its snapshot")
 	}
 	return stored, err
+}
+
+var vanishedText = regexp.MustCompile(`(no such file or directory|not a directory|too many levels of symbolic links|changed type, refusing to archive)$`)
+
+// hasVanished reports whether an error is about a file that was removed or replaced after restic had listed it.
+func hasVanished(message string) bool {
+	return vanishedText.MatchString(message) && !strings.Contains(message, "the repository could be damaged")
 }
 
 func (b Backup) args() []string {
@@ -106,9 +121,11 @@ func escapePattern(text string) string {
 type progressCounter struct {
 	report func(bytes int64) // may be nil
 	done   int64
+	files  atomic.Int64
 }
 
-func (p *progressCounter) setTotal(total int64) {
+func (p *progressCounter) setTotals(total, files int64) {
+	p.files.Store(files)
 	if p.report != nil && total > p.done {
 		p.report(total - p.done)
 		p.done = total

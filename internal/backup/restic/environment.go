@@ -8,8 +8,24 @@ import (
 	"strings"
 )
 
-// reserved are the variables that would override the repository or its password.
-var reserved = []string{"RESTIC_REPOSITORY", "RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND"}
+// reserved are the variables that the node controls. They would override the repository or its password,
+// or hide snapshots.
+var reserved = []string{
+	"RESTIC_REPOSITORY", "RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND", "RESTIC_HOST",
+}
+
+// withFeatures returns the variable that enables the features of restic that env names, and one that the
+// node needs: the device number of a mount may differ in each run, and would make every directory look new.
+func withFeatures(env []string) string {
+	const name = "RESTIC_FEATURES="
+	features := name
+	for _, variable := range env {
+		if strings.HasPrefix(variable, name) && variable != name {
+			features = variable + ","
+		}
+	}
+	return features + "device-id-for-hardlinks"
+}
 
 func isReserved(variable string) bool {
 	name, _, _ := strings.Cut(variable, "=")
@@ -44,7 +60,7 @@ func parseEnvironment(text string) (variables []string, _ error) {
 			return nil, fmt.Errorf("line %d: want NAME=VALUE", i+1)
 		}
 		if isReserved(name) {
-			return nil, fmt.Errorf("line %d: remove %s: the repository and its password file are settings of their own", i+1, name)
+			return nil, fmt.Errorf("line %d: remove %s: Holdfast itself chooses the repository, the password and the host name", i+1, name)
 		}
 		variables = append(variables, name+"="+unquote(strings.TrimSpace(value)))
 	}

@@ -26,6 +26,9 @@ type Error struct {
 	Cause error // nil if it is none of the known causes
 	// Message is restic's own message, in one line and without credentials.
 	Message string
+
+	// exitCode is 0 if restic was killed.
+	exitCode int
 }
 
 func (e *Error) Error() string {
@@ -37,8 +40,11 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Cause }
 
+// exitIncomplete is the exit code of a backup whose snapshot lacks some files.
+const exitIncomplete = 3
+
 var (
-	causeOfExitCode = map[int]error{3: ErrFile, 10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
+	causeOfExitCode = map[int]error{exitIncomplete: ErrFile, 10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
 
 	fullText   = regexp.MustCompile(`(?i)no space left|quota|insufficient storage|storage ?full|\(507\)|cap exceeded`)
 	deniedText = regexp.MustCompile(`(?i)access ?denied|access ?key ?id|signature|unauthorized|forbidden|\(40[13]\)|permission denied|` +
@@ -63,9 +69,10 @@ func causeOf(message string) error {
 
 // messages collects what restic writes to standard error, and ends a call that cannot succeed.
 type messages struct {
-	// maxRetries and strict are as in [call].
+	// maxRetries, strict and tolerate are as in [call].
 	maxRetries int
 	strict     bool
+	tolerate   func(file, message string) bool
 	// secrets are the credentials to redact.
 	secrets []string
 	// abort kills restic.
@@ -97,6 +104,9 @@ func (m *messages) add(line []byte) {
 	text := string(line)
 	if json.Unmarshal(line, &event) == nil {
 		text = cmp.Or(event.Message, event.Error.Message)
+	}
+	if event.Type == "error" && m.tolerate != nil && m.tolerate(event.Item, text) {
+		return
 	}
 	if event.Item != "" && !strings.Contains(text, event.Item) {
 		text = event.Item + ": " + text
@@ -150,11 +160,8 @@ func (m *messages) clean(text string) string {
 	return text
 }
 
-// failure returns the error of a restic that was aborted, or has exited with a failure.
+// failure returns the error of a restic that has exited with a failure.
 func (m *messages) failure(exit *exec.ExitError) *Error {
-	if m.fatal != nil {
-		return m.fatal
-	}
 	message := strings.Join(m.recent, "; ")
 	if !exit.Exited() || message == "" {
 		return &Error{Message: exit.Error()}
@@ -163,5 +170,5 @@ func (m *messages) failure(exit *exec.ExitError) *Error {
 	if !isKnown {
 		cause = causeOf(message)
 	}
-	return &Error{Cause: cause, Message: message}
+	return &Error{Cause: cause, Message: message, exitCode: exit.ExitCode()}
 }

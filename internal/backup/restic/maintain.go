@@ -1,15 +1,19 @@
 package restic
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 )
 
-// lockTimeout is how long a backup waits for another node to finish its maintenance.
-const lockTimeout = "10m"
+// lockTimeout is how long a backup waits for another node to finish its maintenance. It is shorter than
+// stallTimeout.
+const lockTimeout = "4m"
 
 // Init creates the repository. It fails if the repository exists.
 func (c *Client) Init(ctx context.Context) error {
@@ -75,7 +79,51 @@ func (c *Client) Prune(ctx context.Context) error {
 	return c.run(ctx, call{args: []string{"prune", "--quiet", "--max-unused", "10%"}})
 }
 
-// Check checks the structure of the repository, and reads a random part of its data.
-func (c *Client) Check(ctx context.Context, percent int) error {
-	return c.run(ctx, call{args: []string{"check", "--quiet", fmt.Sprintf("--read-data-subset=%d%%", percent)}})
+// PruneFull is Prune for storage that is full. It first deletes the packs that need no repacking.
+func (c *Client) PruneFull(ctx context.Context) error {
+	if err := c.run(ctx, call{args: []string{"prune", "--quiet", "--max-repack-size", "0"}}); err != nil {
+		return err
+	}
+	if err := c.Prune(ctx); !errors.Is(err, ErrFull) {
+		return err
+	}
+	return nil // What the first step has freed may suffice.
+}
+
+// Subsets is the number of parts into which checks divide a repository's data. A pack stays in its part.
+const Subsets = 20
+
+// Check checks the structure of the repository, and reads a subset of its data, counted from 1. The subset 0
+// is all data. With an error, it returns the packs that it has found damaged.
+func (c *Client) Check(ctx context.Context, subset int) (brokenPacks []string, _ error) {
+	read := "--read-data"
+	if subset > 0 {
+		read = fmt.Sprintf("--read-data-subset=%d/%d", subset, Subsets)
+	}
+	var summary struct {
+		BrokenPacks []string `json:"broken_packs"`
+	}
+	var finding string
+	err := c.run(ctx, call{
+		args:   []string{"check", "--json", read},
+		stdout: &lineWriter{handle: func(line []byte) { _ = json.Unmarshal(line, &summary) }}, // Other lines say nothing.
+		// The findings end with restic's advice, which would lose data that the node still has.
+		tolerate: func(_, message string) bool {
+			finding = cmp.Or(finding, message)
+			return message != finding
+		},
+	})
+	return summary.BrokenPacks, err
+}
+
+// Repair removes the data that is damaged or missing from the index, so that a backup stores it again. It
+// changes no snapshot. Copies of the broken packs are left in dir.
+func (c *Client) Repair(ctx context.Context, brokenPacks []string, dir string) error {
+	// The packs come first: without their entries in the index, their intact data could not be salvaged.
+	if len(brokenPacks) > 0 {
+		if err := c.run(ctx, call{args: append([]string{"repair", "packs", "--quiet"}, brokenPacks...), dir: dir}); err != nil {
+			return err
+		}
+	}
+	return c.run(ctx, call{args: []string{"repair", "index", "--quiet"}})
 }

@@ -3,8 +3,14 @@ package restic
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
+	"regexp"
+	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 // The calls in this file take no lock, so they work on storage that is full or read-only.
@@ -19,6 +25,12 @@ type Snapshot struct {
 	Hostname string    `json:"hostname"`
 	Paths    []string  `json:"paths"`
 	Tags     []string  `json:"tags"`
+	// Original is set if the snapshot has got a new ID. After copy and tag it is the first ID, but after
+	// rewrite and repair only the previous ID.
+	Original string `json:"original"`
+	Summary  struct {
+		Bytes int64 `json:"total_bytes_processed"`
+	} `json:"summary"`
 }
 
 // Snapshots lists the snapshots with a tag. It fails within seconds if the storage refuses connections.
@@ -32,18 +44,89 @@ func (c *Client) Dump(ctx context.Context, snapshot, path string, w io.Writer) e
 	return c.run(ctx, call{args: []string{"dump", "--no-lock", snapshot, path}, stdout: w})
 }
 
-// Restore creates the content of the directory path of a snapshot in dir.
-func (c *Client) Restore(ctx context.Context, snapshot, path, dir string, progress func(bytes int64)) error {
-	counter := progressCounter{report: progress}
+// LostBytes returns how much content "restic repair snapshots" has cut out of the files of a snapshot. That
+// command leaves no mark, but it retains the summary.
+func (c *Client) LostBytes(ctx context.Context, s Snapshot) (int64, error) {
+	if s.Original == "" {
+		return 0, nil
+	}
+	lost := s.Summary.Bytes
 	handle := func(line []byte) {
-		var event struct {
-			Done int64 `json:"bytes_restored"`
-		}
-		if json.Unmarshal(line, &event) == nil {
-			counter.setTotal(event.Done)
+		var node struct{ Size int64 }
+		if json.Unmarshal(line, &node) == nil {
+			lost -= node.Size
 		}
 	}
-	// The files inherit the SELinux label of dir, which restic would otherwise try to remove.
-	args := []string{"restore", "--no-lock", "--json", "--sparse", "--exclude-xattr", "security.selinux", "--target", dir, snapshot + ":" + path}
-	return c.run(ctx, call{args: args, stdout: &lineWriter{handle: handle}})
+	err := c.run(ctx, call{args: []string{"ls", "--no-lock", "--json", s.ID}, stdout: &lineWriter{handle: handle}})
+	return max(lost, 0), err
+}
+
+// Restore describes files to restore.
+type Restore struct {
+	Snapshot string
+	// Path is the directory in the snapshot whose content is created in Target.
+	Path   string
+	Target string
+	// Only, if not empty, lists the files to restore, relative to Path.
+	Only []string
+	// NoXattrs omits extended attributes, which the filesystem of Target may not support.
+	NoXattrs bool
+	// Progress, if set, is called with each amount of data that has been written.
+	Progress func(bytes int64)
+}
+
+// An UnreadableError names the files and directories that the repository cannot provide. All others were
+// restored. The named files may exist, with zeros in place of the damage.
+type UnreadableError struct {
+	// Paths are sorted, and begin with a slash. Each byte that is not UTF-8 is replaced by U+FFFD.
+	Paths []string
+}
+
+func (e *UnreadableError) Error() string {
+	if len(e.Paths) == 1 {
+		return fmt.Sprintf("the repository is damaged, and cannot provide %q", e.Paths[0])
+	}
+	return fmt.Sprintf("the repository is damaged, and cannot provide %q and %d more", e.Paths[0], len(e.Paths)-1)
+}
+
+// restoreEnded is how restic ends a restore that has got through all files in spite of errors.
+var restoreEnded = regexp.MustCompile(`There were \d+ errors$`)
+
+// Restore restores files. If only some of them are damaged, the error is an *UnreadableError.
+func (c *Client) Restore(ctx context.Context, r Restore) error {
+	counter := progressCounter{report: r.Progress}
+	handle := func(line []byte) {
+		var event struct {
+			Done  int64 `json:"bytes_restored"`
+			Files int64 `json:"files_restored"`
+		}
+		if json.Unmarshal(line, &event) == nil {
+			counter.setTotals(event.Done, event.Files)
+		}
+	}
+	// The files inherit the SELinux label of the target, which restic would otherwise try to remove.
+	args := []string{"restore", "--no-lock", "--json", "--sparse", "--exclude-xattr", "security.selinux", "--target", r.Target}
+	if r.NoXattrs {
+		args = append(args, "--exclude-xattr", "*")
+	}
+	for _, file := range r.Only {
+		args = append(args, "--include", escapePattern("/"+file))
+	}
+
+	unreadable := sets.New[string]()
+	onlyDamage := true
+	classify := func(file, message string) bool {
+		// A file without any readable content is never created, so its links and attributes fail too.
+		followsDamage := len(unreadable) > 0 && hasVanished(message)
+		if !followsDamage && (strings.Contains(message, r.Target) || causeOf(message) != nil) {
+			onlyDamage = false
+		}
+		unreadable.Insert(file)
+		return false
+	}
+	err := c.run(ctx, call{args: append(args, r.Snapshot+":"+r.Path), stdout: &lineWriter{handle: handle}, tolerate: classify, progress: &counter})
+	if failure, ok := errors.AsType[*Error](err); ok && onlyDamage && len(unreadable) > 0 && restoreEnded.MatchString(failure.Message) {
+		return &UnreadableError{Paths: sets.List(unreadable)}
+	}
+	return err
 }

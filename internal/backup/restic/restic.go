@@ -1,12 +1,13 @@
 // Package restic runs the bundled restic on one repository, as short-lived processes.
 //
 // Credentials reach restic only through its environment, and are removed from its messages. A Client is
-// not safe for concurrent use. Each call starts its process from a thread of its own, which ends with the
+// safe for concurrent use. Each call starts its process from a thread of its own, which ends with the
 // call.
 package restic
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,6 +65,8 @@ type Client struct {
 	secrets []string // the credentials in env
 	// hostname is the host name that restic sees, or "" for the real name; see lockHostname.
 	hostname string
+	// stallTimeout is how long restic may make no progress.
+	stallTimeout time.Duration
 }
 
 // New checks and reads the files of cfg.
@@ -98,7 +101,7 @@ func New(cfg Config) (*Client, error) {
 	env := slices.Concat(inherited, variables)
 	secrets := secretsIn(env)
 	env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
-	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname}, nil
+	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname, stallTimeout: stallTimeout}, nil
 }
 
 // Exec replaces this process with restic.
@@ -132,6 +135,12 @@ type call struct {
 	maxRetries int
 	// strict kills restic at the first file that it cannot store, before it saves a snapshot.
 	strict bool
+	// tolerate, if set, receives each error about a single file, and reports whether strict ignores it.
+	tolerate func(file, message string) bool
+	// progress, if set, counts what restic reports on stdout.
+	progress *progressCounter
+	// dir is the working directory, or "".
+	dir string
 }
 
 func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
@@ -147,9 +156,7 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 	withFlags := slices.Concat(args[:1], flags, args[1:]) // The flags follow the name of the subcommand.
 	cmd := exec.CommandContext(ctx, c.cfg.Binary, withFlags...)
 	// restic stores times as text, which drops the seconds from the offsets of some time zones.
-	cmd.Env = append(slices.Clone(c.env), "TZ=UTC", "RESTIC_PROGRESS_FPS=2")
-	// The device number of a mount may differ in each run, and restic would then store all directories again.
-	cmd.Env = append(cmd.Env, "RESTIC_FEATURES=device-id-for-hardlinks")
+	cmd.Env = append(slices.Clone(c.env), "TZ=UTC", "RESTIC_PROGRESS_FPS=2", withFeatures(c.env))
 	if c.cfg.TempDir != "" {
 		cmd.Env = append(cmd.Env, "TMPDIR="+c.cfg.TempDir)
 	}
@@ -169,7 +176,8 @@ func (c *Client) run(ctx context.Context, call call) error {
 		cmd.Stdin = call.stdin
 	}
 	cmd.Stdout = call.stdout
-	log := &messages{maxRetries: call.maxRetries, strict: call.strict, secrets: c.secrets}
+	cmd.Dir = call.dir
+	log := &messages{maxRetries: call.maxRetries, strict: call.strict, tolerate: call.tolerate, secrets: c.secrets}
 	log.abort = func() { _ = cmd.Process.Kill() } // it fails only if restic has exited
 	cmd.Stderr = &lineWriter{handle: log.add}
 
@@ -185,13 +193,16 @@ func (c *Client) run(ctx context.Context, call call) error {
 				return fmt.Errorf("mount the files for restic: %w", err)
 			}
 		}
-		return child.Run(cmd)
+		return child.RunWith(cmd, func() error { return waitWhileBusy(cmd, cmp.Or(call.progress, &progressCounter{}), c.stallTimeout) })
 	})
 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if errors.Is(err, child.ErrKilled) && log.fatal == nil {
+	if log.fatal != nil {
+		return log.fatal
+	}
+	if errors.Is(err, child.ErrKilled) {
 		return &Error{Message: err.Error()}
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {

@@ -2,10 +2,12 @@ package restic
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -15,7 +17,7 @@ func TestParseEnvironment(t *testing.T) {
 	if diff := cmp.Diff([]string{"A=1", "B=x y", "C=$d=#", "EMPTY="}, got); diff != "" || err != nil {
 		t.Error(diff, err)
 	}
-	for _, text := range []string{"\nhunter2", "\nmy key=hunter2", "\nRESTIC_PASSWORD=hunter2"} {
+	for _, text := range []string{"\nhunter2", "\nmy key=hunter2", "\nRESTIC_PASSWORD=hunter2", "\nRESTIC_HOST=hunter2"} {
 		if _, err := parseEnvironment(text); err == nil || !strings.HasPrefix(err.Error(), "line 2") || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: got %v", text, err)
 		}
@@ -51,6 +53,48 @@ func TestFailures(t *testing.T) {
 		err = client.run(t.Context(), call{args: []string{script}, maxRetries: probeRetries, strict: true})
 		if !errors.Is(err, test.want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got %v, want %v", test.script, err, test.want)
+		}
+	}
+}
+
+// scripted returns a client whose restic is a shell script.
+func scripted(t *testing.T, script string) *Client {
+	t.Helper()
+	t.Chdir(t.TempDir())
+	// The shell takes the name of the subcommand for its script.
+	if err := os.WriteFile("backup", []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	client, err := New(Config{Binary: "/bin/sh", PasswordFile: "backup"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client
+}
+
+func TestStalledResticIsKilled(t *testing.T) {
+	client := scripted(t, "sleep 3600; exec sleep 3600")
+	client.stallTimeout = 100 * time.Millisecond
+	if _, err := client.Backup(t.Context(), Backup{}); !errors.Is(err, ErrUnreachable) {
+		t.Errorf("got %v, want %v", err, ErrUnreachable)
+	}
+}
+
+func TestVanishedFiles(t *testing.T) {
+	const script = `echo '{"snapshot_id":"a"}'; echo '{"message_type":"error","error":{"message":"%s"},"item":"/x"}' >&2; echo Warning >&2; exit 3`
+	for _, test := range []struct {
+		message string
+		inUse   bool
+		want    error
+	}{
+		{"open x: no such file or directory", true, nil},
+		{"open x: no such file or directory", false, ErrFile},
+		{"read x: input/output error", true, ErrFile},
+		{"tree 1 could not be loaded; the repository could be damaged: no such file or directory", true, ErrFile},
+	} {
+		_, err := scripted(t, fmt.Sprintf(script, test.message)).Backup(t.Context(), Backup{InUse: test.inUse})
+		if !errors.Is(err, test.want) {
+			t.Errorf("%+v: got %v", test, err)
 		}
 	}
 }

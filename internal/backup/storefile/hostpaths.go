@@ -11,38 +11,53 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
-// writableHostPaths returns the hostPath volumes in which an encoded pod or workload can store data.
-func writableHostPaths(value []byte) (paths []string) {
-	object, err := runtime.Decode(scheme.Codecs.UniversalDeserializer(), value)
-	if err != nil {
-		return nil // an object that the API cannot read runs no pod
-	}
-	spec := podSpecOf(object)
-	for _, v := range spec.Volumes {
-		if v.HostPath != nil && isPersistent(v.HostPath) && isMountedWritable(spec, v.Name) {
-			paths = append(paths, path.Clean(v.HostPath.Path))
-		}
-	}
-	return paths
+// A HostPath is a hostPath volume in which a pod or a workload can store data.
+type HostPath struct {
+	Path   string
+	Volume string // its name in the pod
+	// Mode is the value of the pod's annotation that says how the volume is backed up, or "".
+	Mode string
 }
 
-func podSpecOf(object runtime.Object) corev1.PodSpec {
+// volumesOf returns the claims and the writable hostPath volumes of an encoded pod or workload.
+func volumesOf(value []byte) (claims []string, paths []HostPath) {
+	object, err := runtime.Decode(scheme.Codecs.UniversalDeserializer(), value)
+	if err != nil {
+		return nil, nil // an object that the API cannot read runs no pod
+	}
+	namespace, pod := templateOf(object)
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			claims = append(claims, namespace+"/"+v.PersistentVolumeClaim.ClaimName)
+		case v.HostPath != nil && isPersistent(v.HostPath) && isMountedWritable(pod.Spec, v.Name):
+			paths = append(paths, HostPath{path.Clean(v.HostPath.Path), v.Name, pod.Annotations[wellknown.BackupVolumePrefix+v.Name]})
+		}
+	}
+	return claims, paths
+}
+
+// templateOf returns the pods of an object, unless they have ended for good.
+func templateOf(object runtime.Object) (namespace string, _ corev1.PodTemplateSpec) {
 	switch o := object.(type) {
 	case *corev1.Pod:
-		return o.Spec
+		if o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed {
+			return o.Namespace, corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}
+		}
 	case *appsv1.Deployment:
-		return o.Spec.Template.Spec
+		return o.Namespace, o.Spec.Template
 	case *appsv1.StatefulSet:
-		return o.Spec.Template.Spec
+		return o.Namespace, o.Spec.Template
 	case *appsv1.DaemonSet:
-		return o.Spec.Template.Spec
+		return o.Namespace, o.Spec.Template
 	case *batchv1.CronJob:
-		return o.Spec.JobTemplate.Spec.Template.Spec
-	default:
-		return corev1.PodSpec{}
+		return o.Namespace, o.Spec.JobTemplate.Spec.Template
 	}
+	return "", corev1.PodTemplateSpec{}
 }
 
 // isPersistent reports whether a volume is a file or a directory that survives a reboot.

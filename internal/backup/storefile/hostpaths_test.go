@@ -20,7 +20,7 @@ func TestWritableHostPaths(t *testing.T) {
 		{path: "/srv/docker.sock", kind: "Socket"},
 		{path: "/dev"},
 	} {
-		got := writableHostPaths(fmt.Appendf(nil, deployment, test.path, test.kind, test.readOnly))
+		_, got := volumesOf(fmt.Appendf(nil, deployment, test.path, test.kind, test.readOnly))
 		if (len(got) == 1) != test.named {
 			t.Errorf("%+v: got %q", test, got)
 		}

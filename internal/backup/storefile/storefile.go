@@ -48,10 +48,10 @@ type Contents struct {
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
 	// HostPaths are the writable hostPath volumes in the specs of pods and workloads, sorted.
-	HostPaths []string
-	// ClaimsOfPods has the claims, as NAMESPACE/NAME, of each pod that has more than one. A backup
-	// reads the claims of one pod at the same instant.
-	ClaimsOfPods [][]string
+	HostPaths []HostPath
+	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.
+	// A backup reads the volumes of one pod at the same instant.
+	VolumesOfPods [][]string
 }
 
 // Read summarizes the database at path.
@@ -69,7 +69,7 @@ func Read(path string) (Contents, error) {
 	}
 	s.Digest = hex.EncodeToString(s.digest[:])
 	slices.Sort(s.EncryptionKeys)
-	slices.Sort(s.HostPaths)
+	slices.SortFunc(s.HostPaths, func(a, b HostPath) int { return strings.Compare(a.Path, b.Path) })
 	s.HostPaths = slices.Compact(s.HostPaths)
 	return s.Contents, nil
 }
@@ -137,10 +137,7 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	case "minions": // Kubernetes stores Nodes under this name.
 		content, err = nodeSettings(kv.Value)
 	case "pods", "deployments", "statefulsets", "daemonsets", "cronjobs":
-		s.HostPaths = append(s.HostPaths, writableHostPaths(kv.Value)...)
-		if claims := claimsOfPod(resource, kv.Value); len(claims) > 1 {
-			s.ClaimsOfPods = append(s.ClaimsOfPods, claims)
-		}
+		s.addVolumes(resource, kv.Value)
 	case "persistentvolumeclaims":
 		claim := new(corev1.PersistentVolumeClaim)
 		err = decode(kv.Value, claim)
@@ -162,24 +159,16 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	return err
 }
 
-// claimsOfPod returns the claims of an object if it is a pod that may still write to them.
-func claimsOfPod(resource string, value []byte) (claims []string) {
-	var pod corev1.Pod
-	if resource != "pods" {
-		return nil
+// addVolumes adds the volumes of a pod or a workload.
+func (s *summary) addVolumes(resource string, value []byte) {
+	names, paths := volumesOf(value)
+	s.HostPaths = append(s.HostPaths, paths...)
+	for _, p := range paths {
+		names = append(names, p.Path)
 	}
-	if err := decode(value, &pod); err != nil {
-		return nil
+	if resource == "pods" && len(names) > 1 {
+		s.VolumesOfPods = append(s.VolumesOfPods, names)
 	}
-	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-		return nil
-	}
-	for _, v := range pod.Spec.Volumes {
-		if v.PersistentVolumeClaim != nil {
-			claims = append(claims, pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName)
-		}
-	}
-	return claims
 }
 
 // isUserObject reports whether an object counts towards Contents.Objects.

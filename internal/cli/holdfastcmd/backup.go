@@ -41,8 +41,9 @@ type backupFlags struct {
 	volumes bool
 	claims  claimFlags
 
-	now   bool
-	check bool
+	now    bool
+	check  bool
+	repair bool
 	// scheduled is set when the agent runs the command for a scheduled backup.
 	scheduled bool
 }
@@ -54,7 +55,8 @@ func newBackup(g *global) *cobra.Command {
 		Short: "Back the node up to its repository now, or to a file",
 		Long: `--now runs the scheduled backup to the node's repository, which the section
 "backups" of its configuration names. The exit code is 1 if anything could not
-be stored, or if the check of the repository fails.
+be stored, or if the check of the repository fails. --repair reads the whole
+repository, drops its damaged data, and uploads again what the node still has.
 
 Otherwise it writes the node's non-reproducible state to one archive: API
 objects, keys and certificates, manifests, settings and the node's identity. The
@@ -86,6 +88,7 @@ node's ID and the time. With "-", the backup is written to standard output.`,
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "include the data of all claims but this one; can be repeated")
 	flags.BoolVar(&f.now, "now", false, "run the scheduled backup to the node's repository")
 	flags.BoolVar(&f.check, "check", false, "with --now, also check the repository, as the node does weekly")
+	flags.BoolVar(&f.repair, "repair", false, "with --now, first repair the repository, without changing any snapshot")
 	flags.BoolVar(&f.scheduled, "scheduled", false, "run as the agent's child")
 	flags.Lookup("scheduled").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("now", "claim", "exclude-claim")
@@ -103,6 +106,8 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		return errors.New("--now backs up to the node's repository, and takes no file")
 	case f.now || f.scheduled:
 		return f.upload(cmd, in)
+	case f.repair:
+		return errors.New("--repair needs --now")
 	case f.check:
 		return errors.New(`--check needs --now; "holdfast backup-file verify" checks a file`)
 	}

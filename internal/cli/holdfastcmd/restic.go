@@ -3,14 +3,19 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -25,8 +30,8 @@ the node's scheduled backups. On a host without them it is plain restic. Flags
 of holdfast itself go before "restic".
 
 The files of a claim are in /holdfast/claims/NAMESPACE/NAME. To restore a whole
-claim or the node, use "holdfast restore", which checks that no pod is in the
-way and retains the data that it replaces.`,
+claim or the node, use "holdfast restore", which stops the application and
+retains the data that it replaces. "holdfast restore --list" lists the backups.`,
 		Example: `  holdfast restic snapshots --path /holdfast/claims/shop/db
   holdfast restic dump --path /holdfast/claims/shop/db latest /holdfast/claims/shop/db/shop.conf
   holdfast restic check --read-data`,
@@ -43,14 +48,14 @@ func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	done, err := backup.Upload(ctx, backup.UploadConfig{Instance: in, Scheduled: f.scheduled, Check: f.check, Progress: out})
+	done, err := backup.Upload(ctx, backup.UploadConfig{Instance: in, Scheduled: f.scheduled, Check: f.check, Repair: f.repair, Progress: out})
 	if f.scheduled {
 		return err // the agent reads the rest from the status
 	}
 	if err != nil {
 		return errors.New("the backup has failed: " + withHint(backup.FailureOf(err, in)))
 	}
-	return reportUpload(out, done, f.check)
+	return reportUpload(out, done, f.check || f.repair)
 }
 
 func withHint(f offsite.Failure) string {
@@ -63,20 +68,22 @@ func withHint(f offsite.Failure) string {
 func reportUpload(out *meter, done backup.Uploaded, mustCheck bool) error {
 	status := done.Status
 	for _, omission := range done.Omitted {
-		if !omission.Missing {
+		// The failures follow below.
+		hasFailed := func(p offsite.Part) bool { return p.Name == omission.Claim && p.Failure != offsite.Failure{} }
+		if !slices.ContainsFunc(status.Parts, hasFailed) {
 			out.Step("Skipped: " + omission.String())
 		}
 	}
-	if done.IsFirst {
+	if len(done.Prerequisites) > 0 {
+		out.Step("Keep these away from this host, such as in a password manager. A restore needs them, and no backup has them:")
+		for _, p := range done.Prerequisites {
+			out.Step(fmt.Sprintf("  %-34s %s", p.What, p.Where))
+		}
 		command := "holdfast restore --repository " + shellword.Quote(status.Repository) + " --password-file FILE"
-		out.Step("Keep these away from this host, such as in a password manager. Without them, no backup can be restored:")
-		out.Step("  the address      " + status.Repository)
-		out.Step("  the password     in " + done.PasswordFile)
-		if done.EnvironmentFile != "" {
-			out.Step("  the credentials  in " + done.EnvironmentFile)
+		if done.HasEnvironment {
 			command += " --environment-file FILE"
 		}
-		out.Step("On a blank host, this restores everything: " + command)
+		out.Step("On a blank host, this restores everything else: " + command)
 	}
 	if f := status.Retention.Failure; f != (offsite.Failure{}) {
 		out.Step("Warning: expired backups cannot be removed: " + withHint(f))
@@ -91,9 +98,8 @@ func reportUpload(out *meter, done backup.Uploaded, mustCheck bool) error {
 	if f := status.Check.Failure; f != (offsite.Failure{}) {
 		failures = append(failures, "the check of the repository has failed: "+withHint(f))
 	}
-	// If this run has attempted the check, the attempt has the same time as the run's success.
-	if mustCheck && !status.Check.Attempted.Equal(status.Succeeded) {
-		failures = append(failures, "the repository was not checked, because it is locked or unreachable: try again later")
+	if mustCheck && !done.Checked {
+		failures = append(failures, "the repository was not checked, because it is locked, full or unreachable: try again later")
 	}
 	if len(failures) > 0 {
 		return fmt.Errorf("the backup was stored, but:\n%s", strings.Join(failures, "\n"))
@@ -110,6 +116,8 @@ type repositoryFlags struct {
 	node            string
 	at              string
 	latest          bool
+	list            bool
+	partial         bool
 
 	// selectedFlags is the part of a command line that selects the same backup again, for use in hints.
 	// It is set once the backup has been found.
@@ -124,6 +132,9 @@ func (f *repositoryFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.node, "node", "", "ID or name of the node to restore, if the repository has several")
 	flags.StringVar(&f.at, "at", "", `restore the last scheduled backup up to this time, such as 2027-01-05 or "2027-01-05 14:30"`)
 	flags.BoolVar(&f.latest, "latest", false, "restore the latest scheduled backup")
+	flags.BoolVar(&f.list, "list", false, "list the scheduled backups, and restore nothing")
+	flags.BoolVar(&f.partial, "partial", false, "restore what is readable of a damaged repository, and name the rest")
+	cmd.MarkFlagsMutuallyExclusive("empty", "list", "partial")
 	cmd.MarkFlagsRequiredTogether("repository", "password-file")
 	cmd.MarkFlagsMutuallyExclusive("empty", "latest", "at")
 	cmd.MarkFlagsMutuallyExclusive("empty", "repository")
@@ -173,7 +184,7 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	if err != nil {
 		return err
 	}
-	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except}
+	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except, AnyClaim: f.application != ""}
 	if cmd.Flags().Changed("at") {
 		query.At, err = catalog.ParseTime(flags.at)
 		if err != nil {
@@ -183,6 +194,13 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 
 	ctx, stop := interruptible(cmd)
 	defer stop()
+	if flags.list {
+		entries, err := backup.ListRepository(ctx, settings, query)
+		if err != nil {
+			return err
+		}
+		return printBackupList(cmd.OutOrStdout(), entries, f.format)
+	}
 	return backup.WithRepository(ctx, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
 		node, at := source.Selected()
 		flags.selectedFlags = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
@@ -191,6 +209,26 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 		}
 		flags.selectedFlags += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
 		source.KeyFile = f.keyFile
+		source.Partial = flags.partial
 		return f.restore(cmd, g, source, claims)
 	})
+}
+
+// printBackupList prints scheduled backups, with their times in the form of --at.
+func printBackupList(out io.Writer, entries []catalog.Entry, format cli.Format) error {
+	if done, err := format.Data(out, entries); done {
+		return err
+	}
+	grid := cli.NewGrid(out, "time", "age", "node", "id", "volumes")
+	for _, e := range entries {
+		volumes := strconv.Itoa(len(e.Volumes))
+		if format == cli.Wide {
+			volumes = strings.Join(e.Volumes, ",")
+		}
+		if len(e.Expired) > 0 {
+			volumes += fmt.Sprintf(" (%d expired)", len(e.Expired))
+		}
+		grid.Row(catalog.FormatTime(e.Time), cli.Age(e.Time, time.Now()), e.Node, e.ID, volumes)
+	}
+	return grid.Flush()
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +32,8 @@ type restoreFlags struct {
 	overwrite   bool
 	keepVolumes bool
 	dryRun      bool
+	application string
+	format      cli.Format
 	claims      claimFlags
 	keyFile     string
 	repository  repositoryFlags
@@ -38,8 +42,8 @@ type restoreFlags struct {
 func newRestore(g *global) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:   "restore (FILE | - | --repository ADDRESS | --latest | --at TIME | --empty)",
-		Short: "Restore a node, or some claims, from a repository, a backup file or a snapshot",
+		Use:   "restore (FILE | - | --repository ADDRESS | --latest | --at TIME | --list | --empty)",
+		Short: "Restore a node, an application or claims from a repository, a backup file or a snapshot",
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
 of a stopped node. With "-", it is read from standard input. Nothing is changed
 until the archive is verified and every claim is checked; --dry-run stops there.
@@ -60,12 +64,18 @@ data on this host, nothing is restored without --keep-volumes or --overwrite.
 Data that is replaced goes to the trash; where it cannot, the command says so
 first.
 
---claim restores the data of claims and nothing else. The node may be running,
-but no pod may use their directories. A claim that is missing is created.
+--application restores the data of one application, and --claim that of single
+claims. The node stops the applications that use the data, swaps it, and starts
+them again, while all others serve. A claim that is missing is created.
+
+--partial restores what is readable of a damaged repository, names the rest, and
+exits with 1. It replaces only data that can stay in the trash.
 
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
 		Example: `  holdfast restore --repository s3:https://s3.example.com/edge-1 --password-file pw --environment-file s3.env
+  holdfast restore --list
+  holdfast restore --latest --application shop --overwrite
   holdfast restore --at "2027-01-05 14:00" --claim shop/db --overwrite
   holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
   holdfast restore --dry-run --overwrite node.tar.zst
@@ -73,7 +83,10 @@ an empty store and applies the manifest directory to it.`,
   ssh far cat node.tar.zst | holdfast restore -
   holdfast restore --root-dir /srv/trial --new-identity node.tar.zst
   holdfast restore --empty`,
-		Args: func(_ *cobra.Command, args []string) error {
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("output") && !f.repository.list {
+				return errors.New("--output needs --list")
+			}
 			want := 1
 			if f.empty || f.repository.isSet() {
 				want = 0
@@ -94,7 +107,12 @@ an empty store and applies the manifest directory to it.`,
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
+	flags.StringVar(&f.application, "application", "", "restore only the data of this application of the running node")
+	flags.VarP(&f.format, "output", "o", "output format of --list")
 	f.repository.add(cmd)
+	for _, other := range []string{"empty", "claim", "exclude-claim", "keep-volumes", "new-identity"} {
+		cmd.MarkFlagsMutuallyExclusive("application", other)
+	}
 	cmd.MarkFlagsMutuallyExclusive("empty", "encryption-key-file")
 	cmd.MarkFlagsMutuallyExclusive("empty", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity", "claim")
@@ -117,6 +135,16 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	claims, err := f.claims.selection()
 	if err != nil {
 		return err
+	}
+	if cmd.Flags().Changed("application") {
+		in, err := g.open()
+		if err != nil {
+			return err
+		}
+		claims.Only, err = backup.VolumesOfApplication(cmd.Context(), in, f.application)
+		if err != nil {
+			return fmt.Errorf("--application: %w", err)
+		}
 	}
 	if f.repository.isSet() {
 		return f.restoreFromRepository(cmd, g, claims)
@@ -183,6 +211,14 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	for _, omission := range done.Index.Omitted {
 		out.Step("Not in the backup: " + omission.String())
 	}
+	for _, file := range done.MissingFiles {
+		out.Step(fmt.Sprintf("Not in the backup: %s, which %s names: put your copy there before you start the node", file.Where, file.What))
+	}
+	if moved := done.MovedKey; moved.To != "" {
+		out.Step(fmt.Sprintf("Warning: the encryption key was in %s, and the restored node has it in %s. "+
+			"To keep it elsewhere, move that file, and set security.encryptionKeyFile.", moved.From, moved.To))
+	}
+	printInstants(out, done.Index.Parts)
 	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
@@ -210,6 +246,25 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	return nil
 }
 
+// printInstants says as of when a scheduled backup has the data of each application.
+func printInstants(out *meter, parts []backup.Part) {
+	volumes := map[string][]string{}
+	for _, p := range parts {
+		if p.Volume == nil {
+			continue
+		}
+		subject := "data"
+		if p.Application != "" {
+			subject = "application " + p.Application
+		}
+		heading := fmt.Sprintf("The backup has %s as of %s: ", subject, p.Time.Local().Format(time.DateTime))
+		volumes[heading] = append(volumes[heading], p.Name)
+	}
+	for _, heading := range slices.Sorted(maps.Keys(volumes)) {
+		out.Step(heading + strings.Join(volumes[heading], ", "))
+	}
+}
+
 func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backup.Source, claims []string) error {
 	in, err := g.open()
 	if err != nil {
@@ -219,7 +274,7 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	cfg := backup.ClaimConfig{Instance: in, Overwrite: f.overwrite, DryRun: f.dryRun, Progress: out}
+	cfg := backup.ClaimConfig{Instance: in, Overwrite: f.overwrite, AnyClaim: f.application != "", DryRun: f.dryRun, Progress: out}
 	index, err := backup.RestoreClaims(ctx, cfg, claims, source)
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
@@ -230,12 +285,23 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 			out.Step("Not in the backup: " + omission.String())
 		}
 	}
+	for _, claim := range claims {
+		subject := "Claim " + claim
+		if filepath.IsAbs(claim) {
+			subject = "Directory " + claim
+		}
+		instant := index.TimeOf(claim).Local().Format(time.DateTime)
+		switch {
+		case !index.Has(claim):
+			out.Step(subject + " is not in the backup, and retains its present data.")
+		case f.dryRun:
+			out.Step(subject + " would be as of " + instant + ".")
+		default:
+			out.Step(subject + " is restored, as of " + instant + ".")
+		}
+	}
 	if f.dryRun {
 		out.Step(dryRunEnd)
-		return nil
-	}
-	for _, claim := range claims {
-		out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", claim, index.TimeOf(claim).Local().Format(time.DateTime)))
 	}
 	return nil
 }

@@ -26,7 +26,10 @@ const oomScore = "1000"
 var ErrKilled = errors.New("the node probably ran out of memory, and stops its own work before any pod")
 
 // Run is like [exec.Cmd.Run]. If this process dies, the child gets SIGKILL, or the Pdeathsig that cmd names.
-func Run(cmd *exec.Cmd) error {
+func Run(cmd *exec.Cmd) error { return RunWith(cmd, cmd.Wait) }
+
+// RunWith is Run for a caller that watches the started child. wait takes the place of [exec.Cmd.Wait], and calls it.
+func RunWith(cmd *exec.Cmd, wait func() error) error {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
@@ -52,7 +55,7 @@ func Run(cmd *exec.Cmd) error {
 	// This fails if the child has exited or /proc is read-only. The child works without it.
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte(oomScore), 0)
 
-	err := cmd.Wait()
+	err := wait()
 	if killed(err) && !cancelled.Load() {
 		return fmt.Errorf("%w: %w", err, ErrKilled)
 	}

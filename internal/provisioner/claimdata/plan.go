@@ -17,6 +17,8 @@ import (
 // ErrHasData is returned instead of replacing data without being asked to.
 var ErrHasData = errors.New("the claim has data: give --overwrite to replace it")
 
+var errNotRetained = errors.New("its present data cannot stay in the trash, and may have what the backup lacks: move that data elsewhere first")
+
 // A Conflict says what happens to a claim that has data.
 type Conflict int
 
@@ -77,6 +79,8 @@ type Change struct {
 	quota     dirpool.Quota
 	// trash is the pool in whose trash the present data is retained, or "" if it is erased.
 	trash dirpool.Pool
+	// retained indicates that the present data will also stay in the trash.
+	retained bool
 
 	// staged is set from [Plan.write] until the new data is committed or discarded.
 	staged *staged
@@ -143,8 +147,10 @@ func (*HasDataError) Is(target error) bool { return target == ErrHasData }
 // PlanOptions modify the checks of a Plan.
 type PlanOptions struct {
 	Conflict Conflict
-	// IgnoreOwnPods is for a caller that stops the node before it applies the plan.
+	// IgnoreOwnPods is for a caller that stops the node, or the pods, before it applies the plan.
 	IgnoreOwnPods bool
+	// RetainOld rejects a volume whose present data would be erased, and not retained in the trash.
+	RetainOld bool
 }
 
 // Plan checks that all targets can get their data, in that order, and changes no data. The error is a
@@ -191,6 +197,12 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 		if p.sequential || isRawWrite {
 			p.Early = true
 		}
+		if options.RetainOld && c.Action == Replace && !c.retained {
+			refused.add(c.Volume.Claim, errNotRetained)
+		}
+	}
+	if len(refused.Claims) > 0 {
+		return nil, refused
 	}
 	return p, nil
 }

@@ -52,6 +52,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 
 	tree := treeOf(at.path, enclaves)
+	tree.Foreign = append(tree.Foreign, v.excludedPaths...)
 	survey, err := treetar.Measure(ctx, tree)
 	if err != nil {
 		return nil, err

@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -75,16 +77,55 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 
 	return p.session.Exclude(ctx, claims, func(ctx context.Context) error {
 		done, err := p.apply(ctx, source)
-		// What was written and not committed is removed in reverse order, so that an inner volume is
-		// cleaned up before the directories above it.
-		for _, c := range slices.Backward(p.Changes) {
-			err = errors.Join(err, c.discard())
-		}
+		err = errors.Join(err, p.Discard())
 		if err != nil && len(done) > 0 {
 			return fmt.Errorf("%w\nOnly these claims have their new data: %s. Correct the cause and repeat the command", err, strings.Join(done, ", "))
 		}
 		return err
 	})
+}
+
+// CanWriteAhead reports whether all new data is written outside the volumes, where no pod sees it.
+func (p *Plan) CanWriteAhead() bool {
+	return !p.Early && !slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.Action != Replace || !c.newVolume })
+}
+
+// WriteAhead writes the new data while pods still use the old data, so that Apply only swaps them. The caller
+// has checked CanWriteAhead, and calls Discard in the end.
+func (p *Plan) WriteAhead(ctx context.Context, source Source) error {
+	for _, c := range p.Changes {
+		if err := p.write(ctx, c, source); err != nil {
+			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+		}
+	}
+	return nil
+}
+
+// AwaitUnmounted waits until the pods that were stopped after WriteAhead have released the volumes.
+func (p *Plan) AwaitUnmounted(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, c := range p.Changes {
+		for {
+			err := c.at.pool.CheckUnmounted(c.Volume.dirName())
+			if err == nil {
+				break
+			}
+			if !retry.Sleep(ctx, 100*time.Millisecond) {
+				return fmt.Errorf("claim %s: %w; the volume is unchanged", c.Volume.Claim, err)
+			}
+		}
+	}
+	return nil
+}
+
+// Discard removes what was written and not committed. It works in reverse order, so that an inner volume is
+// cleaned up before the directories above it.
+func (p *Plan) Discard() (err error) {
+	for _, c := range slices.Backward(p.Changes) {
+		err = errors.Join(err, c.discard())
+	}
+	return err
 }
 
 // isInEnclave reports whether a neighbor is in a pool or on a mount that the change leaves alone.
@@ -106,7 +147,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 	}
 
 	for _, c := range p.Changes {
-		if !c.writes() {
+		if !c.writes() || c.staged != nil {
 			continue
 		}
 		if err := p.write(ctx, c, source); err != nil {
@@ -570,6 +611,9 @@ func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(stri
 
 // undoHint says how a claim gets back the data that a pool's trash has under that name.
 func (g *Gate) undoHint(v *Volume, pool dirpool.Pool, name string) string {
+	if filepath.IsAbs(v.Claim) { // a host directory
+		return fmt.Sprintf("%s: its former data is in the trash, in %s", v.Claim, pool.DeletedPath(name))
+	}
 	command := fmt.Sprintf("%s disks undelete %s --replace", g.cfg.Command, name)
 	if v.Kind != Directory {
 		command = fmt.Sprintf("tar --acls --xattrs --sparse -cC %s . | %s volume import --overwrite %s",

@@ -340,7 +340,9 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 		c.notef(erased + "once the new data is complete, because no pool is on its filesystem")
 	default:
 		c.trash = pool
-		if reserve, _ := s.trashReserve(d); d.available-written < reserve {
+		reserve, _ := s.trashReserve(d)
+		c.retained = d.available-written >= reserve
+		if !c.retained {
 			c.notef("its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full")
 		}
 	}

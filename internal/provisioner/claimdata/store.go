@@ -35,7 +35,12 @@ type Stored struct {
 	Snapshot string
 	// Time is the instant at which the volume had that content. The snapshot is older if nothing had changed.
 	Time time.Time
+	// Sample has some of the files, for [Session.CompareSample]. It is empty for a raw device, and in a Live pass.
+	Sample treetar.Sample
 }
+
+// CheckFUSE returns an error if this host lacks FUSE. Store then acts as with [StoreConfig.InPlace].
+func CheckFUSE() error { return treetar.CheckView() }
 
 // An uploader is the [consumer] for a repository.
 type uploader struct {
@@ -91,9 +96,30 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 		s.progress.Step(g.String() + ": unchanged since the last backup")
 	}
 	for _, m := range g {
-		stored = append(stored, Stored{Snapshot: u.jobs[m].baseline.Snapshot, Time: instant})
+		stored = append(stored, u.jobs[m].result(instant))
 	}
 	return stored, nil
+}
+
+func (j *job) result(instant time.Time) Stored {
+	stored := Stored{Snapshot: j.baseline.Snapshot, Time: instant}
+	switch {
+	case j.capture != nil:
+		stored.Sample = j.capture.Sample()
+	case j.scanned != nil:
+		stored.Sample = j.scanned.Sample()
+	}
+	return stored
+}
+
+// CompareSample returns an error if the sample of a snapshot, restored into dir, differs from the files of the
+// volume that have not changed since.
+func (s *Session) CompareSample(ctx context.Context, v *Volume, stored Stored, dir string) error {
+	m := &member{Volume: v}
+	if s.recheck(ctx, m) != nil {
+		return nil //nolint:nilerr // a volume that is gone says nothing about its snapshot
+	}
+	return m.withTree(ctx, func(tree treetar.Tree) error { return stored.Sample.Compare(tree.Dir, dir) })
 }
 
 func (u *uploader) close() {

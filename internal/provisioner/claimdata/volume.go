@@ -74,6 +74,8 @@ type Volume struct {
 
 	// omittedPaths are the paths that Read omits, relative to the volume's top directory.
 	omittedPaths []string
+	// excludedPaths are those of them that the operator has chosen.
+	excludedPaths []string
 	// hasSubvolumes indicates btrfs subvolumes inside the volume, which a btrfs snapshot would omit.
 	hasSubvolumes bool
 }
@@ -81,6 +83,12 @@ type Volume struct {
 // ID identifies a claim or a host directory, and is a valid file name.
 func (v *Volume) ID() string {
 	return cmp.Or(string(v.ClaimUID), fmt.Sprintf("%.16x", sha256.Sum256([]byte(v.Claim))))
+}
+
+// Omit excludes paths, relative to the top of a volume, from Survey and from all that reads the volume.
+func (v *Volume) Omit(paths []string) {
+	v.excludedPaths = paths
+	v.omittedPaths = paths
 }
 
 // dirName returns the name of a Directory in its pool.

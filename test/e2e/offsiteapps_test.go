@@ -1,0 +1,142 @@
+//go:build full
+
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// vault is an application with a claim and a bind mount. Its verbs are the pod's annotations and the directory.
+const vault = `---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: vault, annotations: {holdfast.dev/backup-exclude: "cache, thumbs"}},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 50Mi}}}}
+---
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: vault}, spec: {replicas: 1, strategy: {type: Recreate}, selector: {matchLabels: {app: vault}},
+ template: {metadata: {labels: {app: vault}, annotations: {%s}}, spec: {terminationGracePeriodSeconds: 1,
+  volumes: [{name: db, persistentVolumeClaim: {claimName: vault}}, {name: files, hostPath: {path: %s}}],
+  containers: [{name: c, image: "holdfast.local/demo:latest", args: [serve], volumeMounts: [{name: db, mountPath: /data}, {name: files, mountPath: /files}]}]}}}}
+`
+
+// TestApplicationData backs up all data of one application, and restores it while another serves.
+func TestApplicationData(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo, files := newRepository(t), t.TempDir()
+	n := newIsolatedHost(t).startNode(t, repo.settings(""))
+	n.write("other.yaml", demoPod("other", "serve", ""))
+	n.write("vault.yaml", fmt.Sprintf(vault, "", files))
+	n.running("other-edge-1")
+	otherID := func() string {
+		return n.kubectl("get", "pod", "other-edge-1", "-o", "jsonpath={.status.containerStatuses[0].containerID}")
+	}
+	other := otherID()
+	data := n.disk("default/vault", lifecycle.StateBound).Path
+	setNotes := func(text string) { n.mustShell("echo " + text + " | tee " + data + "/note " + files + "/note") }
+	setNotes("good")
+	n.mustShell("cd " + data + "; mkdir cache; echo x >cache/page; head -c 3M /dev/urandom >photo; ln photo twin")
+
+	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "Skipped: "+files)
+	status, _ := n.try("status")
+	n.wantOutput(status, files, "backup.holdfast.dev/files: consistent")
+	n.write("vault.yaml", fmt.Sprintf(vault, "backup.holdfast.dev/files: consistent", files))
+	n.eventually("the pod has the annotation", func() error {
+		return containsAll(n.kubectl("get", "pods", "-l", "app=vault", "-o", "yaml"), "files: consistent", "phase: Running")
+	})
+	n.wantOutput(n.holdfast("backup", "--now"), "default/vault, "+files+": its pods are frozen")
+	if status, _ := n.try("status", "-o", "json"); strings.Contains(status, string(health.HostPathNotBackedUp)) {
+		t.Errorf("the warning has not ended:\n%s", status)
+	}
+
+	n.subtest("the application is restored", func(*testing.T) {
+		setNotes("bad")
+		n.fails("holdfast restore --latest --application tyop", "no application")
+		n.wantOutput(n.holdfast("restore", "--latest", "--application", "vault", "--overwrite"), "stopping application vault", "starting application vault")
+		n.readsNote("deployment/vault", "good")
+		n.mustShell("grep good " + files + "/note; rmdir " + data + "/cache")
+	})
+	n.subtest("what is readable is restored", func(*testing.T) {
+		setNotes("bad")
+		flipBit(n.t, strings.TrimSpace(n.mustShell("find "+repo.dir+"/data -type f -printf '%s %p\\n' | sort -n | tail -n 1 | cut -d' ' -f2")))
+		if out, err := n.try("restore", "--latest", "--claim", "vault", "--overwrite"); err == nil || strings.Contains(out, "stopping") || !strings.Contains(out, "--partial") {
+			n.t.Errorf("got %v, want a failure that stops nothing:\n%s", err, out)
+		}
+		n.fails("holdfast restore --latest --claim vault --overwrite --partial", `default/vault: "/photo"`)
+		n.readsNote("deployment/vault", "good")
+		n.mustShell("cd " + data + "; test ! -e photo; test ! -e twin")
+	})
+	if otherID() != other {
+		t.Error("the other application was restarted")
+	}
+}
+
+// TestSlowUploadDelaysOnlyItself has a claim whose upload would take an hour.
+func TestSlowUploadDelaysOnlyItself(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo := newRepository(t)
+	n := newIsolatedHost(t).startNode(t, strings.Replace(repo.settings("uploadLimit: 50Ki"), "8760h", "20s", 1))
+	n.createClaim("photos", "")
+	n.mustShell("cd " + t.TempDir() + "; head -c 180M /dev/urandom >photo; tar -c . | holdfast volume import photos")
+	n.write("app.yaml", claimAndPod("app", "10Mi", ""))
+	note := filepath.Join(n.disk("default/app", lifecycle.StateBound).Path, "note")
+
+	for _, text := range []string{"first", "second"} {
+		writeFile(t, note, text)
+		written := time.Now()
+		n.eventually("the small claim is backed up", func() error {
+			if volumes := n.report().Backups.Volumes; !volumes[0].Last.After(written) {
+				return fmt.Errorf("the last backups are %v", volumes)
+			}
+			return nil
+		})
+	}
+	root := t.TempDir()
+	n.mustShell(holdfastBin + " --root-dir " + root + " restore --new-identity " + strings.Join(repo.flags(), " ") + "; grep second " + root + "/volumes/*_app/data/note")
+}
+
+// TestFullStorageRecovers fills the storage with data that no backup needs.
+func TestFullStorageRecovers(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo, dir := newRepository(t), t.TempDir()
+	n := newIsolatedHost(t).startNode(t, repo.settings("hostPaths: ["+dir+"], retention: {last: 1, hourly: 0, daily: 0, weekly: 0, monthly: 0}"))
+	backUp := func(size string) string {
+		return n.mustShell("head -c " + size + " /dev/urandom >" + dir + "/orders; holdfast backup --now")
+	}
+	backUp("10M")
+	backUp("1M")
+	n.mustShell("cd " + repo.disk + "; cat /dev/zero >filler 2>/dev/null || truncate -s -1M filler")
+	n.wantOutput(backUp("6M"), "the storage is full: applying the retention", "Backup complete")
+}
+
+// TestRepositoryOfRelease continues and copies a repository in which 0.4.0 has stored zeros for a file.
+func TestRepositoryOfRelease(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	forEachRelease(t, func(t *testing.T, released string) {
+		m := &backupModel{repo: newRepository(t)}
+		m.node = newIsolatedHost(t).startNode(t, m.repo.settings(""))
+		m.write("app.yaml", claimAndPod("app", "10Mi", ""))
+		m.data = m.disk("default/app", lifecycle.StateBound).Path
+		m.holdfast("down")
+
+		m.mustShell("cd " + m.data + `; mkdir $'M\xfcller'; echo contract >$'M\xfcller/file'; ` + released + " backup --now")
+		m.record()
+		m.mustShell("cd " + m.data + `; mv $'M\xfcller' $'M\xf6ller'; ` + released + " backup --now")
+		m.backUp()
+		m.mustShell(released + " restore --latest --overwrite; " + released + " backup --now") // after a fallback
+		m.record()
+		m.copy()
+		for _, b := range m.backups {
+			m.verify(b)
+		}
+	}, "v0.4.0")
+}
