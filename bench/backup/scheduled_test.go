@@ -41,23 +41,13 @@ func BenchmarkScheduled(b *testing.B) {
 	const repository = "s3:http://127.0.0.1:8333/bench"
 	must(b, os.WriteFile(password, []byte("bench"), 0o600))
 	must(b, os.WriteFile(environment, []byte("AWS_DEFAULT_REGION=us-east-1\nAWS_ACCESS_KEY_ID=bench-key\nAWS_SECRET_ACCESS_KEY=bench-secret\n"), 0o600))
-	must(b, os.WriteFile(dir+"/node.yaml", fmt.Appendf(nil, `{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, nodeName: bench, apiPort: 0, kubeletPort: 0,
-  backups: {repository: %q, passwordFile: %s, environmentFile: %s, schedule: "@every 8760h", uploadLimit: 0}}`, repository, password, environment), 0o600))
 	serveS3(b)
+	holdfast, data := startWithClaim(b, dir, fmt.Sprintf("repository: %q, passwordFile: %s, environmentFile: %s", repository, password, environment))
 
-	holdfast := *program + " --root-dir " + root
-	b.Cleanup(func() { run(b, holdfast+" uninstall --yes") })
-	serves := "until " + holdfast + " kubectl exec app -- /demo echo; do sleep 0.2; done"
-	run(b, holdfast+" up --detach --config "+dir+"/node.yaml && "+holdfast+" backup --now")
-	run(b, "echo '"+claim+"' | "+holdfast+" kubectl create -f - && echo '"+pod+"' | "+holdfast+" kubectl create -f - && "+serves)
-	volumes, err := filepath.Glob(filepath.Join(root, "volumes", "pvc-*", "data"))
-	if err != nil || len(volumes) != 1 {
-		b.Fatalf("got the volumes %q, %v", volumes, err)
-	}
 	random := rand.NewChaCha8([32]byte{})
 	write := func(files int) {
 		for i := range files {
-			f, err := os.OpenFile(filepath.Join(volumes[0], fmt.Sprint(i)), os.O_WRONLY|os.O_CREATE, 0o644)
+			f, err := os.OpenFile(filepath.Join(data, fmt.Sprint(i)), os.O_WRONLY|os.O_CREATE, 0o644)
 			must(b, err)
 			_, err = io.CopyN(f, random, 1<<20)
 			must(b, errors.Join(err, f.Close()))
@@ -72,15 +62,15 @@ func BenchmarkScheduled(b *testing.B) {
 	text.WriteString(backUp(b, holdfast, "100 MiB have changed"))
 	text.WriteString(backUp(b, holdfast, "nothing has changed"))
 	write(changedFiles)
-	stop := keepChanging(b, volumes[0])
+	stop := keepChanging(b, data, changedFiles)
 	text.WriteString(backUp(b, holdfast, "100 MiB are being written"))
 	stop()
 
-	run(b, "rm -r "+volumes[0]+"/* && sync")
+	run(b, "rm -r "+data+"/* && sync")
 	plain, _ := run(b, holdfast+" restic restore --no-cache --path /holdfast/claims/default/data latest --target "+dir+"/plain && sync")
 	run(b, holdfast+" uninstall --yes && rm -r "+root+" "+dir+"/plain && sync")
 	restore, _ := run(b, holdfast+" restore --repository "+repository+" --password-file "+password+" --environment-file "+environment)
-	start, _ := run(b, holdfast+" up --detach --config "+root+"/state/restored-node.yaml && "+serves)
+	start, _ := run(b, holdfast+" up --detach --config "+root+"/state/restored-node.yaml && "+serves(holdfast))
 	fmt.Fprintf(&text, "\n| `holdfast restore` on a blank host | `restic restore` and `sync` | ratio | then from the start to a serving pod |\n|--:|--:|--:|--:|\n"+
 		"| %.1f s | %.1f s | %.2f | %.1f s |\n", restore.Seconds(), plain.Seconds(), restore.Seconds()/plain.Seconds(), start.Seconds())
 
@@ -88,6 +78,27 @@ func BenchmarkScheduled(b *testing.B) {
 	if *pageFile != "" {
 		must(b, page.Replace(*pageFile, "scheduled-backup", text.String()))
 	}
+}
+
+// startWithClaim starts a node in dir/root with settings for its backups, and a pod with a claim. It returns the
+// node's command and the claim's directory.
+func startWithClaim(b *testing.B, dir, backups string) (holdfast, data string) {
+	must(b, os.WriteFile(dir+"/node.yaml", fmt.Appendf(nil, `{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, nodeName: bench, apiPort: 0, kubeletPort: 0,
+  backups: {%s, schedule: "@every 8760h", uploadLimit: 0}}`, backups), 0o600))
+	holdfast = *program + " --root-dir " + dir + "/root"
+	b.Cleanup(func() { run(b, holdfast+" uninstall --yes") })
+	run(b, holdfast+" up --detach --config "+dir+"/node.yaml && "+holdfast+" backup --now")
+	run(b, "echo '"+claim+"' | "+holdfast+" kubectl create -f - && echo '"+pod+"' | "+holdfast+" kubectl create -f - && "+serves(holdfast))
+	volumes, err := filepath.Glob(dir + "/root/volumes/pvc-*/data")
+	if err != nil || len(volumes) != 1 {
+		b.Fatalf("got the volumes %q, %v", volumes, err)
+	}
+	return holdfast, volumes[0]
+}
+
+// serves returns a command that waits for the pod.
+func serves(holdfast string) string {
+	return "until " + holdfast + " kubectl exec app -- /demo echo; do sleep 0.2; done"
 }
 
 var (
@@ -116,13 +127,13 @@ func backUp(b *testing.B, holdfast, name string) string {
 		(state.UserTime() + state.SystemTime()).Seconds(), sentText.FindSubmatch(out)[1], state.SysUsage().(*syscall.Rusage).Maxrss>>10)
 }
 
-// keepChanging writes to each of the changed files many times a second, as a busy database would.
-func keepChanging(b *testing.B, dir string) (stop func()) {
+// keepChanging writes to the numbered files in dir many times a second, as a busy database would.
+func keepChanging(b *testing.B, dir string, files int) (stop func()) {
 	done := make(chan struct{})
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for round := 0; ; round++ {
-			for i := range changedFiles {
+			for i := range files {
 				f, err := os.OpenFile(filepath.Join(dir, fmt.Sprint(i)), os.O_WRONLY, 0)
 				if err != nil {
 					b.Error(err)
