@@ -73,9 +73,9 @@ type Config struct {
 	LogDir string
 	// LogLinks, if not empty, gets a symlink to each container's log, for log shippers.
 	LogLinks string
-	// FailedLogDir, if not empty, retains the logs of failed pods after their removal; see package
-	// failedlogs. It is created when it is first needed.
-	FailedLogDir string
+	// JournalDir, if not empty, stores the failed exits of containers with their logs; see package
+	// journal. It is created when it is first needed.
+	JournalDir string
 	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
 	// device-plugins in Dir.
 	DevicePluginDir string

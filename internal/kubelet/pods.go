@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -40,6 +41,7 @@ type podGroup struct {
 	prober   *prober.Prober
 	freezer  *freezer.Freezer
 	mirrors  *mirror.Manager
+	journal  *journal.Recorder
 
 	dirs         *poddir.Dirs
 	pullRecords  *pullauth.Store
@@ -87,6 +89,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:              e.logger("podstatus"),
 	})
 
+	exits := newJournal(e, dirs)
 	syncer := newSyncer(e, objects, podsync.Config{
 		Runtime:          e.runtime.client,
 		Node:             criNode,
@@ -102,6 +105,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Dirs:             dirs,
 		Probes:           probes,
 		Statuses:         statuses,
+		Journal:          exits,
 		Pulls:            e.ImagePulls,
 		Records:          pullRecords,
 		ImageCredentials: e.ImageCredentials,
@@ -115,7 +119,6 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	var wrapped podworker.Syncer = unpreparingSyncer{syncer, resources.claims}
 	wrapped = drainingSyncer{wrapped, e.WaitDrained}
 	wrapped = thawingSyncer{wrapped, podFreezer}
-	wrapped = retainFailedLogs(e, wrapped, statuses, dirs)
 	workers := podworker.New(podworker.Config{
 		Syncer:     wrapped,
 		Cache:      e.runtime.cache,
@@ -184,7 +187,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 	g := &podGroup{
 		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, freezer: podFreezer, mirrors: mirrors,
-		dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics, admission: admission, changed: changed,
+		journal: exits, dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics, admission: admission, changed: changed,
 	}
 	e.podView.attach(g)
 	return g, nil

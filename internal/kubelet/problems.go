@@ -23,6 +23,7 @@ func (k *Kubelet) Problems() []health.Problem {
 		// The workers repeat the volume manager's errors, and Join retains the first of equal problems.
 		k.volumes.manager.Problems(),
 		k.pods.workers.Problems(),
+		k.pods.prober.Problems(),
 		k.volumes.plugins.Problems(),
 		k.volumes.csiNode.Problems(),
 		k.reclaim.logs.Problems(),

@@ -195,3 +195,8 @@ func (a *api) InUse(ctx context.Context, resource schema.GroupResource) (bool, e
 
 // Changed implements manager.Usage.
 func (a *api) Changed() <-chan struct{} { return a.storages.usage.nextChange() }
+
+// APIServices returns the cached APIServices, which must not be modified. The server must be ready.
+func (s *Server) APIServices() ([]*apiregistrationv1.APIService, error) {
+	return s.api.Load().apiServices.List(labels.Everything())
+}

@@ -68,7 +68,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		NodeName:       env.cfg.NodeName,
 		Addresses:      []netip.Addr{env.address},
 		Dir:            env.in.KubeletDir(),
-		FailedLogDir:   env.in.FailedLogDir(),
+		JournalDir:     env.in.JournalDir(),
 		PLEGThreshold:  env.cfg.RelistThreshold(),
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,

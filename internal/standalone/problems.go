@@ -3,6 +3,7 @@ package standalone
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -17,7 +20,6 @@ import (
 	kubeletstats "github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
@@ -75,21 +77,21 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	}
 	var growth *v1alpha1.Growth
 	if r.Ready {
-		if objects, resources, err := n.listObjects(ctx); err != nil {
+		if err := n.addObjects(ctx, &in); err != nil {
 			in.Reported = append(in.Reported, health.Problem{
-				Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(n.cfg.NodeName), Message: err.Error(),
-				Hint: "if this lasts, see the node's log",
+				Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(n.cfg.NodeName),
+				Message: "cannot check the workloads: " + err.Error(),
+				Hint:    "check the host's load and disk, and whether a workload has thousands of pods; the node's log may say more",
 			})
 		} else {
-			in.Objects = objects
-			in.Resources = resources
 			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()
-			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
-			in.Reported = append(in.Reported, n.backupProblems(objects.Claims, in.Volumes)...)
+			in.Volumes, growth = n.storageMetrics(ctx, len(in.Claims) > 0)
+			in.Reported = append(in.Reported, n.backupProblems(in.Claims, in.Volumes)...)
 		}
 	}
 	in.Pods = append(in.Pods, withCurrentStatus(n.kubelet.Pods(), n.kubelet.IsTerminating)...)
+	in.Exits = n.kubelet.Exits() // after the pods, so that it has each failure that their statuses show
 	// The rules name the first of a workload's pods, which should be the same pod in every evaluation.
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	n.addUsage(&in, usage, growth)
@@ -128,16 +130,51 @@ func withCurrentStatus(pods []*v1.Pod, isTerminating func(types.UID) bool) []*v1
 	return current
 }
 
-// listObjects reads what the rules need from the API. It leaves out the node's own pods, of which the
-// kubelet has a newer status.
-func (n *node) listObjects(ctx context.Context) (*workloads.Objects, []customstatus.Resource, error) {
+// addObjects adds what the rules need from the API, or nothing after an error. It leaves out the node's own
+// pods, of which the kubelet has a newer status.
+func (n *node) addObjects(ctx context.Context, in *rules.Input) error {
 	notOnThisNode := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
 	objects, err := workloads.List(ctx, n.api.admin, notOnThisNode.String())
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	resources, err := n.api.CustomResources(ctx)
-	return objects, resources, err
+	if err != nil {
+		return err
+	}
+	apiServices, err := n.api.APIServices()
+	if err != nil {
+		return err
+	}
+	secrets, err := n.tlsSecrets(ctx, objects)
+	if err != nil {
+		return err
+	}
+	in.Objects, in.Resources, in.APIServices, in.TLSSecrets = objects, resources, apiServices, secrets
+	return nil
+}
+
+// tlsSecrets reads the certificates of the Ingresses. It omits a Secret that cannot be read, as without the
+// encryption key, so that the other rules are still evaluated.
+func (n *node) tlsSecrets(ctx context.Context, objects *workloads.Objects) (map[health.Object]rules.TLSSecret, error) {
+	secrets := map[health.Object]rules.TLSSecret{}
+	for _, ingress := range objects.Ingresses {
+		for _, tls := range ingress.Spec.TLS {
+			name := health.Object{Kind: "Secret", Namespace: ingress.Namespace, Name: tls.SecretName}
+			if _, known := secrets[name]; known || name.Name == "" {
+				continue
+			}
+			switch secret, err := n.api.admin.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{}); {
+			case err == nil:
+				secrets[name] = rules.TLSSecret{Chain: secret.Data[v1.TLSCertKey]}
+			case apierrors.IsNotFound(err):
+				secrets[name] = rules.TLSSecret{Missing: true}
+			case ctx.Err() != nil:
+				return nil, fmt.Errorf("read %s: %w", name, err)
+			}
+		}
+	}
+	return secrets, nil
 }
 
 // changeProblems returns the problems of the node's settings and of a failed upgrade.

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -132,7 +133,7 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	shown, silenced := health.SplitSilenced(problems)
 	r.Silenced = silenced
 	r.Problems, r.Warnings = health.Split(shown)
-	r.Past = n.monitor.Past()
+	r.Past = monitor.WithExits(n.monitor.Past(), n.kubelet.Exits(), time.Now())
 
 	hostIP := n.address
 	if n.services != nil {
@@ -156,6 +157,7 @@ func (n *node) fullReport(ctx context.Context) control.Report {
 	r := n.evaluatedReport(ctx)
 	if r.Ready {
 		n.addLogs(ctx, r.Problems)
+		n.addLogs(ctx, r.Warnings)
 	}
 	return r
 }

@@ -46,10 +46,11 @@ const (
 
 // A cluster is the cached state of the API. Secrets and ConfigMaps are never read.
 type cluster struct {
-	client    kubernetes.Interface
-	host      string
-	namespace string // "" for all
-	poller    apicache.Poller
+	client     kubernetes.Interface
+	host       string
+	namespace  string // "" for all
+	journalDir string
+	poller     apicache.Poller
 	// watches lists all the Watch fields below, so that the Server can run them.
 	watches []runner
 
@@ -87,7 +88,7 @@ func newCluster(cfg Config) (*cluster, error) {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 
-	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace}
+	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace, journalDir: cfg.JournalDir}
 	core := client.CoreV1().RESTClient()
 	apps := client.AppsV1().RESTClient()
 	all := func(group rest.Interface, resource string) *cache.ListWatch {

@@ -19,6 +19,7 @@ const shortPage = 10
 type overview struct {
 	Problems         table[health.Problem]
 	Errors, Warnings int
+	Incomplete       bool // the node could not check its workloads
 	Past             table[control.PastProblem]
 
 	ReadyPods, ActivePods int
@@ -46,10 +47,11 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	withSilenced, past := c.allProblems(ctx, p, objects)
 	problems, _ := health.SplitSilenced(withSilenced)
 	errors, warnings := health.Split(problems)
+	o.Incomplete = health.Has(withSilenced, health.StatusIncomplete)
 	o.Errors = len(errors)
 	o.Warnings = len(warnings)
-	o.Problems = paginate(p, "problems", problems, shortPage)
-	o.Past = paginate(p, "past", past, shortPage)
+	o.Problems = paginate(p, "problems", health.Collapse(problems), shortPage)
+	o.Past = paginate(p, "past", control.CollapsePast(past), shortPage)
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
 
 	nodes := list(p, "nodes", c.nodes)

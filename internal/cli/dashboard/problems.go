@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
+	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -79,7 +80,11 @@ func (c *cluster) withLogs(ctx context.Context, problems []health.Problem) []hea
 		problems[i].Log.Tail, _ = apicache.Get(ctx, &c.poller, apicache.Request[string]{
 			Key: fmt.Sprint("log/", p.Object.Namespace, "/", p.Pod, "/", p.Log), MaxAge: usageMaxAge, Timeout: logTimeout,
 			Fetch: func(ctx context.Context) (string, error) {
-				lines := strings.Split(workloads.LogTail(ctx, c.client.CoreV1(), p), "\n")
+				tail := workloads.LogTail(ctx, c.client.CoreV1(), p)
+				if tail == "" && c.journalDir != "" {
+					tail = podlogs.RetainedTail(ctx, c.journalDir, p)
+				}
+				lines := strings.Split(tail, "\n")
 				for i := range lines {
 					lines[i] = cli.LogText(lines[i], "\t")
 				}

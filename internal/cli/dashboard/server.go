@@ -39,6 +39,8 @@ type Config struct {
 	API *rest.Config
 	// Namespace, if set, is the only namespace that is read.
 	Namespace string
+	// JournalDir, if set, is the node's journal of exits, from which the logs of removed pods are quoted.
+	JournalDir string
 }
 
 // A Server is one dashboard.

@@ -65,7 +65,10 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 			row.Growth = formatGrowth(g.BytesPerSecond)
 			if g.TimeUntilFull != nil {
 				row.untilFull = g.TimeUntilFull.Duration
-				row.FullIn = formatSpan(g.TimeUntilFull.Duration)
+			}
+			// A volume that has reached its size needs no forecast, and is not even full unless a quota enforces the size.
+			if row.untilFull > 0 && row.untilFull != never {
+				row.FullIn = formatSpan(row.untilFull)
 			}
 		}
 		rows[i] = row

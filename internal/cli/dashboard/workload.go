@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
@@ -100,7 +101,8 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
 	withSilenced, past := c.allProblems(ctx, p, objects)
 	problems, _ := health.SplitSilenced(withSilenced)
-	places := manifestPlaces(c.standaloneStatus(ctx, p))
+	status := c.standaloneStatus(ctx, p)
+	places := manifestPlaces(status)
 	d := workloadDetail{
 		workloadRow: workloadRows([]workloads.Workload{w}, withSilenced)[0],
 		Created:     w.Meta.CreationTimestamp.Time,
@@ -119,9 +121,17 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	related := d.addRelated(objects, w, nodeAddress(list(p, "nodes", c.nodes)))
 	d.Problems = c.withLogs(ctx, problemsAbout(problems, related...))
 	past = pastProblemsAbout(past, related...)
-	d.Past = paginate(p, "past", past, shortPage/2)
+	d.Past = paginate(p, "past", control.Timeline(past, applicationsOf(status, w.Object), p.now), shortPage)
 	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, errorMarks(d.Problems, past))
 	return d
+}
+
+// applicationsOf returns the applications that contain a workload. status may be nil.
+func applicationsOf(status *statusapi.Status, workload health.Object) []control.Application {
+	if status == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(status.Applications), func(a control.Application) bool { return !slices.Contains(a.Workloads, workload) })
 }
 
 // addRelated adds the workload's autoscalers, Services and Ingress hosts. It returns all objects

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
@@ -31,20 +32,23 @@ func newLogs(g *global) *cobra.Command {
 	var f logFlags
 	cmd := &cobra.Command{
 		Use:   "logs [KIND/]NAME",
-		Short: "Follow the logs of all pods of a workload",
+		Short: "Follow the logs of all pods of a workload or application",
 		Long: `Prints the output of every container of a workload's pods. Each line starts with
 the names of its pod and container. The command follows restarts and rollouts
 until it is interrupted, or until the Job or pod that it follows has finished.
 
 NAME is a Deployment, StatefulSet, DaemonSet, Job, CronJob or pod. A static pod
-may be named as in its manifest.
+may be named as in its manifest. Without --namespace, a name that the default
+namespace lacks may be an application, or a workload of any other namespace.
+app/NAME always means all workloads of an application.
 
-On a standalone node's host, --previous shows the pod that failed last even if it
-is gone, unless a current pod has restarted since.`,
+On a standalone node's host, --since also reads rotated files, earlier runs and
+failed pods that are gone, in order of time. --previous shows the run that failed
+last, even after a reboot or a rollout.`,
 		Example: `  holdfast logs web
   holdfast logs web --previous                   # why it crashed
-  holdfast logs cronjob/backup -n db --follow=false
-  holdfast logs web -c nginx --since 1h --tail -1`,
+  holdfast logs app/shop --since 24h             # what happened last night
+  holdfast logs cronjob/backup -n db --follow=false`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,7 +65,7 @@ is gone, unless a current pod has restarted since.`,
 	flags.BoolVarP(&f.follow, "follow", "f", true, "wait for new lines")
 	flags.BoolVarP(&f.previous, "previous", "p", false, "show each container's previous run, and exit")
 	flags.BoolVar(&f.timestamps, "timestamps", false, "show the time of each line")
-	flags.Int64Var(&f.tail, "tail", 100, "earlier lines to show of each container; -1 for all")
+	flags.Int64Var(&f.tail, "tail", 100, "earlier lines to show of each container; -1 for all, which --since implies")
 	flags.DurationVar(&f.since, "since", 0, "show only lines newer than this, such as 1h")
 	return cmd
 }
@@ -76,23 +80,40 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 	if err != nil {
 		return fmt.Errorf("create the API client: %w", err)
 	}
-	workload, pods, err := podlogs.Find(cmd.Context(), client, namespace, name)
-	if err != nil && !errors.Is(err, podlogs.ErrNoPods) {
+	node := ownNode(g, config)
+	var exits []journal.Exit
+	stored := node != nil && (f.previous || f.since > 0)
+	if stored {
+		exits, stored = readJournal(cmd, node)
+	}
+	workload, err := f.find(cmd.Context(), logSearch{client, node, namespace, exits}, name)
+	if err != nil {
 		return err
 	}
+	pods, _, err := workload.Pods(cmd.Context())
+	if err != nil {
+		return err
+	}
+	exits = workload.Exits(exits, f.container)
+
 	cfg := f.readConfig(cmd)
 	if f.previous {
-		selection := podlogs.Selection{Namespace: namespace, Name: name, Container: f.container, Pods: pods}
-		runs, earlier := selection.LastFailure(retainedRuns(g, cmd, config))
-		if len(runs) > 0 {
-			return printRetained(cmd, runs, earlier, cfg)
+		if last, earlier := podlogs.LastFailure(exits, pods); len(last) > 0 {
+			return printRetained(cmd, last, earlier, cfg)
 		}
 	}
-	if err != nil { // The workload has no pods, and no retained log either.
-		return err
+	if len(exits) == 0 {
+		if err := f.check(name, pods); err != nil {
+			return err
+		}
 	}
-	if err := f.check(name, pods); err != nil {
-		return err
+	if stored && !f.previous {
+		now := time.Now()
+		history := podlogs.History{Dir: node.Path("logs", "pods"), Pods: pods, Exits: exits, Until: now}
+		if err := history.Read(cmd.Context(), cfg); err != nil || !cfg.Follow || len(pods) == 0 {
+			return err
+		}
+		cfg.Since, cfg.Tail = now, nil
 	}
 
 	incomplete := false
@@ -120,7 +141,7 @@ func (f *logFlags) readConfig(cmd *cobra.Command) podlogs.Config {
 		MaxLine:   maxLogLine,
 		Emit:      f.printer(cmd.OutOrStdout()),
 	}
-	if f.tail >= 0 {
+	if f.tail >= 0 && (f.since == 0 || cmd.Flags().Changed("tail")) {
 		cfg.Tail = &f.tail
 	}
 	if f.since > 0 {
@@ -146,6 +167,8 @@ func (f *logFlags) check(name string, pods []*v1.Pod) error {
 	}
 	slices.Sort(containers)
 	switch {
+	case len(pods) == 0:
+		return fmt.Errorf("%q %w", name, podlogs.ErrNoPods)
 	case f.container != "" && !slices.Contains(containers, f.container):
 		return fmt.Errorf("--container %q: %s has the containers %q", f.container, name, slices.Compact(containers))
 	case f.previous && !restarted:

@@ -2,9 +2,7 @@ package holdfastcmd
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io/fs"
 	"strings"
 	"time"
 
@@ -13,44 +11,45 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/failedlogs"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // maxEarlierPods is how many other failed pods the logs command names.
 const maxEarlierPods = 5
 
-// retainedRuns returns the failed runs whose logs this host's node has retained. It returns none if
-// config selects another cluster.
-func retainedRuns(g *global, cmd *cobra.Command, config *rest.Config) []failedlogs.Run {
+// ownNode returns this host's node, or nil if config selects another cluster.
+func ownNode(g *global, config *rest.Config) *instance.Instance {
 	in, err := g.open()
 	if err != nil {
 		return nil // this host has no node
 	}
 	own, err := in.AdminConfig()
-	if err != nil {
+	if err != nil || own.Host != config.Host || !bytes.Equal(own.CAData, config.CAData) {
 		return nil
 	}
-	isOwnNode := own.Host == config.Host && bytes.Equal(own.CAData, config.CAData)
-	if !isOwnNode {
-		return nil
-	}
+	return in
+}
 
-	runs, err := failedlogs.List(in.FailedLogDir())
-	if errors.Is(err, fs.ErrPermission) {
-		err = errors.New("only root can read them: use sudo")
+// readJournal returns a node's journal of exits, and whether this user may read the node's log files.
+func readJournal(cmd *cobra.Command, in *instance.Instance) (_ []journal.Exit, permitted bool) {
+	var exits []journal.Exit
+	err := in.CheckAccess()
+	if permitted = err == nil; permitted {
+		exits, err = journal.List(in.JournalDir())
 	}
 	if err != nil {
-		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: cannot read the logs of pods that are gone: %v\n", err)
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: cannot read the logs of earlier runs: %v\n", err)
 	}
-	return runs
+	return exits, permitted
 }
 
 // printRetained prints retained logs, and says on standard error what they are.
-func printRetained(cmd *cobra.Command, runs []failedlogs.Run, earlier []string, cfg podlogs.Config) error {
+func printRetained(cmd *cobra.Command, runs []journal.Exit, earlier []string, cfg podlogs.Config) error {
 	stderr := cli.Escape(cmd.ErrOrStderr())
 	for _, run := range runs {
 		fmt.Fprintf(stderr, "Container %s of pod %s %s (%s). Its retained log:\n", run.Container, run.Pod, run.Cause, run.Ended.Local().Format(time.DateTime))
-		if err := podlogs.ReadRetained(cmd.Context(), run, cfg); err != nil {
+		if err := (podlogs.History{Exits: []journal.Exit{run}}).Read(cmd.Context(), cfg); err != nil {
 			return err
 		}
 	}

@@ -47,7 +47,7 @@ or has errors, and 3 if it is not running.`,
 				return checkReadiness(report)
 			}
 			if past && report.PID != 0 {
-				return nodeview.PrintPast(cmd.OutOrStdout(), report.Past, format)
+				return nodeview.PrintPast(cmd.OutOrStdout(), report, format, time.Now())
 			}
 
 			report.Past = nil
@@ -72,7 +72,7 @@ or has errors, and 3 if it is not running.`,
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
-	cmd.Flags().BoolVar(&past, "past", false, "list the problems that ended in the last week instead; they do not affect the exit code")
+	cmd.Flags().BoolVar(&past, "past", false, "list the past problems, failed exits and revisions of the last week instead; they do not affect the exit code")
 	cmd.Flags().BoolVar(&ready, "ready", false, "print nothing, and exit with 0 if the node is ready, whatever its problems; for health checks")
 	cmd.MarkFlagsMutuallyExclusive("ready", "past")
 	cmd.MarkFlagsMutuallyExclusive("ready", "output")

@@ -1,6 +1,7 @@
 package nodeview
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -23,26 +24,35 @@ func ProblemLine(p health.Problem) string { return cli.Visible(p.Summary()) }
 func printVerdict(w io.Writer, r *control.Report, format cli.Format, width int, now time.Time) {
 	switch {
 	case len(r.Problems) > 0 || !r.Ready:
+	case health.Has(r.Warnings, health.StatusIncomplete), health.Has(r.Silenced, health.StatusIncomplete):
+		fmt.Fprintln(w, "\nThe workloads could not be checked.")
 	case len(r.Warnings) > 0:
 		fmt.Fprintln(w, "\nNothing is wrong apart from these warnings.")
 	default:
 		fmt.Fprintln(w, "\nNothing is wrong.")
 	}
-	printProblems(w, "Problems:", r.Problems, width, now)
-	printProblems(w, "Warnings:", r.Warnings, width, now)
+	printProblems(w, "Problems:", r.Problems, format, width, now)
+	printProblems(w, "Warnings:", r.Warnings, format, width, now)
 	if format == cli.Wide {
-		printProblems(w, "Silenced:", r.Silenced, width, now)
+		printProblems(w, "Silenced:", r.Silenced, format, width, now)
 	} else if len(r.Silenced) > 0 {
 		fmt.Fprintf(w, "\nSilenced: %s; see \"holdfast status -o wide\".\n", count(len(r.Silenced), "problem"))
 	}
 }
 
-func printProblems(w io.Writer, title string, problems []health.Problem, width int, now time.Time) {
+func printProblems(w io.Writer, title string, problems []health.Problem, format cli.Format, width int, now time.Time) {
 	if len(problems) > 0 {
 		fmt.Fprintf(w, "\n%s\n", title)
 	}
-	for _, p := range problems {
+	shown := problems
+	if format != cli.Wide {
+		shown = health.Collapse(problems)
+	}
+	for _, p := range shown {
 		printProblem(w, p, width, now)
+	}
+	if len(shown) < len(problems) {
+		fmt.Fprintln(w, `  With -o wide, "holdfast status" and "holdfast sources" list every place.`)
 	}
 }
 
@@ -81,19 +91,31 @@ func wrapHint(hint string, width int) string {
 	return strings.ReplaceAll(wrapped, glue, " ")
 }
 
-// PrintPast writes the problems that have ended, the most recent first.
-func PrintPast(w io.Writer, past []control.PastProblem, format cli.Format) error {
-	if done, err := format.Data(w, append([]control.PastProblem{}, past...)); done {
+// PrintPast writes the problems that have ended and the failed exits, the most recent first. The tables
+// also show the revisions of applications.
+func PrintPast(w io.Writer, r *control.Report, format cli.Format, now time.Time) error {
+	if done, err := format.Data(w, append([]control.PastProblem{}, r.Past...)); done {
 		return err
 	}
-	if len(past) == 0 {
+	timeline := control.Timeline(r.Past, r.Applications, now)
+	if format != cli.Wide {
+		timeline = control.CollapsePast(timeline)
+	}
+	if len(timeline) == 0 {
 		_, err := fmt.Fprintln(w, "No problem has ended in the last week.")
 		return err
 	}
 	var text strings.Builder
 	grid := cli.NewGrid(&text, "began", "lasted", "severity", "code", "problem")
-	for _, p := range past {
-		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), duration.HumanDuration(p.Until.Sub(p.Since)), p.Severity, p.Code, p.Summary())
+	for _, p := range timeline {
+		lasted := "-"
+		if p.Until.After(p.Since) {
+			lasted = duration.HumanDuration(p.Until.Sub(p.Since))
+		}
+		if p.Exit != nil && format == cli.Wide {
+			p.Message += fmt.Sprintf(" (pod %s, exit code %d, image %s)", p.Pod, p.Exit.Code, p.Exit.ImageID)
+		}
+		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), lasted, cmp.Or(p.Severity, "-"), cmp.Or(p.Code, "-"), p.Summary())
 	}
 	if err := grid.Flush(); err != nil {
 		return err

@@ -16,9 +16,9 @@ func PrintRepository(w io.Writer, s control.Source, now time.Time) {
 	w = cli.Escape(w)
 	printRevisions(w, s, now)
 	if applied := s.Repository.Applied; applied != nil && len(applied.Problems) > 0 {
-		printProblems(w, "Problems of the commit:", applied.Problems, width, now)
+		printProblems(w, "Problems of the commit:", applied.Problems, cli.Table, width, now)
 	}
-	printRejection(w, s, width, now)
+	printRejection(w, s, cli.Table, width, now)
 }
 
 // printRevisions writes which commit of a repository is applied, and which is rejected.
@@ -44,12 +44,12 @@ func printRevisions(w io.Writer, s control.Source, now time.Time) {
 }
 
 // printRejection writes why a commit is rejected, if one is.
-func printRejection(w io.Writer, s control.Source, width int, now time.Time) {
+func printRejection(w io.Writer, s control.Source, format cli.Format, width int, now time.Time) {
 	rejected := s.Repository.Rejected
 	switch {
 	case rejected == nil:
 	case len(rejected.Problems) > 0:
-		printProblems(w, "Problems of the rejected commit:", rejected.Problems, width, now)
+		printProblems(w, "Problems of the rejected commit:", rejected.Problems, format, width, now)
 	default:
 		fmt.Fprintf(w, "\nThe commit waits for a confirmation, because %s. \"holdfast status\" says how to give it.\n", rejected.Reason)
 	}

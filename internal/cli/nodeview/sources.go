@@ -31,10 +31,10 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 			}
 		}
 		if s.Repository != nil {
-			printRejection(w, s, width, now)
+			printRejection(w, s, format, width, now)
 		}
 		unhealthy = unhealthy || s.Unhealthy()
-		printProblems(w, "Problems in source "+s.Name+":", s.Problems, width, now)
+		printProblems(w, "Problems in source "+s.Name+":", s.Problems, format, width, now)
 		if len(s.Ignored) > 0 {
 			fmt.Fprintf(w, "\nIgnored in source %s:\n", s.Name)
 		}

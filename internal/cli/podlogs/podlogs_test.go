@@ -19,6 +19,8 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 )
 
 func decode(t *testing.T, document string) runtime.Object {
@@ -116,15 +118,35 @@ func TestFind(t *testing.T) {
 		pod("proxy-n1", "annotations: {kubernetes.io/config.mirror: x}, "+owner("Node", "n1")),
 		pod("backup-1-a", owner("Job", "backup-1")),
 		decode(t, "{apiVersion: batch/v1, kind: Job, metadata: {name: backup-1, namespace: ns, uid: backup-1, "+owner("CronJob", "backup")+"}}"),
+		decode(t, "{apiVersion: v1, kind: Pod, metadata: {name: web, namespace: other}}"),
 	)
+	exits := []journal.Exit{
+		{Namespace: "ns", Pod: "gone-n1", Owners: []journal.Owner{{Kind: "Pod", Name: "gone"}}},
+		{Namespace: "other", Pod: "report-a", Owners: []journal.Owner{{Kind: "Job", Name: "report"}}},
+		{Namespace: "other", Pod: "db-1", Owners: []journal.Owner{{Kind: "StatefulSet", Name: "db"}}},
+	}
 	for text, want := range map[string]string{
-		"web": "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
+		"gone": "gone-n1", "report anywhere": "report-a", "backup anywhere": "backup-1-a",
+		"web anywhere": `"web" is ambiguous: write deployment/web -n ns or pod/web -n other`,
+		"web":          "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
 		"backup": "backup-1-a", "job/backup-1": "backup-1-a", "proxy": "proxy-n1", "sts/db": "db-0",
 		"db":      `"db" is ambiguous: write pod/db or statefulset/db`,
 		"job/web": `"job/web" has no pods in namespace ns; these have: cronjob/backup, deployment/web, pod/db, pod/proxy-n1, statefulset/db`,
 	} {
 		var got []string
-		_, pods, err := Find(t.Context(), client, "ns", text)
+		var pods []*v1.Pod
+		namespace := "ns"
+		text, anywhere := strings.CutSuffix(text, " anywhere")
+		if anywhere {
+			namespace = ""
+		}
+		w, err := Find(t.Context(), client, namespace, text, exits)
+		if err == nil {
+			pods, _, err = w.Pods(t.Context())
+			for _, exit := range w.Exits(exits, "") {
+				got = append(got, exit.Pod)
+			}
+		}
 		if err != nil {
 			got = append(got, err.Error())
 		}

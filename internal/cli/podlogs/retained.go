@@ -1,105 +1,72 @@
 package podlogs
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crilog"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/failedlogs"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// A Selection names the retained logs that a user has requested. A retained log is the copy that a node
-// stores of a failed container's log, which outlives the pod.
-type Selection struct {
-	Namespace string
-	// Name names a pod or a workload, as NAME or KIND/NAME.
-	Name      string
-	Container string // empty for all
-	// Pods are the current pods of Name.
-	Pods []*v1.Pod
-}
-
-// LastFailure returns the retained runs of the selected pod that failed last. runs must be sorted, oldest
-// first. It returns no runs if one of the current pods has a more recent previous run, which is then the
-// better explanation. earlier names the other selected pods, newest first.
-func (s Selection) LastFailure(runs []failedlogs.Run) (last []failedlogs.Run, earlier []string) {
-	runs = slices.DeleteFunc(slices.Clone(runs), func(run failedlogs.Run) bool { return !s.selects(run) })
-	if len(runs) == 0 {
+// LastFailure returns the last exits of the pod that failed last. exits and pods are those of one workload,
+// oldest first. It returns none if the previous runs of the pods, whose logs the API has in full, are the
+// better explanation. earlier names the other pods of exits, newest first.
+func LastFailure(exits []journal.Exit, pods []*v1.Pod) (last []journal.Exit, earlier []string) {
+	if len(exits) == 0 {
 		return nil, nil
 	}
-	newest := runs[len(runs)-1]
-	// The API's times have whole seconds. On a tie, the retained run is that previous run itself.
-	if !s.lastRestart().Before(newest.Ended.Truncate(time.Second)) {
+	newest := exits[len(exits)-1]
+	if isOutdated(newest, pods) {
 		return nil, nil
 	}
-	for _, run := range slices.Backward(runs) {
+	for _, exit := range slices.Backward(exits) {
+		repeats := func(later journal.Exit) bool {
+			return later.Container == exit.Container && later.Failed() == exit.Failed()
+		}
 		switch {
-		case run.PodUID == newest.PodUID:
-			last = slices.Insert(last, 0, run)
-		case run.Pod != newest.Pod && !slices.Contains(earlier, run.Pod):
-			earlier = append(earlier, run.Pod)
+		case exit.PodUID == newest.PodUID && !slices.ContainsFunc(last, repeats):
+			last = slices.Insert(last, 0, exit)
+		case exit.Pod != newest.Pod && !slices.Contains(earlier, exit.Pod):
+			earlier = append(earlier, exit.Pod)
 		}
 	}
 	return last, earlier
 }
 
-func (s Selection) selects(run failedlogs.Run) bool {
-	isSelectedContainer := s.Container == "" || run.Container == s.Container
-	if run.Namespace != s.Namespace || !isSelectedContainer {
-		return false
-	}
-	kind, name := splitName(s.Name)
-	names := append([]failedlogs.Owner{{Kind: "Pod", Name: run.Pod}}, run.Owners...)
-	return slices.ContainsFunc(names, func(o failedlogs.Owner) bool { return o.Name == name && (kind == "" || isKind(kind, o.Kind)) })
-}
-
-// lastRestart returns when the most recent previous run of the current pods ended, or the zero time.
-func (s Selection) lastRestart() (last time.Time) {
-	for _, pod := range s.Pods {
+// isOutdated reports whether an exit is the previous run of one of the pods, or precedes such a run by more
+// than a week. A later run that the journal lacks has not failed, as when a reboot has ended it.
+func isOutdated(exit journal.Exit, pods []*v1.Pod) bool {
+	const week = 7 * 24 * time.Hour
+	for _, pod := range pods {
 		for _, status := range workloads.ContainerStatuses(pod) {
-			exit := status.LastTerminationState.Terminated
-			selected := s.Container == "" || s.Container == status.Name
-			if exit != nil && selected && exit.FinishedAt.After(last) {
-				last = exit.FinishedAt.Time
+			run := status.LastTerminationState.Terminated
+			if run != nil && (strings.HasSuffix(run.ContainerID, "://"+exit.ContainerID) || run.FinishedAt.Sub(exit.Ended) > week) {
+				return true
 			}
 		}
 	}
-	return last
+	return false
 }
 
-// ReadRetained emits the lines of a retained log. Of cfg, it uses Tail, Since, MaxLine and Emit.
-func ReadRetained(ctx context.Context, run failedlogs.Run, cfg Config) error {
-	var text bytes.Buffer // a retained log is small
-	err := crilog.Read(ctx, crilog.Options{
-		Open:       func() (*os.File, error) { return os.Open(run.Path) },
-		Stdout:     &text,
-		Stderr:     &text,
-		Tail:       cfg.Tail,
-		Since:      cfg.Since,
-		Timestamps: true,
+// RetainedTail is like [workloads.LogTail] for a pod that is gone. dir is the journal's directory.
+func RetainedTail(ctx context.Context, dir string, p health.Problem) string {
+	exits, _ := journal.List(dir) // A problem is shown without a log that cannot be read.
+	exits = slices.DeleteFunc(exits, func(e journal.Exit) bool {
+		return e.Namespace != p.Object.Namespace || e.Pod != p.Pod || e.Container != p.Log.Container
 	})
-	if err != nil {
-		return fmt.Errorf("read the retained log of %s/%s: %w", run.Pod, run.Container, err)
-	}
-	for line := range Lines(&text, cfg.MaxLine) {
-		stamp, rest, _ := strings.Cut(line, " ")
-		at, err := time.Parse(time.RFC3339Nano, stamp)
-		if err != nil {
-			// This is the rest of a long line, which a line of the other stream has interrupted.
-			at = run.Ended
-			rest = line
-		}
-		if err := cfg.Emit(Line{run.Pod, run.Container, at, rest}); err != nil {
-			return err
-		}
-	}
-	return nil
+	var lines []string
+	_ = History{Exits: exits[max(len(exits)-1, 0):]}.Read(ctx, Config{
+		Tail:    new(int64(workloads.TailLines)),
+		MaxLine: workloads.LineBytes,
+		Emit: func(line Line) error {
+			lines = append(lines, line.Text)
+			return nil
+		},
+	})
+	return strings.Join(lines, "\n")
 }

@@ -14,59 +14,93 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// A Workload finds the pods of the workload or pod that a user has named. It needs only the permission to list pods,
-// and Jobs for a CronJob.
+// A Workload finds the pods of the workload, pod or application that a user has named. It needs only the
+// permission to list pods, and Jobs for a CronJob.
 type Workload struct {
-	client kubernetes.Interface
-	object health.Object
+	client    kubernetes.Interface
+	namespace string // empty for all
+	objects   []health.Object
 }
 
-// ErrNoPods is returned by Find if no current pod has the name or belongs to a workload of that name.
+// ErrNoPods is returned by Find if no pod has the name or belongs to a workload of that name.
 var ErrNoPods = errors.New("has no pods")
 
-// Find resolves NAME or KIND/NAME among the workloads and pods of a namespace, and returns the
-// current pods too. A workload without pods is not found.
-func Find(ctx context.Context, client kubernetes.Interface, namespace, text string) (*Workload, []*v1.Pod, error) {
-	w := &Workload{client: client, object: health.Object{Namespace: namespace}}
+// Of returns the union of workloads, in any namespaces.
+func Of(client kubernetes.Interface, objects []health.Object) *Workload {
+	return &Workload{client: client, objects: objects}
+}
+
+// Find resolves NAME or KIND/NAME among the workloads and pods of a namespace, or of all if namespace is
+// empty. If no current pod matches, it searches the pods of exits.
+func Find(ctx context.Context, client kubernetes.Interface, namespace, text string, exits []journal.Exit) (*Workload, error) {
+	w := &Workload{client: client, namespace: namespace}
 	objects, err := w.list(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	kind, name := splitName(text)
-	owners := objects.Owners()
-	known := sets.New[string]()
 	matches := sets.New[health.Object]()
-	for _, pod := range objects.Pods {
-		known.Insert(nameOf(owners.OfPod(pod)))
-		for _, o := range namesOf(pod, owners) {
-			isStatic := o.Kind == "Pod" && staticpod.IsMirror(pod) && o.Name == staticpod.Name(name, pod.Spec.NodeName)
-			hasName := o.Name == name || isStatic
-			hasKind := kind == "" || isKind(kind, o.Kind)
-			if hasName && hasKind {
+	match := func(candidates []health.Object, manifestName bool) {
+		for _, o := range candidates {
+			if (o.Name == name || manifestName) && (kind == "" || isKind(kind, o.Kind)) && (namespace == "" || o.Namespace == namespace) {
 				matches.Insert(o)
 			}
 		}
 	}
+
+	owners := objects.Owners()
+	known := sets.New[string]()
+	for _, pod := range objects.Pods {
+		known.Insert(nameOf(owners.OfPod(pod)))
+		match(namesOf(pod, owners), staticpod.IsMirror(pod) && pod.Name == staticpod.Name(name, pod.Spec.NodeName))
+	}
+	if matches.Len() == 0 {
+		for _, exit := range exits {
+			match(namesOfExit(exit), slices.Contains(exit.Owners, journal.Owner{Kind: "Pod", Name: name}))
+		}
+	}
+
+	switch w.objects = matches.UnsortedList(); {
+	case len(w.objects) > 1:
+		return nil, fmt.Errorf("%q is ambiguous: write %s", text, w.alternatives())
+	case len(w.objects) == 1:
+		w.namespace = w.objects[0].Namespace
+		return w, nil
+	case known.Len() == 0:
+		return nil, fmt.Errorf("%q %w in namespace %s, nor has any other workload there", text, ErrNoPods, namespace)
+	default:
+		return nil, fmt.Errorf("%q %w in namespace %s; these have: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
+	}
+}
+
+// alternatives returns the arguments that select each of the objects.
+func (w *Workload) alternatives() string {
 	var names []string
-	for o := range matches {
-		w.object = o
-		names = append(names, nameOf(o))
+	for _, o := range w.objects {
+		name := nameOf(o)
+		if w.namespace == "" {
+			name += " -n " + o.Namespace
+		}
+		names = append(names, name)
 	}
 	slices.Sort(names)
-	switch {
-	case len(names) > 1:
-		return nil, nil, fmt.Errorf("%q is ambiguous: write %s", text, strings.Join(names, " or "))
-	case len(names) == 1:
-		return w, w.podsAmong(objects), nil
-	case known.Len() == 0:
-		return nil, nil, fmt.Errorf("namespace %s %w: choose another with --namespace", namespace, ErrNoPods)
-	default:
-		return nil, nil, fmt.Errorf("%q %w in namespace %s; these have: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
-	}
+	return strings.Join(names, " or ")
+}
+
+// Exits returns those of all that belong to the workload and, unless it is empty, to the container.
+func (w *Workload) Exits(all []journal.Exit, container string) []journal.Exit {
+	return slices.DeleteFunc(slices.Clone(all), func(e journal.Exit) bool {
+		return !w.isAmong(namesOfExit(e)) || container != "" && e.Container != container
+	})
+}
+
+func (w *Workload) isAmong(names []health.Object) bool {
+	return slices.ContainsFunc(names, func(o health.Object) bool { return slices.Contains(w.objects, o) })
 }
 
 // Pods implements the field of that name in [Config]. The pods are final once a pod or Job has ended or
@@ -77,13 +111,16 @@ func (w *Workload) Pods(ctx context.Context) (pods []*v1.Pod, final bool, err er
 		return nil, false, err
 	}
 	pods = w.podsAmong(objects)
-	switch w.object.Kind {
+	if len(w.objects) != 1 {
+		return pods, false, nil
+	}
+	switch object := w.objects[0]; object.Kind {
 	case "Pod":
 		final = len(pods) == 0 || workloads.HasEnded(pods[0])
 	case "Job":
 		final = true
 		for _, job := range objects.Jobs {
-			if job.Name == w.object.Name && workloads.Outcome(job) == nil {
+			if workloads.Ref("Job", job) == object && workloads.Outcome(job) == nil {
 				final = false
 			}
 		}
@@ -94,7 +131,7 @@ func (w *Workload) Pods(ctx context.Context) (pods []*v1.Pod, final bool, err er
 // list reads the Jobs before the pods, so that a finished Job's pods are complete.
 func (w *Workload) list(ctx context.Context) (*workloads.Objects, error) {
 	var o workloads.Objects
-	jobs, err := w.client.BatchV1().Jobs(w.object.Namespace).List(ctx, metav1.ListOptions{})
+	jobs, err := w.client.BatchV1().Jobs(w.namespace).List(ctx, metav1.ListOptions{})
 	switch {
 	case err == nil:
 		for i := range jobs.Items {
@@ -103,7 +140,7 @@ func (w *Workload) list(ctx context.Context) (*workloads.Objects, error) {
 	case !apierrors.IsForbidden(err):
 		return nil, fmt.Errorf("list Jobs: %w", err)
 	}
-	pods, err := w.client.CoreV1().Pods(w.object.Namespace).List(ctx, metav1.ListOptions{})
+	pods, err := w.client.CoreV1().Pods(w.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list pods: %w", err)
 	}
@@ -116,7 +153,7 @@ func (w *Workload) list(ctx context.Context) (*workloads.Objects, error) {
 // podsAmong returns the workload's pods, oldest first.
 func (w *Workload) podsAmong(objects *workloads.Objects) []*v1.Pod {
 	owners := objects.Owners()
-	pods := slices.DeleteFunc(slices.Clone(objects.Pods), func(pod *v1.Pod) bool { return !slices.Contains(namesOf(pod, owners), w.object) })
+	pods := slices.DeleteFunc(slices.Clone(objects.Pods), func(pod *v1.Pod) bool { return !w.isAmong(namesOf(pod, owners)) })
 	slices.SortStableFunc(pods, func(a, b *v1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 	return pods
 }
@@ -126,6 +163,17 @@ func namesOf(pod *v1.Pod, owners workloads.Owners) []health.Object {
 	names := []health.Object{workloads.Ref("Pod", pod), owners.OfPod(pod)}
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != "Node" {
 		names = append(names, health.Object{Kind: owner.Kind, Namespace: pod.Namespace, Name: owner.Name})
+	}
+	return names
+}
+
+// namesOfExit is namesOf for the pod of an exit.
+func namesOfExit(exit journal.Exit) []health.Object {
+	names := []health.Object{health.Pod(exit.Namespace, exit.Pod)}
+	for _, owner := range exit.Owners {
+		if owner.Kind != "Pod" {
+			names = append(names, health.Object{Kind: owner.Kind, Namespace: exit.Namespace, Name: owner.Name})
+		}
 	}
 	return names
 }

@@ -4,6 +4,12 @@ package health
 const (
 	// CrashLoop means that a container keeps exiting; its log usually says why.
 	CrashLoop Code = "CrashLoop"
+	// ContainerCrashed means that a container has failed in the last ten minutes and was restarted; among past problems, it marks every failed exit.
+	ContainerCrashed Code = "ContainerCrashed"
+	// ProbeCannotRun means that a probe's command or named port does not exist, so the probe neither succeeds nor fails.
+	ProbeCannotRun Code = "ProbeCannotRun"
+	// ReadinessFlapping means that a running container has become unready three times within 15 minutes.
+	ReadinessFlapping Code = "ReadinessFlapping"
 	// OutOfMemory means that the kernel killed a container, or one of its processes, for lack of memory.
 	OutOfMemory Code = "OutOfMemory"
 	// ImagePullFailed means that a container's image is not on the node and cannot be pulled.
@@ -40,7 +46,7 @@ const (
 	TargetPortMissing Code = "TargetPortMissing"
 	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort.
 	TargetPortRefused Code = "TargetPortRefused"
-	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, or has stalled.
+	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, has stalled, or has waited ten minutes for its controller.
 	ResourceNotReady Code = "ResourceNotReady"
 	// RenewalOverdue means that cert-manager should have renewed a Certificate an hour ago.
 	RenewalOverdue Code = "RenewalOverdue"
@@ -48,12 +54,18 @@ const (
 	IngressWithoutController Code = "IngressWithoutController"
 	// IngressServiceMissing means that an Ingress leads to a Service that does not exist.
 	IngressServiceMissing Code = "IngressServiceMissing"
+	// IngressCertificateMissing means that the TLS Secret of an Ingress does not exist, or has no certificate.
+	IngressCertificateMissing Code = "IngressCertificateMissing"
+	// IngressCertificateExpiring means that the certificate of an Ingress has less than 14 days and a fifth of its life left; it is an error once it has expired.
+	IngressCertificateExpiring Code = "IngressCertificateExpiring"
+	// APIServiceUnavailable means that the server of an aggregated API has been unavailable for two minutes.
+	APIServiceUnavailable Code = "APIServiceUnavailable"
 	// ClaimUnbound means that no volume can be provided for a claim, or its volume is lost.
 	ClaimUnbound Code = "ClaimUnbound"
 	// PersistentVolumeFailed means that a cluster's volume cannot be used or reclaimed.
 	PersistentVolumeFailed Code = "PersistentVolumeFailed"
 	// NodeUnhealthy means that a cluster's node is not ready, or is short of memory, disk space or process IDs.
 	NodeUnhealthy Code = "NodeUnhealthy"
-	// StatusIncomplete means that the API does not respond, so the problems of workloads may be out of date.
+	// StatusIncomplete means that the API does not respond, so the problems of workloads may be out of date; it is an error after about a minute.
 	StatusIncomplete Code = "StatusIncomplete"
 )

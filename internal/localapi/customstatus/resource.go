@@ -1,6 +1,7 @@
 package customstatus
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -32,32 +33,42 @@ type Resource struct {
 	Stalled, Unready bool
 	// Unknown means that its condition Ready is unknown, as while a controller reconciles it.
 	Unknown bool
-	// Cause and Since describe the condition that made the resource Stalled, Unready or Unknown.
+	// Pending means that its controller has yet to see its last edit, to reconcile it, or to finish its deletion.
+	Pending bool
+	// Cause and Since describe what made the resource Stalled, Unready, Unknown or Pending.
 	Cause string
 	Since time.Time
 
 	// Renewal is when a Certificate of cert-manager is due for renewal, and otherwise zero.
 	Renewal time.Time
+	// Secret is where such a Certificate is stored.
+	Secret health.Object
 }
 
 // stored contains the fields of an object that this package reads.
 type stored struct {
 	Kind     string `json:"kind"`
 	Metadata struct {
-		Name              string                  `json:"name"`
-		Namespace         string                  `json:"namespace"`
-		Labels            map[string]string       `json:"labels"`
-		Annotations       map[string]string       `json:"annotations"`
-		OwnerReferences   []metav1.OwnerReference `json:"ownerReferences"`
-		CreationTimestamp string                  `json:"creationTimestamp"`
-		DeletionTimestamp string                  `json:"deletionTimestamp"`
+		Name              string                               `json:"name"`
+		Namespace         string                               `json:"namespace"`
+		Labels            map[string]string                    `json:"labels"`
+		Annotations       map[string]string                    `json:"annotations"`
+		OwnerReferences   []metav1.OwnerReference              `json:"ownerReferences"`
+		CreationTimestamp string                               `json:"creationTimestamp"`
+		DeletionTimestamp string                               `json:"deletionTimestamp"`
+		Finalizers        []string                             `json:"finalizers"`
+		Generation        float64                              `json:"generation"`
+		ManagedFields     []struct{ Subresource, Time string } `json:"managedFields"`
 	} `json:"metadata"`
 	Spec struct {
-		Suspend bool `json:"suspend"`
+		Suspend    bool   `json:"suspend"`
+		SecretName string `json:"secretName"`
 	} `json:"spec"`
 	Status struct {
 		Conditions  []condition `json:"conditions"`
 		RenewalTime string      `json:"renewalTime"`
+		// ObservedGeneration is compared only if it is a number. Some controllers store a hash.
+		ObservedGeneration any `json:"observedGeneration"`
 	} `json:"status"`
 }
 
@@ -76,7 +87,7 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 	var object stored
 	_ = json.Unmarshal(data, &object)
 	meta := &object.Metadata
-	if !object.isDeclared() || meta.DeletionTimestamp != "" || object.Spec.Suspend {
+	if !object.isDeclared() || object.Spec.Suspend && meta.DeletionTimestamp == "" {
 		return Resource{}, false
 	}
 
@@ -85,8 +96,15 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		Type:     resource.String(),
 		Silences: meta.Annotations[health.SilenceAnnotation],
 	}
+	if meta.DeletionTimestamp != "" {
+		r.Pending = true
+		r.Cause = "its deletion waits for the finalizer " + strings.Join(meta.Finalizers, ", ")
+		r.Since = parseTime(meta.DeletionTimestamp)
+		return r, true
+	}
 	if r.Type == "certificates.cert-manager.io" {
 		r.Renewal = parseTime(object.Status.RenewalTime)
+		r.Secret = health.Object{Kind: "Secret", Namespace: meta.Namespace, Name: object.Spec.SecretName}
 	}
 
 	c, found := object.condition("Stalled", "True")
@@ -98,7 +116,9 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		c, r.Unknown = object.condition("Ready", "Unknown")
 	}
 	if !r.Stalled && !r.Unready && !r.Unknown {
-		return r, !r.Renewal.IsZero()
+		if c, r.Pending = object.pending(); !r.Pending {
+			return r, !r.Renewal.IsZero()
+		}
 	}
 
 	r.Cause = c.cause()
@@ -107,6 +127,24 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		r.Since = parseTime(meta.CreationTimestamp)
 	}
 	return r, true
+}
+
+// pending returns what the object's controller has yet to do, as a condition.
+func (s *stored) pending() (condition, bool) {
+	if c, found := s.condition("Reconciling", "True"); found {
+		c.Message = "its controller is still reconciling it: " + cmp.Or(c.cause(), "no reason is given")
+		return c, true
+	}
+	if observed, ok := s.Status.ObservedGeneration.(float64); !ok || observed >= s.Metadata.Generation {
+		return condition{}, false
+	}
+	c := condition{Message: "its controller has not seen its last edit"}
+	for _, entry := range s.Metadata.ManagedFields {
+		if entry.Subresource != "status" {
+			c.LastTransitionTime = max(c.LastTransitionTime, entry.Time) // The API's times sort as text.
+		}
+	}
+	return c, true
 }
 
 // continueFailures carries each failure in before over to the same object in now, unless the object has

@@ -25,7 +25,11 @@ func TestParse(t *testing.T) {
 		"reconciling":     {ofFile, `status: {conditions: [{type: Ready, status: Unknown}]}`, "unknown since 1"},
 		"no status":       {ofFile, "", ""},
 		"suspended":       {ofFile, "spec: {suspend: true}, " + unready, ""},
-		"being deleted":   {ofFile + `, deletionTimestamp: "2026-01-01T03:00:00Z"`, unready, ""},
+		"being deleted":   {ofFile + `, deletionTimestamp: "2026-01-01T03:00:00Z", finalizers: [a/b]`, unready, "pending since 3: its deletion waits for the finalizer a/b"},
+		"edit not seen":   {ofFile + `, generation: 2, managedFields: [{time: "2026-01-01T05:00:00Z"}]`, "status: {observedGeneration: 1}", "pending since 5: its controller has not seen its last edit"},
+		"edit seen":       {ofFile + ", generation: 2", "status: {observedGeneration: 2}", ""},
+		"observed a hash": {ofFile + ", generation: 2", "status: {observedGeneration: f00}", ""},
+		"in progress":     {ofFile, `status: {conditions: [{type: Reconciling, status: "True", reason: Waiting}]}`, "pending since 1: its controller is still reconciling it: Waiting"},
 		"derived":         {ofFile + ", ownerReferences: [{apiVersion: cert-manager.io/v1, controller: true}]", unready, ""},
 		"of an Ingress":   {ofFile + ", ownerReferences: [{apiVersion: networking.k8s.io/v1, controller: true}]", unready, "unready since 2: no issuer"},
 		"stalled":         {ofFile, `status: {conditions: [{type: Stalled, status: "True", reason: RetriesExceeded}]}`, "stalled since 1: RetriesExceeded"},
@@ -42,6 +46,8 @@ func TestParse(t *testing.T) {
 		case !ok:
 		case r.Stalled:
 			got = fmt.Sprintf("stalled since %d: %s", r.Since.Hour(), r.Cause)
+		case r.Pending:
+			got = fmt.Sprintf("pending since %d: %s", r.Since.Hour(), r.Cause)
 		case r.Unknown:
 			got = fmt.Sprintf("unknown since %d", r.Since.Hour())
 		case r.Unready:

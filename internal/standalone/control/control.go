@@ -84,6 +84,8 @@ type VolumeBackup struct {
 type PastProblem struct {
 	health.Problem
 	Until time.Time `json:"until,omitzero"`
+	// Exit is set for an entry of the journal of exits.
+	Exit *Exit `json:"exit,omitempty"`
 }
 
 // AddProblems adds each problem to Problems or to Warnings, by its severity.

@@ -170,8 +170,8 @@ func (in *Instance) Run(elem ...string) string {
 	return filepath.Join(append([]string{RunRoot, in.ID}, elem...)...)
 }
 
-// FailedLogDir contains the logs of failed pods after their removal.
-func (in *Instance) FailedLogDir() string { return in.Path("logs", "failed") }
+// JournalDir contains the failed exits of containers, with their logs.
+func (in *Instance) JournalDir() string { return in.Path("logs", "failed") }
 
 // ManifestDir is the default manifest directory.
 func (in *Instance) ManifestDir() string { return in.Path("manifests") }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -101,19 +102,32 @@ func summary(p health.Problem, since time.Time) health.Problem {
 	}
 }
 
-// expire bounds the file's size. It deletes the episodes that ended a week ago, and then the oldest
-// ended episodes beyond maxEpisodes.
+// expire deletes the episodes that ended a week ago, and then the ended episodes beyond maxEpisodes.
 func (e *episodes) expire(now time.Time) {
-	excess := len(e.list) - maxEpisodes
-	e.list = slices.DeleteFunc(e.list, func(p control.PastProblem) bool {
-		if p.Until.IsZero() {
+	e.list = slices.DeleteFunc(e.list, func(p control.PastProblem) bool { return !p.Until.IsZero() && now.Sub(p.Until) > retention })
+	e.list = trim(e.list, func(p control.PastProblem) bool { return !p.Until.IsZero() })
+}
+
+// trim deletes the episodes beyond maxEpisodes, as far as they are removable. It chooses the oldest of the most
+// frequent codes, so that one mistake in a thousand files does not displace the other problems.
+func trim(list []control.PastProblem, removable func(control.PastProblem) bool) []control.PastProblem {
+	counts := map[health.Code]int{}
+	for _, p := range list {
+		counts[p.Code]++
+	}
+	codes := slices.Sorted(maps.Keys(counts))
+	excess := map[health.Code]int{}
+	for range len(list) - maxEpisodes {
+		code := slices.MaxFunc(codes, func(a, b health.Code) int { return counts[a] - counts[b] })
+		counts[code]--
+		excess[code]++
+	}
+	return slices.DeleteFunc(list, func(p control.PastProblem) bool {
+		if excess[p.Code] == 0 || !removable(p) {
 			return false
 		}
-		expired := excess > 0 || now.Sub(p.Until) > retention
-		if expired {
-			excess--
-		}
-		return expired
+		excess[p.Code]--
+		return true
 	})
 }
 
@@ -148,9 +162,9 @@ func load(path string) (episodes, error) {
 }
 
 func store(path string, list []control.PastProblem) error {
-	excess := max(len(list)-maxEpisodes, 0)
+	list = trim(list, func(control.PastProblem) bool { return true })
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return statefile.Save(path, file{Version: fileVersion, Problems: list[excess:]})
+	return statefile.Save(path, file{Version: fileVersion, Problems: list})
 }

@@ -25,6 +25,10 @@ const period = time.Minute
 // After that time, a missed alarm is the greater risk.
 const maxWithheld = 10 * time.Minute
 
+// maxIncomplete is how long evaluations may fail before that is an error. It is shorter than period, so
+// that two evaluations suffice.
+const maxIncomplete = 45 * time.Second
+
 // Config configures a Monitor. All fields are required.
 type Config struct {
 	// Evaluate returns the current problems. It is called concurrently.
@@ -55,7 +59,9 @@ type Monitor struct {
 	recordingSince time.Time
 	// outageSince is when the evaluations began to lack the API. It is zero if the last evaluation had the API.
 	outageSince time.Time
-	saveErr     error
+	// incompleteSince is like outageSince, but does not count a slow start.
+	incompleteSince time.Time
+	saveErr         error
 }
 
 // New returns a Monitor that records nothing until Run is called.
@@ -161,6 +167,9 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 			Hint: "make the directory writable, or free disk space",
 		})
 	}
+	if ctx.Err() == nil {
+		m.escalateLocked(problems)
+	}
 	health.Sort(problems)
 	if !recording || ctx.Err() != nil {
 		return problems
@@ -176,6 +185,19 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 	all := slices.Concat(shown, withheld, silenced)
 	health.Sort(all[:len(shown)+len(withheld)])
 	return all
+}
+
+// escalateLocked makes it an error that evaluations keep failing, because any other error would go unnoticed.
+func (m *Monitor) escalateLocked(problems []health.Problem) {
+	i := slices.IndexFunc(problems, func(p health.Problem) bool { return p.Code == health.StatusIncomplete })
+	if i < 0 {
+		m.incompleteSince = time.Time{}
+		return
+	}
+	m.incompleteSince = cmp.Or(m.incompleteSince, time.Now())
+	if time.Since(m.incompleteSince) >= maxIncomplete {
+		problems[i].Severity = health.Error
+	}
 }
 
 // withholdLocked splits problems into those to record now and those to withhold. Without the API, an
@@ -205,8 +227,8 @@ func (m *Monitor) withholdLocked(problems []health.Problem, lacksAPI bool) (reco
 
 // isOfAPIObject reports whether a problem is that of an object in the API, rather than of its manifest.
 func isOfAPIObject(p health.Problem) bool {
-	isOfCustomResource := p.Code == health.ResourceNotReady // A custom resource may have no namespace.
-	return isOfCustomResource || (p.Object.Namespace != "" && p.File == "")
+	mayLackNamespace := p.Code == health.ResourceNotReady || p.Code == health.APIServiceUnavailable
+	return mayLackNamespace || (p.Object.Namespace != "" && p.File == "")
 }
 
 // unverified returns the problems of API objects that are in before but missing from now, which is the result
@@ -247,7 +269,7 @@ func unmeasured(inherited, now []health.Problem, running time.Duration) []health
 		switch p.Code {
 		case health.PodCreateFailed:
 			needs = controllerRetry
-		case health.VolumeFull, health.VolumeOverSize:
+		case health.ProbeCannotRun, health.VolumeFull, health.VolumeOverSize:
 			needs = measurement
 		case health.VolumeFilling, health.NodeDiskFilling:
 			needs = forecast

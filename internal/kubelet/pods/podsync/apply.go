@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -70,6 +71,7 @@ func (r *run) do(ctx context.Context) error {
 	if err := r.stop(ctx, acts); err != nil {
 		return err
 	}
+	r.recordKills(ctx, acts)
 	r.remove(ctx, acts.removals)
 	if acts.killPod && !acts.createSandbox {
 		return nil // the pod has completed or failed, so nothing is started
@@ -125,6 +127,17 @@ func (r *run) stop(ctx context.Context, acts actions) error {
 		}
 	}
 	return nil
+}
+
+// recordKills journals the exits that the plan's kills have caused. Only this process knows their causes, and
+// a pull may delay the next sync for long. That sync records them if the inspection fails.
+func (r *run) recordKills(ctx context.Context, acts actions) {
+	if r.s.cfg.Journal == nil || len(acts.kills) == 0 {
+		return
+	}
+	if status, err := r.s.cfg.Runtime.Inspect(ctx, r.pod.UID); err == nil {
+		r.s.cfg.Journal.Observe(r.pod, status)
+	}
 }
 
 // remove removes dead containers and sandboxes. It is best effort: a failure blocks nothing and is
@@ -415,6 +428,7 @@ func (r *run) postStart(ctx context.Context, c *v1.Container, id string) error {
 	}
 	// Keep the hook's output out of the event, which has a wider audience.
 	r.s.events.container(r.pod, c.Name, v1.EventTypeWarning, reason.FailedPostStartHook, "PostStartHook failed")
+	r.s.cfg.Journal.Stopping(r.pod.UID, id, journal.PostStartHook)
 	stopErr := r.s.killContainer(ctx, r.pod, stop{id: id, name: c.Name, message: "FailedPostStartHook", grace: gracePeriod(r.pod, nil), ips: r.ips()})
 	return &startError{wait: reason.Wait{Reason: reason.PostStartHookError, Message: err.Error()}, err: errors.Join(err, stopErr)}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -112,6 +113,7 @@ type stop struct {
 func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 	deadline := time.Now().Add(k.grace)
 	if pod != nil {
+		s.cfg.Journal.Stopping(pod.UID, k.id, s.ender(k.id))
 		if k.message == "" {
 			k.message = "Stopping container " + k.name
 		}
@@ -137,6 +139,17 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 	}
 	k.order.done(k.name)
 	return nil
+}
+
+// ender returns the probe that a container has failed, or else journal.Request.
+func (s *Syncer) ender(containerID string) journal.Ender {
+	if healthy, known := s.cfg.Probes.Liveness(containerID); known && !healthy {
+		return journal.LivenessProbe
+	}
+	if healthy, known := s.cfg.Probes.Startup(containerID); known && !healthy {
+		return journal.StartupProbe
+	}
+	return journal.Request
 }
 
 // preStop runs the hook and waits for it for at most the grace period. As upstream, a command that

@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -247,6 +248,8 @@ type Config struct {
 	Pulls Pulls
 	// Probes runs the containers' probes. Optional.
 	Probes probes
+	// Journal records the failed exits of containers. Optional.
+	Journal *journal.Recorder
 	// HostPorts detects host port conflicts. If nil, all ports count as free.
 	HostPorts hostPorts
 	// Devices provides the devices allocated to containers. Optional.
@@ -454,5 +457,6 @@ func (s *Syncer) forget(pod types.UID) {
 	s.mu.Unlock()
 	s.crashBackoff.forget(pod)
 	s.puller.forget(pod)
+	s.cfg.Journal.Forget(pod)
 	s.cfg.Probes.RemovePod(pod)
 }

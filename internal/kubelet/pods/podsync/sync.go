@@ -19,6 +19,7 @@ import (
 // Succeeded or Failed. A container that only has to wait, for a backoff or a missing object, is not
 // an error: RetryAt then returns when to call again.
 func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.Status) (terminal bool, err error) {
+	s.cfg.Journal.Observe(pod, status)
 	old := s.waits(pod.UID)
 	r := &run{s: s, pod: pod, status: status, node: s.cfg.Node(), oldWaits: old, waits: old}
 	r.beginResize()
@@ -118,7 +119,9 @@ func (s *Syncer) mountEvent(pod *v1.Pod, err error) {
 // SyncTerminating stops the pod within grace seconds, or its own grace period if grace is nil. It
 // returns nil only when nothing is running.
 func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error {
-	s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
+	s.cfg.Journal.Observe(pod, status)
+	reported := s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
+	s.cfg.Journal.Terminating(pod, status, reported)
 	s.cfg.Probes.Terminate(pod.UID)
 	period := gracePeriod(pod, nil)
 	if grace != nil {
@@ -137,6 +140,7 @@ func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *obser
 	if after.Running() {
 		return errors.New("a container or sandbox is still running after the pod was stopped")
 	}
+	s.cfg.Journal.Observe(pod, after)
 	s.cfg.Probes.RemovePod(pod.UID)
 	s.cfg.Statuses.Report(pod, after, s.waits(pod.UID))
 	return nil

@@ -14,6 +14,9 @@ func (p *Prober) set(w *worker, id string, healthy bool) {
 	if known && have == healthy {
 		return
 	}
+	if have {
+		w.symptoms.addLoss()
+	}
 	if p.results[id] == nil {
 		p.results[id] = map[kind]bool{}
 	}
@@ -40,6 +43,7 @@ func (p *Prober) forget(w *worker) {
 	defer p.mu.Unlock()
 	p.forgetLocked(w.resultID, w.key.kind)
 	w.resultID = ""
+	w.symptoms = symptoms{}
 }
 
 func (p *Prober) forgetLocked(id string, k kind) {

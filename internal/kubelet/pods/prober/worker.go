@@ -49,6 +49,7 @@ type worker struct {
 	removed  bool
 	cancel   func() // nil until started
 	resultID string // the container for which p.results contains this worker's result
+	symptoms symptoms
 
 	// Accessed only by the worker's goroutine.
 	id     string    // the container last seen
@@ -94,6 +95,7 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 		return poll
 	}
 	if container.State != observed.Running || w.paused || w.awaitsStartup() {
+		w.p.setError(w, nil)
 		return poll
 	}
 	if wait := w.due.Sub(now); wait > 0 {
@@ -212,6 +214,7 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 	}
 	w.p.metrics.observe(w, ok, err, time.Since(began))
 	w.report(ok, output, err)
+	w.p.setError(w, err)
 	if err != nil {
 		return // an unknown result changes nothing
 	}

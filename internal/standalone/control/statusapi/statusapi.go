@@ -28,6 +28,8 @@ type Status struct {
 	Sources  []control.Source      `json:"sources"`
 	Disks    []lifecycle.Status    `json:"disks"`
 	Backups  *control.Backups      `json:"backups,omitempty"`
+
+	Applications []control.Application `json:"applications,omitempty"`
 }
 
 // New builds a Status, in which each problem has the manifest line that it refers to. read returns
@@ -37,7 +39,8 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 	withLines := func(problems []health.Problem) []health.Problem {
 		problems = slices.Clone(problems)
 		for i, p := range problems {
-			if p.Line == 0 {
+			// The place of a failed rollout is the start of its document, which explains nothing.
+			if p.Line == 0 || p.Code == health.RolledBack || p.Code == health.RolloutFailed {
 				continue
 			}
 			if _, ok := texts[p.File]; !ok {
@@ -57,6 +60,8 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 		Sources:  r.Sources,
 		Disks:    disks,
 		Backups:  r.Backups,
+
+		Applications: r.Applications,
 	}
 }
 

@@ -54,10 +54,10 @@ func ClaimsOf(pod *v1.Pod) []health.Object {
 
 // The bounds of a problem's excerpt of a log.
 const (
-	tailLines = 5
+	TailLines = 5
 	// tailBytes is the most that is read. The API counts the bytes from the first of the lines.
 	tailBytes = 64 << 10
-	lineBytes = 300
+	LineBytes = 300
 )
 
 // LogTail returns the last lines of the container log that a problem refers to.
@@ -66,7 +66,7 @@ func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) st
 	options := &v1.PodLogOptions{
 		Container:  p.Log.Container,
 		Previous:   p.Log.Previous,
-		TailLines:  new(int64(tailLines)),
+		TailLines:  new(int64(TailLines)),
 		LimitBytes: new(int64(tailBytes)),
 	}
 	data, err := client.Pods(p.Object.Namespace).GetLogs(p.Pod, options).DoRaw(ctx)
@@ -75,8 +75,8 @@ func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) st
 	}
 	lines := strings.Split(strings.TrimRight(string(data), "\r\n"), "\n")
 	for i, line := range lines {
-		if len(line) > lineBytes {
-			lines[i] = strings.ToValidUTF8(line[:lineBytes], "") + "…"
+		if len(line) > LineBytes {
+			lines[i] = strings.ToValidUTF8(line[:LineBytes], "") + "…"
 		}
 	}
 	return strings.Join(lines, "\n")

@@ -69,7 +69,7 @@ func (t tracker) update(problems []health.Problem, now time.Time) (events []even
 			continue
 		}
 		if e == nil {
-			e = &entry{Subject: subject(p), Incident: p.Code == health.UnplannedReboot}
+			e = &entry{Subject: subject(p), Incident: p.Code == health.UnplannedReboot || p.Code == health.ContainerCrashed}
 			t[key] = e
 		}
 		if !e.Absent.IsZero() {

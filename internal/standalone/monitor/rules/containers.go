@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
@@ -22,8 +23,7 @@ const (
 	// runSlack allows for the runs of a crash loop to differ in length. A run is the time from one start of
 	// a container to its exit.
 	runSlack = 10 * time.Second
-	// startGrace is how long after the agent's start a container may still show the exit that the node's
-	// stop caused.
+	// startGrace is how long the restart of a container may take, after its exit or the agent's start.
 	startGrace = time.Minute
 
 	// startError is containerd's reason for a container whose process it could not start.
@@ -108,13 +108,13 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	}
 	p := health.Problem{
 		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit), Message: describeExit(s.Name, exit), Log: logOf(s),
-		Hint: fmt.Sprintf(`see "holdfast logs pod/%s -n %s -c %s --previous"`, pod.Name, pod.Namespace, s.Name),
+		Hint: previousLog(pod, s.Name),
 	}
 	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
 		p.Hint = e.describePod(pod)
 	}
 
-	switch {
+	switch record, failed := e.recorded(exit); {
 	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
 		p.Code = health.OutOfMemory
 		p.Hint = moreMemory
@@ -124,7 +124,10 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	case exit.Reason == startError:
 		p.Code = health.ContainerCannotStart
 		p.Hint = "check its command, working directory and mounts against the image"
-	case e.failsLiveness(pod, exit):
+	case failed && record.EndedBy != journal.Itself && record.EndedBy != journal.Signal:
+		p.Message = "container " + s.Name + " " + record.Cause
+		p.Hint = e.describePod(pod)
+	case !e.isStandalone() && e.failsLiveness(pod, exit):
 		p.Message = "container " + s.Name + " is restarted because its liveness probe fails"
 		p.Hint = e.describePod(pod)
 	case exit.ExitCode == 0:
@@ -143,10 +146,10 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 // exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
 func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
 	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
-	// A run that began before the agent did may have been ended by the node's stop or a reboot. The run's
-	// finish time cannot show this: after a reboot, the finish time is when the runtime noticed the exit.
-	interrupted := exit.StartedAt.Time.Before(e.Started) && !e.wasLooping(pod, exit)
-	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted
+	// A standalone node's journal knows which exits were failures. In a cluster, all count.
+	record, failed := e.recorded(exit)
+	interrupted := e.isStandalone() && !failed
+	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted && record.Count != 1
 
 	if waiting := s.State.Waiting; waiting != nil {
 		if waiting.Reason == reason.CrashLoopBackOff {
@@ -157,10 +160,10 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 
 	running := s.State.Running
 	if running == nil {
-		// After a reboot every container is terminated for a moment, until the kubelet starts it again.
-		hasJustStarted := e.Now.Sub(e.Started) < startGrace
-		awaitsStart := interrupted && hasJustStarted && exit.Reason != startError
-		if exit.ExitCode != 0 && !awaitsStart {
+		// After a reboot or a single crash, a container is terminated until the kubelet starts it again.
+		expectsStart := (interrupted || record.Count == 1 && serves(pod)) && exit.Reason != startError
+		waited := min(e.Now.Sub(e.Started), e.Now.Sub(exit.FinishedAt.Time))
+		if exit.ExitCode != 0 && (!expectsStart || waited >= startGrace) {
 			return health.Error
 		}
 		return ""
@@ -176,18 +179,7 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 	return health.Warning
 }
 
-// wasLooping reports whether the last evaluation found a pod's workload in a crash loop or, if the exit was an
-// OOM kill, out of memory. That evaluation may precede a restart of the agent.
-func (e *evaluation) wasLooping(pod *v1.Pod, exit *v1.ContainerStateTerminated) bool {
-	code := health.CrashLoop
-	if exit.Reason == reason.OOMKilled {
-		code = health.OutOfMemory
-	}
-	workload := e.owners.OfPod(pod)
-	return slices.ContainsFunc(e.Ongoing, func(p health.Problem) bool { return p.Code == code && p.Object == workload })
-}
-
-// failsLiveness reports whether a liveness probe failed during a run.
+// failsLiveness reports whether a liveness probe failed during a run. A cluster has no better evidence.
 func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
 	return slices.ContainsFunc(e.events[eventUID(pod)], func(event *v1.Event) bool {
 		isLivenessFailure := event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness")

@@ -105,19 +105,22 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, failing se
 	if slices.ContainsFunc(own, health.Problem.IsError) {
 		reported = slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool { return p.Code == health.PodSyncFailed })
 	}
-	if all := slices.Concat(own, reported); len(all) > 0 {
+	all := slices.Concat(own, reported)
+	if slices.ContainsFunc(all, explainsUnreadiness) {
 		return all
 	}
 
 	nodeIsCause := failing.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
 	claimIsCause := failing.HasAny(workloads.ClaimsOf(pod)...)
-	if nodeIsCause || claimIsCause {
-		return nil
+	if nodeIsCause || claimIsCause || isWorking(pod) {
+		return all
 	}
-	if isWorking(pod) {
-		return nil
-	}
-	return e.unreadyPod(pod)
+	return append(all, e.unreadyPod(pod)...)
+}
+
+// explainsUnreadiness is false for the warnings about probes, which must not hide that a pod stays unready.
+func explainsUnreadiness(p health.Problem) bool {
+	return p.IsError() || p.Code != health.ProbeCannotRun && p.Code != health.ReadinessFlapping
 }
 
 // isWorking reports whether a pod that runs to completion has a running container other than a sidecar.

@@ -38,6 +38,10 @@ func (e *evaluation) resourceProblems() []health.Problem {
 		case r.Unknown && e.Now.Sub(r.Since) > deadline:
 			p.Severity = health.Warning
 			p.Message = "its readiness is still unknown: " + cause
+		case r.Pending && e.Now.Sub(r.Since) > deadline:
+			p.Severity = health.Warning
+			p.Message = "is stuck: " + cause
+			p.Hint = "check that its controller runs; " + p.Hint
 		case !r.Renewal.IsZero() && e.Now.Sub(r.Renewal) > renewalGrace:
 			p.Code = health.RenewalOverdue
 			p.Severity = health.Warning

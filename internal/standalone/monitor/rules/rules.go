@@ -20,7 +20,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -35,7 +37,7 @@ const (
 	// deadline is how long such a state may last before it is an error. It is a Deployment's
 	// default progress deadline.
 	deadline = 10 * time.Minute
-	// recent is how long an OOM kill, an eviction or the failure of a deleted Job remains a warning.
+	// recent is how long a crash, an OOM kill, an eviction or the failure of a deleted Job remains a warning.
 	recent = 10 * time.Minute
 )
 
@@ -58,6 +60,12 @@ type Input struct {
 
 	// Resources contains a standalone node's custom resources that come from a manifest or a chart.
 	Resources []customstatus.Resource
+	// APIServices contains those of a standalone node.
+	APIServices []*apiregistrationv1.APIService
+	// TLSSecrets contains the Secrets that a standalone node's Ingresses name.
+	TLSSecrets map[health.Object]TLSSecret
+	// Exits is a standalone node's journal, oldest first.
+	Exits []journal.Exit
 	// DeclaredJobs contains the Jobs that a standalone node's manifests declare, whether or not they exist.
 	DeclaredJobs []health.Object
 	// Refused contains the ports of a standalone node's Services that all of their ready pods refuse.
@@ -114,6 +122,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.deletedClaimProblems()...)
 	problems = append(problems, e.refusalProblems(problems)...)
 	problems = append(problems, e.resourceProblems()...)
+	problems = slices.Concat(problems, e.tlsProblems(problems), e.apiServiceProblems(problems), e.crashProblems(problems))
 	problems = append(problems, e.nextStartProblems(problems)...)
 	problems = e.withSilences(problems)
 	for i := range problems {
@@ -150,7 +159,7 @@ func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
 		return reported
 	}
 	return slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool {
-		return p.Code == health.NodeNotReady || p.Code == health.PodSyncFailed
+		return p.Code == health.NodeNotReady || p.Code == health.PodSyncFailed || p.Code == health.ProbeCannotRun
 	})
 }
 

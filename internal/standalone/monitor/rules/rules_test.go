@@ -172,68 +172,6 @@ func TestPod(t *testing.T) {
 	}
 }
 
-func TestNodeRestartsAreNoCrashLoop(t *testing.T) {
-	running := "state: {running: {startedAt: " + at("11:59:55") + "}}"
-	for name, tc := range map[string]struct{ state, code, from, to, want string }{
-		"stopped with the node": {running, "0", "11:59:20", "11:59:30", ""},
-		"killed with the node":  {running, "137", "11:59:20", "11:59:30", ""},
-		"rebooted":              {running, "255", "11:59:20", "11:59:45", ""},
-		"has crashed since":     {running, "1", "11:59:45", "11:59:50", "error CrashLoop: container c exited with code 1, 3 restarts"},
-		"still in backoff":      {backoff, "1", "11:59:20", "11:59:30", "error CrashLoop: container c exited with code 1, 3 restarts"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			last := fmt.Sprintf("lastState: {terminated: {exitCode: %s, startedAt: %s, finishedAt: %s}}", tc.code, at(tc.from), at(tc.to))
-			in := input(t, pod("p", "", ready+", "+container("restartCount: 3, "+tc.state+", "+last)))
-			in.Started = now.Add(-20 * time.Second)
-			expect(t, in, withObject(tc.want, "Pod ns/p"))
-		})
-	}
-}
-
-// A problem that was reported for a moment after a reboot would count as an ongoing crash loop.
-func TestExitAtRebootIsNoCrash(t *testing.T) {
-	const crashed = "error CrashLoop: container c exited with code 255, 3 restarts"
-	for name, tc := range map[string]struct {
-		uptime     time.Duration
-		from, want string
-	}{
-		"about to start again":   {uptime: 20 * time.Second, from: "11:50:00"},
-		"does not start again":   {uptime: 2 * time.Minute, from: "11:50:00", want: crashed},
-		"crashed after the boot": {uptime: 20 * time.Second, from: "11:59:45", want: crashed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			state := fmt.Sprintf("restartCount: 3, state: {terminated: {exitCode: 255, startedAt: %s, finishedAt: %s}}", at(tc.from), at("11:59:50"))
-			in := input(t, pod("p", "", ready+", "+container(state)))
-			in.Started = now.Add(-tc.uptime)
-			expect(t, in, withObject(tc.want, "Pod ns/p"))
-		})
-	}
-}
-
-func TestCrashLoopOutlastsAgentRestart(t *testing.T) {
-	const oom = "reason: OOMKilled, exitCode: 137"
-	for name, tc := range map[string]struct {
-		exit, since string
-		ongoing     health.Code
-		of, want    string
-	}{
-		"crashing":         {"exitCode: 1", "11:59:55", health.CrashLoop, "p", "error CrashLoop: container c exited with code 1, 3 restarts"},
-		"out of memory":    {oom, "11:59:55", health.OutOfMemory, "p", "error OutOfMemory: container c ran out of memory, 3 restarts"},
-		"recovered":        {"exitCode: 1", "11:59:10", health.CrashLoop, "p", ""},
-		"another problem":  {"exitCode: 137", "11:59:55", health.OutOfMemory, "p", ""},
-		"another workload": {"exitCode: 137", "11:59:55", health.CrashLoop, "other", ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			state := fmt.Sprintf("restartCount: 3, state: {running: {startedAt: %s}}, lastState: {terminated: {%s, startedAt: %s, finishedAt: %s}}",
-				at(tc.since), tc.exit, at("11:58:50"), at("11:59:00"))
-			in := input(t, pod("p", "", ready+", "+container(state)))
-			in.Started = now.Add(-20 * time.Second)
-			in.Ongoing = []health.Problem{{Code: tc.ongoing, Severity: health.Warning, Object: health.Pod("ns", tc.of)}}
-			expect(t, in, withObject(tc.want, "Pod ns/p"))
-		})
-	}
-}
-
 func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 	for _, started := range []time.Time{{}, now.Add(-time.Hour)} {
 		in := input(t, pod("p", "", container(`state: {waiting: {reason: ErrImagePull, message: "x: not found"}}`)))

@@ -49,6 +49,7 @@ func (e *evaluation) silenceAnnotations() map[health.Object]string {
 	addSilences(values, "Ingress", e.Ingresses...)
 	addSilences(values, "PersistentVolumeClaim", e.Claims...)
 	addSilences(values, "HorizontalPodAutoscaler", e.Autoscalers...)
+	addSilences(values, "APIService", e.APIServices...)
 	for _, r := range e.Resources {
 		if r.Silences != "" {
 			values[r.Object] = r.Silences

@@ -1,0 +1,145 @@
+package journal
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+)
+
+const (
+	// startAllowance is how long a container may be unready before its log is worth retaining.
+	startAllowance = 10 * time.Second
+	// signalBase plus a signal's number is the exit code of a process that the signal has killed.
+	signalBase = 128
+)
+
+// An ending is how a run has ended.
+type ending struct {
+	by Ender
+	// note is the message of an eviction, or why the log of a requested stop is retained.
+	note string
+}
+
+// ordinary is the ending of a run that leaves no record.
+var ordinary = ending{by: Request}
+
+// unfinished is the ending of a task whose work a requested stop has cut short.
+var unfinished = ending{Request, "was stopped before it finished"}
+
+// A stop is an ending that the kubelet has announced.
+type stop struct {
+	ending
+	at time.Time
+}
+
+// classify returns how an exited container has ended.
+func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns bool) ending {
+	spec := regular(pod, c.Name)
+	serves := spec != nil && podutil.ContainerShouldRestart(*spec, pod.Spec, 0)
+	switch {
+	case slices.ContainsFunc(pod.Spec.EphemeralContainers, func(e v1.EphemeralContainer) bool { return e.Name == c.Name }):
+		return ordinary // The exit code of a debugging shell says nothing about the workload.
+	case r.stop != nil && !c.FinishedAt.Before(r.stop.at):
+		return r.stop.ending
+	case c.ExitCode != 0 && c.Reason == reason.OOMKilled:
+		return ending{by: Kernel}
+	case deletedBefore(pod, c.FinishedAt), c.ExitCode == 0 && !serves:
+		return ordinary
+	case !sandboxRuns && !r.watched:
+		// The node was stopped, or the host has rebooted.
+		if spec != nil && !serves {
+			return unfinished
+		}
+		return ordinary
+	case !sandboxRuns && r.stop == nil:
+		return ending{by: Sandbox}
+	case c.StartedAt.IsZero():
+		return ending{by: Runtime}
+	case c.ExitCode == signalBase+int32(syscall.SIGKILL):
+		return ending{by: Signal}
+	default:
+		return ending{by: Itself}
+	}
+}
+
+// deletedBefore reports whether a pod's deletion was requested before t.
+func deletedBefore(pod *v1.Pod, t time.Time) bool {
+	grace := time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second
+	return pod.DeletionTimestamp != nil && pod.DeletionTimestamp.Add(-grace).Before(t)
+}
+
+// termination returns the ending of a running container whose pod the kubelet stops.
+func termination(pod *v1.Pod, c *observed.ContainerStatus, reported v1.PodStatus, now time.Time) ending {
+	statuses := slices.Concat(reported.InitContainerStatuses, reported.ContainerStatuses)
+	unready := slices.ContainsFunc(statuses, func(s v1.ContainerStatus) bool { return s.Name == c.Name && !s.Ready })
+	preempted := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
+		return c.Type == v1.DisruptionTarget && c.Status == v1.ConditionTrue && c.Reason == v1.PodReasonPreemptionByScheduler
+	})
+	controller := metav1.GetControllerOfNoCopy(pod)
+	switch {
+	case reported.Reason == reason.Terminated: // the host is shutting down
+		return ordinary
+	case reported.Reason == reason.Evicted, reported.Reason == reason.Preempting:
+		return ending{Eviction, reported.Message}
+	case preempted:
+		return ending{Eviction, "a pod of higher priority needed its place"}
+	case reported.Reason == reason.DeadlineExceeded:
+		return ending{by: Deadline}
+	case controller != nil && controller.Kind == "Job" && regular(pod, c.Name) != nil: // a Job deletes its pods at its deadline
+		return unfinished
+	case unready && now.Sub(c.StartedAt) >= startAllowance:
+		return ending{Request, "was not ready"}
+	default:
+		return ordinary
+	}
+}
+
+// regular returns the container of that name in spec.containers, or nil.
+func regular(pod *v1.Pod, name string) *v1.Container {
+	if i := slices.IndexFunc(pod.Spec.Containers, func(c v1.Container) bool { return c.Name == name }); i >= 0 {
+		return &pod.Spec.Containers[i]
+	}
+	return nil
+}
+
+// describe returns the [Exit.Cause] of an ending.
+func (e ending) describe(code int32) string {
+	switch e.by {
+	case Request:
+		return e.note
+	case Kernel:
+		return "ran out of memory"
+	case LivenessProbe:
+		return "was killed because its liveness probe failed"
+	case StartupProbe:
+		return "was killed because its startup probe failed"
+	case PostStartHook:
+		return "was killed because its postStart hook failed"
+	case Eviction:
+		return "was evicted"
+	case Deadline:
+		return "exceeded its deadline"
+	case Sandbox:
+		return "ended because its pod's sandbox died"
+	case Runtime:
+		return "could not be started"
+	default:
+		if signal := signalOf(code); signal != "" {
+			return fmt.Sprintf("exited with code %d (%s)", code, signal)
+		}
+		return fmt.Sprintf("exited with code %d", code)
+	}
+}
+
+// signalOf returns the name of the signal that an exit code stands for, or "".
+func signalOf(code int32) string { return unix.SignalName(syscall.Signal(code - signalBase)) }

@@ -1,0 +1,141 @@
+package journal
+
+import (
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+)
+
+// A Recorder follows the runs of containers, and adds each failed one to a Store. Calls for different
+// pods may be concurrent; calls for one pod may not, except those of Stopping. A nil Recorder records nothing.
+type Recorder struct {
+	store *Store
+	log   *slog.Logger
+	began time.Time
+
+	mu   sync.Mutex                    // guards pods and the runs in it
+	pods map[types.UID]map[string]*run // by container ID
+}
+
+// A run is what this process knows about one execution of a container.
+type run struct {
+	// watched means that the container ran during this process, so no stop of the node has ended it.
+	watched bool
+	// stop is why the kubelet has begun to stop the container, or nil.
+	stop *stop
+	// settled means that the exit has been recorded, or needs no record.
+	settled bool
+}
+
+// NewRecorder returns a Recorder that writes to store.
+func NewRecorder(store *Store, log *slog.Logger) *Recorder {
+	return &Recorder{store: store, log: log, began: time.Now(), pods: map[types.UID]map[string]*run{}}
+}
+
+// Observe records the exits that are new in a pod's status. It must get each status before anything starts
+// or removes a container because of it. It only logs an error, because a full disk must not hold a pod up.
+func (r *Recorder) Observe(pod *v1.Pod, status *observed.Status) {
+	if r == nil {
+		return
+	}
+	for _, exit := range r.settle(pod, status) {
+		if err := r.store.Add(exit); err != nil {
+			r.log.Warn("cannot store a container's exit", "pod", pod.Namespace+"/"+pod.Name, "container", exit.Container, "err", err)
+		}
+	}
+}
+
+// settle updates the runs of a pod, and returns the exits to record.
+func (r *Recorder) settle(pod *v1.Pod, status *observed.Status) []Exit {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var exits []Exit
+	runs := make(map[string]*run, len(status.Containers))
+	for i := range slices.Backward(status.Containers) {
+		c := &status.Containers[i]
+		state := r.pods[pod.UID][c.ID]
+		if state == nil {
+			// An earlier process has seen the exit, if it went on to replace the container or to end the pod.
+			handled := status.Container(c.Name) != c || lifecycle.Terminal(pod)
+			state = &run{watched: c.CreatedAt.After(r.began), settled: handled && c.State == observed.Exited}
+		}
+		runs[c.ID] = state
+
+		sandboxRuns := c.SandboxID == status.ReadySandbox().GetId()
+		switch {
+		case c.State == observed.Running:
+			state.watched = true
+			if !sandboxRuns {
+				state.stopBy(ending{by: Sandbox})
+			}
+		case c.State == observed.Exited && !state.settled:
+			state.settled = true
+			if end := classify(pod, c, state, sandboxRuns); end != ordinary {
+				exits = append(exits, newExit(pod, c, end))
+			}
+		}
+	}
+	r.pods[pod.UID] = runs
+	return exits
+}
+
+// Terminating announces that the kubelet is about to stop a pod, whose API status is reported.
+func (r *Recorder) Terminating(pod *v1.Pod, status *observed.Status, reported v1.PodStatus) {
+	for i := range status.Containers {
+		if c := &status.Containers[i]; c.State == observed.Running {
+			r.announce(pod.UID, c.ID, termination(pod, c, reported, time.Now()))
+		}
+	}
+}
+
+// Stopping announces that the kubelet is about to stop a container. The first announcement counts.
+func (r *Recorder) Stopping(pod types.UID, containerID string, by Ender) {
+	r.announce(pod, containerID, ending{by: by})
+}
+
+func (r *Recorder) announce(pod types.UID, containerID string, end ending) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	runs := r.pods[pod]
+	if runs == nil {
+		return // an orphan
+	}
+	if runs[containerID] == nil {
+		runs[containerID] = &run{watched: true} // It was started after the last status.
+	}
+	runs[containerID].stopBy(end)
+}
+
+func (r *run) stopBy(end ending) {
+	if r.stop == nil {
+		r.stop = &stop{end, time.Now()}
+	}
+}
+
+// Forget releases the memory of a pod that has terminated.
+func (r *Recorder) Forget(pod types.UID) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.pods, pod)
+}
+
+// Exits returns the content of the journal, oldest first.
+func (r *Recorder) Exits() []Exit {
+	if r == nil {
+		return nil
+	}
+	return r.store.Exits()
+}
