@@ -158,9 +158,15 @@ func (c *httpConnection) do(r *http.Request, version2 bool) (*http.Response, err
 	}
 	c.body = response.Body
 	if response.StatusCode != http.StatusOK {
-		return nil, c.describeStatus(response)
+		return nil, statusError{c.describeStatus(response), response.Header.Get("Retry-After")}
 	}
 	return response, nil
+}
+
+// A statusError is a response with a status other than 200.
+type statusError struct {
+	error
+	retryAfter string
 }
 
 // describeHTTPError removes the URL, which may have a secret query after a redirect, and adds a remedy.

@@ -12,10 +12,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -44,6 +46,8 @@ type request struct {
 	Dir      string
 	MaxBytes int64
 	Timeout  time.Duration
+	// StallTimeout, unless it is 0, is how long the server may send nothing.
+	StallTimeout time.Duration
 }
 
 // A result describes the commit that the ref points to. Package gitrepo has the same type.
@@ -55,6 +59,8 @@ type result struct {
 	Rejected string
 	// Omitted maps the paths that were not written to the reason.
 	Omitted map[string]string
+	// RetryAfter is that header of a response that has failed the fetch.
+	RetryAfter string
 }
 
 // A rejection is an error of the commit itself, which another attempt would only repeat.
@@ -76,25 +82,36 @@ func run() error {
 	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return fmt.Errorf("read the request: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), req.Timeout)
-	defer cancel()
+	res, err := fetchInTime(context.Background(), req)
+	return errors.Join(err, json.NewEncoder(os.Stdout).Encode(res))
+}
 
-	res, err := fetch(ctx, req)
+// fetchInTime is fetch within the request's timeouts. A rejection is part of the result, and no error.
+func fetchInTime(ctx context.Context, req request) (result, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, req.Timeout, fmt.Errorf("the fetch did not finish within %v (manifestRepository.timeout)", req.Timeout))
+	defer cancel()
+	ctx, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	stallTimeout := cmp.Or(req.StallTimeout, math.MaxInt64)
+	stall := time.AfterFunc(stallTimeout, func() { abandon(fmt.Errorf("the server has sent nothing for %v", stallTimeout)) })
+	defer stall.Stop()
+
+	res, err := fetch(ctx, req, func() { stall.Reset(stallTimeout) })
 	if reason, ok := errors.AsType[rejection](err); ok {
 		res.Rejected = string(reason)
-		err = nil
+		return res, nil
+	}
+	if status, ok := errors.AsType[statusError](err); ok {
+		res.RetryAfter = status.retryAfter
 	}
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("the fetch did not finish within %v (manifestRepository.timeout)", req.Timeout)
+		return res, context.Cause(ctx)
 	}
-	if err != nil {
-		return err
-	}
-	return json.NewEncoder(os.Stdout).Encode(res)
+	return res, err
 }
 
 // fetch carries out a request. With a rejection, the result describes the commit as far as it is known.
-func fetch(ctx context.Context, req request) (result, error) {
+func fetch(ctx context.Context, req request, progress func()) (result, error) {
 	var res result
 	signers, err := readSigners(req.AllowedSignersFile)
 	if err != nil {
@@ -106,7 +123,7 @@ func fetch(ctx context.Context, req request) (result, error) {
 	}
 	defer conn.close()
 
-	server, err := greet(ctx, conn)
+	server, err := greet(ctx, watchedConnection{conn, progress})
 	if err != nil {
 		return res, err
 	}

@@ -3,7 +3,8 @@
 // checks the URL, and connects to nothing.
 //
 // It exits with 0 if the service has accepted the message, with 3 if the service has rejected the
-// message's content, so that repeating it is of no use, and with 1 after any other failure.
+// message's content, so that repeating it is of no use, and with 1 after any other failure. If the
+// service has requested a delay, the last line of the error is its Retry-After header.
 //
 // It is a program and a module of its own so that its library costs the agent no memory.
 package main
@@ -26,6 +27,9 @@ func main() {
 		return
 	}
 	fmt.Fprintln(os.Stderr, err)
+	if busy, ok := errors.AsType[*busyError](err); ok {
+		fmt.Fprintln(os.Stderr, "Retry-After:", busy.retryAfter)
+	}
 	if errors.Is(err, errRejected) {
 		os.Exit(exitRejected)
 	}

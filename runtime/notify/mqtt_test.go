@@ -29,7 +29,11 @@ func serveMQTT(t *testing.T, reason byte) (address string, received <-chan strin
 			}
 			switch content := packet.Content.(type) {
 			case *packets.Connect:
-				_, _ = packets.NewControlPacket(packets.CONNACK).WriteTo(conn)
+				response := &packets.Connack{Properties: &packets.Properties{}}
+				if content.Username == "unknown" || !strings.HasPrefix(content.ClientID, "holdfast") {
+					response.ReasonCode = packets.ConnackBadUsernameOrPassword
+				}
+				_, _ = response.WriteTo(conn)
 			case *packets.Publish:
 				messages <- string(content.Payload)
 				_, _ = (&packets.Puback{PacketID: content.PacketID, ReasonCode: reason, Properties: &packets.Properties{}}).WriteTo(conn)
@@ -52,5 +56,13 @@ func TestMQTT(t *testing.T) {
 	address, _ = serveMQTT(t, packets.PubackNotAuthorized)
 	if err := send("mqtt://"+address+"/home/node", m, network); err == nil || !strings.Contains(err.Error(), "authorized") {
 		t.Errorf("got %v, want the broker's refusal", err)
+	}
+}
+
+func TestMQTTRefusal(t *testing.T) {
+	t.Parallel() // The library waits for ten seconds.
+	address, _ := serveMQTT(t, packets.PubackSuccess)
+	if err := send("mqtt://unknown:x@"+address+"/node", message{"title", "text"}, network); err == nil || !strings.Contains(err.Error(), "Bad User Name") {
+		t.Errorf("got %v, want the broker's reason", err)
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -17,6 +18,8 @@ type profile struct {
 	maxText int
 	// defaults are parameters of the URL that differ from the library's defaults.
 	defaults map[string]string
+	// dropped is a parameter of the URL that the library does not get.
+	dropped string
 	// checkBody finds a failure in a response with the status 200. It may be nil.
 	checkBody func([]byte) error
 	// hidesFailures means that the library reports a success if a request gets no proper response.
@@ -38,16 +41,23 @@ const (
 )
 
 // mqtt is the profile of both MQTT schemes. It sets the quality of service to 1, because with 0 a broker
-// would acknowledge nothing.
-var mqtt = profile{maxText: defaultMaxText, notHTTP: true, defaults: map[string]string{"qos": "1"}}
+// would acknowledge nothing. A broker disconnects a client when another has the same ID, and must accept IDs
+// of 23 letters and digits.
+var mqtt = profile{maxText: defaultMaxText, notHTTP: true, defaults: map[string]string{"qos": "1", "clientid": "holdfast" + rand.Text()[:15]}}
+
+// telegram is sent plain text. The library escapes a text, and shows its title, only without a parse mode.
+var telegram = profile{
+	maxTitle: defaultMaxTitle, maxText: defaultMaxText, hidesFailures: true,
+	dropped: "parsemode",
+}
 
 // profiles has each of the library's services, except "logger", which sends nothing.
 var profiles = map[string]profile{
-	"bark":       {maxTitle: defaultMaxTitle, maxText: 3000}, // Apple's limit is 4 KiB with all fields
-	"discord":    {maxTitle: defaultMaxTitle, maxText: 2000},
+	"bark":       {maxTitle: defaultMaxTitle, maxText: 3000},                                                  // Apple's limit is 4 KiB with all fields
+	"discord":    {maxTitle: defaultMaxTitle, maxText: 2000, defaults: map[string]string{"splitlines": "no"}}, // the library garbles more than ten separate lines
 	"generic":    {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
 	"googlechat": {maxText: defaultMaxText},
-	"gotify":     {maxTitle: defaultMaxTitle, maxText: defaultMaxText, direct: true, insecureKey: "insecureskipverify"},
+	"gotify":     {maxTitle: defaultMaxTitle, maxText: defaultMaxText, direct: true, insecureKey: "insecureskipverify", defaults: map[string]string{"priority": "8"}},
 	"hangouts":   {maxText: defaultMaxText},
 	"ifttt":      {maxText: defaultMaxText},
 	"join":       {maxTitle: defaultMaxTitle, maxText: 1000, checkBody: checkJoin}, // the text is part of the URL
@@ -67,7 +77,7 @@ var profiles = map[string]profile{
 	"slack":      {maxTitle: defaultMaxTitle, maxText: 3000},
 	"smtp":       {maxTitle: defaultMaxTitle, maxText: defaultMaxText, notHTTP: true},
 	"teams":      {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
-	"telegram":   {maxTitle: defaultMaxTitle, maxText: defaultMaxText, hidesFailures: true},
+	"telegram":   telegram,
 	"twilio":     {maxTitle: defaultMaxTitle, maxText: 1600 - defaultMaxTitle - 2}, // the title and the text share one SMS
 	"wecom":      {maxText: 2048},
 	"zulip":      {maxTitle: 60, maxText: defaultMaxText},

@@ -1,13 +1,19 @@
 package main
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 
+	"github.com/eclipse/paho.golang/autopaho"
+	"github.com/eclipse/paho.golang/packets"
 	"github.com/nicholas-fedor/shoutrrr/pkg/router"
 	"github.com/nicholas-fedor/shoutrrr/pkg/types"
 )
@@ -22,8 +28,23 @@ func send(serviceURL string, m message, connect func(connection) http.RoundTripp
 	if err != nil {
 		return err
 	}
-	transport := &checkedTransport{next: connect(d.connection()), checkBody: d.checkBody}
-	service, err := d.open(transport)
+	transport := &checkedTransport{next: connect(d.connection()), checkBody: d.checkBody, busy: make(chan *busyError, 1)}
+	done := make(chan error, 1)
+	go func() { done <- d.send(m, transport) }()
+	select {
+	case busy := <-transport.busy:
+		return busy // Discord's client would go on retrying, which is the agent's job.
+	case err := <-done:
+		if err != nil && len(transport.busy) > 0 {
+			return <-transport.busy
+		}
+		return err
+	}
+}
+
+func (d destination) send(m message, transport *checkedTransport) error {
+	var log connectionLog
+	service, err := d.open(transport, &log)
 	if err != nil {
 		return err
 	}
@@ -32,6 +53,11 @@ func send(serviceURL string, m message, connect func(connection) http.RoundTripp
 	}
 
 	m = m.fit(d.profile)
+	if d.name == "smtp" {
+		// Some servers reject mail without an ID. The library has no option for headers, but writes the subject as it is.
+		_, domain, _ := strings.Cut(cmp.Or(queryValue(d.url, "from"), queryValue(d.url, "fromaddress")), "@")
+		m.title += fmt.Sprintf("\nMessage-ID: <%s@%s>", rand.Text(), cmp.Or(domain, "localhost"))
+	}
 	params := types.Params{}
 	if m.title != "" {
 		params.SetTitle(m.title)
@@ -40,6 +66,9 @@ func send(serviceURL string, m message, connect func(connection) http.RoundTripp
 	err = service.Send(m.text, &params)
 	if err == nil && d.hidesFailures {
 		err = transport.failure
+	}
+	if cause := log.failure.Load(); err != nil && cause != nil {
+		return fmt.Errorf("connect to the broker: %s", *cause)
 	}
 	if err != nil && transport.rejected {
 		return fmt.Errorf("%w: %w", errRejected, err)
@@ -55,7 +84,7 @@ func check(serviceURL string) error {
 		return err
 	}
 	if d.notHTTP {
-		_, err := d.open(nil)
+		_, err := d.open(nil, nil)
 		return err
 	}
 
@@ -100,8 +129,9 @@ func parseDestination(serviceURL string) (destination, error) {
 	if !known {
 		return destination{}, fmt.Errorf("unknown service %q: use one of %s", name, serviceNames())
 	}
-	if p.defaults != nil {
+	if p.defaults != nil || p.dropped != "" {
 		query := u.Query()
+		maps.DeleteFunc(query, func(key string, _ []string) bool { return strings.EqualFold(key, p.dropped) })
 		for key, value := range p.defaults {
 			if queryValue(u, key) == "" {
 				query.Set(key, value)
@@ -124,7 +154,7 @@ func queryValue(u *url.URL, key string) string {
 
 // open returns the library's client of the service, which sends its HTTP requests through transport.
 // The library's router would set the transport too late for Matrix, which logs in at once.
-func (d destination) open(transport http.RoundTripper) (types.Service, error) {
+func (d destination) open(transport http.RoundTripper, log types.StdLogger) (types.Service, error) {
 	service, err := new(router.ServiceRouter).NewService(d.name)
 	if err != nil {
 		return nil, err
@@ -147,9 +177,26 @@ func (d destination) open(transport http.RoundTripper) (types.Service, error) {
 		}
 	}
 	setTransport()
-	if err := service.Initialize(u, nil); err != nil {
+	if err := service.Initialize(u, log); err != nil {
 		return nil, err
 	}
 	setTransport() // Initialize replaces the HTTP client of some services.
 	return service, nil
 }
+
+// A connectionLog is the library's logger. The MQTT client only logs why it cannot connect, and returns a timeout.
+type connectionLog struct{ failure atomic.Pointer[string] }
+
+func (l *connectionLog) Printf(format string, args ...any) {
+	if cause, found := strings.CutPrefix(fmt.Sprintf(format, args...), "Connection error: "); found {
+		if err, ok := args[0].(error); ok {
+			if refusal, ok := errors.AsType[*autopaho.ConnackError](err); ok {
+				cause = "it refuses the connection: " + (&packets.Connack{ReasonCode: refusal.ReasonCode}).Reason()
+			}
+		}
+		l.failure.CompareAndSwap(nil, &cause)
+	}
+}
+
+func (*connectionLog) Print(...any)   {}
+func (*connectionLog) Println(...any) {}

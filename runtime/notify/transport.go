@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -42,11 +43,19 @@ func network(c connection) http.RoundTripper {
 	return transport
 }
 
+// A busyError is a failure whose response has the header Retry-After.
+type busyError struct {
+	error
+	retryAfter string
+}
+
 // A checkedTransport returns an error for each response that the library would treat as a success, although the
 // service has not received or accepted the message. It serves one request at a time.
 type checkedTransport struct {
 	next      http.RoundTripper
 	checkBody func([]byte) error // may be nil
+	// busy receives the first response that requests a delay. No request is sent after that response.
+	busy chan *busyError
 
 	// rejected is set if the last response has rejected the request's content.
 	rejected bool
@@ -55,6 +64,9 @@ type checkedTransport struct {
 }
 
 func (t *checkedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	if busy, ok := errors.AsType[*busyError](t.failure); ok {
+		return nil, busy
+	}
 	t.rejected = false
 	response, err := t.checkedRoundTrip(request)
 	if err != nil {
@@ -64,6 +76,11 @@ func (t *checkedTransport) RoundTrip(request *http.Request) (*http.Response, err
 	if response.StatusCode >= http.StatusBadRequest {
 		t.failure = fmt.Errorf("the server responds with status %d", response.StatusCode)
 		t.rejected = slices.Contains(rejectionStatuses, response.StatusCode)
+		if delay := response.Header.Get("Retry-After"); delay != "" && !t.rejected {
+			busy := &busyError{t.failure, delay}
+			t.failure = busy
+			t.busy <- busy
+		}
 	}
 	return response, nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -139,7 +140,7 @@ func (s state) startDelay(interval time.Duration) time.Duration {
 // pollDelay returns the time until the next poll: the interval with 10% jitter, or a backoff after a failure.
 func (s state) pollDelay(interval time.Duration) time.Duration {
 	if s.failures > 0 {
-		return retry.JitteredBackoff(s.failures, min(firstBackoff, interval), 2*interval)
+		return remote.Delay(s.failure, s.failures, min(firstBackoff, interval), 2*interval)
 	}
 	tenth := interval / 10
 	return interval - tenth + rand.N(2*tenth)

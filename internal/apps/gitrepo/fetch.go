@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
@@ -31,17 +32,18 @@ type (
 		AllowedSignersFile         string
 		Proxy                      string
 
-		Known    []string
-		Paths    []string
-		Dir      string
-		MaxBytes int64
-		Timeout  time.Duration
+		Known                 []string
+		Paths                 []string
+		Dir                   string
+		MaxBytes              int64
+		Timeout, StallTimeout time.Duration
 	}
 	result struct {
-		Commit   string
-		Subject  string
-		Rejected string
-		Omitted  map[string]string
+		Commit     string
+		Subject    string
+		Rejected   string
+		Omitted    map[string]string
+		RetryAfter string
 	}
 )
 
@@ -52,11 +54,16 @@ func fetch(ctx context.Context, binary string, s Settings, paths, known []string
 	if err != nil {
 		return result{}, fmt.Errorf("manifestRepository.url: %w", err)
 	}
+	// A configured timeout may allow for a server that is slow to begin, so it is the only limit.
+	stallTimeout := remote.StallTimeout
+	if s.Timeout != nil {
+		stallTimeout = 0
+	}
 	input, err := json.Marshal(request{
 		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
 		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
 		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
-		Known: known, Paths: paths, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(),
+		Known: known, Paths: paths, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(), StallTimeout: stallTimeout,
 	})
 	if err != nil {
 		return result{}, err
@@ -72,7 +79,9 @@ func fetch(ctx context.Context, binary string, s Settings, paths, known []string
 	output, err := child.Output(cmd)
 	if err != nil && cmd.ProcessState.ExitCode() == 1 {
 		// With this exit code, holdfast-git has printed the cause.
-		return result{}, errors.New(oneLine(stderr.String(), maxMessage))
+		var res result
+		_ = json.Unmarshal(output, &res) // An early failure has no result.
+		return result{}, remote.RetryAfter(errors.New(oneLine(stderr.String(), maxMessage)), res.RetryAfter)
 	}
 	if err != nil {
 		return result{}, fmt.Errorf("run %s: %w", BinaryName, err)

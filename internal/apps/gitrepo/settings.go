@@ -48,7 +48,7 @@ type Settings struct {
 	// rejected.
 	AllowedSignersFile string `json:"allowedSignersFile,omitempty"`
 
-	// Timeout bounds one fetch. Default 2m; at least 1s.
+	// Timeout bounds one fetch. At least 1s. Default 30m, or 2m in which the server sends nothing.
 	Timeout *metav1.Duration `json:"timeout,omitempty"`
 	// MaxBytes limits the files that Paths need, and each download. Default 32Mi; at most 1Gi.
 	MaxBytes *resource.Quantity `json:"maxBytes,omitempty"`
@@ -56,7 +56,7 @@ type Settings struct {
 
 const (
 	defaultInterval = 5 * time.Minute
-	defaultTimeout  = 2 * time.Minute
+	defaultTimeout  = 30 * time.Minute
 	defaultMaxBytes = 32 << 20
 	largestMaxBytes = 1 << 30
 

@@ -84,8 +84,8 @@ func testNotifications(ctx context.Context, out io.Writer, cfg nodeconfig.Config
 		fmt.Fprintln(out, "sent")
 	}
 	message := notifier.Message{Title: "Holdfast " + cfg.NodeName + ": test", Text: "Notifications of node " + cfg.NodeName + " work."}
-	for i, url := range settings.URLs {
-		attempt(notifier.Name(i, url), func() error { return notifier.Send(ctx, filepath.Join(dir, notifier.BinaryName), url, message) })
+	for _, r := range notifier.Recipients(settings.URLs) {
+		attempt(r.Name, func() error { return notifier.Send(ctx, filepath.Join(dir, notifier.BinaryName), r.URL, message) })
 	}
 	if settings.HeartbeatURL != "" {
 		state := notifier.State{Node: cfg.NodeName, Version: version.Version, Test: true}

@@ -1,10 +1,10 @@
 // Package notifier notifies a node's owner when a problem begins and when it ends, and sends the
 // heartbeat by which an outside service notices a dead node.
 //
-// A tracker decides what is news. Each destination has a queue, which is sent as one message and
+// A tracker decides what is news. Each recipient has a queue, which is sent as one message and
 // retained until that succeeds. Both are stored, so that a restart neither repeats nor loses a
-// message. The heartbeat is independent of them, so that a slow service does not delay it. Neither
-// Run method starts a goroutine.
+// message. The heartbeat is independent of them, so that a slow service does not delay it. Notifier.Run
+// sends to a few recipients at a time, in goroutines for which it waits.
 package notifier
 
 import (
@@ -14,7 +14,10 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 )
 
 // Config configures a Notifier.
@@ -32,9 +35,16 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// messageInterval is the least time between two attempts for one destination. Events that arise
+// messageInterval is the least time between two messages to one destination. Events that arise
 // meanwhile are grouped.
 const messageInterval = 45 * time.Second
+
+const (
+	// maxBackoff bounds the time between two attempts, and so the delay of an alarm after an outage.
+	maxBackoff = 5 * time.Minute
+	// maxSenders bounds the processes that send at the same time.
+	maxSenders = 4
+)
 
 // A Notifier follows the problems of one node.
 type Notifier struct {
@@ -47,18 +57,19 @@ type Notifier struct {
 	destinations []*destination
 }
 
-// A destination is a URL with the outcome of the last attempt.
+// A destination is a recipient with the outcome of the last attempt.
 type destination struct {
-	url, name string
-	attempted time.Time
+	Recipient
+	notBefore time.Time
+	failures  int // consecutive
 	err       error
 }
 
 // New returns a notifier that sends nothing until Run is called.
 func New(cfg Config) *Notifier {
 	n := &Notifier{cfg: cfg, latest: newMailbox()}
-	for i, url := range cfg.URLs {
-		n.destinations = append(n.destinations, &destination{url: url, name: Name(i, url)})
+	for _, r := range Recipients(cfg.URLs) {
+		n.destinations = append(n.destinations, &destination{Recipient: r})
 	}
 	return n
 }
@@ -82,7 +93,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 	n.state = stored
 
 	for _, d := range n.destinations {
-		err := n.cfg.Send(ctx, d.url, Message{}) // An empty message only checks the URL.
+		err := n.cfg.Send(ctx, d.URL, Message{}) // An empty message only checks the URL.
 		n.record(d, err)
 	}
 	for {
@@ -110,36 +121,49 @@ func (n *Notifier) enqueue(problems []health.Problem) {
 }
 
 func (n *Notifier) deliver(ctx context.Context) {
-	for _, d := range n.destinations {
-		q := n.state.Queues[queueKey(d.url)]
-		if len(q.Events) == 0 || time.Since(d.attempted) < messageInterval {
+	var senders errgroup.Group
+	senders.SetLimit(maxSenders)
+	// Recipients that have been failing come last, so that their timeouts delay no other.
+	due := slices.SortedStableFunc(slices.Values(n.destinations), func(a, b *destination) int { return a.failures - b.failures })
+	due = slices.DeleteFunc(due, func(d *destination) bool { return len(n.queue(d).Events) == 0 || time.Now().Before(d.notBefore) })
+	for _, d := range due {
+		senders.Go(func() error {
+			d.notBefore = time.Now().Add(messageInterval)
+			n.record(d, n.send(ctx, d, n.queue(d)))
+			return nil
+		})
+	}
+	_ = senders.Wait() // Each destination has its own error.
+
+	for _, d := range due {
+		if d.err != nil {
+			d.failures++
+			d.notBefore = time.Now().Add(remote.Delay(d.err, d.failures, messageInterval, maxBackoff))
 			continue
 		}
-		d.attempted = time.Now()
-		err := n.send(ctx, d, q)
-		n.record(d, err)
-		if err == nil {
-			*q = queue{}
-			n.unsaved = true
-		}
+		d.failures = 0
+		*n.queue(d) = queue{}
+		n.unsaved = true
 	}
 }
+
+func (n *Notifier) queue(d *destination) *queue { return n.state.Queues[queueKey(d.URL)] }
 
 // send sends the events of a queue. If the service rejects their text, send sends only their number. If
 // the service rejects that message too, the URL is wrong, and the events wait until the URL is corrected.
 func (n *Notifier) send(ctx context.Context, d *destination, q *queue) error {
 	m := q.message(n.cfg.Node)
-	err := n.cfg.Send(ctx, d.url, m)
+	err := n.cfg.Send(ctx, d.URL, m)
 	if !errors.Is(err, errRejected) {
 		return err
 	}
 	m.Text = "The service rejected the list of changes. Run holdfast status on the node."
-	return n.cfg.Send(ctx, d.url, m)
+	return n.cfg.Send(ctx, d.URL, m)
 }
 
 func (n *Notifier) record(d *destination, err error) {
 	if err != nil && d.err == nil {
-		n.cfg.Log.Warn("cannot send a notification; retrying", "name", d.name, "err", err)
+		n.cfg.Log.Warn("cannot send a notification; retrying", "name", d.Name, "err", err)
 	}
 	d.err = err
 }
@@ -148,7 +172,7 @@ func (n *Notifier) report() {
 	var problems []health.Problem
 	for _, d := range n.destinations {
 		if d.err != nil {
-			p := failure(d.name, d.err)
+			p := failure(d.Name, d.err)
 			p.Hint += "; messages are queued meanwhile"
 			problems = append(problems, p)
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -227,7 +228,7 @@ func TestRejectedMessage(t *testing.T) {
 		w.locked(func() { w.rejects = " " })
 		w.pass(5, crash("offensive"), crash("web"), crash("db"))
 		w.locked(func() { w.rejects = "" })
-		w.pass(2, crash("offensive"), crash("web"), crash("db"))
+		w.pass(6, crash("offensive"), crash("web"), crash("db"))
 		if text := w.expect("a://", "1 error"); !strings.Contains(text, "default/db") {
 			t.Errorf("got %q, want the problem that had to wait", text)
 		}
@@ -267,4 +268,63 @@ func TestLongQueue(t *testing.T) {
 	if !strings.HasPrefix(text, "(985 earlier changes)\nERROR ??everyone??985.yaml") || strings.Count(text, "\n") != maxLines+1 {
 		t.Errorf("got %q", text)
 	}
+}
+
+func TestRecipients(t *testing.T) {
+	for configured, want := range map[string]string{
+		"smtp://u:p%40@h/?To=a+x@h,b@h,&from=f": "smtp://u:p%40@h/?from=f&to=a+x%40h smtp://u:p%40@h/?from=f&to=b%40h",
+		"smtp://h/?to=a@h&from=f":               "smtp://h/?to=a@h&from=f",
+		"telegram://1:t@telegram?chats=1,2,1":   "telegram://1:t@telegram?chats=1 telegram://1:t@telegram?chats=2",
+		"twilio://a:b@+1/+2/+3":                 "twilio://a:b@+1/+2 twilio://a:b@+1/+3",
+		"pushbullet://t/phone/#news":            "pushbullet://t/phone pushbullet://t/%23news",
+		"ntfy://h/t?tags=a,b":                   "ntfy://h/t?tags=a,b",
+		"smtp://%":                              "smtp://%",
+	} {
+		var got []string
+		for _, r := range Recipients([]string{configured}) {
+			got = append(got, r.URL)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %q", configured, got, want)
+		}
+	}
+}
+
+func TestDeadRecipient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const both, gone, working = "smtp://h?to=gone,ok", "smtp://h?to=gone", "smtp://h?to=ok"
+		w := newWorld(t)
+		w.locked(func() { w.offline[gone] = true })
+		w.cfg.URLs = []string{both}
+		of040 := state{Version: 1, Queues: map[string]*queue{queueKey(both): {Events: []event{{Severity: health.Warning}}}}}
+		if err := of040.store(w.cfg.File); err != nil {
+			t.Fatal(err)
+		}
+		w.restart()
+		w.pass(30, crash("web"))
+		w.expect(working, "1 warning", "1 error")
+
+		w.locked(func() { clear(w.offline) })
+		w.pass(6, crash("web"))
+		w.expect(gone, "1 error, 1 warning")
+		w.expect(working)
+	})
+}
+
+func TestRetryAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		send, busyUntil := w.cfg.Send, time.Now().Add(90*time.Second)
+		w.cfg.Send = func(ctx context.Context, url string, m Message) error {
+			if m.Text != "" && time.Now().Before(busyUntil) {
+				return remote.RetryAfter(errors.New("busy"), "1200")
+			}
+			return send(ctx, url, m)
+		}
+		w.restart()
+		w.pass(20, crash("web"))
+		w.expect("a://")
+		w.pass(8, crash("web"))
+		w.expect("a://", "1 error")
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
@@ -35,11 +36,13 @@ func Send(ctx context.Context, binary, serviceURL string, m Message) error {
 	cmd := exec.CommandContext(ctx, binary)
 	cmd.Stdin = bytes.NewReader(request)
 	out, err := child.CombinedOutput(cmd)
-	reason := strings.Join(strings.Fields(string(out)), " ")
+	reason, retryAfter, _ := strings.Cut(string(out), "\nRetry-After: ")
+	reason = strings.Join(strings.Fields(reason), " ")
 	if err == nil || reason == "" {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	return &sendError{reason: redact(reason, serviceURL), rejected: cmd.ProcessState.ExitCode() == exitRejected}
+	err = &sendError{reason: redact(reason, serviceURL), rejected: cmd.ProcessState.ExitCode() == exitRejected}
+	return remote.RetryAfter(err, strings.TrimSpace(retryAfter))
 }
 
 // errRejected is matched by the error of a message that the service rejects for its content.

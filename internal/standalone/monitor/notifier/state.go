@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -24,7 +25,7 @@ type state struct {
 // queueKey identifies a URL without storing its credentials.
 func queueKey(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(url)))[:16] }
 
-// load returns the stored state, with exactly one queue for each URL. After an error, the state is
+// load returns the stored state, with exactly one queue for each recipient. After an error, the state is
 // empty and usable.
 func load(file string, urls []string) (state, error) {
 	stored, err := statefile.Load[state](file, stateVersion)
@@ -35,9 +36,10 @@ func load(file string, urls []string) (state, error) {
 			s.Problems[key] = e
 		}
 	}
-	for _, url := range urls {
-		key := queueKey(url)
-		s.Queues[key] = cmp.Or(stored.Queues[key], &queue{})
+	for _, r := range Recipients(urls) {
+		// Release 0.4.0 had one queue for all recipients of a URL.
+		q := cmp.Or(stored.Queues[queueKey(r.URL)], stored.Queues[queueKey(r.configured)], &queue{})
+		s.Queues[queueKey(r.URL)] = &queue{Events: slices.Clone(q.Events), Dropped: q.Dropped}
 	}
 
 	if errors.Is(err, fs.ErrNotExist) {
