@@ -145,7 +145,7 @@ func TestHealth(t *testing.T) {
 			name, path string
 			texts      []string
 		}{
-			{"overview", "", []string{"5 errors", "demo: open /etc/api.conf", "10 of 15", "PersistentVolumeClaim default/uploads", "Past problems", "eviction at"}},
+			{"overview", "", []string{"5 errors", "demo: open /etc/api.conf", "10 of 15", "PersistentVolumeClaim default/uploads", "History", "eviction at"}},
 			{"workload", "workloads/default/deployment/shop?window=day", []string{"revision 1", "1 to 2 replicas", ":8080", "29 MiB of 10 MiB", "24 h ago"}},
 			{"cronjob", "workloads/default/cronjob/backup", []string{"0 3 1 1 *", "Last success never"}},
 			{"claim", "storage/default/uploads", []string{"290%", "size 10 MiB"}},

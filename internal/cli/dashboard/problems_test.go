@@ -37,8 +37,8 @@ func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 		Past:     []control.PastProblem{{Problem: lastNight, Until: lastNight.Since.Add(5 * time.Minute)}},
 	})
 	s := start(t, api)
-	s.shows(t, "", "2 errors and 1 warning", "unrelated", "Pod a/web CrashLoop exits panic: <b>boom</b> fix it", "Host swap: is on", "Past problems", "ran out of memory", "5m")
-	s.shows(t, "pods/a/web", "Age Error Pod a/web CrashLoop exits panic: <b>boom</b> fix it Usage", "Past problems", "ran out of memory")
+	s.shows(t, "", "2 errors and 1 warning", "unrelated", "Pod a/web CrashLoop exits panic: <b>boom</b> fix it", "Host swap: is on", "History", "ran out of memory", "5m")
+	s.shows(t, "pods/a/web", "Age Error Pod a/web CrashLoop exits panic: <b>boom</b> fix it Usage", "History", "ran out of memory")
 	s.shows(t, "pods?show=problems", "Pods 1", "web")
 }
 
@@ -122,5 +122,34 @@ status: {phase: Running, containerStatuses: [{name: main, state: {running: {}}}]
 				t.Errorf("got %#v, want only %s with silenced = %v", got, test.code, test.silenced)
 			}
 		})
+	}
+}
+
+func TestWorkloadHistory(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {selector: {}}}]"))
+	web := health.Object{Kind: "Deployment", Namespace: "a", Name: "web"}
+	revisions := []control.Revision{{Number: 7, Outcome: "Good", Time: time.Now().Add(-time.Hour)}}
+	api.Set("status", statusapi.Status{
+		Warnings:     []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}},
+		Past:         []control.PastProblem{{Problem: health.Problem{Code: health.ContainerCrashed, Object: web}, Exit: &control.Exit{Code: 139, Image: "web:7"}}},
+		Applications: []control.Application{{Name: "shop", Workloads: []health.Object{web}, History: revisions}, {Name: "unrelated", History: revisions}},
+	})
+	s := start(t, api)
+	path := workloadURL(web.Kind, web.Namespace, web.Name)
+	s.shows(t, path, "Application shop revision 7 (Good) Change", "exit code 139, image web:7")
+	if strings.Contains(s.markup(t, path), "unrelated") {
+		t.Error("the page has the revisions of another application")
+	}
+	if strings.Contains(s.markup(t, ""), "Nothing is wrong") {
+		t.Error("the overview vouches for workloads that were not checked")
+	}
+}
+
+func TestOutgrownVolumeHasNoForecast(t *testing.T) {
+	volume := decode[v1alpha1.VolumeMetrics](t, "{usedBytes: 30, availableBytes: 0, capacityBytes: 10, growth: {timeUntilFull: 0s}}")
+	if got := claimRows([]v1alpha1.VolumeMetrics{*volume})[0].FullIn; got != "" {
+		t.Errorf("full in %q", got)
 	}
 }

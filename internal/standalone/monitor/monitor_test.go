@@ -343,3 +343,35 @@ func TestGauge(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestFailingEvaluationsAreAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		incomplete := health.Problem{Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node("n1")}
+		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"))
+		defer n.stop()
+		close(n.ready)
+		for range 2 {
+			for _, want := range []health.Severity{health.Warning, health.Error} {
+				n.have(time.Minute, incomplete)
+				if got := n.notification(); len(got) != 1 || got[0].Severity != want {
+					t.Errorf("got %+v, want one %s", got, want)
+				}
+			}
+			n.have(time.Minute)
+		}
+	})
+}
+
+func TestOneMistakeDisplacesNoOtherProblem(t *testing.T) {
+	var mistakes []health.Problem
+	for i := range 1000 {
+		mistakes = append(mistakes, health.Problem{Code: health.ManifestInvalid, File: fmt.Sprint(i, ".yaml")})
+	}
+	var e episodes
+	for _, problems := range [][]health.Problem{{crash}, mistakes, nil} {
+		e.update(problems, time.Now())
+	}
+	if len(e.list) != maxEpisodes || e.list[0].Code != crash.Code {
+		t.Errorf("got %d episodes, the first of which is %v", len(e.list), e.list[0])
+	}
+}

@@ -1,6 +1,7 @@
 package prober
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -386,5 +387,51 @@ func TestSlowReader(t *testing.T) {
 		if len(p.changed) != 1 {
 			t.Errorf("%d updates are pending, want 1", len(p.changed))
 		}
+	})
+}
+
+func (w *world) wantProblems(want string) {
+	w.t.Helper()
+	var got []string
+	for _, p := range w.p.Problems() {
+		got = append(got, fmt.Sprint(p.Severity, " ", p.Code))
+	}
+	if strings.Join(got, ", ") != want {
+		w.t.Errorf("after %v: got %q, want %q", time.Since(w.start), got, want)
+	}
+}
+
+func TestProbeCannotRun(t *testing.T) {
+	for k, want := range map[kind]string{liveness: "warning ProbeCannotRun", readiness: "error ProbeCannotRun"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.results(always(false, "", errors.New("no such file")))
+			w.runs("c1", time.Now())
+			w.p.AddPod(pod(probe(k, 0, 10, 1, 3)))
+			w.until(15)
+			w.wantProblems("")
+			w.until(25)
+			w.wantProblems(want)
+			w.results(always(true, "", nil))
+			w.until(35)
+			w.wantProblems("")
+		})
+	}
+}
+
+func TestReadinessFlapping(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.runs("c1", time.Now())
+		for minute := range 7 { // A slow start is no loss of readiness.
+			w.wantProblems("")
+			w.results(always(minute%2 == 1, "", nil))
+			w.p.AddPod(pod(probe(readiness, 0, 10, 1, 3)))
+			w.until(float64(60*minute + 55))
+		}
+		w.wantProblems("warning ReadinessFlapping")
+		w.results(always(true, "", nil))
+		w.until(20 * 60)
+		w.wantProblems("")
 	})
 }

@@ -1,0 +1,57 @@
+package nodeview
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+func verdictOf(format cli.Format, problems ...health.Problem) string {
+	r := &control.Report{Ready: true}
+	r.AddProblems(problems...)
+	var out strings.Builder
+	printVerdict(&out, r, format, 0, time.Now())
+	return out.String()
+}
+
+func TestOneMistakeIsOneEntry(t *testing.T) {
+	problems := []health.Problem{{File: "other.yaml", Message: "another mistake"}}
+	for i := range 1000 {
+		problems = append(problems, health.Problem{File: fmt.Sprint(i, ".yaml"), Line: i, Object: health.Pod("ns", fmt.Sprint(i)), Message: "unknown field"})
+	}
+	if got := verdictOf(cli.Table, problems...); strings.Count(got, ".yaml") != 2 || !strings.Contains(got, "999 more places") {
+		t.Errorf("got %.500s", got)
+	}
+	if got := strings.Count(verdictOf(cli.Wide, problems...), ".yaml"); got != len(problems) {
+		t.Errorf("the wide format has %d places", got)
+	}
+}
+
+func TestIncompleteStatusIsNoAllClear(t *testing.T) {
+	if got := verdictOf(cli.Table, health.Problem{Code: health.StatusIncomplete, Severity: health.Warning}); strings.Contains(got, "Nothing is wrong") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestTimeline(t *testing.T) {
+	now := time.Now()
+	r := &control.Report{
+		Past: []control.PastProblem{{Problem: health.Problem{Message: "crashed", Since: now.Add(-time.Hour)}}},
+		Applications: []control.Application{{Name: "shop", History: []control.Revision{
+			{Number: 1, Time: now.AddDate(0, -1, 0)}, {Number: 2, Time: now.Add(-2 * time.Hour)}, {Number: 3, Time: now},
+		}}},
+	}
+	var out strings.Builder
+	if err := PrintPast(&out, r, cli.Table, now); err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(regexp.MustCompile(`revision \d|crashed`).FindAllString(out.String(), -1)); got != "[revision 3 crashed revision 2]" {
+		t.Errorf("got\n%s", &out)
+	}
+}
