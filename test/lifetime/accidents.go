@@ -24,11 +24,14 @@ func signal(name, process string) string {
 
 func kill(m *model, process string) []string {
 	m.last.keepsContainers = process != "shim" && process != "container"
+	if process == "container" {
+		return m.journaled("signal", signal("KILL", process))
+	}
 	if process != "shim" {
 		return []string{signal("KILL", process)}
 	}
-	// Its containers serve until containerd has cleaned up after it.
-	return []string{`if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; ` + until(`! ps -p "$all" >/dev/null`) + "; fi"}
+	// Its containers serve until containerd has cleaned up after it, with a SIGKILL that may precede the sandbox's end.
+	return m.journaled("sandbox|signal", `if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; `+until(`! ps -p "$all" >/dev/null`)+"; fi")
 }
 
 func stop(_ *model, process string) []string {

@@ -36,6 +36,8 @@ const (
 	allOrNothing   invariant = "all old data or all new"
 	backupRestores invariant = "every backup restores"
 	undoesItself   invariant = "a bad change undoes itself"
+
+	exitsAreRecorded invariant = "exits are recorded"
 )
 
 // A violation is a broken invariant.

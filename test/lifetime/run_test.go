@@ -63,6 +63,8 @@ func (c *checker) runDirective(command string) *violation {
 		return c.follow(remedy)
 	case expectFallback:
 		return c.awaitFallback(arg)
+	case expectExit:
+		return c.expectExit(arg)
 	case writeRecords:
 		return c.writeAfterSaving()
 	case backUp, tryBackUp:

@@ -66,6 +66,7 @@ func steps() []step {
 		{"kill-restore", 1, recent | data, atPoints(when((*model).roomy), writerPoints), killRestore},
 
 		{"kill", 2, routine, processes, kill},
+		{"crash", 2, recent, crashes, crash},
 		{"stop", 1, routine, processes, stop},
 		{"reboot", 4, routine, always, func(*model, string) []string { return []string{cutPower} }},
 		{"fill-disk", 3, 0, canFillDisk, fillDisk},

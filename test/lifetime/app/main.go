@@ -4,6 +4,7 @@
 //	app webhook                   admit everything on port 8443; on port 8080, connect to other pods
 //	app exit                      succeed
 //	app sleep DURATION            succeed after that time
+//	app occupy FILE               write 20 MiB, and wait
 //	app registry ARCHIVE          serve an image on 127.0.0.1:5000
 //	app git DIR                   serve git repositories on 127.0.0.1:5001
 //	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
@@ -47,6 +48,11 @@ func run(args []string) error {
 		duration, err := time.ParseDuration(args[1])
 		time.Sleep(duration)
 		return err
+	case len(args) == 2 && args[0] == "occupy":
+		if err := os.WriteFile(args[1], make([]byte, 20<<20), 0o600); err != nil {
+			return err
+		}
+		select {}
 	case len(args) == 2 && args[0] == "registry":
 		return serveRegistry(args[1])
 	case len(args) == 2 && args[0] == "git":
