@@ -26,9 +26,9 @@ func TestDiscordGetsEachLineOnce(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	for _, tc := range []struct{ service, query, want string }{
-		{"gotify", "", `"priority":8`},
-		{"gotify", "?Priority=2", `"priority":2`},
-		{"telegram", "&ParseMode=MarkdownV2", `"parse_mode":"HTML"`},
+		{"gotify", "", `"priority": 8`},
+		{"gotify", "?Priority=2", `"priority": 2`},
+		{"telegram", "&ParseMode=MarkdownV2", `"parse_mode": "HTML"`},
 		{"telegram", "&parsemode=HTML", `R\u0026amp;D`},
 	} {
 		s := services[tc.service]

@@ -111,3 +111,14 @@ func TestRemedies(t *testing.T) {
 	}
 	n.repair(health.APIServiceUnavailable, "v1.gone")
 }
+
+func TestRemedyOfOmittedFlag(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.flags = []string{"--manifest-dir", t.TempDir()}
+	n.up()
+	n.stopAgent()
+	n.flags = nil
+	n.up()
+	n.repair(health.FlagOmitted, "")
+}

@@ -3,6 +3,7 @@
 package health
 
 var knownCodes = []Code{
+	APIServiceUnavailable,
 	AgentFailed,
 	AgentStopped,
 	AuditLogFailing,
@@ -24,6 +25,7 @@ var knownCodes = []Code{
 	ClaimUnbound,
 	ConfigOutdated,
 	ContainerCannotStart,
+	ContainerCrashed,
 	ContainerLimitIgnored,
 	CrashLoop,
 	DNSDown,
@@ -52,6 +54,8 @@ var knownCodes = []Code{
 	ImageListFailed,
 	ImagePullFailed,
 	IneffectiveField,
+	IngressCertificateExpiring,
+	IngressCertificateMissing,
 	IngressServiceMissing,
 	IngressWithoutController,
 	JobFailed,
@@ -90,7 +94,9 @@ var knownCodes = []Code{
 	PodSyncFailed,
 	PodUnschedulable,
 	PoolHeld,
+	ProbeCannotRun,
 	PullFileInvalid,
+	ReadinessFlapping,
 	RenewalOverdue,
 	RepositoryDetached,
 	RepositoryUnreachable,

@@ -18,7 +18,6 @@ import (
 type Recorder struct {
 	store *Store
 	log   *slog.Logger
-	began time.Time
 
 	mu   sync.Mutex                    // guards pods and the runs in it
 	pods map[types.UID]map[string]*run // by container ID
@@ -36,7 +35,7 @@ type run struct {
 
 // NewRecorder returns a Recorder that writes to store.
 func NewRecorder(store *Store, log *slog.Logger) *Recorder {
-	return &Recorder{store: store, log: log, began: time.Now(), pods: map[types.UID]map[string]*run{}}
+	return &Recorder{store: store, log: log, pods: map[types.UID]map[string]*run{}}
 }
 
 // Observe records the exits that are new in a pod's status. It must get each status before anything starts
@@ -57,14 +56,15 @@ func (r *Recorder) settle(pod *v1.Pod, status *observed.Status) []Exit {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var exits []Exit
+	before, knownPod := r.pods[pod.UID]
 	runs := make(map[string]*run, len(status.Containers))
 	for i := range slices.Backward(status.Containers) {
 		c := &status.Containers[i]
-		state := r.pods[pod.UID][c.ID]
+		state := before[c.ID]
 		if state == nil {
 			// An earlier process has seen the exit, if it went on to replace the container or to end the pod.
 			handled := status.Container(c.Name) != c || lifecycle.Terminal(pod)
-			state = &run{watched: c.CreatedAt.After(r.began), settled: handled && c.State == observed.Exited}
+			state = &run{watched: knownPod, settled: handled && c.State == observed.Exited}
 		}
 		runs[c.ID] = state
 
@@ -89,9 +89,8 @@ func (r *Recorder) settle(pod *v1.Pod, status *observed.Status) []Exit {
 // Terminating announces that the kubelet is about to stop a pod, whose API status is reported.
 func (r *Recorder) Terminating(pod *v1.Pod, status *observed.Status, reported v1.PodStatus) {
 	for i := range status.Containers {
-		if c := &status.Containers[i]; c.State == observed.Running {
-			r.announce(pod.UID, c.ID, termination(pod, c, reported, time.Now()))
-		}
+		c := &status.Containers[i]
+		r.announce(pod.UID, c.ID, termination(pod, c, reported, time.Now()))
 	}
 }
 
