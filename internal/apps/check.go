@@ -212,7 +212,7 @@ func (k *check) conclude() {
 	k.failures++
 	backoff := retry.Backoff(k.failures, minBackoff, maxBackoff)
 	if k.plan.fetchFailed {
-		backoff = retry.Backoff(k.failures, minFetchBackoff, maxFetchBackoff)
+		backoff = retry.JitteredBackoff(k.failures, minFetchBackoff, maxFetchBackoff)
 	}
 	k.retryAt = time.Now().Add(backoff)
 }

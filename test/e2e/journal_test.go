@@ -98,3 +98,15 @@ func TestJournal(t *testing.T) {
 	n.awaitOutput("logs web --previous", "exited with code 137 (SIGKILL)")
 	t.Log(n.holdfast("status", "--past"))
 }
+
+// TestHistoryOfApplication reads the logs of two workloads at once, and finds their revision on the timeline.
+func TestHistoryOfApplication(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.write("shop.yaml", demoWorkload("Deployment", "front", "", demoImage, "serve", "", "")+
+		demoWorkload("Job", "migrate", "", demoImage, "echo, migrated", "", "restartPolicy: Never"))
+	n.awaitOutput("logs shop --follow=false", "serving on", "migrated")
+	n.awaitOutput("logs app/shop --since 1h --follow=false", "serving on", "migrated")
+	n.awaitOutput("status --past", "Application shop: revision 1")
+	n.wantResult("logs app/front", 1, `no application named "front"`)
+}

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -69,6 +70,7 @@ type Controller struct {
 	// renderings limits the Helm processes of Render.
 	renderings   *semaphore.Weighted
 	cleanWorkDir sync.Once
+	repositories remote.Gate
 	deletions    deletions
 
 	// The fields below are owned by Run.

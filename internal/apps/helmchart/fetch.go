@@ -52,9 +52,11 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var data []byte
-	err := o.withLocalNames(ctx, func() (err error) {
-		data, err = o.pull(ctx)
-		return err
+	err := o.repositories.Do(spec.repository(), func() error {
+		return o.withLocalNames(ctx, func() (err error) {
+			data, err = o.pull(ctx)
+			return err
+		})
 	})
 	if _, namesField := errors.AsType[*fieldError](err); namesField {
 		return "", err

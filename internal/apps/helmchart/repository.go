@@ -7,12 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart/chartindex"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 )
 
 // repositoryName is the name under which Helm knows a chart's repository.
@@ -80,15 +82,12 @@ func (w *workspace) readIndex(ctx context.Context, repo *repository, chart strin
 		req.SetBasicAuth(repo.Username, repo.Password)
 	}
 
-	resp, err := (&http.Client{Transport: transport}).Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, errors.New(resp.Status)
-	}
-	return chartindex.Extract(resp.Body, chart)
+	var index []byte
+	err = remote.Download(&http.Client{Transport: transport}, req, func(body io.Reader) (err error) {
+		index, err = chartindex.Extract(body, chart)
+		return err
+	})
+	return index, err
 }
 
 // tlsConfig follows Helm, for which a CA replaces those of the host.

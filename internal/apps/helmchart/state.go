@@ -62,7 +62,7 @@ func (s *releaseState) isRunning() bool { return s.cancel != nil }
 func (s *releaseState) fail(err error) {
 	s.err = err
 	s.failures++
-	s.notBefore = time.Now().Add(backoff(s.failures))
+	s.notBefore = time.Now().Add(retry.Jitter(backoff(s.failures)))
 }
 
 func (s *releaseState) forgetFailures() {

@@ -1,11 +1,16 @@
 package remote
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 func TestDelay(t *testing.T) {
@@ -25,6 +30,57 @@ func TestDelay(t *testing.T) {
 			if got := Delay(err, 3, time.Second, time.Minute).Seconds(); got < want[0] || got > want[1] || !errors.Is(err, failure) {
 				t.Errorf("%q: got %v s, want within %v", header, got, want)
 			}
+		}
+	})
+}
+
+// A slowServer sends ten bytes, each after a pause.
+type slowServer time.Duration
+
+func (pause slowServer) RoundTrip(req *http.Request) (*http.Response, error) {
+	body, w := io.Pipe()
+	context.AfterFunc(req.Context(), func() { w.CloseWithError(context.Canceled) })
+	go func() {
+		for range 10 {
+			if !retry.Sleep(req.Context(), time.Duration(pause)) {
+				return
+			}
+			fmt.Fprint(w, "x")
+		}
+		w.CloseWithError(io.EOF)
+	}()
+	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+}
+
+func TestDownloadNeedsOnlyProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for pause, want := range map[time.Duration]string{time.Minute: "<nil>", time.Hour: "the server has sent nothing for 2m0s"} {
+			req, _ := http.NewRequest(http.MethodGet, "http://example.invalid", nil)
+			err := Download(&http.Client{Transport: slowServer(pause)}, req, func(body io.Reader) error {
+				_, err := io.ReadAll(body)
+				return err
+			})
+			if fmt.Sprint(err) != want {
+				t.Errorf("a byte every %v: got %v, want %s", pause, err, want)
+			}
+		}
+	})
+}
+
+func TestGate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var gate Gate
+		calls := map[string]int{}
+		for range 15 {
+			for _, header := range []string{"", "600"} {
+				if gate.Do(header, func() error { calls[header]++; return RetryAfter(io.EOF, header) }) == nil {
+					t.Error("the error is lost")
+				}
+			}
+			time.Sleep(time.Minute)
+		}
+		if calls[""] != 15 || calls["600"] != 2 {
+			t.Errorf("got the calls %v", calls)
 		}
 	})
 }

@@ -12,14 +12,13 @@ package journal
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -119,10 +118,6 @@ func (e Exit) Summary() string {
 	return text
 }
 
-// scheduledJob matches the name that a CronJob gives to a Job: the CronJob's name, followed by the minutes
-// since 1970.
-var scheduledJob = regexp.MustCompile(`^(.+)-\d{8}$`)
-
 // ownersOf derives a pod's owners from its metadata, because the controllers may be deleted already.
 func ownersOf(pod *v1.Pod) []Owner {
 	if staticpod.IsStatic(pod) {
@@ -133,15 +128,8 @@ func ownersOf(pod *v1.Pod) []Owner {
 		return nil
 	}
 	owners := []Owner{{controller.Kind, controller.Name}}
-	switch controller.Kind {
-	case "ReplicaSet":
-		if name, ok := strings.CutSuffix(controller.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); ok {
-			owners = append(owners, Owner{"Deployment", name})
-		}
-	case "Job":
-		if match := scheduledJob.FindStringSubmatch(controller.Name); match != nil {
-			owners = append(owners, Owner{"CronJob", match[1]})
-		}
+	if w := workload.Of(pod); w.Kind != controller.Kind {
+		owners = append(owners, Owner{w.Kind, w.Name})
 	}
 	return owners
 }
