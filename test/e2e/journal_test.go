@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +11,9 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/test/harness/browser"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // TestJournal ends containers in each way, and stops others on request.
@@ -44,8 +48,12 @@ func TestJournal(t *testing.T) {
 	check := func(more ...string) {
 		t.Helper()
 		n.eventually("the journal", func() error {
+			var past []control.PastProblem
+			if err := json.Unmarshal([]byte(n.holdfast("status", "--past", "-o", "json")), &past); err != nil {
+				return err
+			}
 			var got []string
-			for _, p := range n.report().Past {
+			for _, p := range past {
 				if p.Exit != nil && strings.Contains(p.Exit.ImageID, "sha256:") {
 					got = append(got, fmt.Sprint(p.Object.Name, " ", p.Exit.EndedBy, " ", p.Exit.Count))
 				}
@@ -99,9 +107,10 @@ func TestJournal(t *testing.T) {
 	t.Log(n.holdfast("status", "--past"))
 }
 
-// TestHistoryOfApplication reads the logs of two workloads at once, and finds their revision on the timeline.
+// TestHistoryOfApplication reads the logs of two workloads at once, and finds a failed revision on the dashboard.
 func TestHistoryOfApplication(t *testing.T) {
 	t.Parallel()
+	testenv.Need(t, "root", "chromium")
 	n := startNode(t)
 	n.write("shop.yaml", demoWorkload("Deployment", "front", "", demoImage, "serve", "", "")+
 		demoWorkload("Job", "migrate", "", demoImage, "echo, migrated", "", "restartPolicy: Never"))
@@ -109,4 +118,13 @@ func TestHistoryOfApplication(t *testing.T) {
 	n.awaitOutput("logs app/shop --since 1h --follow=false", "serving on", "migrated")
 	n.awaitOutput("status --past", "Application shop: revision 1")
 	n.wantResult("logs app/front", 1, `no application named "front"`)
+
+	n.awaitOutput("status --past", "revision 1 (Good)")
+	n.write("shop.yaml", demoWorkload("Deployment", "front", "", demoImage, "cat, /missing.conf", "", ""))
+	n.awaitOutput("status --past", "revision 2 (RolledBack)")
+	n.waitForRollouts("deployment/front")
+	dashboard := browser.StartDashboard(t, holdfastBin, "--root-dir", n.root, "dashboard")
+	tab := browser.Start(t)
+	tab.Open(t, dashboard.URL)
+	tab.Shows(t, "RolledBack", "open /missing.conf", "container main exited with code 1")
 }
