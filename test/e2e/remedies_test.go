@@ -57,17 +57,18 @@ func (n *node) repair(code health.Code, name string) {
 func TestRemedies(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	claim := func(name, spec string) string {
+	claim := func(name string) string {
 		return fmt.Sprintf("---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %s, labels: {app.kubernetes.io/name: notes}}, "+
-			"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, %s}}\n", name, spec)
+			"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}\n", name)
 	}
 	notes := func(name string) string {
-		return claim(name, "") + demoWorkload("Deployment", "notes", "", demoImage, "serve", "volumeMounts: [{name: d, mountPath: /d}]",
+		return claim(name) + demoWorkload("Deployment", "notes", "", demoImage, "serve", "volumeMounts: [{name: d, mountPath: /d}]",
 			"volumes: [{name: d, persistentVolumeClaim: {claimName: "+name+"}}]")
 	}
 	n.write("static.yaml", demoPod("static", "serve", "    envFrom: [{configMapRef: {name: settings}}]\n"))
 	n.kubectl("create", "configmap", "settings", "--from-literal=A=1")
-	n.kubectlIn(notes("old")+claim("unbound", "storageClassName: missing")+
+	n.kubectlIn(notes("old")+
+		demoWorkload("Deployment", "hung", "", demoImage, "serve", "livenessProbe: {tcpSocket: {port: 1}, periodSeconds: 1}", "")+
 		demoWorkload("Deployment", "loop", "", demoImage, "cat, /missing.conf", "", "")+
 		demoWorkload("Deployment", "env", "", demoImage, "serve", "envFrom: [{configMapRef: {name: settings}}]", "")+
 		demoWorkload("Job", "report", "backoffLimit: 0", demoImage, `exit, "3"`, "", "restartPolicy: Never")+`---
@@ -103,7 +104,7 @@ func TestRemedies(t *testing.T) {
 	}{
 		{health.JobFailed, "nightly", "open /missing.csv"},
 		{health.CrashLoop, "loop", "open /missing.conf"},
-		{health.ClaimUnbound, "unbound", "Events:"},
+		{health.CrashLoop, "hung", "Liveness probe failed"},
 	} {
 		if err := containsAll(n.followRemedy(tc.code, tc.name), tc.want); err != nil {
 			t.Error(err)
