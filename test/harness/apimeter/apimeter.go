@@ -87,13 +87,14 @@ func Expire() Fault {
 
 // A Meter counts the requests of the programs that use its kubeconfigs.
 type Meter struct {
-	mu       sync.Mutex // guards the fields below
-	since    time.Time
-	lastByte time.Time
-	usage    Usage
-	bySecond map[int64]int
-	fault    Fault
-	watches  map[*watchBody]bool // those that are open
+	mu        sync.Mutex // guards the fields below
+	since     time.Time
+	lastByte  time.Time
+	lastWatch time.Time // when the newest watch began
+	usage     Usage
+	bySecond  map[int64]int
+	fault     Fault
+	watches   map[*watchBody]bool // those that are open
 }
 
 // New returns a Meter whose first period begins now.
@@ -136,14 +137,23 @@ func (m *Meter) Watches() int {
 	return len(m.watches)
 }
 
-// EndWatches ends all open watches without an error, as the server does after a few minutes.
-func (m *Meter) EndWatches() {
+// minWatchAge is well above the second within which clients take the end of a watch for an outage.
+// client-go then lists again, and Holdfast checks with a list whether etcd was restored.
+const minWatchAge = 2 * time.Second
+
+// EndWatches ends all open watches without an error, as the server does after a few minutes. If a
+// watch has just begun, as when its predecessor timed out, EndWatches ends nothing and returns an error.
+func (m *Meter) EndWatches() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if age := time.Since(m.lastWatch); age < minWatchAge {
+		return fmt.Errorf("a watch began %v ago", age)
+	}
 	for watch := range m.watches {
 		watch.end()
 	}
 	clear(m.watches)
+	return nil
 }
 
 // Kubeconfig returns the path of a kubeconfig whose requests the Meter counts, and forwards with the
@@ -242,6 +252,7 @@ func (m *Meter) trackResponse(response *http.Response) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.watches[watch] = true
+	m.lastWatch = time.Now()
 	return nil
 }
 

@@ -29,11 +29,10 @@ func budgets() map[string]budget {
 		"kubelet": {
 			watches: watches,
 			// The Lease, and a cached read of each claim at most once a minute.
-			perMinute:  cost{requests: 8 + pods, kB: 200},
-			start:      cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 3000},
-			watchesEnd: cost{requests: watches},
-			// An interrupted request may cost a further cached list.
-			versionExpired: cost{requests: 2 * watches, lists: watches + 2, kB: 600},
+			perMinute:      cost{requests: 8 + pods, kB: 200},
+			start:          cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 3000},
+			watchesEnd:     cost{requests: watches},
+			versionExpired: cost{requests: 2 * watches, lists: watches, kB: 600},
 			// The node authorizer may forbid the first reads for a new pod.
 			rollout:   cost{requests: 25 * replaced, uncached: 12 * replaced, lists: 6 * replaced, kB: 1500},
 			throttled: cost{requests: 5 * watches, uncached: 10},

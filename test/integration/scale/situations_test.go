@@ -72,8 +72,6 @@ func runSituations(cluster *cluster, report func(s situation, program string, us
 	c.endWatches(nil)
 	end(watchesEnd)
 
-	// client-go does not resume a watch that ends within a second of its start.
-	time.Sleep(2 * time.Second)
 	c.endWatches(apimeter.Expire)
 	end(versionExpired)
 
@@ -131,7 +129,7 @@ func (c meteredCluster) inject(newFault func() apimeter.Fault) {
 func (c meteredCluster) endWatches(newFault func() apimeter.Fault) {
 	c.inject(newFault)
 	for _, meter := range c.meters {
-		meter.EndWatches()
+		c.await("the end of the watches", meter.EndWatches)
 	}
 }
 
