@@ -1,6 +1,7 @@
 package oneshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,6 +109,8 @@ func (run *Config) startAndRun(ctx context.Context) (err error) {
 	cfg.APIPort = new(0)
 	cfg.KubeletPort = new(0)
 	cfg.Snapshots = nodeconfig.NoSnapshots()
+	// The log is the run's output. A low limit would rotate a burst away before it has been copied.
+	cfg.Kubelet.ContainerLogMaxFiles = cmp.Or(cfg.Kubelet.ContainerLogMaxFiles, new(int32(200)))
 
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
