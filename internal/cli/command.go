@@ -3,19 +3,20 @@ package cli
 import (
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 )
 
 // NoCommand is the argument validator of a command that only has subcommands. It rejects any
-// argument and suggests the closest subcommand.
+// argument and suggests the similar subcommands.
 func NoCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	hint := ""
 	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-		hint = fmt.Sprintf(": did you mean %q?", near[0])
+		hint = `: did you mean "` + strings.Join(near, `" or "`) + `"?`
 	}
 	return fmt.Errorf("%q is not a command of %s%s (see \"%s --help\")", args[0], cmd.Name(), hint, cmd.CommandPath())
 }

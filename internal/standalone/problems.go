@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
@@ -84,6 +85,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 				Hint:    "check the host's load and disk, and whether a workload has thousands of pods; the node's log may say more",
 			})
 		} else {
+			in.Stopped = stoppedObjects(r.Applications)
 			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(in.Claims) > 0)
@@ -102,6 +104,17 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
+}
+
+// stoppedObjects returns the workloads, Services and claims of the stopped applications.
+func stoppedObjects(apps []control.Application) sets.Set[health.Object] {
+	objects := sets.New[health.Object]()
+	for _, app := range apps {
+		if app.Stopped {
+			objects.Insert(appstatus.Objects(app)...)
+		}
+	}
+	return objects
 }
 
 // declaredJobs returns the Jobs that the sources provide.

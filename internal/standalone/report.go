@@ -145,6 +145,7 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	if n.backups != nil {
 		r.Backups = n.backups.Report(objects.Claims)
 	}
+	objects.SetWorkloads(r.Pods)
 	r.Services = objects.SummarizeServices(hostIP.String())
 	return r
 }

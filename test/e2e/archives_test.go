@@ -21,7 +21,7 @@ func (n *node) dropImage(name string, data []byte) {
 func (n *node) waitForStatus(texts ...string) {
 	n.t.Helper()
 	n.eventually("status", func() error {
-		out, _ := n.try("status")
+		out, _ := n.try("status", "-o", "wide")
 		return containsAll(out, texts...)
 	})
 }

@@ -61,6 +61,9 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 			t.Fatal(err)
 		}
 		n.write("hello.yaml", strings.Replace(string(example), "LoadBalancer", "ClusterIP", 1))
+		tab.Shows(t, "hello Good 1/1", "Workloads and Services")
+		inspect("applications")
+		browser.Eval[bool](t, tab, `document.getElementById("objects").open = true`)
 		tab.Shows(t, "Nothing is wrong", "Deployment in default 1/1", "MiB Ready", ":8000", "eviction at", "mean")
 	})
 

@@ -88,7 +88,7 @@ func TestHealth(t *testing.T) {
 
 	n.subtest("each cause is one error in status and in the gauge", func(t *testing.T) {
 		n.eventually("the errors", broken)
-		shows("status", "| demo: open /etc/api.conf", "(2 pods)", "connection refused: cannot pull image 127.0.0.1:1/search:2", "deployment/api 0/2 Failing")
+		shows("status -o wide", "| demo: open /etc/api.conf", "(2 pods)", "connection refused: cannot pull image 127.0.0.1:1/search:2", "deployment/api 0/2 Failing")
 		out, err := n.try("status")
 		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 4 || strings.Count(out, "search:2") != 1 {
 			t.Errorf("want exit code 4 and the image named once, got %v:\n%s", err, out)

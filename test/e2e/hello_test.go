@@ -19,7 +19,7 @@ func TestHello(t *testing.T) {
 	shows := func(texts ...string) {
 		n.t.Helper()
 		n.eventually("status shows "+texts[0], func() error {
-			out, _ := n.try("status")
+			out, _ := n.try("status", "-o", "wide")
 			return containsAll(strings.Join(strings.Fields(out), " "), texts...)
 		})
 	}
@@ -32,6 +32,7 @@ func TestHello(t *testing.T) {
 			out, _ := n.tryKubectl("", "exec", "deployment/hello", "--", "/demo", "get", "http://hello:8000")
 			return containsAll(out, "hello from hello-")
 		})
+		shows("APPLICATION STATE READY REVISION BACKUP ADDRESS hello", "1/1 1 - "+hostAddress+":8000")
 		shows("deployment/hello 1/1 Ready", "hello LoadBalancer 1 "+hostAddress+":8000", "Nothing is wrong")
 	})
 

@@ -115,7 +115,7 @@ func TestScheduledBackups(t *testing.T) {
 
 	n.subtest("the first backup creates the repository", func(*testing.T) {
 		n.wantOutput(n.holdfast("backup", "--now"), "Keep these away from this host", repo.passwordFile, "Backup complete")
-		n.wantOutput(n.holdfast("status"), "default/app", "consistent", hostDir)
+		n.wantOutput(n.holdfast("status", "-o", "wide"), "default/app", "consistent", hostDir)
 		n.wantBackupProblems()
 		if got := n.latest("note"); got != "original\n" {
 			n.t.Errorf("restic finds %q", got)

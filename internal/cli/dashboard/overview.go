@@ -17,6 +17,10 @@ const shortPage = 10
 
 // An overview is the data of the start page.
 type overview struct {
+	Applications table[applicationRow]
+	// Folded hides the tables of workloads and Services, which the applications summarize.
+	Folded bool
+
 	Problems         table[health.Problem]
 	Errors, Warnings int
 	Incomplete       bool // the node could not check its workloads
@@ -53,6 +57,10 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	o.Problems = paginate(p, "problems", health.Collapse(problems), shortPage)
 	o.Past = paginate(p, "past", control.CollapsePast(past), shortPage)
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
+
+	apps := c.applicationRows(ctx, p, objects)
+	o.Applications = paginate(p, "applications", apps, 3*shortPage)
+	o.Folded = coversAll(apps, objects.Workloads()) && p.Param("workloads") == "" && p.Param("services") == ""
 
 	nodes := list(p, "nodes", c.nodes)
 	volumes := c.volumeRows(ctx, p, nodes, "")

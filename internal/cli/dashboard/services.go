@@ -24,10 +24,7 @@ type serviceRow struct {
 
 // serviceRows returns the Services with their addresses. hostIP is the address of node ports.
 func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
-	unreachable := sets.New(unknownNode)
-	for _, s := range objects.Services {
-		unreachable.Insert(s.Spec.ClusterIP)
-	}
+	unreachable := unreachableHosts(objects)
 	var rows []serviceRow
 	for _, s := range objects.SummarizeServices(hostIP) {
 		row := serviceRow{Service: s}
@@ -37,6 +34,15 @@ func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// unreachableHosts returns the hosts of addresses that work only inside the cluster.
+func unreachableHosts(objects *workloads.Objects) sets.Set[string] {
+	hosts := sets.New(unknownNode)
+	for _, s := range objects.Services {
+		hosts.Insert(s.Spec.ClusterIP)
+	}
+	return hosts
 }
 
 // browserURL returns the URL for an address, or "" if a browser outside the cluster cannot open it. Any TCP

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -25,11 +27,12 @@ func newSourcesFetch(g *global) *cobra.Command {
 		Use:   "fetch",
 		Short: "Fetch the manifest repository now",
 		Long: `Makes the node poll its manifest repository, and waits until it has accepted or
-rejected the commit. A commit that had problems before is checked again. The
-rollout of an accepted commit follows; "holdfast status" shows its progress.
+rejected the commit. A commit that had problems before is checked again. It then
+shows the outcome as far as it is known; "holdfast wait" waits for the rest.
 
-The exit code is 0 if the commit is accepted, 4 if it is rejected or has an
-invalid file, and 1 if the repository cannot be fetched.`,
+The exit code is 4 if the commit is rejected, has an invalid file, or has an
+application that is held, failed or rolled back. It is 1 if the repository cannot
+be fetched, and otherwise 0.`,
 		Example: `  holdfast sources fetch
   holdfast sources fetch --confirm 3f2a9c1e7b40   # this commit may remove all objects`,
 		Args: cobra.NoArgs,
@@ -50,18 +53,47 @@ invalid file, and 1 if the repository cannot be fetched.`,
 
 // fetchRepository makes a node fetch, and prints the outcome.
 func fetchRepository(ctx context.Context, in *instance.Instance, confirm string, out io.Writer) error {
-	if err := control.NewClient(in.ControlSocket()).FetchRepository(ctx, confirm); err != nil {
+	client := control.NewClient(in.ControlSocket())
+	if err := client.FetchRepository(ctx, confirm); err != nil {
 		return fmt.Errorf("fetch the manifest repository: %w", err)
+	}
+	apps, err := checkedApplications(ctx, client)
+	if err != nil {
+		return fmt.Errorf("list the applications: %w", err)
 	}
 	source, err := repositorySource(ctx, in)
 	if err != nil {
 		return err
 	}
-	nodeview.PrintRepository(out, source, time.Now())
-	if r := source.Repository; r.Rejected != nil || r.Applied != nil && len(r.Applied.Problems) > 0 {
+
+	nodeview.PrintRepository(out, source, apps, time.Now())
+	r := source.Repository
+	if r.Rejected != nil || (r.Applied != nil && len(r.Applied.Problems) > 0) || slices.ContainsFunc(apps, appstatus.ChangeFailed) {
 		return &exitError{code: exitProblems}
 	}
 	return nil
+}
+
+// checkedApplications returns the repository's applications. It gives their checks a moment to end, which
+// most do unless they pull an image.
+func checkedApplications(ctx context.Context, client *control.Client) ([]control.Application, error) {
+	const timeout, interval = 2 * time.Second, 250 * time.Millisecond
+	deadline := time.Now().Add(timeout)
+	for {
+		apps, err := client.Applications(ctx)
+		if err != nil {
+			return nil, err
+		}
+		apps = appstatus.InSource(apps, control.SourceGit)
+		if time.Now().After(deadline) || !slices.ContainsFunc(apps, func(app control.Application) bool { return app.State == appstatus.Checking }) {
+			return apps, nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(interval):
+		}
+	}
 }
 
 func newSourcesForget(g *global) *cobra.Command {
@@ -122,10 +154,20 @@ func repositorySource(ctx context.Context, in *instance.Instance) (control.Sourc
 	if err != nil {
 		return control.Source{}, err
 	}
-	for _, source := range report.Sources {
+	source, ok := findRepository(report)
+	if !ok {
+		return control.Source{}, errNoRepository
+	}
+	return source, nil
+}
+
+var errNoRepository = errors.New("the node has no manifest repository")
+
+func findRepository(r *control.Report) (_ control.Source, ok bool) {
+	for _, source := range r.Sources {
 		if source.Repository != nil {
-			return source, nil
+			return source, true
 		}
 	}
-	return control.Source{}, errors.New("the node has no manifest repository")
+	return control.Source{}, false
 }

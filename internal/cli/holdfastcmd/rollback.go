@@ -5,58 +5,112 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 func newRollback(g *global) *cobra.Command {
 	return &cobra.Command{
-		Use:   "rollback FILE",
-		Short: "Return a manifest file to its last good version",
-		Long: `Applies the last good version of a file in the manifest directory, after an edit
-that has failed or has not yet proved itself. The node does this by itself,
-unless the new version may have changed data: check first that the old version
-can read it. The file is left unchanged, and its next edit is applied as usual.
+		Use:   "rollback APP [REVISION]",
+		Short: "Return an application to an earlier revision",
+		Long: `Applies the last good revision before the applied one, or a good revision that
+"holdfast history" lists. Data is not rolled back: check first that the old
+version can read it. The files are left unchanged, and the rollback holds until
+they change.
 
-FILE is the name that "holdfast status" shows, or a path to that file. The name
-of a file in the manifest repository begins with "git:".`,
-		Example:           `  holdfast rollback myapp.yaml`,
-		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: cli.CompleteManifests,
+In place of APP, you can give a file's path, or its name in "holdfast status".
+That only undoes a change of the file's application that has failed or is still
+on trial.`,
+		Example: `  holdfast rollback shop
+  holdfast rollback shop 7`,
+		Args:              applicationArgs(2),
+		ValidArgsFunction: g.completeRollback,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cli.NeedRoot(cmd); err != nil {
-				return err
+			revision := 0
+			if len(args) == 2 {
+				var err error
+				if revision, err = strconv.Atoi(args[1]); err != nil || revision < 1 {
+					return fmt.Errorf(`revision %q: want a number that "holdfast history %s" lists`, args[1], args[0])
+				}
 			}
-			in, err := g.open()
+			in, err := openRunning(cmd, g)
 			if err != nil {
 				return err
 			}
-			if err := checkAPI(in); err != nil {
-				return err
+			if len(args) == 1 && namesFile(args[0]) {
+				return rollBackFile(cmd, in, args[0])
 			}
-			settings, err := nodeconfig.LoadSaved(in)
-			if err != nil {
-				return err
-			}
-			dir := cmp.Or(settings.ManifestDir, in.ManifestDir())
-			file := manifestName(dir, args[0])
-
-			rolledBack, err := control.NewClient(in.ControlSocket()).Rollback(cmd.Context(), file)
-			if err != nil {
-				return fmt.Errorf("roll back %s: %w", file, err)
-			}
-			if !rolledBack {
-				return nothingToRollBack(dir, file)
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; \"holdfast status\" shows the progress.\n", file)
-			return nil
+			return rollBackApplication(cmd, g, args[0], revision)
 		},
 	}
+}
+
+// namesFile reports whether an argument names a manifest file rather than an application.
+func namesFile(arg string) bool {
+	name := filepath.Base(strings.TrimPrefix(arg, manifestdir.RevisionPrefix))
+	return manifest.IsManifest(name) || name == "Kustomization"
+}
+
+func rollBackApplication(cmd *cobra.Command, g *global, name string, revision int) error {
+	client, app, err := openApplication(cmd, g, name)
+	if err != nil {
+		return err
+	}
+
+	done := announceIfSlow(cmd, "Checking the earlier revision of "+app.Name)
+	revision, err = client.RollBackApplication(cmd.Context(), app.Name, revision)
+	done()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is returning to revision %[2]d until its files change; \"holdfast status %[1]s\" shows the progress.\n", shellword.Quote(app.Name), revision)
+	return nil
+}
+
+func rollBackFile(cmd *cobra.Command, in *instance.Instance, arg string) error {
+	settings, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	dir := cmp.Or(settings.ManifestDir, in.ManifestDir())
+	file := manifestName(dir, arg)
+
+	rolledBack, err := control.NewClient(in.ControlSocket()).Rollback(cmd.Context(), file)
+	if err != nil {
+		return fmt.Errorf("roll back %s: %w", file, err)
+	}
+	if !rolledBack {
+		return nothingToRollBack(dir, file)
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; \"holdfast status\" shows the progress.\n", file)
+	return nil
+}
+
+// completeRollback completes the name of an application, and then the numbers of its good revisions.
+func (g *global) completeRollback(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	if len(args) != 1 {
+		return g.completeApplication(cmd, args, prefix)
+	}
+	app, _ := findApplication(g.applicationsToComplete(cmd), args[0]) // An unknown application has no revisions.
+	var numbers []string
+	for _, r := range app.History {
+		if r.Outcome == appstatus.Good && r.Number != app.Revision {
+			numbers = append(numbers, cobra.CompletionWithDesc(strconv.Itoa(r.Number), r.Time.Local().Format(time.DateTime)))
+		}
+	}
+	return numbers, cobra.ShellCompDirectiveNoFileComp
 }
 
 // manifestName returns the name, relative to the manifest directory, of the file that an argument
@@ -83,10 +137,10 @@ func manifestName(dir, arg string) string {
 
 func nothingToRollBack(dir, file string) error {
 	if manifestdir.InRevision(file) {
-		return fmt.Errorf(`%s has nothing to roll back: check its name in "holdfast sources"; to return to an older version, revert the commit`, file)
+		return fmt.Errorf(`%s has nothing to roll back: check its name in "holdfast sources"; to return to an older revision, name its application`, file)
 	}
 	if _, err := os.Lstat(filepath.Join(dir, file)); err != nil {
 		return fmt.Errorf(`%s is not in the manifest directory %s: use the name that "holdfast status" shows, which begins with %q for a file of a repository`, file, dir, manifestdir.RevisionPrefix)
 	}
-	return fmt.Errorf("%s has nothing to roll back: the node retains no version before the active one; to return to one, edit the file", file)
+	return fmt.Errorf("%s has nothing to roll back: no change of it has failed or is on trial; to return to an older revision, name its application", file)
 }

@@ -95,7 +95,7 @@ func newCommand() *cobra.Command {
 containers and the real Kubernetes API, and no control plane to install.`,
 		Example: `  holdfast up --detach                     # start a node
   cp web.yaml /var/lib/holdfast/manifests  # run a pod
-  holdfast status                          # pods and problems
+  holdfast status                          # applications and problems
   holdfast kubectl get pods -A             # the standard Kubernetes API`,
 		TraverseChildren: true, // flags before "kubectl" belong to holdfast
 		SilenceUsage:     true,

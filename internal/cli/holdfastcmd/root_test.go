@@ -12,7 +12,7 @@ func TestCommandLineErrors(t *testing.T) {
 		args []string
 		want string
 	}{
-		"a command that is near":     {[]string{"stauts"}, `"stauts" is not a command of holdfast: did you mean "status"? (see "holdfast --help")`},
+		"a command that is near":     {[]string{"stauts"}, `"stauts" is not a command of holdfast: did you mean "start" or "status"? (see "holdfast --help")`},
 		"no command at all":          {[]string{"frobnicate"}, `"frobnicate" is not a command of holdfast (see "holdfast --help")`},
 		"a wrong format":             {[]string{"status", "-o", "xml"}, "json, yaml or wide"},
 		"no image":                   {[]string{"export-image"}, "name one image, pause or demo"},

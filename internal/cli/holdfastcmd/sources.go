@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 )
 
 func newSources(g *global) *cobra.Command {
@@ -18,7 +19,8 @@ func newSources(g *global) *cobra.Command {
 		Short: "Show where the node's pods come from",
 		Long: `Shows each source of pods: its state, its last successful read, the objects that
 it provides with file and line, problems in its documents, and ignored files.
-For a manifest repository it adds the applied commit, a rejected one with its
+It names each application whose latest change is not good. For a manifest
+repository it adds the accepted commit and its outcome, a rejected one with its
 causes, and the last contact.
 
 An unavailable source removes nothing: its last valid content remains applied.
@@ -29,8 +31,9 @@ The states are:
   restored   no read has succeeded since the node started; the content is from disk
   silent     no read has ever succeeded
 
-The exit code is 0 if every source is ok and has no problems, 4 if not, and 3 if
-the node is not running; the saved state is then shown.`,
+The exit code is 0 if every source is ok and has neither a problem nor a change
+that is held, failed or rolled back. It is 4 if not, and 3 if the node is not
+running; the saved state is then shown.`,
 		Example: `  holdfast sources
   holdfast sources -o wide
   holdfast sources -o json | jq '.[].faults[]'`,
@@ -44,13 +47,13 @@ the node is not running; the saved state is then shown.`,
 			if err != nil {
 				return err
 			}
-			if err := nodeview.PrintSources(cmd.OutOrStdout(), report.Sources, format, time.Now()); err != nil {
+			if err := nodeview.PrintSources(cmd.OutOrStdout(), report.Sources, report.Applications, format, time.Now()); err != nil {
 				return err
 			}
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}
-			case slices.ContainsFunc(report.Sources, control.Source.Unhealthy):
+			case slices.ContainsFunc(report.Sources, control.Source.Unhealthy), slices.ContainsFunc(report.Applications, appstatus.ChangeFailed):
 				return &exitError{code: exitProblems}
 			default:
 				return nil

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
@@ -22,19 +24,27 @@ func newStatus(g *global) *cobra.Command {
 	var format cli.Format
 	var past, ready bool
 	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show the node's problems, workloads and components",
-		Long: `Shows every problem with its cause and remedy, and then the node's workloads,
-Services, pods and components. An error is something that is broken now; a
-warning may become one.
+		Use:   "status [APP]",
+		Short: "Show the node's applications and problems",
+		Long: `Shows a row for each application, every problem with its cause and remedy, and
+the workloads, Services and pods that belong to no application. An error is
+something that is broken now; a warning may become one. "-o wide" shows all
+workloads, Services, pods, backups, components, sources and image archives.
+
+With a name, it shows the details of that application, and only its errors count.
 
 The exit code is 0 if the node is ready and has no errors, 4 if it is not ready
 or has errors, and 3 if it is not running.`,
 		Example: `  holdfast status
+  holdfast status shop
   holdfast status --past   # what happened last night
   holdfast status -o json | jq -r '.faults[].code'`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: g.completeApplication,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && (ready || past) {
+				return errors.New("--ready and --past apply to the node, not to an application")
+			}
 			in, err := g.open()
 			if err != nil {
 				return &exitError{exitNotRunning, err}
@@ -42,6 +52,9 @@ or has errors, and 3 if it is not running.`,
 			report, err := fetchReport(cmd.Context(), in)
 			if err != nil {
 				return err
+			}
+			if len(args) > 0 {
+				return showApplication(cmd, report, args[0], format)
 			}
 			if ready {
 				return checkReadiness(report)
@@ -77,6 +90,21 @@ or has errors, and 3 if it is not running.`,
 	cmd.MarkFlagsMutuallyExclusive("ready", "past")
 	cmd.MarkFlagsMutuallyExclusive("ready", "output")
 	return cmd
+}
+
+func showApplication(cmd *cobra.Command, r *control.Report, name string, format cli.Format) error {
+	app, err := findApplication(r.Applications, name)
+	if err != nil {
+		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
+	}
+	details := appstatus.Of(r, app)
+	if err := nodeview.PrintApplication(cmd.OutOrStdout(), details, format, time.Now()); err != nil {
+		return err
+	}
+	if len(details.Problems) > 0 {
+		return &exitError{code: exitProblems}
+	}
+	return checkReadiness(r)
 }
 
 func checkReadiness(r *control.Report) error {

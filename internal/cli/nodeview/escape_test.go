@@ -9,7 +9,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 )
 
@@ -41,11 +43,19 @@ func TestNoFieldReachesTheTerminalRaw(t *testing.T) {
 			return nodeview.PrintReport(w, new(colored[control.Report]()), cli.Wide, time.Now())
 		},
 		"sources": func(w io.Writer) error {
-			return nodeview.PrintSources(w, colored[[]control.Source](), cli.Wide, time.Now())
+			return nodeview.PrintSources(w, colored[[]control.Source](), colored[[]control.Application](), cli.Wide, time.Now())
 		},
-		"check":  func(w io.Writer) error { return nodeview.PrintCheck(w, colored[control.Check](), cli.Wide) },
-		"diff":   func(w io.Writer) error { return nodeview.PrintDiff(w, colored[control.Difference](), cli.Wide) },
-		"doctor": func(w io.Writer) error { return nodeview.PrintFindings(w, colored[[]doctor.Finding](), cli.Wide) },
+		"status APP": func(w io.Writer) error {
+			return nodeview.PrintApplication(w, colored[appstatus.Details](), cli.Wide, time.Now())
+		},
+		"wait": func(w io.Writer) error {
+			return nodeview.PrintOutcomes(w, colored[[]control.Application](), colored[[]health.Problem](), cli.Wide, time.Now())
+		},
+		"history": func(w io.Writer) error { return nodeview.PrintHistory(w, colored[control.Application](), cli.Wide) },
+		"update":  func(w io.Writer) error { return nodeview.PrintUpdates(w, colored[[]nodeview.Update](), cli.Wide) },
+		"check":   func(w io.Writer) error { return nodeview.PrintCheck(w, colored[control.Check](), cli.Wide) },
+		"diff":    func(w io.Writer) error { return nodeview.PrintDiff(w, colored[control.Difference](), cli.Wide) },
+		"doctor":  func(w io.Writer) error { return nodeview.PrintFindings(w, colored[[]doctor.Finding](), cli.Wide) },
 	} {
 		var out strings.Builder
 		if err := write(&out); err != nil {

@@ -19,7 +19,7 @@ func TestRevisionsShowTheLastError(t *testing.T) {
 	} {
 		test.source.Repository = &control.Repository{}
 		var out strings.Builder
-		printRevisions(&out, test.source, now)
+		printRevisions(&out, test.source, nil, now)
 		if got := strings.Contains(out.String(), "Last error    "+test.source.Message); got != test.want {
 			t.Errorf("got %q, want a line with the error: %t", out.String(), test.want)
 		}

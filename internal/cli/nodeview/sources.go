@@ -3,15 +3,27 @@ package nodeview
 import (
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 )
 
-// PrintSources writes each pod source with its objects, problems and ignored files.
-func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now time.Time) error {
-	if done, err := format.Data(w, sources); done {
+// A sourceView is a source with the applications that have a file in it.
+type sourceView struct {
+	control.Source
+	Applications []control.Application `json:"applications,omitempty"`
+}
+
+// PrintSources writes each pod source with its objects, unfinished changes, problems and ignored files.
+func PrintSources(w io.Writer, sources []control.Source, apps []control.Application, format cli.Format, now time.Time) error {
+	views := make([]sourceView, len(sources))
+	for i, s := range sources {
+		views[i] = sourceView{s, appstatus.InSource(apps, s.Name)}
+	}
+	if done, err := format.Data(w, views); done {
 		return err
 	}
 	width := cli.Width(w)
@@ -19,10 +31,18 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 	if err := printSources(w, sources, now); err != nil {
 		return err
 	}
+	for _, s := range sources {
+		if s.Repository != nil {
+			fmt.Fprintln(w)
+			printRevisions(w, s, apps, now)
+		}
+	}
 	if err := printSourceObjects(w, sources, format); err != nil {
 		return err
 	}
-	unhealthy := false
+	printChanges(w, apps, width)
+
+	unhealthy := slices.ContainsFunc(apps, appstatus.ChangeFailed)
 	for _, s := range sources {
 		if s.Message != "" {
 			fmt.Fprintf(w, "\nSource %s is %s: %s\n", s.Name, s.State, cli.Visible(s.Message))
@@ -42,13 +62,13 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 			fmt.Fprintf(w, "  %s: %s\n", cli.Visible(i.File), i.Reason)
 		}
 	}
-	if !unhealthy {
+	if !unhealthy && !slices.ContainsFunc(apps, func(app control.Application) bool { return app.Pending }) {
 		fmt.Fprintln(w, "\nNothing is wrong.")
 	}
 	return nil
 }
 
-// printSources writes one line per source, and the revisions of a repository.
+// printSources writes one line per source.
 func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 	grid := cli.NewGrid(w, "source", "state", "last success", "pods", "others", "problems", "place")
 	for _, s := range sources {
@@ -64,16 +84,7 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 		}
 		grid.Row(s.Name, s.State, lastGood, pods, len(s.Objects)-pods, len(s.Problems), s.Place)
 	}
-	if err := grid.Flush(); err != nil {
-		return err
-	}
-	for _, s := range sources {
-		if s.Repository != nil {
-			fmt.Fprintln(w)
-			printRevisions(w, s, now)
-		}
-	}
-	return nil
+	return grid.Flush()
 }
 
 // printSourceObjects writes one line per applied object.

@@ -94,7 +94,7 @@ Nothing is wrong.
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
-			if err := nodeview.PrintSources(&out, test.sources, test.format, now); err != nil {
+			if err := nodeview.PrintSources(&out, test.sources, nil, test.format, now); err != nil {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff("\n"+out.String(), test.want); diff != "" {

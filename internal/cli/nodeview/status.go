@@ -12,9 +12,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 )
 
-// PrintReport writes a node's status, problems first, fitted to the terminal.
+// PrintReport writes a node's status, fitted to the terminal: its applications, its problems, and the rest.
 func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, r); done {
 		return err
@@ -36,55 +37,98 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
+	err := printSections(w, rowWidth, []section{
+		{len(r.Applications) > 0, func(w io.Writer) error { return printApplications(w, appstatus.Summarize(r), format, now) }},
+	})
+	if err != nil {
+		return err
+	}
 	printVerdict(w, r, format, width, now)
 
-	var tables strings.Builder
-	for _, table := range []struct {
-		shown bool
-		print func(io.Writer) error
-	}{
+	repository := slices.IndexFunc(r.Sources, func(s control.Source) bool { return s.Repository != nil })
+	sources := r.Sources
+	if format != cli.Wide {
+		r = abridged(*r)
+	}
+	return printSections(w, rowWidth, []section{
 		{len(r.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, r.Workloads) }},
 		{len(r.Services) > 0, func(w io.Writer) error { return printServices(w, r.Services) }},
 		{len(r.Pods) > 0, func(w io.Writer) error { return printPods(w, r.Pods, format, now) }},
 		{r.Backups != nil, func(w io.Writer) error { return printBackups(w, r.Backups, now) }},
 		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, r.Problems, now) }},
 		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
+		{repository >= 0, func(w io.Writer) error {
+			printRevisions(w, sources[repository], r.Applications, now)
+			return nil
+		}},
 		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},
 		{len(r.Certificates) > 0 && format == cli.Wide, func(w io.Writer) error { return printCertificates(w, r.Certificates) }},
-	} {
-		if !table.shown {
+	})
+}
+
+// abridged returns a report without what the rows of the applications summarize, and without the
+// components, sources and image archives that work.
+func abridged(r control.Report) *control.Report {
+	r.Workloads, r.Services, r.Pods = appstatus.Unowned(&r)
+	r.Components = slices.DeleteFunc(slices.Clone(r.Components), func(c control.Component) bool {
+		return c.State == control.Running || c.State == control.External
+	})
+	r.Sources = slices.DeleteFunc(slices.Clone(r.Sources), func(s control.Source) bool { return s.State == control.SourceOK })
+	r.Images = slices.DeleteFunc(slices.Clone(r.Images), func(i control.Image) bool { return i.State == "imported" })
+	if r.Backups != nil {
+		r.Backups = new(*r.Backups)
+		r.Backups.Volumes = nil
+	}
+	return &r
+}
+
+// A section is a table that is left out if it has no rows.
+type section struct {
+	shown bool
+	print func(io.Writer) error
+}
+
+// printSections writes each section after a blank line, and cuts its lines to width.
+func printSections(w io.Writer, width int, sections []section) error {
+	var text strings.Builder
+	for _, s := range sections {
+		if !s.shown {
 			continue
 		}
-		tables.WriteString("\n")
-		if err := table.print(&tables); err != nil {
+		text.WriteString("\n")
+		if err := s.print(&text); err != nil {
 			return err
 		}
 	}
-	_, err := io.WriteString(w, cli.Truncate(tables.String(), rowWidth))
+	_, err := io.WriteString(w, cli.Truncate(text.String(), width))
 	return err
 }
 
 func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
-	ago := func(t time.Time) string {
-		if t.IsZero() {
-			return "never"
-		}
-		// A time in the future means that the clock was wrong then, or is wrong now.
-		if t.After(now.Add(time.Second)) {
-			return t.Local().Format(time.DateTime) + " (in the future)"
-		}
-		return cli.Age(t, now) + " ago"
-	}
-	detail := "in " + b.Repository + ", last checked " + ago(b.Checked)
+	node := control.VolumeBackup{Name: "the node", Last: b.Last, Mode: "in " + b.Repository + ", last checked " + ago(b.Checked, now)}
 	if b.Running {
-		detail = "running; " + detail
+		node.Mode = "running; " + node.Mode
 	}
+	return printVolumeBackups(w, append([]control.VolumeBackup{node}, b.Volumes...), now)
+}
+
+func printVolumeBackups(w io.Writer, volumes []control.VolumeBackup, now time.Time) error {
 	grid := cli.NewGrid(w, "backup of", "last good", "how")
-	grid.Row("the node", ago(b.Last), detail)
-	for _, v := range b.Volumes {
-		grid.Row(v.Name, ago(v.Last), v.Mode)
+	for _, v := range volumes {
+		grid.Row(v.Name, ago(v.Last, now), v.Mode)
 	}
 	return grid.Flush()
+}
+
+func ago(t, now time.Time) string {
+	if t.IsZero() {
+		return "never"
+	}
+	// A time in the future means that the clock was wrong then, or is wrong now.
+	if t.After(now.Add(time.Second)) {
+		return t.Local().Format(time.DateTime) + " (in the future)"
+	}
+	return cli.Age(t, now) + " ago"
 }
 
 func printCertificates(w io.Writer, certificates []control.Certificate) error {

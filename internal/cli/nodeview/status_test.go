@@ -54,15 +54,8 @@ NAMESPACE   POD          SOURCE   READY   STATUS         RESTARTS   AGE
 default     web-edge-1   file     1/1     Running        0          60s
 default     job          api      0/2     ErrImagePull   0          -
 
-COMPONENT    STATE     SINCE   MESSAGE
-containerd   running   60m     -
-
-SOURCE   STATE   LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
-file     ok      5s ago         1      1        0          /srv/pods
-
-IMAGE ARCHIVE   STATE      IMAGES
-app.tar         imported   reg.example/app:1 reg.example/app:2
-new.tar         waiting    -
+IMAGE ARCHIVE   STATE     IMAGES
+new.tar         waiting   -
 `},
 		"not running": {edit: func(r *control.Report) { *r = control.Report{Node: "edge-1", RootDir: "/srv/node"} }, want: `
 Node edge-1 is not running (root directory /srv/node).

@@ -134,6 +134,8 @@ type Pod struct {
 	Name      string `json:"name"`
 	Source    string `json:"source"` // file, http or api
 	Phase     string `json:"phase"`
+	// Workload is the pod's Deployment, CronJob or other controller, if it has one.
+	Workload health.Object `json:"workload,omitzero"`
 	// Reason and Message say why the pod is not ready.
 	Reason   string    `json:"reason,omitempty"`
 	Message  string    `json:"message,omitempty"`

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
 )
 
 // Path is the non-resource URL of the Status.
@@ -30,6 +31,7 @@ type Status struct {
 	Backups  *control.Backups      `json:"backups,omitempty"`
 
 	Applications []control.Application `json:"applications,omitempty"`
+	Summaries    []appstatus.Summary   `json:"summaries,omitempty"`
 }
 
 // New builds a Status, in which each problem has the manifest line that it refers to. read returns
@@ -62,6 +64,7 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 		Backups:  r.Backups,
 
 		Applications: r.Applications,
+		Summaries:    appstatus.Summarize(&r),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 // Ref refers to an API object of a kind.
@@ -76,4 +77,18 @@ func (o Owners) OfPod(pod *v1.Pod) health.Object {
 		return health.Object{Kind: "Deployment", Namespace: pod.Namespace, Name: name}
 	}
 	return health.Object{Kind: owner.Kind, Namespace: pod.Namespace, Name: owner.Name}
+}
+
+// SetWorkloads sets the workload of each row whose pod has a controller.
+func (o *Objects) SetWorkloads(rows []control.Pod) {
+	owners := o.Owners()
+	byPod := map[health.Object]health.Object{}
+	for _, pod := range o.Pods {
+		if workload := owners.OfPod(pod); workload.Kind != "Pod" {
+			byPod[Ref("Pod", pod)] = workload
+		}
+	}
+	for i, row := range rows {
+		rows[i].Workload = byPod[health.Pod(row.Namespace, row.Name)]
+	}
 }

@@ -34,6 +34,7 @@ type Workload struct {
 
 	outcome      control.WorkloadState // Paused, Complete, Failed or empty
 	hasActiveJob bool                  // only for a CronJob
+	stale        bool                  // the status describes an earlier spec
 
 	claimTemplates []v1.PersistentVolumeClaim // only for a StatefulSet
 }
@@ -49,6 +50,7 @@ func (o *Objects) Workloads() []Workload {
 	}
 	for _, d := range o.DaemonSets {
 		w := newWorkload("DaemonSet", &d.ObjectMeta, &d.Spec.Template)
+		w.stale = d.Status.ObservedGeneration < d.Generation
 		w.Ready = d.Status.NumberReady
 		w.Desired = d.Status.DesiredNumberScheduled
 		w.Updated = d.Status.UpdatedNumberScheduled
@@ -94,6 +96,7 @@ func newWorkload(kind string, meta *metav1.ObjectMeta, template *v1.PodTemplateS
 
 func ofDeployment(d *appsv1.Deployment) Workload {
 	w := newWorkload("Deployment", &d.ObjectMeta, &d.Spec.Template)
+	w.stale = d.Status.ObservedGeneration < d.Generation
 	w.Ready = d.Status.ReadyReplicas
 	w.Desired = ptr.Deref(d.Spec.Replicas, 1)
 	w.Updated = d.Status.UpdatedReplicas
@@ -112,6 +115,7 @@ func ofDeployment(d *appsv1.Deployment) Workload {
 
 func ofStatefulSet(s *appsv1.StatefulSet) Workload {
 	w := newWorkload("StatefulSet", &s.ObjectMeta, &s.Spec.Template)
+	w.stale = s.Status.ObservedGeneration < s.Generation
 	w.Ready = s.Status.ReadyReplicas
 	w.Desired = ptr.Deref(s.Spec.Replicas, 1)
 	w.Updated = s.Status.UpdatedReplicas
@@ -261,7 +265,7 @@ func (w Workload) state(p *health.Problem) control.WorkloadState {
 		return control.WorkloadFailing
 	case w.outcome != "":
 		return w.outcome
-	case w.Ready < w.Desired || w.Updating:
+	case w.Ready < w.Desired || w.Updating || w.stale:
 		return control.WorkloadProgressing
 	default:
 		return control.WorkloadReady

@@ -216,7 +216,8 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 			isEssential := c.Type == autoscalingv2.AbleToScale || c.Type == autoscalingv2.ScalingActive
 			return isEssential && c.Status == v1.ConditionFalse && c.Reason != "ScalingDisabled"
 		})
-		if i < 0 {
+		target := workloads.TargetOf(a)
+		if i < 0 || e.Stopped.Has(target) {
 			continue
 		}
 		c := a.Status.Conditions[i]
@@ -230,10 +231,12 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 		case strings.Contains(c.Message, "missing request"):
 			wait = 0
 			p.Hint = "set that request on every container of the target: utilization is a percentage of it"
+		case e.isNewWorkload(target):
+			continue // The condition may be older than the target, as after the start of a stopped application.
 		case c.Reason == "FailedGetScale":
 			wait = 30 * time.Second
 			p.Hint = "correct spec.scaleTargetRef"
-		case failing.Has(workloads.TargetOf(a)):
+		case failing.Has(target):
 			continue
 		}
 		if e.Now.Sub(p.Since) >= wait {
@@ -241,4 +244,10 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 		}
 	}
 	return problems
+}
+
+func (e *evaluation) isNewWorkload(object health.Object) bool {
+	return slices.ContainsFunc(e.workloads, func(w workloads.Workload) bool {
+		return w.Object == object && e.Now.Sub(w.Meta.CreationTimestamp.Time).Abs() < grace
+	})
 }

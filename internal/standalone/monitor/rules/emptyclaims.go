@@ -95,7 +95,7 @@ func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.Pers
 // unusedClaims returns the bound claims that no pod and no workload refers to. A workload without
 // pods, such as a StatefulSet that was scaled down, still has a use for its claims.
 func (e *evaluation) unusedClaims() []*v1.PersistentVolumeClaim {
-	referenced := sets.New[health.Object]()
+	referenced := e.Stopped.Clone()
 	for _, pod := range e.Pods {
 		referenced.Insert(workloads.ClaimsOf(pod)...)
 	}

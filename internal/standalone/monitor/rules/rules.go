@@ -68,6 +68,9 @@ type Input struct {
 	Exits []journal.Exit
 	// DeclaredJobs contains the Jobs that a standalone node's manifests declare, whether or not they exist.
 	DeclaredJobs []health.Object
+	// Stopped contains the workloads, Services and claims of a standalone node's stopped applications.
+	// Those workloads do not exist.
+	Stopped sets.Set[health.Object]
 	// Refused contains the ports of a standalone node's Services that all of their ready pods refuse.
 	Refused []portcheck.Refusal
 	// Silences come from a standalone node's settings.

@@ -30,7 +30,7 @@ func (e *evaluation) serviceProblems() []health.Problem {
 			problems = append(problems, missingPorts(s, own)...)
 			continue
 		}
-		if maySelectNothing(s) || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
+		if maySelectNothing(s) || e.Stopped.Has(object) || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
 			continue
 		}
 		// A selected workload without ready pods has its own problem, or is scaled to zero.

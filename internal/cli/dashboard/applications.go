@@ -1,0 +1,89 @@
+package dashboard
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+type applicationRow struct {
+	appstatus.Summary
+	Status state
+	Links  []link
+}
+
+// applicationRows returns the applications of a standalone node, those with a failure first.
+func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloads.Objects) []applicationRow {
+	status := c.standaloneStatus(ctx, p)
+	if status == nil {
+		return nil
+	}
+
+	urls := applicationURLs(objects)
+	var rows []applicationRow
+	for _, app := range status.Summaries {
+		if c.namespace != "" && !slices.ContainsFunc(app.Workloads, func(o health.Object) bool { return o.Namespace == c.namespace }) {
+			continue
+		}
+		row := applicationRow{Summary: app, Status: state{applicationLevel(app.State), app.State}}
+		if app.State == appstatus.Stopped {
+			row.Workloads = nil // They do not exist, so they have no page to link to.
+		}
+		for _, address := range app.Addresses {
+			row.Links = append(row.Links, link{Text: address, URL: urls(address)})
+		}
+		rows = append(rows, row)
+	}
+	sortDescending(rows, func(r applicationRow) int { return r.Status.Level.severity() })
+	return rows
+}
+
+// applicationURLs returns a function that gives the URL for an address or a host name, or "" if a browser
+// outside the cluster cannot open it.
+func applicationURLs(objects *workloads.Objects) func(string) string {
+	unreachable := unreachableHosts(objects)
+	secure := sets.New[string]()
+	for _, ingress := range objects.Ingresses {
+		for _, tls := range ingress.Spec.TLS {
+			secure.Insert(tls.Hosts...)
+		}
+	}
+	return func(address string) string {
+		switch {
+		case strings.ContainsAny(address, ":*"), strings.HasSuffix(address, ".svc"):
+			return browserURL(address, unreachable)
+		case secure.Has(address):
+			return "https://" + address
+		default:
+			return "http://" + address
+		}
+	}
+}
+
+func applicationLevel(state string) level {
+	switch state {
+	case appstatus.Good:
+		return good
+	case appstatus.Checking, appstatus.OnTrial, appstatus.Paused:
+		return warning
+	case appstatus.Degraded, appstatus.Held, appstatus.Failed, appstatus.RollingBack, appstatus.RolledBack:
+		return bad
+	default:
+		return neutral
+	}
+}
+
+// coversAll reports whether there are applications, and every workload belongs to one.
+func coversAll(apps []applicationRow, all []workloads.Workload) bool {
+	owned := sets.New[health.Object]()
+	for _, app := range apps {
+		owned.Insert(app.Workloads...)
+	}
+	return len(apps) > 0 && !slices.ContainsFunc(all, func(w workloads.Workload) bool { return !owned.Has(w.Object) })
+}

@@ -1,0 +1,82 @@
+package holdfastcmd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+)
+
+func newUpdate(g *global) *cobra.Command {
+	var format cli.Format
+	var dryRun bool
+	cmd := &cobra.Command{
+		Use:   "update [APP]",
+		Short: "Update applications to the images that their tags name now",
+		Long: `Resolves the image tags of an application again. If one has moved, the node pulls
+the image and applies a new revision, which is checked and rolled back like any
+other. The tags themselves stay as they are written.
+
+Without a name, it updates every application that is neither stopped nor paused.
+If one fails, the others are still updated, and the exit code is 1.`,
+		Example: `  holdfast update --dry-run   # list what is newer
+  holdfast update shop && holdfast wait shop`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: g.completeApplication,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, err := connect(cmd, g)
+			if err != nil {
+				return err
+			}
+			apps, err := client.Applications(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("list the applications: %w", err)
+			}
+			if len(args) > 0 {
+				apps, err = findApplications(apps, args)
+				if err != nil {
+					return err
+				}
+			}
+
+			notes := cli.Escape(cmd.ErrOrStderr())
+			var updates []nodeview.Update
+			var errs []error
+			for _, app := range apps {
+				if len(args) == 0 && appstatus.Suspended(app) {
+					fmt.Fprintf(notes, "Skipping %s, which is %s.\n", app.Name, app.State)
+					continue
+				}
+				done := announceIfSlow(cmd, "Waiting for the images of "+app.Name)
+				moved, err := client.UpdateApplication(cmd.Context(), app.Name, dryRun)
+				done()
+				if err != nil {
+					errs = append(errs, err)
+				}
+				for _, image := range moved {
+					updates = append(updates, nodeview.Update{Application: app.Name, ImageUpdate: image})
+				}
+			}
+
+			if err := nodeview.PrintUpdates(cmd.OutOrStdout(), updates, format); err != nil {
+				return err
+			}
+			switch {
+			case len(updates) == 0 && len(errs) == 0:
+				fmt.Fprintln(notes, "No tag has moved.")
+			case len(updates) > 0 && !dryRun:
+				fmt.Fprintln(notes, `The update has begun; "holdfast wait" waits for the outcome.`)
+			}
+			// An error names its application, unless the cause is the node's.
+			return errors.Join(slices.CompactFunc(errs, func(a, b error) bool { return a.Error() == b.Error() })...)
+		},
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the tags that have moved, and change nothing")
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}

@@ -1,0 +1,66 @@
+package holdfastcmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+)
+
+func newWait(g *global) *cobra.Command {
+	var (
+		format  cli.Format
+		commit  string
+		timeout time.Duration
+	)
+	cmd := &cobra.Command{
+		Use:   "wait [APP...]",
+		Short: "Wait for the outcome of an edit or a commit",
+		Long: `Waits until the latest change of each application is good, held, failed or rolled
+back. Every edit that was written before the command counts. An application that
+you name must also run, and its pods must be ready. Without a name, stopped and
+paused applications are left out, and any invalid manifest is a failure.
+
+With --commit, the node first fetches its repository until the ref points to that
+commit. Without a name, only the repository's applications then count.
+
+The exit code is 0 if every change is good, 4 if one is not, 124 after the timeout,
+3 if the node is not running, and 1 after another error, such as a later commit
+that has replaced the awaited one.`,
+		Example: `  cp shop.yaml /var/lib/holdfast/manifests && holdfast wait shop
+  holdfast wait --commit "$(git rev-parse HEAD)" --timeout 30m`,
+		ValidArgsFunction: g.completeApplications,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if cmd.Flags().Changed("commit") && !commitPrefix.MatchString(commit) {
+				return fmt.Errorf("--commit %q: want at least 7 digits of the commit's hash", commit)
+			}
+			if timeout < 0 {
+				return fmt.Errorf("--timeout %s: want a positive duration, or 0 for no limit", timeout)
+			}
+			client, err := connect(cmd, g)
+			if err != nil {
+				return err
+			}
+
+			w := &waiter{node: client, names: names, commit: commit, progress: cmd.ErrOrStderr()}
+			result, err := w.wait(cmd.Context(), timeout)
+			if err != nil {
+				return err
+			}
+			if err := nodeview.PrintOutcomes(cmd.OutOrStdout(), result.apps, result.problems, format, time.Now()); err != nil {
+				return err
+			}
+			if result.failed {
+				return &exitError{code: exitProblems}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&commit, "commit", "", "hash of the manifest repository's commit to wait for")
+	cmd.Flags().DurationVar(&timeout, "timeout", 15*time.Minute, "how long to wait; 0 means no limit")
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}

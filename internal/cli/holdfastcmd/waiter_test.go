@@ -1,0 +1,112 @@
+package holdfastcmd
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// A scriptedNode is in each of its states for a minute, and stays in the last. It is down in a nil state.
+type scriptedNode struct {
+	began  time.Time
+	states []*control.Report
+}
+
+func (n scriptedNode) Report(context.Context) (*control.Report, error) {
+	if r := n.states[min(int(time.Since(n.began).Minutes()), len(n.states)-1)]; r != nil {
+		return r, nil
+	}
+	return nil, control.ErrNotRunning
+}
+
+func (n scriptedNode) Applications(ctx context.Context) ([]control.Application, error) {
+	r, err := n.Report(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return r.Applications, nil
+}
+
+func (n scriptedNode) FetchRepository(ctx context.Context, _ string) error {
+	_, err := n.Report(ctx)
+	return err
+}
+
+func TestWait(t *testing.T) {
+	type reports = []*control.Report
+	// at returns a node whose repository is at a commit, with the application shop in a state.
+	at := func(commit, state string, edits ...func(*control.Report)) *control.Report {
+		r := &control.Report{
+			Ready:     true,
+			Sources:   []control.Source{{Name: "git", Repository: &control.Repository{Applied: &control.Commit{Name: commit}}}},
+			Workloads: []control.Workload{{Kind: "Deployment", Namespace: "a", Name: "web", State: control.WorkloadReady}},
+			Applications: []control.Application{{
+				Name: "shop", State: state, Pending: state == "OnTrial", Stopped: state == "Stopped", Files: []string{"git:shop.yaml"},
+				Workloads: []health.Object{health.ParseObject("Deployment a/web")}, History: []control.Revision{{Commit: "old"}},
+			}},
+		}
+		for _, edit := range edits {
+			edit(r)
+		}
+		return r
+	}
+	noWorkload := func(r *control.Report) { r.Workloads = nil }
+	invalidFile := func(r *control.Report) { r.Sources[0].Problems = []health.Problem{{File: "git:new.yaml"}} }
+	rejectsB := func(r *control.Report) { r.Sources[0].Repository.Rejected = &control.Commit{Name: "b"} }
+	localFailure := func(r *control.Report) {
+		r.Applications = append(r.Applications, control.Application{Name: "wiki", State: "Failed", Files: []string{"wiki.yaml"}})
+	}
+
+	for _, test := range []struct {
+		name, apps, commit string
+		states             reports
+		want               int
+	}{
+		{"good", "", "", reports{at("a", "OnTrial"), at("a", "Good")}, 0},
+		{"rolled back after a restart", "", "", reports{at("a", "OnTrial"), nil, at("a", "RolledBack")}, exitProblems},
+		{"held", "shop", "", reports{at("a", "Held")}, exitProblems},
+		{"no outcome", "", "", reports{at("a", "OnTrial")}, exitTimeout},
+		{"unknown name", "shpo", "", reports{at("a", "Good")}, exitFailed},
+		{"stopped", "", "", reports{at("a", "Stopped", noWorkload)}, 0},
+		{"stopped and named", "shop", "", reports{at("a", "Stopped", noWorkload)}, exitProblems},
+		{"starts", "app/shop", "", reports{at("a", "Good", noWorkload), at("a", "Good")}, 0},
+		{"never starts", "shop", "", reports{at("a", "Good", noWorkload)}, exitTimeout},
+		{"invalid file", "", "", reports{at("a", "Good", invalidFile)}, exitProblems},
+		{"failures of others", "shop", "", reports{at("a", "Good", invalidFile, localFailure)}, 0},
+		{"commit repairs", "", "b", reports{at("a", "Held"), at("b1", "OnTrial"), at("b1", "Good", localFailure)}, 0},
+		{"commit is held", "", "b", reports{at("a", "Good"), at("b", "Held")}, exitProblems},
+		{"commit is rejected", "", "b", reports{at("a", "Good", rejectsB)}, exitProblems},
+		{"commit never arrives", "", "b", reports{at("a", "Good")}, exitTimeout},
+		{"commit is replaced", "", "b", reports{at("b", "OnTrial"), at("c", "Good")}, exitFailed},
+		{"commit was replaced", "", "old", reports{at("a", "Good")}, exitFailed},
+		{"no repository", "", "b", reports{{Ready: true}}, exitFailed},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var progress strings.Builder
+				w := &waiter{node: scriptedNode{time.Now(), test.states}, names: strings.Fields(test.apps), commit: test.commit, progress: &progress}
+				o, err := w.wait(t.Context(), 5*time.Minute)
+				got := exitCode(err)
+				if o.failed {
+					got = exitProblems
+				}
+				if got != test.want {
+					t.Errorf("got exit code %d (%v), want %d", got, err, test.want)
+				}
+
+				wantLines := len(test.states) - 1
+				if test.want == exitTimeout {
+					wantLines++
+				}
+				if strings.Count(progress.String(), "\n") != wantLines {
+					t.Errorf("got the progress %q, want %d lines", &progress, wantLines)
+				}
+			})
+		})
+	}
+}

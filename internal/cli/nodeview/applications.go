@@ -1,0 +1,194 @@
+package nodeview
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+)
+
+// shortHash is the length to which commits and digests are abbreviated.
+const shortHash = 12
+
+func printApplications(w io.Writer, apps []appstatus.Summary, format cli.Format, now time.Time) error {
+	grid := cli.NewGrid(w, "application", "state", "ready", "revision", "backup", "address")
+	for _, app := range apps {
+		var ready, revision string
+		if app.Desired > 0 {
+			ready = fmt.Sprintf("%d/%d", app.Ready, app.Desired)
+		}
+		if app.Revision > 0 {
+			revision = strconv.Itoa(app.Revision)
+		}
+		address := strings.Join(app.Addresses, " ")
+		if len(app.Addresses) > 1 && format != cli.Wide {
+			address = fmt.Sprintf("%s +%d", app.Addresses[0], len(app.Addresses)-1)
+		}
+		grid.Row(app.Name, app.State, ready, revision, backupAge(app.Backup, now), address)
+	}
+	return grid.Flush()
+}
+
+func backupAge(b appstatus.Backup, now time.Time) string {
+	switch {
+	case b.Oldest.IsZero() && b.Incomplete:
+		return "none"
+	case b.Oldest.IsZero():
+		return ""
+	case b.Incomplete:
+		return ago(b.Oldest, now) + " (partial)"
+	default:
+		return ago(b.Oldest, now)
+	}
+}
+
+// PrintApplication writes the status of one application.
+func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now time.Time) error {
+	if done, err := format.Data(w, d); done {
+		return err
+	}
+	width := cli.Width(w)
+	rowWidth := tableWidth(w, format)
+	w = cli.Escape(w)
+	if err := printApplications(w, []appstatus.Summary{d.Summary()}, cli.Wide, now); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(w)
+	field := func(name string, values ...string) {
+		const indent = "          "
+		if text := strings.Join(values, " "); text != "" {
+			fmt.Fprintln(w, cli.Wrap(fmt.Sprintf("%-*s%s", len(indent), name, cli.Visible(text)), indent, width))
+		}
+	}
+	app := d.Application
+	if len(d.Problems) == 0 { // A problem would repeat the cause.
+		field("Cause", app.Message)
+	}
+	field("Files", app.Files...)
+	for _, revision := range app.History {
+		if revision.Number == app.Revision {
+			field("Commit", abbreviate(revision.Commit, format))
+			field("Images", imageList(revision.Images, format))
+		}
+	}
+	field("Volumes", slices.Concat(app.Claims, app.HostPaths)...)
+	if app.Stopped {
+		field("Stopped", `until "holdfast start `+shellword.Quote(app.Name)+`"`)
+	}
+	if app.State == appstatus.Paused {
+		field("Paused", `until "holdfast resume `+shellword.Quote(app.Name)+`"`)
+	}
+
+	printProblems(w, "Problems:", d.Problems, format, width, now)
+	printProblems(w, "Warnings:", d.Warnings, format, width, now)
+	printProblems(w, "Silenced:", d.Silenced, format, width, now)
+	return printSections(w, rowWidth, []section{
+		{len(d.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, d.Workloads) }},
+		{len(d.Services) > 0, func(w io.Writer) error { return printServices(w, d.Services) }},
+		{len(d.Pods) > 0, func(w io.Writer) error { return printPods(w, d.Pods, format, now) }},
+		{len(d.Backups) > 0, func(w io.Writer) error { return printVolumeBackups(w, d.Backups, now) }},
+	})
+}
+
+// PrintHistory writes the revisions of an application, the oldest first, and why some have failed.
+func PrintHistory(w io.Writer, app control.Application, format cli.Format) error {
+	if done, err := format.Data(w, append([]control.Revision{}, app.History...)); done {
+		return err
+	}
+	if len(app.History) == 0 {
+		_, err := fmt.Fprintf(w, "No revision of %s has been applied.\n", cli.Visible(app.Name))
+		return err
+	}
+
+	var causes []string
+	grid := cli.NewGrid(w, "revision", "time", "commit", "outcome", "images")
+	for _, r := range app.History {
+		number := strconv.Itoa(r.Number)
+		if r.Number == app.Revision {
+			number += " (applied)"
+		}
+		grid.Row(number, r.Time.Local().Format("2006-01-02 15:04"), abbreviate(r.Commit, format), r.Outcome, imageList(r.Images, format))
+		if r.Message != "" {
+			causes = append(causes, cli.Wrap(fmt.Sprintf("Revision %d: %s", r.Number, cli.Visible(r.Message)), "  ", cli.Width(w)))
+		}
+	}
+	if err := grid.Flush(); err != nil || len(causes) == 0 {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(causes, "\n"))
+	return err
+}
+
+// An Update is a tag of an application that has moved.
+type Update struct {
+	Application string `json:"application"`
+	control.ImageUpdate
+}
+
+// PrintUpdates writes the tags that have moved. It writes no table without a row.
+func PrintUpdates(w io.Writer, updates []Update, format cli.Format) error {
+	if done, err := format.Data(w, append([]Update{}, updates...)); done || len(updates) == 0 {
+		return err
+	}
+	grid := cli.NewGrid(w, "application", "image", "from", "to")
+	for _, u := range updates {
+		grid.Row(u.Application, u.Image, abbreviate(u.From, format), abbreviate(u.To, format))
+	}
+	return grid.Flush()
+}
+
+// PrintOutcomes writes the state of each application, and the problems that explain a failure.
+func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Problem, format cli.Format, now time.Time) error {
+	if done, err := format.Data(w, struct {
+		Applications []control.Application `json:"applications"`
+		Problems     []health.Problem      `json:"faults"`
+	}{append([]control.Application{}, apps...), append([]health.Problem{}, problems...)}); done {
+		return err
+	}
+	width := cli.Width(w)
+	w = cli.Escape(w)
+	for _, app := range apps {
+		fmt.Fprintln(w, cli.Wrap(outcomeLine(app), "  ", width))
+	}
+	printProblems(w, "Problems:", problems, format, width, now)
+	return nil
+}
+
+func outcomeLine(app control.Application) string {
+	line := app.Name + " is " + app.State
+	if app.Revision > 0 {
+		line += fmt.Sprintf(" at revision %d", app.Revision)
+	}
+	if app.Message != "" {
+		line += ": " + app.Message
+	}
+	return cli.Visible(line)
+}
+
+func imageList(images []string, format cli.Format) string {
+	short := slices.Clone(images)
+	for i, image := range images {
+		if name, digest, ok := strings.Cut(image, "@"); ok {
+			short[i] = name + "@" + abbreviate(digest, format)
+		}
+	}
+	return strings.Join(short, " ")
+}
+
+// abbreviate shortens a commit or a digest, unless the format is wide.
+func abbreviate(hash string, format cli.Format) string {
+	if format == cli.Wide {
+		return hash
+	}
+	hash = hash[strings.LastIndex(hash, ":")+1:]
+	return hash[:min(len(hash), shortHash)]
+}
