@@ -157,7 +157,7 @@ race: build $(PEERS) ## the API server's unit tests, and a whole node in some en
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
 
-lifetime: build $(BIN)/tools/v0.2.0 $(BIN)/tools/v0.3.0 ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
+lifetime: build $(BIN)/tools/v0.2.0 $(BIN)/tools/v0.3.0 $(BIN)/tools/v0.4.0 ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
 	@./test/runner/run lifetime-seeds
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// An app is one application, with a manifest file and a namespace of its name.
+// An app is one application, with manifests and a namespace of its name.
 type app struct {
 	name  string
 	kind  string // Pod, Deployment, StatefulSet or HelmChart

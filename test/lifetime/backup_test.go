@@ -96,7 +96,7 @@ func (c *checker) checkBackup(command string, r receipt, phases map[string]strin
 		return violated(backupRestores, "a blank machine does not restore %s: %v", r.file, err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.model.manifests)) {
-		if _, err := c.spare.shell("test -s " + manifestFile(name)); err != nil {
+		if _, err := c.spare.shell("test -s " + c.model.manifestFile(name)); err != nil {
 			return violated(backupRestores, "%s does not restore the manifest of %s", r.file, name)
 		}
 	}

@@ -2,29 +2,41 @@ package lifetime
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 )
 
-// A mistake is a valid edit of a manifest that does not work.
+// A mistake is a valid change that does not work.
 type mistake string
 
-// The node can see the first three before it applies them. The others show in the rollout.
+// The node can see the first four before it applies them. The others show in the rollout.
 const (
 	wrongTag     mistake = "tag"     // the image does not exist
-	renamedLabel mistake = "label"   // throughout the file, although a workload's selector is immutable
+	newPort      mistake = "port"    // the Service has the port of a version whose image does not exist yet
+	renamedLabel mistake = "label"   // in all objects, although a workload's selector is immutable
 	wrongKey     mistake = "key"     // of a ConfigMap
 	tooLarge     mistake = "unfit"   // the pod requests more CPU than the node has
 	wrongCommand mistake = "command" // the container cannot be created
 	crashing     mistake = "crash"   // the container starts, and exits
 	neverReady   mistake = "unready" // the container starts, and fails its readiness probe
+	migration    mistake = "job"     // a Job runs, and the container crashes
+
+	// In these, the tag latest has moved to an image that crashes.
+	harmlessEdit mistake = "edit"   // an edit resolves the tag again
+	imageUpdate  mistake = "update" // "holdfast update" does
 )
 
+// mistakes returns those that are in the manifests.
 func mistakes() []mistake {
-	return []mistake{wrongTag, renamedLabel, wrongKey, tooLarge, wrongCommand, crashing, neverReady}
+	return []mistake{wrongTag, newPort, renamedLabel, wrongKey, tooLarge, wrongCommand, crashing, neverReady, migration}
 }
 
-// startsContainer reports whether the bad version runs, and so may migrate data.
-func (k mistake) startsContainer() bool { return k == crashing || k == neverReady }
+func (k mistake) movesTag() bool { return k == harmlessEdit || k == imageUpdate }
+
+// mayChangeData reports whether something new runs that could migrate data.
+func (k mistake) mayChangeData(a app) bool {
+	return k == migration || a.hasData() && (k == crashing || k == neverReady)
+}
 
 // missingTag is the only tag that the registry does not have.
 const missingTag = "typo"
@@ -32,13 +44,18 @@ const missingTag = "typo"
 // shortDeadline replaces the progress deadline of ten minutes.
 const shortDeadline = "30s"
 
+// usesDatabase is what a migration shares with its workload. Among flat files, nothing else relates the two.
+const usesDatabase = "envFrom: [{secretRef: {name: database}}]"
+
 // spoil returns a workload's objects with the mistake.
 func (k mistake) spoil(objects string) string {
 	const container = "containers: [{name: app, "
 	addField := func(field string) string { return strings.Replace(objects, container, container+field+", ", 1) }
 	switch k {
 	case wrongTag:
-		return strings.Replace(objects, `lifetime:1"`, "lifetime:"+missingTag+`"`, 1)
+		return regexp.MustCompile(`lifetime:\w+`).ReplaceAllString(objects, "lifetime:"+missingTag)
+	case newPort:
+		return strings.Replace(wrongTag.spoil(objects), "targetPort: 8080", "targetPort: 8081", 1)
 	case renamedLabel:
 		return strings.ReplaceAll(objects, "{app: app}", "{app: renamed}")
 	case wrongKey:
@@ -47,6 +64,8 @@ func (k mistake) spoil(objects string) string {
 		return addField("resources: {requests: {cpu: 1000}}")
 	case wrongCommand:
 		return addField("command: [/typo]")
+	case migration:
+		return crashing.spoil(addField(usesDatabase))
 	case crashing:
 		return addField("command: [/app, typo]")
 	case neverReady:
@@ -61,18 +80,18 @@ func (k mistake) spoil(objects string) string {
 	}
 }
 
-// A badEdit is a mistake that is in the file of model.broken.
+// A badEdit is the version with a mistake that is in the files of model.broken.
 type badEdit struct {
-	mistake mistake
+	spec
 	// needsOperator is set while the node must not roll back, since the edit may have migrated data.
 	needsOperator bool
 }
 
 // possibleMistakes returns APP:MISTAKE for each application that serves from a workload.
 func possibleMistakes(m *model) (args []string) {
-	// An upgraded node does not roll back, and one with an accident must not blame the edit.
+	// A node from before 0.4.0 does not roll back, and one with an accident must not blame the edit.
 	isHealthy := m.roomy() && !m.registryAway
-	if m.installed != current || !isHealthy {
+	if m.installed == v020 || m.installed == v030 || !isHealthy {
 		return nil
 	}
 	for _, a := range apps() {
@@ -86,20 +105,54 @@ func possibleMistakes(m *model) (args []string) {
 	return args
 }
 
+// registryApp is the application whose image is in the registry.
+const registryApp = "web"
+
+// While tagMovedFile exists, the registry's tag latest names an image that crashes.
+const tagMovedFile = filesDir + "/tag-moved"
+
+// canUseLatest requires a new node, since an upgraded one does not pin images.
+func canUseLatest(m *model) bool {
+	return m.installed == current && m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
+}
+
+func useLatest(m *model, _ string) []string {
+	m.usedLatest = true
+	s := m.manifests[registryApp]
+	s.latest = true
+	m.manifests[registryApp] = s
+	return edit(m, registryApp)
+}
+
+func possibleBadImages(m *model) []string {
+	if !canUseLatest(m) || !m.manifests[registryApp].latest {
+		return nil
+	}
+	return []string{registryApp + ":" + string(harmlessEdit), registryApp + ":" + string(imageUpdate)}
+}
+
 // makeMistake writes a bad version of a manifest. The model retains the good one.
 func makeMistake(m *model, arg string) []string {
 	name, kind, _ := strings.Cut(arg, ":")
-	a := appNamed(name)
-	k := mistake(kind)
-	m.edits++
-	m.broken = name
-	m.badEdit = &badEdit{mistake: k, needsOperator: k.startsContainer() && a.hasData()}
-	m.last.isBadEdit = true
-
 	s := m.manifests[name]
+	s.mistake = mistake(kind)
+	m.edits++
 	s.revision = m.edits
-	s.mistake = k
-	return []string{writeFile(manifestFile(name), a.manifest(s))}
+	m.last.isBadEdit = true
+	commands := m.changeFiles(name, func() {
+		m.broken = name
+		m.badEdit = &badEdit{spec: s, needsOperator: s.mistake.mayChangeData(appNamed(name))}
+	})
+
+	const moveTag = "touch " + tagMovedFile
+	switch s.mistake {
+	case harmlessEdit:
+		return append([]string{moveTag}, commands...)
+	case imageUpdate:
+		return []string{moveTag, "holdfast update"}
+	default:
+		return commands
+	}
 }
 
 // makeMistakeAndReboot cuts the power before the node has reacted, or in the middle of the rollout.
@@ -121,5 +174,5 @@ func canRollBack(m *model) bool {
 
 func rollBack(m *model, _ string) []string {
 	m.badEdit.needsOperator = false
-	return []string{"holdfast rollback " + manifestFile(m.broken)}
+	return []string{rollBackApp + m.broken}
 }

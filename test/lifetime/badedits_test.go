@@ -5,6 +5,7 @@ package lifetime
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -17,8 +18,12 @@ func (c *checker) checkBadEdit(s status) *violation {
 	if edit == nil || !c.model.writable() {
 		return nil
 	}
+	if got := s.application(c.model.broken).State; got != edit.state() && !c.model.released() {
+		return violated(undoesItself, "%s is %q, want %s: %s", c.model.broken, got, edit.state(), s.errors())
+	}
+	ownFile := regexp.MustCompile(filePattern(c.model.broken))
 	for _, f := range s.Faults {
-		if !strings.HasSuffix(f.File, c.model.broken+".yaml") {
+		if !ownFile.MatchString(f.File) {
 			continue
 		}
 		isUndone := slices.Contains([]string{"RolledBack", "ManifestNotApplied", "ManifestRejected"}, f.Code)
@@ -33,6 +38,18 @@ func (c *checker) checkBadEdit(s status) *violation {
 		return violated(undoesItself, "status does not leave the rollback of %s to the operator: %s", c.model.broken, s.errors())
 	}
 	return violated(undoesItself, "status does not say that the edit of %s is undone: %s", c.model.broken, s.errors())
+}
+
+// state returns the state in which the edit must leave its application, in any layout.
+func (e *badEdit) state() string {
+	switch {
+	case slices.Contains([]mistake{wrongTag, newPort, renamedLabel, wrongKey}, e.mistake):
+		return "Held"
+	case e.needsOperator:
+		return "Failed"
+	default:
+		return "RolledBack"
+	}
 }
 
 // downtimes collects how long applications were down after bad edits. It is safe for concurrent use.

@@ -1,6 +1,8 @@
 package lifetime
 
-import "fmt"
+import (
+	"fmt"
+)
 
 // chartApp is the application that is installed from a chart.
 const chartApp = "chart"
@@ -28,7 +30,7 @@ func swapChart(m *model, _ string) []string {
 
 // awaitReleases waits until the only deployed release is that of a spec, if it has one.
 func awaitReleases(s spec) string {
-	want := s.releaseName()
+	want := s.releaseName(chartApp)
 	if s.plain {
 		want = ""
 	}
@@ -36,11 +38,11 @@ func awaitReleases(s spec) string {
 	return until(`[ "$(` + deployed + `)" = "` + want + `" ]`)
 }
 
-func (s spec) releaseName() string {
+func (s spec) releaseName(app string) string {
 	if s.renamed {
-		return chartApp + "-renamed"
+		return app + "-renamed"
 	}
-	return chartApp
+	return app
 }
 
 func releaseObjects(m *model) []string {

@@ -44,6 +44,7 @@ const (
 	// maybeRolledBack says that they have either those records or all of them.
 	maybeRolledBack = "# expect the old data or that of the backup: "
 
+	rollBackApp    = "# run holdfast rollback for the application of: "
 	breakDisk      = "# break the disk: "
 	formatDisk     = "# replace the disk: "
 	restoreDisk    = "# restore the claims of the disk: "
@@ -56,8 +57,6 @@ const (
 )
 
 const enable = "systemctl enable --now --no-block holdfast"
-
-func manifestFile(app string) string { return manifestDir + "/" + app + ".yaml" }
 
 func backupFile(i int) string { return fmt.Sprintf("%s/%d.tar.gz", backupDir, i) }
 
@@ -102,8 +101,7 @@ func writeFile(path, content string) string {
 
 // write records an application's manifest, and returns the commands that write it.
 func (m *model) write(name string, s spec) []string {
-	m.manifests[name] = s
-	return []string{writeFile(manifestFile(name), appNamed(name).manifest(s))}
+	return m.changeFiles(name, func() { m.manifests[name] = s })
 }
 
 func (m *model) writeConfig() string {

@@ -52,14 +52,14 @@ func gitPush(m *model, _ string) []string {
 }
 
 func canMoveToGit(m *model, a app) bool {
-	return m.roomy() && m.running(a) && !m.registryAway && !m.mayLackImage
+	return m.roomy() && m.running(a) && m.manifests[a.name].layout == oneFile && !m.registryAway && !m.mayLackImage
 }
 
 // gitAway moves an application's file to the repository, and takes the server away until the node warns.
 // The application must serve, also after a reboot, and the node must catch up by itself.
 func gitAway(m *model, arg string) []string {
 	name, during, _ := strings.Cut(arg, ":")
-	local := manifestFile(name)
+	local := m.manifestFile(name)
 	committed := gitWorkDir + "/" + name + ".yaml"
 	const isUnreachable = "holdfast status | grep -q 'cannot fetch http://127.0.0.1:5001'"
 

@@ -148,18 +148,20 @@ func (h *host) must(err error) {
 	}
 }
 
-// writeFiles writes what [populate] copies.
+// writeFiles writes what [populate] copies, and the images of the registry.
 func (h *host) writeFiles(app string) {
 	program, err := os.ReadFile(app)
 	h.must(err)
-	var archive bytes.Buffer
-	_, err = ociimage.Build(&archive, ociimage.Image{
-		Refs:       []string{archiveImage},
-		Files:      map[string]ociimage.File{"/app": {Mode: 0o755, Content: program}},
-		Entrypoint: []string{"/app"},
-	})
-	h.must(err)
-	h.must(h.Write(filesDir+"/app.tar", archive.String()))
+	for name, entrypoint := range map[string][]string{"app.tar": {"/app"}, "broken.tar": {"/app", "typo"}} {
+		var archive bytes.Buffer
+		_, err = ociimage.Build(&archive, ociimage.Image{
+			Refs:       []string{archiveImage},
+			Files:      map[string]ociimage.File{"/app": {Mode: 0o755, Content: program}},
+			Entrypoint: entrypoint,
+		})
+		h.must(err)
+		h.must(h.Write(filesDir+"/"+name, archive.String()))
+	}
 	certificate, key, err := cert.GenerateSelfSignedCertKey("webhook.default.svc", nil, nil)
 	h.must(err)
 	h.must(h.Write(filesDir+"/platform.yaml", platformManifest(certificate, key)))
@@ -188,7 +190,7 @@ func (h *host) writeUnits() {
 		srvDisk:    oneshot + mount(srvDisk, srvDir),
 		nestedDisk: oneshot + mountNested,
 		"git":      "ExecStart=/var/lib/bin/app git " + gitDir,
-		"registry": "ExecStart=/var/lib/bin/app registry " + filesDir + "/app.tar",
+		"registry": "ExecStart=/var/lib/bin/app registry " + filesDir,
 	} {
 		h.must(h.Write("/etc/units/"+name+".service", fmt.Sprintf(format, service)))
 	}

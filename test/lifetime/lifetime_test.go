@@ -71,13 +71,16 @@ func findBinaries(t *testing.T) binaries {
 			path, err = filepath.EvalSymlinks(path)
 		}
 		if err != nil {
-			t.Fatalf("%v: run \"make build bin/tools/v0.2.0 bin/tools/v0.3.0\"", err)
+			t.Fatalf("%v: run \"make build bin/tools/v0.2.0 bin/tools/v0.3.0 bin/tools/v0.4.0\"", err)
 		}
 		return path
 	}
 	bin := binaries{dirs: map[version]string{current: resolve(*flagBin)}, app: filepath.Join(t.TempDir(), "app")}
-	for _, release := range []version{v020, v030} {
-		bin.dirs[release] = resolve("../../bin/tools/" + string(release))
+	for _, release := range releases() {
+		// The replay of a plan needs only the release that it installs.
+		if *flagPlan == "" || strings.Contains(*flagPlan+*flagBin, string(release)) {
+			bin.dirs[release] = resolve("../../bin/tools/" + string(release))
+		}
 	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", bin.app, "./app")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -119,7 +122,8 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 		}
 	}
 	if *flagSeeds == "" && testkit.Soak {
-		for _, seed := range seeds[:soakChangeSeeds] {
+		for i := range uint64(soakChangeSeeds) {
+			seed := seeds[0] + i // Consecutive seeds begin with different layouts.
 			all[fmt.Sprint("changes=", seed)] = newChangePlan(seed, soakChanges)
 		}
 	}
@@ -166,7 +170,7 @@ func runPlan(t *testing.T, bin binaries, p plan, noFeature bool, down *downtimes
 // logState logs what an operator would look at, and saves the logs for "go test -artifacts".
 func (h *host) logState() {
 	out, _ := h.shell(`exec 2>&1; set +e
-		holdfast status | grep -v '^$'; holdfast disks | grep -v ' - *- *- '; kubectl get pods,pvc,pv -A --request-timeout 5s
+		holdfast status -o wide | grep -v '^$'; holdfast disks | grep -v ' - *- *- '; kubectl get pods,pvc,pv -A --request-timeout 5s
 		tail -n 15 /var/log/holdfast.log`)
 	h.t.Log(out)
 	if err := os.CopyFS(filepath.Join(h.t.ArtifactDir(), "log"), os.DirFS(h.Dir+"/var/log")); err != nil {

@@ -14,15 +14,16 @@ import (
 const (
 	archiveImage  = "holdfast.local/lifetime:1"
 	registryImage = "127.0.0.1:5000/lifetime:1"
+	latestImage   = "127.0.0.1:5000/lifetime:latest"
 )
 
-// manifest returns the content of the application's file. Its namespace is subject to the webhook.
+// manifest returns the application's documents. Its namespace is subject to the webhook.
 func (a app) manifest(s spec) string {
 	namespace := object("v1", "Namespace", "{name: "+a.name+", labels: {policed: 'true'}}", "")
-	switch a.kind {
-	case "Pod":
+	switch {
+	case a.kind == "Pod":
 		return namespace + object("v1", "Pod", a.metadata("app"), "spec: "+a.podSpec(s))
-	case "HelmChart":
+	case a.kind == "HelmChart", s.layout == packaged:
 		inChart := a
 		inChart.kind = "Deployment"
 		objects := inChart.objects(s)
@@ -36,7 +37,7 @@ func (a app) manifest(s spec) string {
 		if s.mistake == neverReady {
 			timeout = "timeout: " + shortDeadline + ", "
 		}
-		return namespace + object("helm.cattle.io/v1", "HelmChart", "{name: "+s.releaseName()+", namespace: kube-system}",
+		return namespace + object("helm.cattle.io/v1", "HelmChart", "{name: "+s.releaseName(a.name)+", namespace: kube-system}",
 			fmt.Sprintf("spec: {%stargetNamespace: %s, chartContent: %s}", timeout, a.name, chart(objects)))
 	default:
 		return namespace + a.objects(s)
@@ -87,11 +88,27 @@ func (a app) objects(s spec) string {
 	if s.isolated {
 		out.WriteString(object("networking.k8s.io/v1", "NetworkPolicy", a.metadata("deny"), "spec: {podSelector: {}, policyTypes: [Ingress]}"))
 	}
+	if s.mistake == migration {
+		out.WriteString(object("v1", "Secret", a.metadata("database"), "stringData: {DATABASE: elsewhere}"))
+		out.WriteString(object("batch/v1", "Job", a.metadata(fmt.Sprint("migrate-", s.revision)), fmt.Sprintf(
+			`spec: {ttlSecondsAfterFinished: 30, template: {spec: {restartPolicy: Never, containers: [{name: job, image: "%s", args: [exit], %s}]}}}`, a.image(s), usesDatabase)))
+	}
 	return s.mistake.spoil(out.String())
 }
 
+func (a app) image(s spec) string {
+	switch {
+	case s.latest:
+		return latestImage
+	case a.name == registryApp:
+		return registryImage
+	default:
+		return archiveImage
+	}
+}
+
 func (a app) podSpec(s spec) string {
-	image, ports, volumes := archiveImage, "[]", "[{name: data, persistentVolumeClaim: {claimName: data}}]"
+	ports, volumes := "[]", "[{name: data, persistentVolumeClaim: {claimName: data}}]"
 	switch {
 	case a.kind == "Pod":
 		ports = fmt.Sprintf("[{containerPort: 8080, hostPort: %d}]", a.port)
@@ -99,10 +116,10 @@ func (a app) podSpec(s spec) string {
 	case a.kind == "StatefulSet":
 		volumes = "[]"
 	case a.class == "":
-		image, volumes = registryImage, "[{name: data, emptyDir: {}}]"
+		volumes = "[{name: data, emptyDir: {}}]"
 	}
 	return fmt.Sprintf(`{terminationGracePeriodSeconds: 5, volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d", "%s"], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
-		volumes, image, s.revision, a.filePrefix(), ports)
+		volumes, a.image(s), s.revision, a.filePrefix(), ports)
 }
 
 // chart returns a chart with one template, as a HelmChart's chartContent.

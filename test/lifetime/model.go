@@ -1,6 +1,8 @@
 package lifetime
 
-import "maps"
+import (
+	"maps"
+)
 
 // A spec is what an application's manifest says.
 type spec struct {
@@ -8,6 +10,8 @@ type spec struct {
 	stopped  bool // scaled to zero
 	sizeMi   int
 	isolated bool // a NetworkPolicy admits no other pod
+	latest   bool // its image has the tag that moves
+	layout   layout
 	mistake  mistake
 
 	// These belong to a chart.
@@ -28,8 +32,12 @@ type version string
 const (
 	v020    version = "v0.2.0"
 	v030    version = "v0.3.0"
+	v040    version = "v0.4.0"
 	current version = "current" // the binary under test
 )
+
+// releases returns the versions from which nodes are upgraded.
+func releases() []version { return []version{v020, v030, v040} }
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
@@ -44,6 +52,7 @@ type model struct {
 
 	schedulesBackups bool
 	followsGit       bool
+	usedLatest       bool // a manifest has had the tag latest, whose rollouts need the registry
 	usedWholeDisk    bool // a claim has had a whole disk
 
 	installed version // what the node was created with
@@ -123,7 +132,7 @@ func (m *model) cause(diskIsFull bool) string {
 	case diskIsFull:
 		return "full|space|free"
 	case m.broken != "":
-		return m.broken + `\.yaml`
+		return filePattern(m.broken)
 	default:
 		return ""
 	}

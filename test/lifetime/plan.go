@@ -133,6 +133,7 @@ func allButChanges(r *rand.Rand) map[string]bool {
 		omitted[s.name] = s.traits&(change|repair) == 0
 	}
 	omitted["edit"] = false
+	omitted["move"] = false
 	omitted["down-up"] = true
 	for _, a := range apps() {
 		omitted[a.name] = true
@@ -149,8 +150,7 @@ func newPlan(seed uint64, n int, noFeature bool) plan {
 	p := &planner{rand: r, omitted: omissions(r), model: newModel()}
 	p.model.noFeature = noFeature
 	if r.IntN(4) == 0 && !noFeature {
-		releases := []version{v020, v030}
-		p.install(releases[r.IntN(len(releases))])
+		p.install(releases()[r.IntN(len(releases()))])
 	} else {
 		p.install(current)
 	}
@@ -165,6 +165,13 @@ func newChangePlan(seed uint64, n int) plan {
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := &planner{rand: r, omitted: allButChanges(r), model: newModel()}
 	p.install(current)
+	p.add("add:" + registryApp)
+	p.add("use-latest")
+	first := layouts()[seed%uint64(len(layouts()))]
+	for _, a := range apps() {
+		p.add(call("move:" + a.name + ":" + string(first)))
+	}
+
 	for n > 0 {
 		if p.addRandom()&change != 0 {
 			n--

@@ -10,7 +10,7 @@ import (
 
 func TestPlansCanBeReplayed(t *testing.T) {
 	used := map[string]bool{}
-	for seed := range uint64(100) {
+	for seed := range uint64(200) {
 		p := newPlan(seed, 30, false)
 		if diff := cmp.Diff(newPlan(seed, 30, false), p); diff != "" {
 			t.Fatalf("seed %d gives two plans:\n%s", seed, diff)
@@ -61,5 +61,26 @@ func TestMistakesChangeManifests(t *testing.T) {
 				t.Errorf("the mistake %s does not change the manifest of %s", k, a.name)
 			}
 		}
+	}
+}
+
+// The soak tier's 200 changes must meet every layout, with a mistake in a manifest and with a moved tag.
+func TestChangePlansUseEveryLayout(t *testing.T) {
+	edits, images := map[layout]int{}, map[layout]int{}
+	for seed := range uint64(8) {
+		m := newModel()
+		for _, c := range newChangePlan(seed, 25) {
+			c.apply(m)
+			switch {
+			case !m.last.isBadEdit:
+			case m.badEdit.mistake.movesTag():
+				images[m.badEdit.layout]++
+			default:
+				edits[m.badEdit.layout]++
+			}
+		}
+	}
+	if len(edits) != len(layouts()) || len(images) != len(layouts()) {
+		t.Errorf("got the bad edits %v and the bad images %v, want each of %v", edits, images, layouts())
 	}
 }

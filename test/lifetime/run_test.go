@@ -2,7 +2,9 @@
 
 package lifetime
 
-import "strings"
+import (
+	"strings"
+)
 
 // run runs the commands of one step.
 func (c *checker) run(commands []string) *violation {
@@ -73,6 +75,8 @@ func (c *checker) runDirective(command string) *violation {
 		for name := range strings.FieldsSeq(arg) {
 			c.histories[name].rollBack(directive == rolledBack)
 		}
+	case rollBackApp:
+		return c.run([]string{"holdfast rollback " + c.host.status().application(arg).Name})
 	case breakDisk:
 		c.host.mounted[arg].Break()
 		c.loseUnsavedData(func(a app) bool { return a.dataDisk() == arg })

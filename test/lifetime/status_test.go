@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -20,6 +21,23 @@ type status struct {
 	code   int
 	Ready  bool
 	Faults []struct{ Code, File, Object, Message, Hint string }
+
+	Applications []application
+}
+
+type application struct {
+	Name, State string
+	Workloads   []string
+}
+
+// application returns the application with the workload in a namespace. Its name depends on the layout.
+func (s status) application(namespace string) application {
+	for _, a := range s.Applications {
+		if slices.ContainsFunc(a.Workloads, func(w string) bool { return strings.HasSuffix(w, " "+namespace+"/app") }) {
+			return a
+		}
+	}
+	return application{}
 }
 
 func (h *host) status() status {

@@ -1,23 +1,28 @@
 package lifetime
 
-import "slices"
+import (
+	"slices"
+)
 
 // claimMi is the size of a claim before any expansion.
 const claimMi = 8
 
 func steps() []step {
 	return []step{
-		{"install", 0, 0, ifNew(string(current), string(v020), string(v030)), install},
+		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040)), install},
 		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
-		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && m.broken == "" }), upgrade},
+		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && (m.broken == "" || m.badEdit != nil) }), upgrade},
 
 		{"add", 6, routine | repair, each(canAdd), add},
 		{"remove", 2, routine, each(canEdit), remove},
-		{"edit", 2, routine, each(canEdit), edit},
+		{"edit", 2, routine, each(canRollOut), edit},
+		{"move", 2, recent, possibleMoves, move},
+		{"use-latest", 2, recent, when(canUseLatest), useLatest},
 		{"break", 1, routine, each(canBreak), breakManifest},
 		{"fix", 4, routine | repair, when(func(m *model) bool { return m.broken != "" && m.writable() }), fixManifest},
-		{"bad-edit", 4, change, possibleMistakes, makeMistake},
+		{"bad-edit", 4, routine | change, possibleMistakes, makeMistake},
 		{"bad-edit-reboot", 2, change, possibleMistakes, makeMistakeAndReboot},
+		{"bad-image", 2, change, possibleBadImages, makeMistake},
 		{"roll-back", 4, repair, when(canRollBack), rollBack},
 		{"checkout", 2, 0, when((*model).calm), checkout},
 		{"scale", 1, routine, each(canScale), scale},
@@ -81,7 +86,7 @@ func steps() []step {
 		{"lose-disk", 2, recent | data, dataDisks((*model).roomy), loseDisk},
 		{"replace-disk", 8, repair, when(func(m *model) bool { return m.diskIsDead && canRunNightly(m) }), replaceDisk},
 		{"flush-firewall", 1, routine, always, func(*model, string) []string { return []string{"nft flush ruleset"} }},
-		{"registry", 1, routine, always, toggleRegistry},
+		{"registry", 1, routine, when(func(m *model) bool { return !m.usedLatest }), toggleRegistry},
 	}
 }
 
@@ -159,14 +164,18 @@ func add(m *model, name string) []string {
 	m.startsPod(name)
 	m.usedWholeDisk = m.usedWholeDisk || appNamed(name).class == classDisk
 	m.edits++
-	return m.write(name, spec{revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
+	return m.write(name, spec{layout: oneFile, revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
 }
 
 func canEdit(m *model, a app) bool { return m.writable() && m.deployed(a) && m.broken != a.name }
 
+// canRollOut reports whether the node would apply a change that starts a pod. It holds one under pressure.
+func canRollOut(m *model, a app) bool {
+	return canEdit(m, a) && (m.diskPercent == 0 || a.kind == "Pod")
+}
+
 func remove(m *model, name string) []string {
-	delete(m.manifests, name)
-	return []string{"rm " + manifestFile(name)}
+	return m.changeFiles(name, func() { delete(m.manifests, name) })
 }
 
 func edit(m *model, name string) []string {
@@ -181,24 +190,28 @@ func canBreak(m *model, a app) bool { return canEdit(m, a) && m.broken == "" && 
 func breakManifest(m *model, name string) []string {
 	m.broken = name
 	m.last.keepsContainers = true
-	return []string{"sed -i 's/^kind: /kind: [/' " + manifestFile(name)}
+	return []string{"sed -i 's/^kind: /kind: [/' " + m.manifestFile(name)}
 }
 
 func fixManifest(m *model, _ string) []string {
-	name := m.broken
-	m.broken = ""
-	m.badEdit = nil
+	name, bad := m.broken, m.badEdit
+	commands := m.changeFiles(name, func() { m.broken, m.badEdit = "", nil })
+	if bad != nil && bad.mistake.movesTag() {
+		// The files were not at fault, so it takes another rollout to get the corrected image.
+		return append([]string{"rm " + tagMovedFile}, edit(m, name)...)
+	}
 	m.last.keepsContainers = true
-	return m.write(name, m.manifests[name])
+	return commands
 }
 
 // checkout takes all manifests away for longer than the node waits before it stops their pods.
 func checkout(*model, string) []string {
-	return []string{"mv " + manifestDir + "/*.yaml " + stagingDir, "sleep 5", "mv " + stagingDir + "/*.yaml " + manifestDir}
+	const aside = stagingDir + "/checkout"
+	return []string{"mkdir -p " + aside, "mv " + manifestDir + "/* " + aside, "sleep 5", "mv " + aside + "/* " + manifestDir}
 }
 
 func canScale(m *model, a app) bool {
-	return canEdit(m, a) && a.kind != "Pod" && !mayStartUnguarded(m, a)
+	return canRollOut(m, a) && a.kind != "Pod" && !mayStartUnguarded(m, a)
 }
 
 func scale(m *model, name string) []string {

@@ -17,13 +17,53 @@ import (
 	"time"
 )
 
-// serveRegistry serves the only image of an OCI archive, under any name and any tag but "typo".
-func serveRegistry(archive string) error {
-	file, err := os.Open(archive)
+// serveRegistry serves the image of app.tar in dir, under any name and any tag but "typo". While dir has a
+// file tag-moved, the tag latest names the image of broken.tar.
+func serveRegistry(dir string) error {
+	blobs := map[string][]byte{}
+	good, err := readImage(filepath.Join(dir, "app.tar"), blobs)
 	if err != nil {
 		return err
 	}
-	files := map[string][]byte{}
+	broken, err := readImage(filepath.Join(dir, "broken.tar"), blobs)
+	if err != nil {
+		return err
+	}
+
+	serve := func(w http.ResponseWriter, r *http.Request, digest string) {
+		w.Header().Set("Docker-Content-Digest", digest)
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(blobs[strings.TrimPrefix(digest, "sha256:")]))
+	}
+	http.HandleFunc("/v2/{$}", func(http.ResponseWriter, *http.Request) {})
+	http.HandleFunc("/v2/{name}/blobs/{digest}", func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue("digest")) })
+	http.HandleFunc("/v2/{name}/manifests/{reference}", func(w http.ResponseWriter, r *http.Request) {
+		manifest := good
+		switch r.PathValue("reference") {
+		case "typo":
+			http.NotFound(w, r)
+			return
+		case broken.Digest:
+			manifest = broken
+		case "latest":
+			if _, err := os.Stat(filepath.Join(dir, "tag-moved")); err == nil {
+				manifest = broken
+			}
+		}
+		w.Header().Set("Content-Type", manifest.MediaType)
+		serve(w, r, manifest.Digest)
+	})
+	return http.ListenAndServe("127.0.0.1:5000", nil)
+}
+
+type descriptor struct{ MediaType, Digest string }
+
+// readImage adds the files of an OCI archive to files, by their base names, and returns its only manifest.
+func readImage(archive string, files map[string][]byte) (descriptor, error) {
+	file, err := os.Open(archive)
+	if err != nil {
+		return descriptor{}, err
+	}
+	defer file.Close()
 	for entries := tar.NewReader(file); ; {
 		header, err := entries.Next()
 		if errors.Is(err, io.EOF) {
@@ -33,30 +73,15 @@ func serveRegistry(archive string) error {
 			files[path.Base(header.Name)], err = io.ReadAll(entries)
 		}
 		if err != nil {
-			return err
+			return descriptor{}, err
 		}
 	}
-	var index struct {
-		Manifests []struct{ MediaType, Digest string }
-	}
+
+	var index struct{ Manifests []descriptor }
 	if err := json.Unmarshal(files["index.json"], &index); err != nil {
-		return err
+		return descriptor{}, err
 	}
-	manifest := index.Manifests[0]
-	serve := func(w http.ResponseWriter, r *http.Request, digest string) {
-		w.Header().Set("Docker-Content-Digest", digest)
-		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(files[strings.TrimPrefix(digest, "sha256:")]))
-	}
-	http.HandleFunc("/v2/{name}/blobs/{digest}", func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue("digest")) })
-	http.HandleFunc("/v2/{name}/manifests/{reference}", func(w http.ResponseWriter, r *http.Request) {
-		if r.PathValue("reference") == "typo" {
-			http.NotFound(w, r)
-			return
-		}
-		w.Header().Set("Content-Type", manifest.MediaType)
-		serve(w, r, manifest.Digest)
-	})
-	return http.ListenAndServe("127.0.0.1:5000", nil)
+	return index.Manifests[0], nil
 }
 
 // fillStore behaves like a controller: it retries until the store has no more space to reclaim.

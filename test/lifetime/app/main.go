@@ -5,7 +5,7 @@
 //	app exit                      succeed
 //	app sleep DURATION            succeed after that time
 //	app occupy FILE               write 20 MiB, and wait
-//	app registry ARCHIVE          serve an image on 127.0.0.1:5000
+//	app registry DIR              serve images on 127.0.0.1:5000
 //	app git DIR                   serve git repositories on 127.0.0.1:5001
 //	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
 //	app kill-at POINT COMMAND...  run a command, and kill it just before a system call
