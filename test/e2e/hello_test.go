@@ -41,7 +41,7 @@ func TestHello(t *testing.T) {
 	).Replace(string(example))
 	n.subtest("an edit with a missing image is not applied", func(*testing.T) {
 		n.write("hello.yaml", mistyped)
-		shows("deployment/hello 1/1 Ready", "missing:1", "the last good version stays active", "ManifestNotApplied")
+		shows("deployment/hello 1/1 Ready", "missing:1", "hello Held 1/1 1", "ManifestNotApplied")
 	})
 
 	n.subtest("a stuck rollout is explained, and the old pod serves", func(t *testing.T) {
