@@ -18,7 +18,7 @@ func TestPlansCanBeReplayed(t *testing.T) {
 		if got, err := parsePlan(p.String()); err != nil || !slices.Equal(got, p) {
 			t.Fatalf("got %v, %v; want %v", got, err, p)
 		}
-		for _, c := range p {
+		for _, c := range slices.Concat(p, newChangePlan(seed, 1)) {
 			name, _, _ := strings.Cut(string(c), ":")
 			used[name] = true
 		}
