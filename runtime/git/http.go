@@ -11,7 +11,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 )
 
@@ -31,19 +30,20 @@ type httpConnection struct {
 	// base is the URL of the repository after redirects.
 	base url.URL
 
-	user, token string
+	user, token, tokenSuspicion string
 	// body is the body of the last response, or nil.
 	body io.ReadCloser
 }
 
 func newHTTPConnection(req request) (*httpConnection, error) {
 	c := &httpConnection{
-		origin: url.URL{Scheme: req.Scheme, Host: req.Host, Path: strings.TrimSuffix(req.Path, "/")},
-		user:   cmp.Or(req.User, "git"),
+		origin:         url.URL{Scheme: req.Scheme, Host: req.Host, Path: strings.TrimSuffix(req.Path, "/")},
+		user:           cmp.Or(req.User, "git"),
+		tokenSuspicion: req.TokenSuspicion,
 	}
 	c.base = c.origin
 	if req.TokenFile != "" {
-		token, err := os.ReadFile(req.TokenFile)
+		token, err := req.readFile(req.TokenFile)
 		if err != nil {
 			return nil, fmt.Errorf("manifestRepository.tokenFile: %w", err)
 		}
@@ -66,7 +66,7 @@ func newHTTPConnection(req request) (*httpConnection, error) {
 		transport.Proxy = http.ProxyURL(proxy)
 	}
 	if req.CAFile != "" {
-		pem, err := os.ReadFile(req.CAFile)
+		pem, err := req.readFile(req.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("manifestRepository.caFile: %w", err)
 		}
@@ -191,6 +191,8 @@ func (c *httpConnection) describeStatus(response *http.Response) error {
 		return errors.New(status + "; for a private repository, set manifestRepository.tokenFile")
 	case isDenied && !c.isOrigin(response.Request.URL):
 		return fmt.Errorf("%s after a redirect to %s, which does not get the token; change manifestRepository.url", status, response.Request.URL.Host)
+	case isDenied && c.tokenSuspicion != "":
+		return errors.New(status + "; in manifestRepository.tokenFile, " + c.tokenSuspicion)
 	case isDenied:
 		return errors.New(status + "; check that the token has not expired, and may read the repository")
 	case code == http.StatusNotFound:

@@ -37,6 +37,10 @@ type request struct {
 	SSHKeyFile, KnownHostsFile string
 	AllowedSignersFile         string
 	Proxy                      string
+	// Files has the content of those files by path, as the agent's reader of credentials has cleaned it.
+	Files map[string][]byte
+	// TokenSuspicion names a probable mistake in the token, if there is one.
+	TokenSuspicion string
 
 	// Known lists the commits that need not be downloaded.
 	Known []string
@@ -48,6 +52,15 @@ type request struct {
 	Timeout  time.Duration
 	// StallTimeout, unless it is 0, is how long the server may send nothing.
 	StallTimeout time.Duration
+}
+
+// readFile returns the content of a file that the request names. An agent of 0.4.0 sends only the path, and
+// runs this program between an upgrade and its restart.
+func (r request) readFile(path string) ([]byte, error) {
+	if content, ok := r.Files[path]; ok {
+		return content, nil
+	}
+	return os.ReadFile(path)
 }
 
 // A result describes the commit that the ref points to. Package gitrepo has the same type.
@@ -113,7 +126,7 @@ func fetchInTime(ctx context.Context, req request) (result, error) {
 // fetch carries out a request. With a rejection, the result describes the commit as far as it is known.
 func fetch(ctx context.Context, req request, progress func()) (result, error) {
 	var res result
-	signers, err := readSigners(req.AllowedSignersFile)
+	signers, err := readSigners(req)
 	if err != nil {
 		return res, err
 	}

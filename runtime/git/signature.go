@@ -2,33 +2,29 @@ package main
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"crypto/sha512"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/go-git/go-git/v5/plumbing"
 	"github.com/go-git/go-git/v5/plumbing/object"
+	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 )
 
-// The format of a signature is described in OpenSSH's PROTOCOL.sshsig.
-const (
-	signatureMagic = "SSHSIG"
-	gitNamespace   = "git"
-)
+// gitNamespace states the purpose of a signature, so that a signature for another purpose fails.
+const gitNamespace = "git"
 
-// readSigners returns the keys in a file, or none if path is empty.
-func readSigners(path string) ([]ssh.PublicKey, error) {
+// readSigners returns the allowed signers, or none if the request names no file.
+func readSigners(req request) ([]ssh.PublicKey, error) {
+	path := req.AllowedSignersFile
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := req.readFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.allowedSignersFile: %w", err)
 	}
@@ -103,60 +99,17 @@ func verify(payload []byte, armored string, keys []ssh.PublicKey) error {
 		return rejection("the commit's signature is not an SSH signature, as with a merge on the server's web page")
 	}
 
-	var envelope struct {
-		Version                            uint32
-		PublicKey                          []byte
-		Namespace, Reserved, HashAlgorithm string
-		Signature                          []byte
-	}
-	encoded, hasMagic := bytes.CutPrefix(block.Bytes, []byte(signatureMagic))
-	if !hasMagic {
-		return errInvalid
-	}
-	if err := ssh.Unmarshal(encoded, &envelope); err != nil {
-		return errInvalid
-	}
-	if envelope.Version != 1 {
-		return errInvalid
-	}
-
-	key, err := ssh.ParsePublicKey(envelope.PublicKey)
+	signature, err := sshsig.ParseSignature(block.Bytes)
 	if err != nil {
 		return errInvalid
 	}
+	key := signature.PublicKey
 	isSigningKey := func(allowed ssh.PublicKey) bool { return bytes.Equal(allowed.Marshal(), key.Marshal()) }
 	if !slices.ContainsFunc(keys, isSigningKey) {
 		return rejectf("the commit is signed with the key %s, which manifestRepository.allowedSignersFile does not list", ssh.FingerprintSHA256(key))
 	}
 
-	var digest []byte
-	switch envelope.HashAlgorithm {
-	case "sha256":
-		sum := sha256.Sum256(payload)
-		digest = sum[:]
-	case "sha512":
-		sum := sha512.Sum512(payload)
-		digest = sum[:]
-	default:
-		return errInvalid
-	}
-	// The namespace states the purpose of a signature. It is always "git" here, whatever the envelope says,
-	// so a signature that was made for another purpose fails.
-	signed := ssh.Marshal(struct {
-		Namespace, Reserved, HashAlgorithm string
-		Digest                             []byte
-	}{gitNamespace, "", envelope.HashAlgorithm, digest})
-
-	var signature ssh.Signature
-	if err := ssh.Unmarshal(envelope.Signature, &signature); err != nil {
-		return errInvalid
-	}
-	usesSHA1 := signature.Format == ssh.KeyAlgoRSA
-	if usesSHA1 {
-		return errInvalid
-	}
-	message := append([]byte(signatureMagic), signed...)
-	if err := key.Verify(message, &signature); err != nil {
+	if err := sshsig.Verify(bytes.NewReader(payload), signature, key, signature.HashAlgorithm, gitNamespace); err != nil {
 		return errInvalid
 	}
 	return nil

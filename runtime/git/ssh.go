@@ -3,13 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/url"
-	"os"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -26,7 +24,7 @@ type sshConnection struct {
 
 func dialSSH(ctx context.Context, req request) (*sshConnection, error) {
 	server := url.URL{Host: req.Host}
-	address := net.JoinHostPort(server.Hostname(), cmp.Or(server.Port(), "22"))
+	address := net.JoinHostPort(strings.ToLower(server.Hostname()), cmp.Or(server.Port(), "22"))
 	config, err := sshConfig(req, address)
 	if err != nil {
 		return nil, err
@@ -50,56 +48,35 @@ func dialSSH(ctx context.Context, req request) (*sshConnection, error) {
 }
 
 func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
-	pem, err := os.ReadFile(req.SSHKeyFile)
+	pem, err := req.readFile(req.SSHKeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %w", err)
 	}
 	key, err := ssh.ParsePrivateKey(pem)
 	if err != nil {
-		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %s must be a private key without a passphrase: %w", req.SSHKeyFile, err)
+		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %s is damaged, or its type of key is not supported: %w", req.SSHKeyFile, err)
 	}
-	checkHost, err := knownhosts.New(req.KnownHostsFile)
+	text, err := req.readFile(req.KnownHostsFile)
+	if err != nil {
+		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
+	}
+	hosts, err := parseKnownHosts(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
 	}
 	return &ssh.ClientConfig{
 		User:              cmp.Or(req.User, "git"),
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(key)},
-		HostKeyCallback:   checkHost,
-		HostKeyAlgorithms: knownAlgorithms(checkHost, address),
+		HostKeyCallback:   hosts.check,
+		HostKeyAlgorithms: hosts.algorithms(address),
 	}, nil
-}
-
-// knownAlgorithms returns the algorithms of a host's known keys, followed by all others. A server has
-// several keys, and might otherwise present a key that the known hosts file lacks.
-func knownAlgorithms(checkHost ssh.HostKeyCallback, address string) []string {
-	// Package knownhosts lists a host's keys only in the error for a key that does not match. So a dummy
-	// key is checked.
-	dummy, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize)) // the size is valid
-	err := checkHost(address, &net.TCPAddr{}, dummy)
-	mismatch, ok := errors.AsType[*knownhosts.KeyError](err)
-	if !ok {
-		return nil
-	}
-	var algorithms []string
-	for _, known := range mismatch.Want {
-		if known.Key.Type() == ssh.KeyAlgoRSA {
-			algorithms = append(algorithms, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256)
-		} else {
-			algorithms = append(algorithms, known.Key.Type())
-		}
-	}
-	if len(algorithms) == 0 {
-		return nil
-	}
-	return append(algorithms, ssh.SupportedAlgorithms().HostKeys...)
 }
 
 func describeHandshake(err error, req request) error {
 	keyErr, isKeyErr := errors.AsType[*knownhosts.KeyError](err)
 	switch {
 	case isKeyErr && len(keyErr.Want) == 0:
-		return fmt.Errorf("%s has no key of %s; add the output of ssh-keyscan, after comparing it with the server's fingerprint", req.KnownHostsFile, req.Host)
+		return fmt.Errorf("%s has no key of %s on a valid line; add the output of ssh-keyscan, after comparing it with the server's fingerprint", req.KnownHostsFile, req.Host)
 	case isKeyErr:
 		return fmt.Errorf("the host key of %s differs from the key in %s; replace that only if the server's key is known to have changed", req.Host, req.KnownHostsFile)
 	case strings.Contains(err.Error(), "unable to authenticate"):

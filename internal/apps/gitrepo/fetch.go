@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
@@ -31,6 +32,8 @@ type (
 		SSHKeyFile, KnownHostsFile string
 		AllowedSignersFile         string
 		Proxy                      string
+		Files                      map[string][]byte
+		TokenSuspicion             string
 
 		Known                 []string
 		Paths                 []string
@@ -59,11 +62,16 @@ func fetch(ctx context.Context, binary string, s Settings, paths, known []string
 	if s.Timeout != nil {
 		stallTimeout = 0
 	}
+	files, err := s.readFiles()
+	if err != nil {
+		return result{}, errors.New(oneLine(err.Error(), maxMessage))
+	}
 	input, err := json.Marshal(request{
 		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
 		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
 		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
 		Known: known, Paths: paths, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(), StallTimeout: stallTimeout,
+		Files: files, TokenSuspicion: credentialfile.Suspicion(string(files[s.TokenFile])),
 	})
 	if err != nil {
 		return result{}, err

@@ -232,6 +232,7 @@ func TestAccess(t *testing.T) {
 	}{
 		{"no token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = "" }, "set manifestRepository.tokenFile"},
 		{"wrong token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = write("old-s3cr3t") }, "has not expired"},
+		{"quoted token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = write(`"old-s3cr3t"`) }, "the quotes count"},
 		{"missing token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile += ".none" }, "no such file"},
 		{"unknown CA", overHTTPS, func(s *gitrepo.Settings) { s.CAFile = "" }, "set manifestRepository.caFile"},
 		{"wrong path", overHTTPS, func(s *gitrepo.Settings) { s.URL += "x" }, "404"},

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"os"
 	"path"
 	"path/filepath"
 	"reflect"
@@ -208,20 +207,6 @@ func (s Settings) validateAccess(e endpoint, report func(field, format string, a
 	if hasHTTPUser && s.TokenFile == "" {
 		report("url", "it has a user, but tokenFile is not set; a token belongs in that file")
 	}
-}
-
-// CheckFiles returns an error for each file of the settings that cannot be read.
-func (s Settings) CheckFiles() error {
-	var errs []error
-	for _, file := range s.Files() {
-		if *file == "" {
-			continue
-		}
-		if _, err := os.ReadFile(*file); err != nil {
-			errs = append(errs, fmt.Errorf("manifestRepository: %w", err))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // invalidRef matches what git-check-ref-format(1) forbids, and a name that looks like an option.

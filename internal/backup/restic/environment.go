@@ -2,10 +2,11 @@ package restic
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 )
 
 // reserved are the variables that the node controls. They would override the repository or its password,
@@ -32,48 +33,20 @@ func isReserved(variable string) bool {
 	return slices.Contains(reserved, name)
 }
 
-func readEnvironment(file string) ([]string, error) {
-	data, err := os.ReadFile(file)
+// ReadEnvironment returns the variables of a file as NAME=VALUE.
+func ReadEnvironment(file string) ([]string, error) {
+	variables, err := envfile.Read(file)
 	if err != nil {
 		return nil, fmt.Errorf("read the storage's credentials: %w", err)
 	}
-	variables, err := parseEnvironment(string(data))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+	var env []string
+	for _, v := range variables {
+		if isReserved(v.Name) {
+			return nil, fmt.Errorf("%s: remove %s: Holdfast itself chooses the repository, the password and the host name", v.Place, v.Name)
+		}
+		env = append(env, v.Name+"="+v.Value)
 	}
-	return variables, nil
-}
-
-var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
-
-// parseEnvironment parses lines of the form NAME=VALUE. A line may begin with "export", and a value may
-// be in quotes. Nothing is expanded. Errors quote no value.
-func parseEnvironment(text string) (variables []string, _ error) {
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		name, value, found := strings.Cut(strings.TrimPrefix(line, "export "), "=")
-		name = strings.TrimSpace(name)
-		if !found || !variableName.MatchString(name) {
-			return nil, fmt.Errorf("line %d: want NAME=VALUE", i+1)
-		}
-		if isReserved(name) {
-			return nil, fmt.Errorf("line %d: remove %s: Holdfast itself chooses the repository, the password and the host name", i+1, name)
-		}
-		variables = append(variables, name+"="+unquote(strings.TrimSpace(value)))
-	}
-	return variables, nil
-}
-
-func unquote(value string) string {
-	for _, quote := range []string{`"`, `'`} {
-		if len(value) >= 2 && strings.HasPrefix(value, quote) && strings.HasSuffix(value, quote) {
-			return value[1 : len(value)-1]
-		}
-	}
-	return value
+	return env, nil
 }
 
 var secretName = regexp.MustCompile(`KEY|SECRET|PASS|TOKEN|SAS|ACCOUNT_ID`)

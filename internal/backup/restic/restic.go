@@ -83,7 +83,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	var variables []string
 	if cfg.EnvironmentFile != "" {
-		variables, err = readEnvironment(cfg.EnvironmentFile)
+		variables, err = ReadEnvironment(cfg.EnvironmentFile)
 		if err != nil {
 			return nil, err
 		}

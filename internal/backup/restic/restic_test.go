@@ -13,12 +13,19 @@ import (
 )
 
 func TestParseEnvironment(t *testing.T) {
+	parseEnvironment := func(text string) ([]string, error) {
+		file := filepath.Join(t.TempDir(), "env")
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return ReadEnvironment(file)
+	}
 	got, err := parseEnvironment("# S3\r\nA=1\r\n\nexport B=\"x y\"\nC = '$d=#'\nEMPTY=\n")
 	if diff := cmp.Diff([]string{"A=1", "B=x y", "C=$d=#", "EMPTY="}, got); diff != "" || err != nil {
 		t.Error(diff, err)
 	}
 	for _, text := range []string{"\nhunter2", "\nmy key=hunter2", "\nRESTIC_PASSWORD=hunter2", "\nRESTIC_HOST=hunter2"} {
-		if _, err := parseEnvironment(text); err == nil || !strings.HasPrefix(err.Error(), "line 2") || strings.Contains(err.Error(), "hunter2") {
+		if _, err := parseEnvironment(text); err == nil || !strings.Contains(err.Error(), "env:2") || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: got %v", text, err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/clusternode"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 )
 
 // The files of a kubeadm node.
@@ -26,7 +27,7 @@ const (
 )
 
 // kubeadmFlags are the flags that kubeadm's unit passes before those of its environment files.
-var kubeadmFlags = kubeletconfig.Variable{
+var kubeadmFlags = envfile.Variable{
 	Name:  "KUBELET_KUBECONFIG_ARGS",
 	Value: "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf",
 }
@@ -80,7 +81,7 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 // of the environment files.
 func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []string, inPlace bool) (warnings []string, err error) {
 	configs, environments := classify(files)
-	var variables []kubeletconfig.Variable
+	var variables []envfile.Variable
 	hasFlags := len(environments) > 0 || anyKubeletFlag(flags)
 	if !hasFlags && len(configs) <= 1 {
 		configs, environments = kubeadmFiles(configs)
@@ -183,21 +184,21 @@ func kubeadmFiles(given []string) (configs, environments []string) {
 
 // applyEnvironments sets the kubelet flags that environment variables contain. The variables are the given
 // ones and those that files assign. A flag that the command line has set is left unchanged.
-func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletconfig.Variable, files []string) error {
+func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []envfile.Variable, files []string) error {
 	var errs []error
 	for _, file := range files {
 		data, errRead := os.ReadFile(file)
-		assigned, errParse := kubeletconfig.ParseEnvironmentFile(file, data)
+		assigned, errParse := envfile.ParseSystemd(file, data)
 		errs = append(errs, errRead, errParse)
 		for _, v := range assigned { // the last assignment wins
-			variables = slices.DeleteFunc(variables, func(old kubeletconfig.Variable) bool { return old.Name == v.Name })
+			variables = slices.DeleteFunc(variables, func(old envfile.Variable) bool { return old.Name == v.Name })
 			variables = append(variables, v)
 		}
 	}
 
 	// The variables are applied in the order of kubeadm's command line. Other variables come first.
 	order := []string{"KUBELET_KUBEADM_ARGS", "KUBELET_EXTRA_ARGS"}
-	slices.SortStableFunc(variables, func(a, b kubeletconfig.Variable) int {
+	slices.SortStableFunc(variables, func(a, b envfile.Variable) int {
 		return cmp.Compare(slices.Index(order, a.Name), slices.Index(order, b.Name))
 	})
 	given := map[string]bool{}

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
@@ -34,7 +35,7 @@ type Pair struct{ files files[*tls.Certificate] }
 // serialized.
 func NewPair(certFile, keyFile string, onReload func(error)) *Pair {
 	parse := func(content [][]byte) (*tls.Certificate, error) {
-		pair, err := tls.X509KeyPair(content[0], content[1])
+		pair, err := tls.X509KeyPair(credentialfile.Clean(content[0]), credentialfile.Clean(content[1]))
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", certFile, keyFile, err)
 		}
@@ -71,7 +72,7 @@ func NewPool(file string, more []byte, onReload func(error)) *Pool {
 	always.AppendCertsFromPEM(more)
 	parse := func(content [][]byte) (*x509.CertPool, error) {
 		pool := always.Clone()
-		if !pool.AppendCertsFromPEM(content[0]) {
+		if !pool.AppendCertsFromPEM(credentialfile.Clean(content[0])) {
 			return nil, fmt.Errorf("CA file %s contains no PEM certificate", file)
 		}
 		return pool, nil

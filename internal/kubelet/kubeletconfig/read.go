@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 
 	utiljson "k8s.io/apimachinery/pkg/util/json"
@@ -85,4 +86,14 @@ func decode(written, data []byte, problems []manifest.Problem) (content map[stri
 		}
 	}
 	return content, convert(content, new(v1beta1.KubeletConfiguration))
+}
+
+var assignment = regexp.MustCompile(`(?m)^\W*(export +)?[A-Z][A-Z0-9_]* *=`)
+
+// IsEnvironmentFile reports whether a file is an environment file rather than a configuration.
+func IsEnvironmentFile(file string, data []byte) bool {
+	if strings.HasSuffix(file, ".env") {
+		return true
+	}
+	return assignment.Match(data) && !strings.Contains(string(data), Kind)
 }

@@ -55,6 +55,15 @@ func Decode(data []byte) ([]byte, error) {
 	return bytes.TrimRight(text, dosEOF), nil
 }
 
+// DecodeVerbatim is like [Decode], but retains the bytes of a legacy 8-bit encoding. It is for files whose
+// bytes matter and not their characters, as in a password.
+func DecodeVerbatim(data []byte) []byte {
+	if text, err := Decode(data); err == nil {
+		return text
+	}
+	return lineEnding.ReplaceAllLiteral(bytes.TrimPrefix(data, []byte(bom)), []byte("\n"))
+}
+
 // CheckGitCrypt returns an [*Error] if data is the ciphertext that git-crypt commits in place of a file.
 func CheckGitCrypt(data []byte) error {
 	if bytes.HasPrefix(data, []byte("\x00GITCRYPT\x00")) {

@@ -27,6 +27,7 @@ func TestParseCommand(t *testing.T) {
 	for file, want := range map[string][]string{
 		"":                                    {"-v"},
 		"#ARGS=a\n\n ; it's a comment":        {"-v"},
+		`ARGS="a"b`:                           {"ab"},
 		"ARGS=":                               {},
 		"ARGS=a\nARGS = --root-dir /srv \r\n": {"--root-dir", "/srv"},
 		`ARGS="--config '/a b' \"c d\" $e"`:   {"--config", "/a b", "c d", "$e"},
@@ -41,7 +42,7 @@ func TestParseCommand(t *testing.T) {
 			t.Errorf("%q (-got +want):\n%s", file, diff)
 		}
 	}
-	for _, file := range []string{`ARGS="a`, `ARGS="a"b`, "export ARGS=a"} {
+	for _, file := range []string{`ARGS="a`, "export ARGS=a"} {
 		if got, err := commandWith(shownUnit, file); err == nil {
 			t.Errorf("%q: got %v, want an error", file, got)
 		}

@@ -13,7 +13,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // check returns all validation errors of c, each prefixed with the field path at.
@@ -40,9 +42,9 @@ func (c Credential) password() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	password := strings.TrimRight(string(data), "\r\n")
-	if password == "" {
-		return "", fmt.Errorf("%s is empty", c.PasswordFile)
+	password, err := credentialfile.Password(data)
+	if err != nil {
+		return "", fmt.Errorf("%s %w", c.PasswordFile, err)
 	}
 	return password, nil
 }
@@ -91,6 +93,7 @@ func readDockerConfig(path string) ([]byte, map[string]login, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	data = textfile.DecodeVerbatim(data)
 	logins, err := parseDockerConfig(path, data)
 	return data, logins, err
 }

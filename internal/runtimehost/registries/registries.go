@@ -261,7 +261,7 @@ func (e Endpoint) fileProblems() map[string]error {
 	if e.CAFile != "" {
 		pem, err := os.ReadFile(e.CAFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
-			err = fmt.Errorf("%s contains no PEM certificate", e.CAFile)
+			err = fmt.Errorf("%s contains no PEM certificate that containerd can read: save it as UTF-8, without a byte order mark or indentation", e.CAFile)
 		}
 		if err != nil {
 			errs["caFile"] = err

@@ -1,30 +1,30 @@
 package manifesturl
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 )
 
 // tlsConfig loads the TLS files. An error starts with the field name.
 func (s Source) tlsConfig() (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.CAFile != "" {
-		data, err := os.ReadFile(s.CAFile)
+		data, err := credentialfile.Read(s.CAFile, credentialfile.Certificates)
 		if err != nil {
 			return nil, fmt.Errorf("caFile: %w", err)
 		}
 		cfg.RootCAs = x509.NewCertPool()
-		if !cfg.RootCAs.AppendCertsFromPEM(data) {
-			return nil, fmt.Errorf("caFile: %s holds no certificate in PEM", s.CAFile)
-		}
+		cfg.RootCAs.AppendCertsFromPEM(data)
 	}
 	if s.CertFile != "" {
-		pair, err := tls.LoadX509KeyPair(s.CertFile, s.KeyFile)
+		pair, err := s.keyPair()
 		if err != nil {
 			return nil, fmt.Errorf("certFile, keyFile: %w", err)
 		}
@@ -33,20 +33,25 @@ func (s Source) tlsConfig() (*tls.Config, error) {
 	return cfg, nil
 }
 
+func (s Source) keyPair() (tls.Certificate, error) {
+	cert, errCert := os.ReadFile(s.CertFile)
+	key, errKey := os.ReadFile(s.KeyFile)
+	if err := cmp.Or(errCert, errKey); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(credentialfile.Clean(cert), credentialfile.Clean(key))
+}
+
 // token reads the bearer token. It returns "" if none is configured.
 func (s Source) token() (string, error) {
 	if s.BearerTokenFile == "" {
 		return "", nil
 	}
-	data, err := os.ReadFile(s.BearerTokenFile)
+	token, err := credentialfile.Read(s.BearerTokenFile, credentialfile.Token)
 	if err != nil {
 		return "", fmt.Errorf("bearerTokenFile: %w", err)
 	}
-	token := string(bytes.TrimSpace(data))
-	switch {
-	case token == "":
-		return "", fmt.Errorf("bearerTokenFile: %s is empty", s.BearerTokenFile)
-	case strings.ContainsAny(token, " \t\r\n"):
+	if strings.ContainsAny(token, " \t") {
 		return "", fmt.Errorf("bearerTokenFile: %s holds more than one word", s.BearerTokenFile)
 	}
 	return token, nil
@@ -70,7 +75,7 @@ func (s Source) keys() (keys, error) {
 	if err != nil || data == nil {
 		return nil, err
 	}
-	found, err := parseKeys(data)
+	found, err := parseKeys(credentialfile.Clean(data))
 	if err == nil && len(found) == 0 {
 		err = errors.New("it holds no public key in PEM (BEGIN PUBLIC KEY)")
 	}

@@ -1,35 +1,15 @@
-package kubeletconfig
+package envfile
 
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode/utf8"
 )
 
-// A Variable is an assignment in a systemd environment file, such as kubeadm-flags.env.
-type Variable struct {
-	Name, Value string
-	Place       string // FILE:LINE
-}
-
-var (
-	variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
-	assignment   = regexp.MustCompile(`(?m)^\W*(export +)?[A-Z][A-Z0-9_]* *=`)
-)
-
-// IsEnvironmentFile reports whether a file is an environment file rather than a configuration.
-func IsEnvironmentFile(file string, data []byte) bool {
-	if strings.HasSuffix(file, ".env") {
-		return true
-	}
-	return assignment.Match(data) && !strings.Contains(string(data), Kind)
-}
-
-// ParseEnvironmentFile parses a file as EnvironmentFile= does (systemd.exec(5)). The error lists the
-// lines that systemd would skip or misread, because the kubelet would start without their flags.
-func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
+// ParseSystemd parses a file as EnvironmentFile= does (systemd.exec(5)). The error lists the
+// lines that systemd would skip or misread, because the service would start without their variables.
+func ParseSystemd(file string, data []byte) ([]Variable, error) {
 	if !utf8.Valid(data) || strings.ContainsRune(string(data), 0) {
 		return nil, fmt.Errorf("%s: systemd reads only UTF-8: convert the file", file)
 	}
@@ -56,7 +36,7 @@ func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
 			next = after // a value may span lines
 			switch {
 			case !variableName.MatchString(name):
-				errs = append(errs, fmt.Errorf("%s: systemd skips the variable %+q: write only the name before =, without export or a byte order mark", place, name))
+				errs = append(errs, fmt.Errorf("%s: systemd skips the variable: write only the name before =, without export or a byte order mark", place))
 			case !closed:
 				errs = append(errs, fmt.Errorf("%s: %s: a quote is not closed", place, name))
 			default:
@@ -121,15 +101,18 @@ func copyEscaped(b *strings.Builder, c byte) {
 	}
 }
 
-// Args splits the value as $NAME in ExecStart= does: at spaces outside quotes, which are removed.
-func (v Variable) Args() []string {
+// Args splits the value as $NAME in ExecStart= does.
+func (v Variable) Args() []string { return SplitWords(v.Value) }
+
+// SplitWords splits text at white space outside quotes, and removes quotes and backslashes.
+func SplitWords(text string) []string {
 	var (
 		args            []string
 		word            strings.Builder
 		quote           rune
 		inWord, escaped bool
 	)
-	for _, c := range v.Value {
+	for _, c := range text {
 		switch {
 		case escaped:
 			word.WriteRune(c)

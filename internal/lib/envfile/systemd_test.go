@@ -1,4 +1,4 @@
-package kubeletconfig
+package envfile
 
 import (
 	"strings"
@@ -18,7 +18,7 @@ func TestEnvironmentFile(t *testing.T) {
 		`A="--a=\"x y\""`:                        {"--a=x y"},
 		"A=":                                     nil,
 	} {
-		variables, err := ParseEnvironmentFile("f", []byte(text))
+		variables, err := ParseSystemd("f", []byte(text))
 		if err != nil || len(variables) != 1 || variables[0].Name != "A" {
 			t.Errorf("%q: got %q, %v, want the variable A", text, variables, err)
 			continue
@@ -28,13 +28,13 @@ func TestEnvironmentFile(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"\nexport A=--a":   `f:2: systemd skips the variable "export A"`,
+		"\nexport A=--a":   `f:2: systemd skips the variable`,
 		"\ufeffA=--a":      "byte order mark",
 		"A=--a\n  --b":     "f:2: systemd skips a line",
 		"A=\"--a\nB=--b\n": "f:1: A: a quote is not closed",
 		"A\x00=\x00":       "only UTF-8",
 	} {
-		if _, err := ParseEnvironmentFile("f", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ParseSystemd("f", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}
@@ -44,10 +44,10 @@ func TestEnvironmentFile(t *testing.T) {
 func FuzzEnvironmentFile(f *testing.F) {
 	f.Add("A=\"--a \\\n--b\" 'c' d\\\\\nB='\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		variables, _ := ParseEnvironmentFile("f", []byte(text))
+		variables, _ := ParseSystemd("f", []byte(text))
 		for _, v := range variables {
 			quoted := v.Name + `="` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(v.Value) + `"`
-			again, err := ParseEnvironmentFile("f", []byte(quoted))
+			again, err := ParseSystemd("f", []byte(quoted))
 			if err != nil || len(again) != 1 || !cmp.Equal(again[0].Args(), v.Args()) {
 				t.Errorf("%s is read as %q, %v, want %q", quoted, again, err, v.Value)
 			}
