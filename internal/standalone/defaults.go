@@ -42,6 +42,11 @@ func (e *environment) ignoresContainerLimitsByDefault() bool {
 	return e.cfg.FollowContainerLimits == nil && !e.followsContainerLimits()
 }
 
+// requiresSOPSMAC reports whether an encrypted file with a wrong MAC is rejected.
+func (e *environment) requiresSOPSMAC() bool {
+	return ptr.Deref(e.cfg.Security.SOPSRequireMAC, e.in.Defaults >= instance.ApplicationDefaults)
+}
+
 // claimsLogPaths reports whether the node provides its containers' logs in /var/log. Only one node of a
 // host can, so by default the node in the default root directory does.
 func (e *environment) claimsLogPaths() bool {

@@ -55,6 +55,8 @@ type sources struct {
 	charts *helmchart.Controller
 
 	failedLogs failedLogs
+	// secrets decrypts what SOPS has encrypted.
+	secrets *sops.Decrypter
 	// revision is the digest of the directory's documents, as a string. It is set only if the heartbeat
 	// includes the node's state.
 	revision atomic.Value
@@ -76,7 +78,8 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Log:    env.logger("problemevents"),
 	})
 	parser := apikinds.NewParser()
-	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser)
+	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser, env.requiresSOPSMAC())
+	s.secrets = secrets
 	s.objects, err = applier.New(applier.Config{
 		API:           api.AdminConfig(),
 		StateFile:     env.in.AppliedState(),
@@ -196,6 +199,7 @@ func (s *sources) firstReads() []chan bool {
 func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	s.setProblems("manifests", set.Problems)
 	s.env.status.SetProblems("manifest warnings", dirWarnings(set))
+	s.env.status.SetProblems("encrypted files", s.secrets.Warnings(set.Documents))
 	if set.Known {
 		if s.services != nil {
 			s.services.SetManifests(set.Documents)

@@ -166,8 +166,9 @@ func (f *localFS) loadFile(path string, in input) ([]byte, error) {
 	if s.env {
 		return decodeEnvFile(in.data)
 	}
-	if !listed {
-		f.manifests = append(f.manifests, in)
+	if listed {
+		return in.data, nil
 	}
-	return in.data, nil
+	f.manifests = append(f.manifests, in)
+	return manifest.FlattenEncrypted(in.name, in.data), nil
 }

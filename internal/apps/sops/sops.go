@@ -3,18 +3,15 @@
 // A document retains its ciphertext everywhere in the node. It is decrypted only to be checked and to be
 // sent to the API, so the plaintext is in no state file.
 //
-// Each document is decrypted by itself, after kustomize may have renamed it. SOPS's MAC covers the whole
-// original file, and is therefore not verified. Each value is still authenticated together with its key.
+// The values of each document are decrypted by themselves, because kustomize may have changed the rest. SOPS's
+// MAC covers the original file, and is verified separately when that file is read.
 package sops
 
 import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -31,28 +28,32 @@ const timeout = 30 * time.Second
 // The exit codes of sops.
 const (
 	exitCannotDecryptValue = 25
+	exitCannotDecryptMAC   = 24
+	exitMACMismatch        = 51
+	exitNoMAC              = 52
 	exitNoMatchingKey      = 128
 )
-
-// foreignKeys are the fields of SOPS's metadata with which it would contact a key service or run gpg.
-var foreignKeys = []string{"kms", "gcp_kms", "azure_kv", "hc_vault", "hckms", "pgp", "key_groups"}
 
 // A failure is why a document cannot be decrypted.
 type failure struct {
 	cause, remedy string
 	// isLasting is set if another attempt with the same document and key file would fail too.
 	isLasting bool
+	// modified is set if the input was changed after its encryption.
+	modified bool
 }
 
 func (f *failure) Error() string { return "cannot be decrypted: " + f.cause }
 
 // A Decrypter decrypts documents. It is safe for concurrent use.
 type Decrypter struct {
-	keyFile string
-	parser  *manifest.Parser
+	keyFile    string
+	parser     *manifest.Parser
+	requireMAC bool
 
-	mu      sync.Mutex // guards the field below, and serializes the runs of sops
-	results map[manifest.Key]result
+	mu       sync.Mutex // guards the fields below, and serializes the runs of sops
+	results  map[manifest.Key]result
+	verdicts map[manifest.Key]verdict
 }
 
 // A result caches the outcome for the last version of a Secret. Without it, sops would run for the check,
@@ -65,9 +66,13 @@ type result struct {
 }
 
 // New returns a Decrypter for the age keys in keyFile, which is read for each document. If keyFile is
-// empty, every document fails with a remedy.
-func New(keyFile string, parser *manifest.Parser) *Decrypter {
-	return &Decrypter{keyFile: keyFile, parser: parser, results: map[manifest.Key]result{}}
+// empty, every document fails with a remedy. Without requireMAC, a wrong MAC is only one of the
+// [Decrypter.Warnings].
+func New(keyFile string, parser *manifest.Parser, requireMAC bool) *Decrypter {
+	return &Decrypter{
+		keyFile: keyFile, parser: parser, requireMAC: requireMAC,
+		results: map[manifest.Key]result{}, verdicts: map[manifest.Key]verdict{},
+	}
 }
 
 // Check returns the problems of an encrypted document that only its decryption shows. The problems
@@ -77,6 +82,9 @@ func (s *Decrypter) Check(d manifest.Document) []manifest.Problem {
 		return nil
 	}
 	plaintext, failed := s.decrypt(d)
+	if failed == nil && s.requireMAC {
+		failed = s.verify(d)
+	}
 	if failed != nil {
 		return []manifest.Problem{d.Problem(manifest.ReasonDecryption, manifest.SOPSField, failed.Error(), failed.remedy)}
 	}
@@ -98,15 +106,9 @@ func (s *Decrypter) Decrypt(d manifest.Document) ([]byte, error) {
 }
 
 func (s *Decrypter) decrypt(d manifest.Document) ([]byte, *failure) {
-	if s.keyFile == "" {
-		return nil, &failure{
-			cause:  "the node has no age key",
-			remedy: `set security.sopsAgeKeyFile and security.encryptSecrets, and run "holdfast restart"`,
-		}
-	}
-	keys, err := os.ReadFile(s.keyFile)
-	if err != nil {
-		return nil, &failure{cause: err.Error(), remedy: "put the node's age key there; no restart is needed"}
+	keys, failed := s.keys()
+	if failed != nil {
+		return nil, failed
 	}
 
 	s.mu.Lock()
@@ -115,32 +117,28 @@ func (s *Decrypter) decrypt(d manifest.Document) ([]byte, *failure) {
 	if last := s.results[d.Key]; last.inputs == inputs {
 		return last.plaintext, last.failure
 	}
-	plaintext, failed := s.run(d.Written)
+	plaintext, failed := s.decryptValues(d.Written, keys)
 	if failed == nil || failed.isLasting {
 		s.results[d.Key] = result{inputs: inputs, plaintext: plaintext, failure: failed}
 	}
 	return plaintext, failed
 }
 
-// run runs sops. It discards the messages of sops, because they can quote values.
-func (s *Decrypter) run(document []byte) ([]byte, *failure) {
+// run decrypts input with sops. It discards the messages of sops, because they can quote values.
+func (s *Decrypter) run(input, keys []byte, flags ...string) ([]byte, *failure) {
 	binary, err := exec.LookPath("sops")
 	if err != nil {
 		return nil, &failure{cause: "sops is not installed", remedy: "install it as /usr/local/bin/sops; no restart is needed"}
 	}
-	document, err = withAgeKeysOnly(document)
-	if err != nil {
-		return nil, &failure{cause: "the field sops is invalid", remedy: "encrypt the file again"}
-	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout) //nolint:forbidigo // the check of a document has no context
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "--decrypt", "--ignore-mac", "--input-type", "json", "--output-type", "json", "/dev/stdin")
-	cmd.Stdin = bytes.NewReader(document)
+	cmd := exec.CommandContext(ctx, binary, append(flags, "--decrypt", "/dev/stdin")...)
+	cmd.Stdin = bytes.NewReader(input)
 	cmd.Dir = "/"
 	cmd.WaitDelay = time.Second
 	// Without a home directory, sops finds no key of root's. PATH is for the plugins of age.
-	cmd.Env = []string{"SOPS_AGE_KEY_FILE=" + s.keyFile, "HOME=/nonexistent", "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{"SOPS_AGE_KEY=" + string(keys), "HOME=/nonexistent", "PATH=" + os.Getenv("PATH")}
 	plaintext, err := child.Output(cmd)
 
 	switch code := cmd.ProcessState.ExitCode(); {
@@ -154,27 +152,13 @@ func (s *Decrypter) run(document []byte) ([]byte, *failure) {
 		return nil, &failure{
 			cause:     "a value was changed, renamed or merged after its encryption",
 			remedy:    `restore the file, and edit it only with "sops FILE"`,
-			isLasting: true,
+			isLasting: true, modified: true,
 		}
+	case code == exitMACMismatch, code == exitNoMAC, code == exitCannotDecryptMAC:
+		return nil, wrongMAC()
 	case err != nil:
 		return nil, &failure{cause: binary + " fails: " + err.Error(), remedy: `"sops --decrypt FILE" shows its message`}
-	case !json.Valid(plaintext):
-		return nil, &failure{cause: binary + " prints no JSON", remedy: "install sops 3.7 or newer"}
 	default:
 		return plaintext, nil
 	}
-}
-
-// withAgeKeysOnly returns a document without the foreignKeys in its SOPS metadata.
-func withAgeKeysOnly(document []byte) ([]byte, error) {
-	var fields map[string]any
-	if err := json.Unmarshal(document, &fields); err != nil {
-		return nil, err
-	}
-	metadata, ok := fields[manifest.SOPSField].(map[string]any)
-	if !ok {
-		return nil, errors.New("no metadata")
-	}
-	maps.DeleteFunc(metadata, func(name string, _ any) bool { return slices.Contains(foreignKeys, name) })
-	return json.Marshal(fields)
 }

@@ -66,6 +66,7 @@ type Document struct {
 
 	root        *value // source positions; nil for a restored or generated document
 	podTemplate string // see Kind.PodTemplate
+	original    []byte // see EncryptedFile
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -155,18 +156,22 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		case len(problems) > 0:
 			chunkResult.Problems = problems
 		case root != nil && !root.isNull(): // the chunk has more than comments
-			p.read(&chunkResult, file, root)
+			for _, object := range splitEncrypted(root) {
+				p.read(&chunkResult, file, object)
+			}
 		}
 		r.Documents = append(r.Documents, chunkResult.Documents...)
 		r.Lists = append(r.Lists, chunkResult.Lists...)
 		r.addProblems(file, chunk.explain(chunkResult.Problems))
 	}
+	r.findOriginals(data)
 	return r
 }
 
 // ParseGenerated decodes YAML that a tool generated from a file. Positions in it
-// mean nothing to the user, so every document and problem is placed at line 1.
-func (p *Parser) ParseGenerated(file string, data []byte) Result {
+// mean nothing to the user, so every document and problem is placed at line 1. inputs are the
+// files that the tool has read, or at least those with ciphertext.
+func (p *Parser) ParseGenerated(file string, data []byte, inputs ...[]byte) Result {
 	if len(data) == 0 {
 		return Result{}
 	}
@@ -180,6 +185,7 @@ func (p *Parser) ParseGenerated(file string, data []byte) Result {
 		r.Problems = append(r.Problems, problems...)
 	}
 	r.Documents = valid
+	r.findOriginals(inputs...)
 
 	for i := range r.Documents {
 		d := &r.Documents[i]

@@ -122,17 +122,12 @@ func hasCiphertext(v *value) bool {
 // withPlaceholders returns a copy of an encrypted Secret without SOPSField and without ciphertext, so that
 // it can be validated and compared like any other.
 func withPlaceholders(root *value) *value {
-	plain := &value{shape: mapping, line: root.line, col: root.col, repeated: root.repeated}
-	for _, field := range root.fields {
-		if field.name == SOPSField {
-			continue
-		}
+	plain := root.without(SOPSField)
+	for i, field := range plain.fields {
 		if slices.Contains(valueFields, field.name) {
-			field.value = placeholdersOf(field)
+			plain.fields[i].value = placeholdersOf(field)
 		}
-		plain.add(field)
 	}
-	plain.repeated = slices.DeleteFunc(slices.Clone(plain.repeated), func(m member) bool { return m.name == SOPSField })
 	return plain
 }
 

@@ -26,11 +26,20 @@ const (
 	// A file that only image pulls need is missing or invalid.
 	PullFileInvalid Code = "PullFileInvalid"
 
+	// A file that SOPS has encrypted was edited without SOPS, and is applied nevertheless.
+	SecretModified Code = "SecretModified"
+
 	// The node's settings are invalid or failed to start, so it runs with its last good ones.
 	SettingsFallback Code = "SettingsFallback"
 
 	// The node's settings, or a file that they name, have become invalid since its start.
 	SettingsInvalid Code = "SettingsInvalid"
+
+	// The node's settings have been edited, and apply at its next restart.
+	SettingsPending Code = "SettingsPending"
+
+	// A size or a credential is valid, but probably not what its author meant.
+	SettingsSuspicious Code = "SettingsSuspicious"
 
 	// The host has restarted without stopping the agent first, as after a power cut or a crash of the kernel.
 	UnplannedReboot Code = "UnplannedReboot"

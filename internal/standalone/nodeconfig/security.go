@@ -32,6 +32,9 @@ type Security struct {
 	// SOPSAgeKeyFile contains the age keys that decrypt the Secrets that SOPS has encrypted. It requires
 	// EncryptSecrets, and is read whenever it is needed. Default: none.
 	SOPSAgeKeyFile string `json:"sopsAgeKeyFile,omitempty"`
+	// SOPSRequireMAC is whether a file that was edited after its encryption is rejected; otherwise the node
+	// warns. Default: true, but false on a node that was created before 0.5.0.
+	SOPSRequireMAC *bool `json:"sopsRequireMAC,omitempty"`
 
 	// Audit configures the audit log.
 	Audit Audit `json:"audit,omitzero"`

@@ -91,7 +91,7 @@ func (b *build) run() {
 	a := b.isolate(nil, b.root)
 	if a.err == nil {
 		for name, objects := range a.split() {
-			f := b.scanner.checked(b.scanner.parser.ParseGenerated(name, objects), objects)
+			f := b.scanner.checked(b.scanner.parser.ParseGenerated(name, objects, a.encrypted...), objects)
 			f.generated = true
 			b.files[name] = f
 		}

@@ -110,10 +110,11 @@ type attempt struct {
 	omitted map[string]failure // by directory; these kustomizations are read as empty
 	mark    bool               // add layerAnnotation
 
-	layers  []layer // in the order of reading, so each precedes those that it includes
-	text    []byte  // of all inputs
-	objects []byte
-	err     error
+	layers    []layer  // in the order of reading, so each precedes those that it includes
+	text      []byte   // of all inputs
+	encrypted [][]byte // the inputs that have SOPS ciphertext
+	objects   []byte
+	err       error
 }
 
 // A failure is a kustomization that cannot be built.
@@ -146,6 +147,9 @@ func (a *attempt) Read(path string) ([]byte, error) {
 		return nil, err
 	}
 	a.text = append(append(a.text, data...), '\n')
+	if bytes.Contains(data, []byte(manifest.CiphertextPrefix)) {
+		a.encrypted = append(a.encrypted, data)
+	}
 	if !IsKustomization(path) {
 		return data, nil
 	}
