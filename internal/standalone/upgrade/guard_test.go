@@ -106,8 +106,11 @@ func TestGuard(t *testing.T) {
 	}{
 		"a ready node retains the old programs": {"install new; guard try; ready; guard await 0", onTrial},
 		"a ready node after a reboot ends it":   {"install new; ready; reboot; ready; reboot; fail 4", outcome{Installed: "new"}},
-		"two failed starts":                     {"install new; fail 2; ready", onTrial},
-		"three failed starts":                   {"install new; fail 3; guard starting", undone},
+		"files that are overwritten in place": {
+			"guard retain; put new new; cp -f new usr/bin/holdfast; cp -f new usr/libexec/holdfast/cni/bridge; fail 3; guard starting", undone,
+		},
+		"two failed starts":   {"install new; fail 2; ready", onTrial},
+		"three failed starts": {"install new; fail 3; guard starting", undone},
 		"a start that times out": {
 			"install new; fail 1 timeout; guard starting",
 			outcome{Installed: "old", Retained: "old", Failed: true, Pinned: true, Messages: "down undone"},
