@@ -30,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
@@ -55,9 +56,9 @@ type Config struct {
 	// PressureTaints means that this is the only node and that no node lifecycle controller runs.
 	// The kubelet then taints the Node while pressure blocks new pods; see eviction.Manager.Blocking.
 	PressureTaints bool
-	// ContainerLimits makes the Node's capacity, usage and evictions follow the limits of the container
+	// ContainerLimits, if not nil, makes the Node's capacity, usage and evictions follow the limits of the container
 	// in which the kubelet runs, if there is one.
-	ContainerLimits bool
+	ContainerLimits func() container.Limits
 	// Shutdown contains the pods' grace periods, by priority, when the host shuts down. If empty,
 	// graceful node shutdown is disabled.
 	Shutdown []nodeshutdown.Period

@@ -72,8 +72,8 @@ func newEnv(cfg Config) (_ *env, err error) {
 
 // host returns a reader of the machine's capacity and usage.
 func (e *env) host() *hoststats.Host {
-	if e.ContainerLimits {
-		return hoststats.NewLimited(e.Dir)
+	if e.ContainerLimits != nil {
+		return hoststats.NewLimited(e.Dir, e.ContainerLimits, e.CgroupParent)
 	}
 	return hoststats.New(e.Dir)
 }

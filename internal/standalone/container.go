@@ -29,7 +29,7 @@ func (e *environment) containerWarnings() []health.Problem {
 	if limit == 0 {
 		return nil
 	}
-	capacity, _, err := hoststats.New(e.in.Root).Machine()
+	capacity, _, err := hoststats.NewLimited(e.in.Root, e.containerLimits(), "").Machine()
 	if err != nil {
 		return nil
 	}

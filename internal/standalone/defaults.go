@@ -3,6 +3,7 @@ package standalone
 import (
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -31,15 +32,22 @@ func (e *environment) pinsImages() bool {
 	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.ApplicationDefaults)
 }
 
-// followsContainerLimits reports whether a node in a container offers only what that container may use.
-func (e *environment) followsContainerLimits() bool {
-	return ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults())
+// containerLimits returns the reader of the limits that a node in a container follows, or nil.
+func (e *environment) containerLimits() func() container.Limits {
+	switch {
+	case !ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults()):
+		return nil
+	case e.ignoresContainerLimitsByDefault():
+		return container.ReadHardLimits // 0.4.0 found no others
+	default:
+		return container.ReadLimits
+	}
 }
 
-// ignoresContainerLimitsByDefault reports whether the node ignores its container's limits only because
+// ignoresContainerLimitsByDefault reports whether the node ignores any of its container's limits only because
 // it was upgraded, and not because the user chose so.
 func (e *environment) ignoresContainerLimitsByDefault() bool {
-	return e.cfg.FollowContainerLimits == nil && !e.followsContainerLimits()
+	return e.cfg.FollowContainerLimits == nil && e.in.Defaults < instance.ApplicationDefaults
 }
 
 // requiresSOPSMAC reports whether an encrypted file with a wrong MAC is rejected.

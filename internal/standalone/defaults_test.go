@@ -26,7 +26,7 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 		},
 		"created by 0.4.0": {
 			generation: instance.CautiousDefaults,
-			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true},
+			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true, warnsOfLimits: true},
 		},
 		"created by 0.5.0": {
 			generation: instance.ApplicationDefaults,
@@ -50,7 +50,7 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 			preempts:      e.preemptsPods(),
 			label:         e.hasControlPlaneLabel(),
 			rollsBack:     e.rollsBackAutomatically(),
-			followsLimits: e.followsContainerLimits(),
+			followsLimits: e.containerLimits() != nil,
 			warnsOfLimits: e.ignoresContainerLimitsByDefault(),
 			pins:          e.pinsImages(),
 		}

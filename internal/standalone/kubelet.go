@@ -73,7 +73,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,
 
-		ContainerLimits: env.followsContainerLimits(),
+		ContainerLimits: env.containerLimits(),
 
 		Client:             client,
 		LeaseReaders:       api.Heartbeats().Lease,

@@ -32,10 +32,11 @@ type Host struct {
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
 
-	// limits and ownUsage describe the container in which the node itself runs. Only [NewLimited]
+	// These fields describe the container in which the node itself runs. Only [NewLimited]
 	// sets them.
-	limits   func() container.Limits
-	ownUsage func() (cgroupfs.Reading, error)
+	limits     func() container.Limits
+	podsCgroup string
+	usage      func(group string) (cgroupfs.Reading, error)
 }
 
 // New returns a Host. dir is the kubelet's root directory, whose filesystem is the node's ephemeral

@@ -1,7 +1,9 @@
 package hoststats
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,16 +15,16 @@ import (
 )
 
 // NewLimited is like New, for a node that may run in a container. Its capacity and memory usage follow the
-// container's limits, which the engine may change at any time.
-func NewLimited(dir string) *Host {
+// container's limits, which the engine may change at any time. podsCgroup is the parent cgroup of all pods.
+func NewLimited(dir string, limits func() container.Limits, podsCgroup string) *Host {
 	tree := sync.OnceValues(cgroupfs.New)
-	return &Host{dir: dir, limits: container.ReadLimits, ownUsage: func() (cgroupfs.Reading, error) {
+	return &Host{dir: dir, limits: limits, podsCgroup: podsCgroup, usage: func(group string) (cgroupfs.Reading, error) {
 		var usage cgroupfs.Reading
 		t, err := tree()
 		if err != nil {
 			return usage, err
 		}
-		err = t.ReadUsage("/", &usage)
+		err = t.ReadUsage(group, &usage)
 		return usage, err
 	}}
 }
@@ -47,11 +49,12 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 	if h.limits == nil {
 		return host, nil
 	}
-	limit := uint64(h.limits().Memory)
+	limits := h.limits()
+	limit := uint64(limits.Memory)
 	if limit == 0 {
 		return host, nil
 	}
-	usage, err := h.ownUsage()
+	usage, err := h.containerUsage(limits.Cgroup)
 	if err != nil {
 		return nil, fmt.Errorf("read the memory usage of the node's container: %w", err)
 	}
@@ -64,4 +67,23 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 		RSSBytes:        usage.RSS.Pointer(),
 		AvailableBytes:  &available,
 	}, nil
+}
+
+// containerUsage returns the memory that the node and its pods use. group is [container.Limits.Cgroup].
+func (h *Host) containerUsage(group string) (cgroupfs.Reading, error) {
+	if group == "" {
+		return h.usage("/")
+	}
+	usage, err := h.usage(group)
+	if err != nil {
+		return usage, err
+	}
+	pods, err := h.usage(h.podsCgroup)
+	if errors.Is(err, fs.ErrNotExist) {
+		return usage, nil
+	}
+	usage.Memory.N += pods.Memory.N
+	usage.WorkingSet.N += pods.WorkingSet.N
+	usage.RSS.N += pods.RSS.N
+	return usage, err
 }

@@ -21,11 +21,12 @@ func TestContainerLimits(t *testing.T) {
 		"none":              {container.Limits{}, "2Ki", "4", hostAvailable},
 		"below the host's":  {container.Limits{Memory: 500, MilliCPU: 1500}, "500", "1500m", 200},
 		"above the host's":  {container.Limits{Memory: 4096, MilliCPU: 8000}, "2Ki", "4", hostAvailable},
+		"pods beside it":    {container.Limits{Memory: 700, Cgroup: "/a"}, "700", "4", 100},
 		"already past them": {container.Limits{Memory: 200}, "200", "4", 0},
 	} {
 		h := &Host{
 			limits: func() container.Limits { return test.limits },
-			ownUsage: func() (cgroupfs.Reading, error) {
+			usage: func(string) (cgroupfs.Reading, error) {
 				return cgroupfs.Reading{WorkingSet: cgroupfs.Value{N: workingSet, Known: true}}, nil
 			},
 		}
