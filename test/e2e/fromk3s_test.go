@@ -238,7 +238,8 @@ auths:
 		if strings.HasSuffix(block, "\nholdfast status\n") {
 			works()
 		}
-		n.mustShell(block)
+		// Only the node in the default root directory finds its file by itself.
+		n.mustShell(strings.Replace(block, "END\nholdfast restart", "END\nholdfast restart --config "+host+"/etc/holdfast/config.yaml", 1))
 	}
 
 	if left := glob(t, host+"/var/lib/*", host+"/etc/rancher"); len(left) > 0 {

@@ -51,7 +51,7 @@ The exit code is 0 if there are no problems, 1 if there are, and 2 if a path
 could not be read.`,
 		Example: `  holdfast check manifests/
   holdfast check web.yaml --node-name edge-1
-  holdfast check /etc/holdfast/node.yaml
+  holdfast check /etc/holdfast/config.yaml
   holdfast check --skip-unknown-kinds manifests/
   helm template chart | holdfast check -
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,

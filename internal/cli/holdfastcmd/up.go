@@ -41,6 +41,7 @@ Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
 adopts them. "holdfast down" stops them. In a container of which this command is
 the main process, or whose entry script waits for it, SIGTERM stops them too.
 
+The node reads its settings from /etc/holdfast/config.yaml, if that exists.
 Without any flag that configures the node, the flags of its last start apply;
 --config "" selects the defaults. The node's name is fixed at its first start.
 

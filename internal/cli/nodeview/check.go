@@ -22,6 +22,9 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 		}
 		fmt.Fprintln(w, line)
 	}
+	for _, p := range c.Warnings {
+		fmt.Fprintln(w, "Warning: "+ProblemLine(p))
+	}
 	for _, i := range c.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}

@@ -1,11 +1,13 @@
 package manifest
 
 import (
+	"encoding"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"math"
 	"reflect"
+	"strconv"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -96,9 +98,10 @@ func (c *checker) value(v *value, t reflect.Type, path string) {
 	}
 }
 
-// isUnmarshaler reports whether a pointer to t implements json.Unmarshaler.
+// isUnmarshaler reports whether a value of type t decodes itself.
 func isUnmarshaler(t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
+	t = reflect.PointerTo(t)
+	return t.Implements(reflect.TypeFor[json.Unmarshaler]()) || t.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 func (c *checker) object(v *value, t reflect.Type, path string) {
@@ -203,7 +206,8 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 			return
 		}
 	case string:
-		if json.Valid([]byte(n)) {
+		hint = "write a whole number, without a unit"
+		if _, err := strconv.ParseFloat(n, 64); err == nil {
 			hint = "write " + n + " without quotes"
 		}
 	}
@@ -239,7 +243,11 @@ func (c *checker) unmarshaler(v *value, t reflect.Type, path string) {
 	}
 	switch t {
 	case reflect.TypeFor[resource.Quantity]():
-		c.wrongType(v, path, "a quantity", "such as 500m, 2 or 64Mi; a size has no B and no space")
+		examples := "500m, 2 or 64Mi"
+		if c.parser == nil { // the quantities of settings are sizes
+			examples = "512Ki, 10Mi or 1Gi"
+		}
+		c.wrongType(v, path, "a quantity", "such as "+examples+"; a size has no B and no space")
 	case reflect.TypeFor[intstr.IntOrString]():
 		c.wrongType(v, path, "a number or string", "such as 80 or \"http\"")
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():

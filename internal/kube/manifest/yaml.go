@@ -173,6 +173,7 @@ var syntaxHints = []struct{ message, hint string }{
 	{"could not find expected ':'", "a key needs a colon and a space after it"},
 	{"did not find expected '-' indicator", "the items of a list begin with \"- \" at the same column"},
 	{"found character that cannot start any token", "a value that begins with @, ` or % needs quotes"},
+	{"did not find expected alphabetic or numeric character", "a value that begins with * or & needs quotes"},
 	{"found unexpected end of stream", "a quote is not closed, or the file is cut off"},
 	{"unknown anchor", "an alias (*name) needs its anchor (&name) in the same document; a value that begins with * needs quotes"},
 }

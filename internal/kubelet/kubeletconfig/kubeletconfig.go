@@ -291,6 +291,7 @@ func (l *Loaded) check() error {
 	errs = append(errs, checkRules(&l.Kubelet, reject, warn))
 	errs = append(errs, checkGates(&l.Kubelet, reject, warn, reportUnknown))
 	dropUnusedEvictions(&l.Kubelet, warn)
+	checkSizes(&l.Kubelet, warn)
 	validate(&l.Kubelet, reject)
 	l.warnings = append(l.warnings, warnings...)
 	slices.Sort(problems)

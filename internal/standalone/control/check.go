@@ -7,9 +7,10 @@ import (
 
 // A Check is the result of validating manifests without a node.
 type Check struct {
-	Documents int              `json:"documents"`         // number of valid documents
-	Files     int              `json:"files"`             // number of files read
-	Skipped   int              `json:"skipped,omitempty"` // number of custom resources without a definition
+	Documents int              `json:"documents"`          // number of valid documents
+	Files     int              `json:"files"`              // number of files read
+	Skipped   int              `json:"skipped,omitempty"`  // number of custom resources without a definition
+	Warnings  []health.Problem `json:"warnings,omitempty"` // they do not fail the check
 	Problems  []health.Problem `json:"faults"`
 	Ignored   []IgnoredFile    `json:"ignored"`
 

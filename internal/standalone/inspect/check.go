@@ -57,7 +57,8 @@ func Check(ctx context.Context, cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	for _, path := range configurations {
-		problems := checkConfiguration(ctx, path)
+		problems, warnings := checkConfiguration(ctx, path)
+		result.Warnings = append(result.Warnings, warnings...)
 		result.Files++
 		if len(problems) == 0 {
 			result.Documents++

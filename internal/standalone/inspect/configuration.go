@@ -3,6 +3,9 @@ package inspect
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -10,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/sops"
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
@@ -28,8 +33,8 @@ func isConfiguration(path string) bool {
 	if err != nil {
 		return false
 	}
-	data, err = textfile.DecodeConfig(data)
-	if err != nil || !bytes.Contains(data, []byte(nodeconfig.Kind)) {
+	data = textfile.DecodeVerbatim(data)
+	if !bytes.Contains(data, []byte(nodeconfig.Kind)) {
 		return false
 	}
 	var header metav1.TypeMeta
@@ -40,17 +45,35 @@ func isConfiguration(path string) bool {
 }
 
 // checkConfiguration returns what a node would reject or report of a configuration file.
-func checkConfiguration(ctx context.Context, path string) []health.Problem {
+func checkConfiguration(ctx context.Context, path string) (problems, warnings []health.Problem) {
 	cfg, err := nodeconfig.Load(path)
-	if err != nil {
-		return settingsProblems(path, err)
+	if err == nil {
+		cfg, err = cfg.Complete()
 	}
-	cfg, err = cfg.Complete()
 	if err != nil {
-		return settingsProblems(path, err)
+		return settingsProblems(path, err), nil
 	}
-	problems := settingsProblems(path, cfg.CheckPullFiles())
-	problems = append(problems, settingsProblems(path, cfg.ManifestRepository.CheckFiles())...)
+	return checkReferences(ctx, path, cfg), cfg.Warnings(path)
+}
+
+// contentError returns the error of a file that a field names, unless the file cannot be opened: it may exist
+// only on the node.
+func contentError(field string, err error) error {
+	if _, unopened := errors.AsType[*fs.PathError](err); err == nil || unopened {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", field, err)
+}
+
+// checkReferences checks the files and services that a valid configuration names.
+func checkReferences(ctx context.Context, path string, cfg nodeconfig.Config) []health.Problem {
+	_, errEnvironment := restic.ReadEnvironment(cfg.Backups.EnvironmentFile)
+	problems := settingsProblems(path, errors.Join(
+		cfg.CheckPullFiles(),
+		cfg.ManifestRepository.CheckFiles(),
+		contentError("backups.environmentFile", errEnvironment),
+		contentError("security.sopsAgeKeyFile", sops.CheckKeyFile(cfg.Security.SOPSAgeKeyFile)),
+	))
 	if len(cfg.Notifications.URLs) == 0 {
 		return problems
 	}
@@ -85,6 +108,7 @@ func settingsProblems(path string, err error) []health.Problem {
 			Code:     health.SettingsInvalid,
 			Severity: health.Error,
 			File:     path,
+			Line:     nodeconfig.LineOf(path, line),
 			Message:  strings.TrimSpace(line),
 		})
 	}

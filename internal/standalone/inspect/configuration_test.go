@@ -15,8 +15,8 @@ func TestCheckConfiguration(t *testing.T) {
 		`{"apiVersion": "holdfast.dev/v1alpha1", "kind": "NodeConfiguration", "nodeName": "n1"}`:       "",
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {a: 'kind: NodeConfiguration'}}": "",
 		head + "apiPrt: 1\n":                   "node.yaml: line 4: ",
-		head + "apiPort: 70000\n":              "node.yaml: apiPort: 70000 is not a valid port",
-		head + "silences: [{code: Unknown}]\n": "node.yaml: silences[0].code",
+		head + "apiPort: 70000\n":              "node.yaml:4: apiPort: 70000 is not a valid port",
+		head + "silences: [{code: Unknown}]\n": "node.yaml:4: silences[0].code",
 	} {
 		if err := os.WriteFile("node.yaml", []byte(text), 0o600); err != nil {
 			t.Fatal(err)

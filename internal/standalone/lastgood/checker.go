@@ -5,11 +5,13 @@ import (
 	"errors"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
@@ -90,7 +92,23 @@ func (c *Checker) check(ctx context.Context) []health.Problem {
 	if err != nil {
 		return append(c.pullProblems(c.cfg), c.invalidProblem(err))
 	}
-	return c.pullProblems(next)
+	return slices.Concat(c.pullProblems(next), c.pendingProblems(next), next.Warnings(next.Invocation.ConfigFile()))
+}
+
+// pendingProblems returns a warning if a restart would change the settings to next.
+func (c *Checker) pendingProblems(next nodeconfig.Config) []health.Problem {
+	changes, err := nodeconfig.Differences(c.cfg, next)
+	if err != nil || len(changes) == 0 {
+		return nil
+	}
+	in := instance.Instance{Root: c.cfg.RootDir}
+	return []health.Problem{{
+		Code:     health.SettingsPending,
+		Severity: health.Warning,
+		File:     next.Invocation.ConfigFile(),
+		Message:  "an edit of the settings awaits a restart; the node still runs with " + strings.Join(changes, "; "),
+		Hint:     `run "holdfast restart` + in.RootDirFlag() + `"; no container restarts`,
+	}}
 }
 
 // nextSettings returns the settings that a restart would have.
@@ -102,7 +120,7 @@ func (c *Checker) nextSettings(ctx context.Context) (nodeconfig.Config, error) {
 	if c.flagsErr != nil {
 		return nodeconfig.Config{}, c.flagsErr
 	}
-	if len(c.flags.Given()) == 0 {
+	if started := c.cfg.Invocation.Flags; len(started)+len(c.flags.Effective()) == 0 || started == nil && unit == "" {
 		return c.cfg.Complete() // No flag or configuration file can change the settings, but the files that they name can change.
 	}
 	return c.flags.Resolve(unit, io.Discard)

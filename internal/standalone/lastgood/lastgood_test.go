@@ -208,7 +208,8 @@ func TestChecker(t *testing.T) {
 		want     health.Code // empty for none
 		mentions string
 	}{
-		"a valid edit":                {settings: "apiPort: 2"},
+		"a valid edit":                {"apiPort: 2", health.SettingsPending, "apiPort"},
+		"only a comment":              {settings: "# note"},
 		"a typo":                      {"apiProt: 2", health.SettingsInvalid, "apiProt"},
 		"a named file is missing":     {"security: {audit: {policyFile: /nonexistent}}", health.SettingsInvalid, "policyFile"},
 		"a file for pulls is missing": {"images: {dockerConfigFile: /nonexistent}", health.PullFileInvalid, "dockerConfigFile"},
@@ -226,7 +227,7 @@ func TestChecker(t *testing.T) {
 				}
 				return
 			}
-			if len(c.problems) != 1 || c.problems[0].Code != test.want || !strings.Contains(c.problems[0].Message, test.mentions) {
+			if len(c.problems) == 0 || c.problems[0].Code != test.want || !strings.Contains(c.problems[0].Message, test.mentions) {
 				t.Errorf("got %v, want %s about %s", c.problems, test.want, test.mentions)
 			}
 		})

@@ -16,19 +16,19 @@ func TestLoadConfig(t *testing.T) {
 	const head = "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\n"
 	for name, test := range map[string]struct{ text, wantErr string }{
 		"everything":         {text: head + "rootDir: /srv/node\nmanifestDir: /srv/pods\nnodeName: edge-1\napiPort: 0\nkubeletPort: 10260\nbindAddress: [192.0.2.1, \"::\"]\napiNames: [edge]\ncontainerRuntimeEndpoint: unix:///run/x.sock\nplegThreshold: 5m\n"},
-		"a misspelt field":   {text: head + "rootdirectory: /srv\n", wantErr: `line 3: unknown field "rootdirectory"`},
-		"another case":       {text: head + "rootdir: /srv\n", wantErr: `line 3: unknown field "rootdir"`},
-		"a field twice":      {text: head + "apiPort: 1\napiPort: 2\n", wantErr: `line 4: field "apiPort" is set twice`},
-		"two documents":      {text: head + "---\nrootDir: /srv\n", wantErr: "more than one document"},
-		"a list":             {text: "- a\n", wantErr: "contains no fields"},
+		"a misspelt field":   {text: head + "rootdirectory: /srv\n", wantErr: "line 3: rootdirectory: unknown field"},
+		"another case":       {text: head + "rootdir: /srv\n", wantErr: `line 3: rootdir: unknown field; did you mean "rootDir"?`},
+		"a field twice":      {text: head + "apiPort: 1\napiPort: 2\n", wantErr: "line 4: apiPort: duplicate key, first written at line 3"},
+		"two documents":      {text: head + "---\nrootDir: /srv\n", wantErr: "line 4: a second document"},
+		"a list":             {text: "- a\n", wantErr: "line 1: expected a mapping, got a list"},
 		"no text":            {text: "\xff\xfe", wantErr: "node.yaml"},
 		"another kind":       {text: "apiVersion: v1\nkind: Pod\n", wantErr: `want "holdfast.dev/v1alpha1" and "NodeConfiguration"`},
-		"nothing":            {text: "", wantErr: "contains no fields"},
+		"nothing":            {text: "", wantErr: "line 1: the file is empty"},
 		"no YAML":            {text: head + "apiPort: [", wantErr: "node.yaml"},
-		"text for a time":    {text: head + "plegThreshold: often\n", wantErr: `line 3: plegThreshold: "often" is not a duration`},
-		"a number for one":   {text: head + "plegThreshold: 3\n", wantErr: `line 3: plegThreshold: "3" is not a duration`},
-		"a misspelt handler": {text: head + "runtimeHandlers: [{name: crun, bin: /usr/bin/crun}]\n", wantErr: `unknown field "bin"`},
-		"text for a number":  {text: head + "apiPort: ten\n", wantErr: "apiPort: want int, not string"},
+		"text for a time":    {text: head + "plegThreshold: often\n", wantErr: "line 3: plegThreshold: expected a duration, got a string"},
+		"a number for one":   {text: head + "plegThreshold: 3\n", wantErr: "line 3: plegThreshold: expected a duration, got a number"},
+		"a misspelt handler": {text: head + "runtimeHandlers: [{name: crun, bin: /usr/bin/crun}]\n", wantErr: "line 3: runtimeHandlers[0].bin: unknown field"},
+		"text for a number":  {text: head + "apiPort: ten\n", wantErr: "line 3: apiPort: expected an integer, got a string"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "node.yaml")

@@ -21,6 +21,16 @@ type Invocation struct {
 	Unit systemdunit.Unit `json:"unit,omitempty"`
 }
 
+// ConfigFile returns the path of the start's configuration file, or "".
+func (i Invocation) ConfigFile() string {
+	for _, flag := range i.Flags {
+		if file, ok := strings.CutPrefix(flag, "--config="); ok {
+			return AnchorPath(i.Dir, file)
+		}
+	}
+	return ""
+}
+
 // Omitted returns the flags of last that i lacks. It compares only the names of flags, not their values.
 func (i Invocation) Omitted(last Invocation) []string {
 	if i.Flags == nil {

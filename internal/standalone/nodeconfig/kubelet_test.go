@@ -156,18 +156,18 @@ func TestKubeletDefaults(t *testing.T) {
 func TestKubeletFieldsRejected(t *testing.T) {
 	for name, test := range map[string]struct{ section, want string }{
 		"not honoured":       {"  memoryManagerPolicy: Static\n", "line 4: kubelet.memoryManagerPolicy is a field of KubeletConfiguration that this version does not support"},
-		"unknown":            {"  imageGCThreshold: 3\n", `line 4: unknown field "kubelet.imageGCThreshold"`},
-		"another case":       {"  imagegchighthresholdpercent: 3\n", `line 4: unknown field "kubelet.imagegchighthresholdpercent"`},
-		"twice":              {"  containerLogMaxFiles: 3\n  containerLogMaxFiles: 4\n", `line 5: field "kubelet.containerLogMaxFiles" is set twice`},
+		"unknown":            {"  imageGCThreshold: 3\n", "line 4: kubelet.imageGCThreshold: unknown field"},
+		"another case":       {"  imagegchighthresholdpercent: 3\n", `line 4: kubelet.imagegchighthresholdpercent: unknown field; did you mean "imageGCHighThresholdPercent"?`},
+		"twice":              {"  containerLogMaxFiles: 3\n  containerLogMaxFiles: 4\n", "line 5: kubelet.containerLogMaxFiles: duplicate key, first written at line 4"},
 		"a kind":             {"  kind: KubeletConfiguration\n", "kubelet.kind: remove it"},
-		"a list":             {"  - a\n", "kubelet must be a mapping"},
-		"no duration":        {"  imageMinimumGCAge: soon\n", `line 4: kubelet.imageMinimumGCAge: time: invalid duration "soon"`},
-		"text, not a number": {"  containerLogMaxFiles: many\n", "line 4: kubelet.containerLogMaxFiles: want int32, not string"},
-		"number, not text":   {"  imageMinimumGCAge: 5\n", "line 4: kubelet.imageMinimumGCAge: want string, not number: quote the value, and give a duration its unit"},
-		"a CPU's number":     {"  reservedSystemCPUs: 0\n", "reservedSystemCPUs: want string, not number: quote the value"},
-		"no such field":      {"  shutdownGracePeriodByPodPriority: [{priority: 5, seconds: 4}]\n", "line 4: kubelet.shutdownGracePeriodByPodPriority[0]: unknown field \"seconds\""},
-		"anonymous":          {"  authentication: {anonymous: {enabled: true}}\n", "line 4: kubelet.authentication: unknown field \"anonymous\""},
-		"numbers, not text":  {"  evictionHard: {memory.available: 1Gi, pid.available: 100}\n", "line 4: kubelet.evictionHard: want string, not number: write pid.available: \"100\""},
+		"a list":             {"  - a\n", "line 4: kubelet: expected a mapping, got a list"},
+		"no duration":        {"  imageMinimumGCAge: soon\n", "line 4: kubelet.imageMinimumGCAge: expected a duration, got a string"},
+		"text, not a number": {"  containerLogMaxFiles: many\n", "line 4: kubelet.containerLogMaxFiles: expected an integer, got a string"},
+		"number, not text":   {"  imageMinimumGCAge: 5\n", "line 4: kubelet.imageMinimumGCAge: expected a duration, got a number"},
+		"a CPU's number":     {"  reservedSystemCPUs: 0\n", "line 4: kubelet.reservedSystemCPUs: expected a string, got a number"},
+		"no such field":      {"  shutdownGracePeriodByPodPriority: [{priority: 5, seconds: 4}]\n", `line 4: kubelet.shutdownGracePeriodByPodPriority[0].seconds: unknown field; did you mean "shutdownGracePeriodSeconds"?`},
+		"anonymous":          {"  authentication: {anonymous: {enabled: true}}\n", "line 4: kubelet.authentication.anonymous: unknown field"},
+		"numbers, not text":  {"  evictionHard: {memory.available: 1Gi, pid.available: 100}\n", "line 4: kubelet.evictionHard[pid.available]: expected a string, got a number"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := loadKubelet(t, test.section)
@@ -250,7 +250,7 @@ func TestShutdownByPriority(t *testing.T) {
 		t.Error(diff)
 	}
 	_, err = loadKubelet(t, "  shutdownGracePeriodByPodPriority:\n  - {priority: 0, seconds: 10}\n")
-	if err == nil || !strings.Contains(err.Error(), `unknown field "seconds"`) {
+	if err == nil || !strings.Contains(err.Error(), "seconds: unknown field") {
 		t.Errorf("got %v", err)
 	}
 }

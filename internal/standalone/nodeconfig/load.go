@@ -1,246 +1,143 @@
 package nodeconfig
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
-	"time"
 
-	yamlv3 "go.yaml.in/yaml/v3"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
+// configFile is the content of a configuration file.
+type configFile struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Config
+}
+
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field
-// that is silently ignored.
+// that is silently ignored. Its errors quote no value, since URLs and headers contain credentials.
 func Load(path string) (Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return Config{}, fmt.Errorf("configuration: %w", err)
 	}
-	data, err = textfile.DecodeConfig(data)
+	cfg, err := parse(data)
 	if err != nil {
 		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
 	}
+	return cfg, nil
+}
 
-	var file struct {
-		APIVersion string `json:"apiVersion"`
-		Kind       string `json:"kind"`
-		Config
+func parse(data []byte) (Config, error) {
+	text, err := textfile.DecodeConfig(data)
+	if err != nil {
+		return Config{}, err
 	}
-	if err := checkShape(data); err != nil {
-		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
+	var file configFile
+	errDecode := yaml.UnmarshalStrict(text, &file)
+
+	_, problems := manifest.ReadConfidentialSettings[configFile]("", text)
+	if errDecode == nil {
+		problems = slices.DeleteFunc(problems, tolerated)
 	}
-	if err := yaml.UnmarshalStrict(data, &file); err != nil {
-		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
-			err = fmt.Errorf("%s: want %s, not %s", field, typeErr.Type.Kind(), typeErr.Value)
-			isUnquoted := typeErr.Value == "number" || typeErr.Value == "bool"
-			if typeErr.Type.Kind() == reflect.String && isUnquoted {
-				err = fmt.Errorf("%w: quote the value, and give a duration its unit, such as \"30s\"", err)
-			}
+	var errs []error
+	for _, p := range problems {
+		if p.Reason == manifest.ReasonSyntax {
+			p.Field = unquotedKey(text, p.Line)
 		}
-		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
+		errs = append(errs, describe(p))
 	}
-	if file.APIVersion != APIVersion || file.Kind != Kind {
-		return Config{}, fmt.Errorf("configuration %s: apiVersion is %q and kind is %q; want %q and %q",
-			path, file.APIVersion, file.Kind, APIVersion, Kind)
+
+	switch {
+	case len(errs) > 0:
+		return Config{}, errors.Join(errs...)
+	case errDecode != nil:
+		return Config{}, errors.New("a key is repeated by a merge (<<), or is not a string; write the keys out, in quotes")
+	case file.APIVersion != APIVersion || file.Kind != Kind:
+		return Config{}, fmt.Errorf("apiVersion and kind: want %q and %q", APIVersion, Kind)
 	}
 	return file.Config, nil
 }
 
-// fileFields are the top-level keys of a configuration file.
-var fileFields = append([]string{"apiVersion", "kind"}, jsonFields(reflect.TypeFor[Config]())...)
+// needsQuotes matches a key whose value begins with a character that YAML reserves, as a schedule does.
+var needsQuotes = regexp.MustCompile(`^\s*(\w+): +[@*%]`)
 
-// checkShape rejects, with a line number, what the decoder would accept or report without one: a
-// second document, an unknown field, a duplicate field.
-func checkShape(data []byte) error {
-	dec := yamlv3.NewDecoder(bytes.NewReader(data))
-	var doc, secondDoc yamlv3.Node
-	if err := dec.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {
-		if line := textfile.TabIndented(data); line > 0 {
-			return fmt.Errorf("%w (line %d is indented with a tab; use spaces)", err, line)
-		}
-		return err
+// unquotedKey returns the key in a line if its value needs quotes, and otherwise "".
+func unquotedKey(text []byte, line int) string {
+	lines := strings.Split(string(text), "\n")
+	if match := needsQuotes.FindStringSubmatch(lines[min(max(line, 1), len(lines))-1]); match != nil {
+		return match[1]
 	}
-	switch err := dec.Decode(&secondDoc); {
-	case err == nil:
-		return errors.New("the file contains more than one document")
-	case !errors.Is(err, io.EOF):
-		return fmt.Errorf("the file contains more than one document: %w", err)
-	}
-	if doc.Kind != yamlv3.DocumentNode || doc.Content[0].Kind != yamlv3.MappingNode {
-		return fmt.Errorf("the file contains no fields (it must begin with \"apiVersion: %s\")", APIVersion)
-	}
+	return ""
+}
 
-	errs := checkFields(doc.Content[0], "", func(name string, value *yamlv3.Node) error {
-		if name == "plegThreshold" {
-			return checkDuration(name, value)
-		}
-		if !slices.Contains(fileFields, name) {
-			return unknownTopField(name)
-		}
-		return nil
-	})
+// exactCase matches the fields whose case has mattered in every release.
+var exactCase = regexp.MustCompile(`^((kubelet|snapshots|manifestRepository|manifestURL)\.)?\w+$`)
 
-	types := fieldTypes(reflect.TypeFor[Config]())
-	// The content of a YAML mapping alternates between keys and values.
-	for pair := range slices.Chunk(doc.Content[0].Content, 2) {
-		name := pair[0].Value
-		value := pair[1]
-		switch name {
-		case "kubelet":
-			errs = append(errs, checkKubelet(value)...)
-		case "snapshots":
-			errs = append(errs, checkSection[Snapshots]("snapshots", value)...)
-		case "manifestRepository":
-			errs = append(errs, checkSection[gitrepo.Settings]("manifestRepository", value)...)
-		case "manifestURL":
-			errs = append(errs, checkManifestURL(value)...)
-		default:
-			if t, ok := types[name]; ok {
-				errs = append(errs, checkNested(value, t, name)...)
-			}
+// tolerated reports whether a problem of a file that decodes is no error. Nodes run with what the decoder
+// accepts: a key in another case, or a number in place of a string.
+func tolerated(p manifest.Problem) bool {
+	return p.Reason == manifest.ReasonWrongType || p.Reason == manifest.ReasonUnknownField && !exactCase.MatchString(p.Field)
+}
+
+// replacements are the remedies for the fields of a KubeletConfiguration that have another place here.
+var replacements = map[string]string{
+	"apiVersion":         "remove it; the section is versioned with the whole file",
+	"kind":               "remove it; the section is versioned with the whole file",
+	"staticPodURL":       "use manifestURL.url instead",
+	"staticPodURLHeader": "use manifestURL.headers instead",
+	"httpCheckFrequency": "use manifestURL.period instead",
+}
+
+// describe returns a problem as an error with its line, field and remedy.
+func describe(p manifest.Problem) error {
+	if name, ok := strings.CutPrefix(p.Field, "kubelet."); ok && p.Reason == manifest.ReasonUnknownField {
+		if remedy := replacements[name]; remedy != "" {
+			return fmt.Errorf("line %d: %s: %s", p.Line, p.Field, remedy)
 		}
+		if slices.Contains(jsonFields(reflect.TypeFor[kubeletconfig.KubeletConfiguration]()), name) {
+			return fmt.Errorf("line %d: %s is a field of KubeletConfiguration that this version does not support; remove it", p.Line, p.Field)
+		}
+	}
+	p.Hint = strings.Replace(p.Hint, "the API reference", "docs/reference/configuration.md", 1)
+	return fmt.Errorf("line %d: %s", p.Line, manifest.Problem{Field: p.Field, Message: p.Message, Hint: p.Hint})
+}
+
+// leadingField matches the field with which a validation error begins.
+var leadingField = regexp.MustCompile(`^[\w.\[\]-]*`)
+
+// LineOf returns the line of a configuration file that sets the field with which message begins, or else the
+// line of the field's section. It returns 0 if the file has neither.
+func LineOf(path, message string) int {
+	data, _ := os.ReadFile(path) // an unreadable file has no lines
+	positions, _ := manifest.ReadConfidentialSettings[configFile]("", data)
+	field := leadingField.FindString(message)
+	section := field[:strings.IndexAny(field+".", ".[")]
+	if section == "" || !positions.Has(section) {
+		return 0
+	}
+	return positions.Line(field)
+}
+
+// Locate adds the place in a configuration file to each line of an error of [Config.Complete].
+func Locate(path string, err error) error {
+	var errs []error
+	for message := range strings.SplitSeq(err.Error(), "\n") {
+		if line := LineOf(path, message); line > 0 {
+			message = fmt.Sprintf("%s:%d: %s", path, line, message)
+		}
+		errs = append(errs, errors.New(message))
 	}
 	return errors.Join(errs...)
-}
-
-// checkDuration reports an invalid duration with the field's name, which the decoder omits.
-func checkDuration(name string, value *yamlv3.Node) error {
-	if _, err := time.ParseDuration(value.Value); err != nil && value.Tag != "!!null" {
-		return fmt.Errorf("%s: %q is not a duration, such as 3m", name, value.Value)
-	}
-	return nil
-}
-
-// checkFields returns an error with a line number for each field of mapping that is duplicated or
-// that check rejects. Field names are reported with prefix.
-func checkFields(mapping *yamlv3.Node, prefix string, check func(name string, value *yamlv3.Node) error) []error {
-	var errs []error
-	seen := map[string]bool{}
-	for pair := range slices.Chunk(mapping.Content, 2) {
-		name := pair[0].Value
-		line := pair[0].Line
-		if err := check(name, pair[1]); err != nil {
-			errs = append(errs, fmt.Errorf("line %d: %w", line, err))
-		} else if seen[name] {
-			errs = append(errs, fmt.Errorf("line %d: field %q is set twice", line, prefix+name))
-		}
-		seen[name] = true
-	}
-	return errs
-}
-
-// urlFields maps upstream's fields for the "http" pod source to their equivalents here.
-var urlFields = map[string]string{
-	"staticPodURL": "manifestURL.url", "staticPodURLHeader": "manifestURL.headers", "httpCheckFrequency": "manifestURL.period",
-}
-
-// checkManifestURL checks the keys and value types of the manifestURL section, reporting line
-// numbers.
-func checkManifestURL(section *yamlv3.Node) []error {
-	if section.Tag == "!!null" {
-		return nil
-	}
-	if section.Kind != yamlv3.MappingNode {
-		return []error{fmt.Errorf("line %d: manifestURL must be a mapping (beginning with \"url:\")", section.Line)}
-	}
-	fields := jsonFields(reflect.TypeFor[manifesturl.Source]())
-	return checkFields(section, "manifestURL.", func(name string, value *yamlv3.Node) error {
-		if !slices.Contains(fields, name) {
-			return unknownField("manifestURL.", name, fields)
-		}
-		return decodeField[manifesturl.Source]("manifestURL", name, value)
-	})
-}
-
-// checkKubelet checks the keys and value types of the kubelet section, reporting line numbers.
-func checkKubelet(section *yamlv3.Node) []error {
-	if section.Tag == "!!null" {
-		return nil
-	}
-	if section.Kind != yamlv3.MappingNode {
-		return []error{fmt.Errorf("line %d: kubelet must be a mapping", section.Line)}
-	}
-	supported := jsonFields(reflect.TypeFor[KubeletSettings]())
-	upstream := jsonFields(reflect.TypeFor[kubeletconfig.KubeletConfiguration]())
-	return checkFields(section, "kubelet.", func(name string, value *yamlv3.Node) error {
-		switch {
-		case slices.Contains(supported, name):
-			return decodeField[KubeletSettings]("kubelet", name, value)
-		case name == "apiVersion" || name == "kind":
-			return fmt.Errorf("kubelet.%s: remove it; the section is versioned with the whole file", name)
-		case urlFields[name] != "":
-			return fmt.Errorf("kubelet.%s: use %s instead", name, urlFields[name])
-		case slices.Contains(upstream, name):
-			return fmt.Errorf("kubelet.%s is a field of KubeletConfiguration that this version does not support; remove it (supported fields: %s)",
-				name, strings.Join(supported, ", "))
-		default:
-			return unknownField("kubelet.", name, supported)
-		}
-	})
-}
-
-// decodeField decodes one value of a section of type T, so that an error names the field. Decoding
-// the whole file does not always do that.
-func decodeField[T any](section, name string, value *yamlv3.Node) error {
-	types := fieldTypes(reflect.TypeFor[T]())
-	if errs := checkNested(value, types[name], section+"."+name); len(errs) > 0 {
-		return errors.Unwrap(errs[0]) // the caller adds a line number
-	}
-
-	text, err := yamlv3.Marshal(map[string]*yamlv3.Node{name: value})
-	if err != nil {
-		return err
-	}
-	var settings T
-	if err := yaml.UnmarshalStrict(text, &settings); err != nil {
-		cause := err
-		for errors.Unwrap(cause) != nil {
-			cause = errors.Unwrap(cause) // the decoder's wrapping means nothing to the file's author
-		}
-		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](cause); ok {
-			return fmt.Errorf("%s.%s: want %s, not %s%s", section, name, typeErr.Type.Kind(), typeErr.Value, quoteHint(typeErr, value))
-		}
-		return fmt.Errorf("%s.%s: %s", section, name, strings.TrimPrefix(cause.Error(), "json: "))
-	}
-	return nil
-}
-
-// quoteHint suggests how to quote a value that YAML parsed as a non-string where a string is
-// required. It returns "" if it cannot identify the value.
-func quoteHint(typeErr *json.UnmarshalTypeError, value *yamlv3.Node) string {
-	if typeErr.Type.Kind() != reflect.String {
-		return ""
-	}
-	if value.Kind == yamlv3.ScalarNode {
-		return ": quote the value, and give a duration its unit, such as \"30s\""
-	}
-	if value.Kind != yamlv3.MappingNode {
-		return ""
-	}
-
-	var hints []string
-	for pair := range slices.Chunk(value.Content, 2) {
-		if v := pair[1]; v.Kind == yamlv3.ScalarNode && v.Tag != "!!str" {
-			hints = append(hints, fmt.Sprintf("%s: %q", pair[0].Value, v.Value))
-		}
-	}
-	if len(hints) == 0 {
-		return ""
-	}
-	return ": write " + strings.Join(hints, ", ")
 }
 
 // jsonFields returns the JSON names of a struct's fields.

@@ -45,12 +45,12 @@ func TestManifestURLSection(t *testing.T) {
 
 func TestManifestURLErrors(t *testing.T) {
 	for name, test := range map[string]struct{ sections, want string }{
-		"a misspelt field":   {"manifestURL:\n  url: https://h\n  header: {}\n", `line 5: unknown field "manifestURL.header" (did you mean "headers"?)`},
-		"a text":             {"manifestURL: https://h\n", `line 3: manifestURL must be a mapping (beginning with "url:")`},
+		"a misspelt field":   {"manifestURL:\n  url: https://h\n  header: {}\n", `line 5: manifestURL.header: unknown field; did you mean "headers"?`},
+		"a text":             {"manifestURL: https://h\n", "line 3: manifestURL: expected a mapping, got a string"},
 		"no URL":             {"manifestURL: {period: 1s}\n", "manifestURL.url: required"},
 		"a bad URL":          {"manifestURL: {url: pods.example}\n", "manifestURL.url: "},
-		"a bad duration":     {"manifestURL: {url: 'https://h', period: soon}\n", `line 3: manifestURL.period: time: invalid duration "soon"`},
-		"a bad quantity":     {"manifestURL: {url: 'https://h', maxBytes: many}\n", "line 3: manifestURL.maxBytes: quantit"},
+		"a bad duration":     {"manifestURL: {url: 'https://h', period: soon}\n", "line 3: manifestURL.period: expected a duration, got a string"},
+		"a bad quantity":     {"manifestURL: {url: 'https://h', maxBytes: many}\n", "line 3: manifestURL.maxBytes: expected a quantity, got a string"},
 		"upstream's URL":     {"kubelet:\n  staticPodURL: https://h\n", "line 4: kubelet.staticPodURL: use manifestURL.url instead"},
 		"upstream's headers": {"kubelet:\n  staticPodURLHeader: {}\n", "kubelet.staticPodURLHeader: use manifestURL.headers instead"},
 		"upstream's period":  {"kubelet:\n  httpCheckFrequency: 20s\n", "kubelet.httpCheckFrequency: use manifestURL.period instead"},

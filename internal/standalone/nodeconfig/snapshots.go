@@ -5,11 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"reflect"
-	"slices"
 	"time"
 
-	yamlv3 "go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
@@ -74,18 +71,4 @@ func (c Config) checkSnapshots() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// checkSection checks the keys and value types of a flat section of type T, reporting line numbers.
-func checkSection[T any](name string, section *yamlv3.Node) []error {
-	if section.Kind != yamlv3.MappingNode {
-		return nil // the decoder accepts null, and reports anything else
-	}
-	fields := jsonFields(reflect.TypeFor[T]())
-	return checkFields(section, name+".", func(field string, value *yamlv3.Node) error {
-		if !slices.Contains(fields, field) {
-			return unknownField(name+".", field, fields)
-		}
-		return decodeField[T](name, field, value)
-	})
 }

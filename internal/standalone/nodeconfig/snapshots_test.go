@@ -16,7 +16,7 @@ func TestSnapshotSettings(t *testing.T) {
 		"{interval: daily}":                   "line 4: snapshots.interval",
 		"{interval: 12}":                      "line 4: snapshots.interval",
 		"{retain: 0}":                         "snapshots.retain: 0: want at least 1",
-		"{retain: all}":                       "snapshots.retain: want int",
+		"{retain: all}":                       "line 4: snapshots.retain: expected an integer, got a string",
 		"{dir: backups}":                      "want an absolute path",
 		"{dir: /srv/node/manifests/snapshot}": "is inside /srv/node/manifests",
 		"{retian: 3}":                         `did you mean "retain"`,

@@ -35,7 +35,7 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 
 	if unit := unitOf(ctx, in); unit != "" {
 		if len(f.Given()) > 0 || f.Verbose {
-			return fmt.Errorf("the node in %s takes its flags from %s: set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)
+			return fmt.Errorf("the node in %s takes its flags from %s: edit its configuration file, or set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)
 		}
 		if err := s.checkUnitRestart(ctx, in, unit); err != nil {
 			return fmt.Errorf("%s was not restarted: %w", unit, err)

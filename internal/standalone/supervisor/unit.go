@@ -65,7 +65,7 @@ func bootUnit(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 // hasFlags reports whether the unit's next start is known to have exactly these flags.
 func hasFlags(ctx context.Context, unit systemdunit.Unit, flags []string) bool {
 	next, err := upflags.OfUnit(ctx, unit)
-	return err == nil && slices.Equal(next.Given(), flags)
+	return err == nil && slices.Equal(next.Effective(), flags)
 }
 
 // startsNode reports whether the unit's next start is known to run the instance in the foreground. A

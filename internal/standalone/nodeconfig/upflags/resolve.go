@@ -22,7 +22,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 		return cfg, err
 	}
 	workingDir, _ := os.Getwd() // if it is gone, relative paths fail with their own errors
-	cfg.Invocation = nodeconfig.Invocation{Flags: f.Given(), Dir: cmp.Or(f.dir, workingDir), Unit: unit}
+	cfg.Invocation = nodeconfig.Invocation{Flags: f.Effective(), Dir: cmp.Or(f.dir, workingDir), Unit: unit}
 
 	in, last, err := LastStart(cfg.RootDir)
 	if err != nil {
@@ -34,7 +34,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 	}
 
 	hasStartedBefore := last.RootDir != ""
-	isAuthoritative := len(cfg.Invocation.Flags) > 0 || unit != ""
+	isAuthoritative := len(f.Given()) > 0 || unit != ""
 	if hasStartedBefore && !isAuthoritative {
 		cfg, err = Repeat(in, last)
 		if err != nil {
@@ -53,7 +53,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 	applyEnvironment(&cfg, last)
 	cfg, err = cfg.Complete()
 	if err != nil {
-		return cfg, err
+		return cfg, nodeconfig.Locate(cfg.Invocation.ConfigFile(), err)
 	}
 	if err := cfg.CheckPullFiles(); err != nil {
 		fmt.Fprintf(notices, "Warning: image pulls may fail: %v\n", err)
@@ -88,5 +88,6 @@ func Repeat(in *instance.Instance, last nodeconfig.Config) (nodeconfig.Config, e
 	cfg, err := f.Settings()
 	cfg.RootDir = in.Root
 	cfg.Invocation = last.Invocation
+	cfg.Invocation.Flags = f.Effective()
 	return cfg, err
 }

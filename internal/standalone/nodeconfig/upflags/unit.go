@@ -51,7 +51,7 @@ func OfCommand(args []string, dir, defaultRoot string) (*Flags, error) {
 // Root returns the start's root directory without symlinks, or "" if only its configuration file
 // could name the directory, and that file is invalid.
 func (f *Flags) Root() string {
-	if f.RootDirGiven {
+	if f.RootDirGiven || f.usesDefaultFile() {
 		return instance.RealPath(nodeconfig.AnchorPath(f.dir, f.RootDir))
 	}
 	cfg, err := f.Settings()

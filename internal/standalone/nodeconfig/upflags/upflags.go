@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -31,6 +32,8 @@ type Flags struct {
 
 	// dir is the directory at which relative paths start. It is empty for the working directory.
 	dir string
+	// defaultFile is the configuration file of the node in defaultRoot.
+	defaultFile, defaultRoot string
 	// set contains the flags that configure the node. The fields below receive their values.
 	set *pflag.FlagSet
 
@@ -72,7 +75,7 @@ func (f *Flags) Bind(flags *pflag.FlagSet) {
 // BindSettings adds the flags that configure the node to a flag set.
 func (f *Flags) BindSettings(set *pflag.FlagSet) {
 	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
-	flags.StringVar(&f.configPath, "config", "", "configuration file (kind NodeConfiguration); flags override it")
+	flags.StringVar(&f.configPath, "config", "", "configuration file (kind NodeConfiguration); flags override it (default "+DefaultConfigFile+", for the default root directory)")
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
 	flags.StringVar(&f.repository.URL, "manifest-repository", "", "git repository to read manifests from: https://, ssh:// or USER@HOST:PATH (default none)")
@@ -91,11 +94,10 @@ func (f *Flags) BindSettings(set *pflag.FlagSet) {
 	flags.StringVar(&f.providerConfig, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
 	flags.StringVar(&f.providerBinDir, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
 	f.set = flags
+	f.defaultFile = DefaultConfigFile
+	f.defaultRoot = instance.DefaultRoot
 	set.AddFlagSet(flags)
 }
-
-// ConfigFile returns the path of the configuration file, or "".
-func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.configPath) }
 
 // NamedAddresses returns the addresses on which the owner asks this start to expose the API. Those are
 // the value of --bind-address or, without that flag, the addresses in both the configuration file and
@@ -110,13 +112,9 @@ func (f *Flags) NamedAddresses() []string {
 
 // Settings returns the configuration file's settings, overridden by the flags that were given.
 func (f *Flags) Settings() (nodeconfig.Config, error) {
-	var cfg nodeconfig.Config
-	if f.configPath != "" {
-		var err error
-		cfg, err = nodeconfig.Load(f.ConfigFile())
-		if err != nil {
-			return cfg, err
-		}
+	cfg, err := f.load()
+	if err != nil {
+		return cfg, err
 	}
 	if f.RootDirGiven || cfg.RootDir == "" {
 		cfg.RootDir = f.RootDir
