@@ -106,7 +106,7 @@ func TestRegistriesFile(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"mirrors:\n  a:\n    endpoints: [b]":                      "line 3: field endpoints not found",
-		"mirrors:\n\ta: {}":                                       "line 2 is indented with a tab",
+		"mirrors:\n\ta: {}":                                       "not with a tab",
 		"mirrors: {a: {endpoint: [b], rewrite: {^x/(.*): y/$1}}}": `mirrors["a"]: rewrite: only one rule`,
 		"mirrors: {a: {endpoint: ['ftp://b']}}":                   `mirrors["a"]: endpoint[0]: url:`,
 		"configs: {'a/b': {}}":                                    "not a host[:port]",

@@ -13,6 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	kubemanifest "github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
@@ -111,6 +112,10 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 		CredHelpers map[string]string `json:"credHelpers"`
 	}
 	if err := json.Unmarshal(data, &config); err != nil {
+		if problems := kubemanifest.CheckSyntax("config.json", data); len(problems) > 0 {
+			problems[0].File = path
+			return nil, errors.New(problems[0].String())
+		}
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 

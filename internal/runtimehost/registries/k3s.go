@@ -16,6 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	kubemanifest "github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
@@ -79,6 +80,9 @@ func readRegistriesFile(path string) (registriesFile, error) {
 // goTypes matches the parts of a YAML error that name Go's types, or quote what may be a password.
 var goTypes = regexp.MustCompile(" in type \\S+| `[^`]*`| into \\S+")
 
+// malformedKey matches an unknown key that may include its value, as in {password:hunter2}.
+var malformedKey = regexp.MustCompile(`field \w*[^\w\n].* not found`)
+
 func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 	text, err := textfile.DecodeConfig(data)
 	if err != nil {
@@ -94,10 +98,11 @@ func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 		switch {
 		case errors.Is(err, io.EOF):
 			return file, nil
-		case err != nil && textfile.TabIndented(text) > 0:
-			return file, fmt.Errorf("line %d is indented with a tab: use spaces", textfile.TabIndented(text))
 		case err != nil:
-			return file, errors.New(goTypes.ReplaceAllString(err.Error(), ""))
+			if problems := kubemanifest.CheckSyntax("", text); len(problems) > 0 {
+				return file, fmt.Errorf("line %d: %s; %s", problems[0].Line, problems[0].Message, problems[0].Hint)
+			}
+			return file, errors.New(goTypes.ReplaceAllString(malformedKey.ReplaceAllString(err.Error(), "field … not found"), ""))
 		case next == nil: // an empty document
 		case documents > 0:
 			return file, errors.New("it holds several YAML documents: merge them")

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -44,7 +45,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 		case f.Detached: // The background process prints no notice.
 		case flags == nil:
 			fmt.Fprintln(notices, `Using the settings of the last start. Its flags were not recorded, so no configuration file is read: give them once more, or --config "" for none.`)
-		case len(flags) > 0:
+		case len(flags) > 0 && !slices.Equal(flags, f.Effective()):
 			fmt.Fprintf(notices, "Using the flags of the last start: %s.\n", Names(flags))
 		}
 	}
