@@ -10,11 +10,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/configuse"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -65,29 +63,30 @@ func needsOf(d manifest.Document) []need {
 		return nil
 	}
 
-	list := needList{namespace: d.Key.Namespace}
+	var needs []need
+	add := func(field, kind, name, key string) {
+		needs = append(needs, need{field: prefix + field, object: manifest.Key{Kind: kind, Namespace: d.Key.Namespace, Name: name}, key: key})
+	}
+
 	if name := pod.Spec.ServiceAccountName; name != "" && name != "default" {
-		list.addObject(prefix+"spec.serviceAccountName", kindServiceAccount, name)
+		add("spec.serviceAccountName", kindServiceAccount, name, "")
 	}
-
-	for i, c := range pod.Spec.InitContainers {
-		list.addContainer(fmt.Sprintf("%sspec.initContainers[%d]", prefix, i), &c)
-	}
-	for i, c := range pod.Spec.Containers {
-		list.addContainer(fmt.Sprintf("%sspec.containers[%d]", prefix, i), &c)
-	}
-
-	for i, volume := range pod.Spec.Volumes {
-		field := fmt.Sprintf("%sspec.volumes[%d]", prefix, i)
-		switch {
-		case hasClaimTemplate(d, volume.Name): // the controller replaces the volume
-		case volume.PersistentVolumeClaim != nil:
-			list.addObject(field, kindClaim, volume.PersistentVolumeClaim.ClaimName)
-		default:
-			list.addConfig(field, v1.PodSpec{Volumes: []v1.Volume{volume}})
+	for _, u := range podvolumes.Uses(pod) {
+		if u.Optional {
+			continue
+		}
+		add(u.Field, string(u.Object.Kind), u.Object.Name, "")
+		for _, item := range u.Items {
+			add(u.Field, string(u.Object.Kind), u.Object.Name, item.Key)
 		}
 	}
-	return list.needs
+	for i, volume := range pod.Spec.Volumes {
+		// The controller replaces a volume that has the name of a claim template.
+		if volume.PersistentVolumeClaim != nil && !hasClaimTemplate(d, volume.Name) {
+			add(fmt.Sprintf("spec.volumes[%d]", i), kindClaim, volume.PersistentVolumeClaim.ClaimName, "")
+		}
+	}
+	return needs
 }
 
 func hasClaimTemplate(d manifest.Document, name string) bool {
@@ -96,44 +95,6 @@ func hasClaimTemplate(d manifest.Document, name string) bool {
 		return false
 	}
 	return slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(claim v1.PersistentVolumeClaim) bool { return claim.Name == name })
-}
-
-type needList struct {
-	namespace string
-	needs     []need
-}
-
-func (l *needList) addObject(field, kind, name string) {
-	l.needs = append(l.needs, need{field: field, object: manifest.Key{Kind: kind, Namespace: l.namespace, Name: name}})
-}
-
-func (l *needList) addContainer(prefix string, c *v1.Container) {
-	for i := range c.EnvFrom {
-		part := v1.Container{EnvFrom: c.EnvFrom[i : i+1]}
-		l.addConfig(fmt.Sprintf("%s.envFrom[%d]", prefix, i), v1.PodSpec{Containers: []v1.Container{part}})
-	}
-	for i := range c.Env {
-		part := v1.Container{Env: c.Env[i : i+1]}
-		l.addConfig(fmt.Sprintf("%s.env[%d].valueFrom", prefix, i), v1.PodSpec{Containers: []v1.Container{part}})
-	}
-}
-
-// addConfig adds the ConfigMaps, Secrets and keys that one field of a pod requires. It finds the objects by
-// checking the field as if no object existed, and the keys by checking it as if all objects were empty.
-func (l *needList) addConfig(field string, part v1.PodSpec) {
-	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: l.namespace}, Spec: part}
-	absent := func(ref podvolumes.Ref) (runtime.Object, error) {
-		return nil, apierrors.NewNotFound(v1.Resource(string(ref.Kind)), ref.Name)
-	}
-	for _, gap := range configuse.Missing(pod, absent) {
-		l.needs = append(l.needs, need{field: field, object: keyOf(gap.Object)})
-	}
-	empty := func(podvolumes.Ref) (runtime.Object, error) { return &v1.ConfigMap{}, nil }
-	for _, gap := range configuse.Missing(pod, empty) {
-		for _, key := range gap.Keys {
-			l.needs = append(l.needs, need{field: field, object: keyOf(gap.Object), key: key})
-		}
-	}
 }
 
 // Data is the content of a ConfigMap or Secret. It is nil if the object does not exist. For an existing

@@ -10,7 +10,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -19,104 +18,8 @@ import (
 // apierrors.IsNotFound; any other error means that the object's state is unknown.
 type Getter func(podvolumes.Ref) (runtime.Object, error)
 
-// A reference is one place in a pod's spec that names a ConfigMap or Secret.
-type reference struct {
-	object   podvolumes.Ref
-	optional bool
-	// items maps the selected keys to the names of variables or files. If it is empty, every key is
-	// selected, and its name is the key after prefix.
-	items  []v1.KeyToPath
-	prefix string
-	// asFiles distinguishes a volume from the environment, which ignores a ConfigMap's binaryData.
-	asFiles bool
-}
-
-func newReference(pod *v1.Pod, kind podvolumes.RefKind, name string, optional *bool) reference {
-	return reference{
-		object:   podvolumes.Ref{Kind: kind, Namespace: pod.Namespace, Name: name},
-		optional: ptr.Deref(optional, false),
-	}
-}
-
-// envFromReference returns the reference of an entry of envFrom, if it has one.
-func envFromReference(pod *v1.Pod, from v1.EnvFromSource) (r reference, ok bool) {
-	switch {
-	case from.ConfigMapRef != nil:
-		r = newReference(pod, podvolumes.RefConfigMap, from.ConfigMapRef.Name, from.ConfigMapRef.Optional)
-	case from.SecretRef != nil:
-		r = newReference(pod, podvolumes.RefSecret, from.SecretRef.Name, from.SecretRef.Optional)
-	default:
-		return reference{}, false
-	}
-	r.prefix = from.Prefix
-	return r, true
-}
-
-// envReference returns the reference of a variable, if it has one.
-func envReference(pod *v1.Pod, variable v1.EnvVar) (r reference, ok bool) {
-	var key string
-	switch from := variable.ValueFrom; {
-	case from == nil:
-		return reference{}, false
-	case from.ConfigMapKeyRef != nil:
-		r = newReference(pod, podvolumes.RefConfigMap, from.ConfigMapKeyRef.Name, from.ConfigMapKeyRef.Optional)
-		key = from.ConfigMapKeyRef.Key
-	case from.SecretKeyRef != nil:
-		r = newReference(pod, podvolumes.RefSecret, from.SecretKeyRef.Name, from.SecretKeyRef.Optional)
-		key = from.SecretKeyRef.Key
-	default:
-		return reference{}, false
-	}
-	r.items = []v1.KeyToPath{{Key: key, Path: variable.Name}}
-	return r, true
-}
-
-// envReferences returns the references of a container's environment, in the order in which they apply.
-func envReferences(pod *v1.Pod, c *v1.Container) []reference {
-	var references []reference
-	for _, from := range c.EnvFrom {
-		if r, ok := envFromReference(pod, from); ok {
-			references = append(references, r)
-		}
-	}
-	for _, variable := range c.Env {
-		if r, ok := envReference(pod, variable); ok {
-			references = append(references, r)
-		}
-	}
-	return references
-}
-
-// volumeReferences returns the references of a volume, in the order in which they apply.
-func volumeReferences(pod *v1.Pod, v *v1.Volume) []reference {
-	var references []reference
-	add := func(kind podvolumes.RefKind, name string, optional *bool, items []v1.KeyToPath) {
-		r := newReference(pod, kind, name, optional)
-		r.items = items
-		r.asFiles = true
-		references = append(references, r)
-	}
-
-	switch {
-	case v.ConfigMap != nil:
-		add(podvolumes.RefConfigMap, v.ConfigMap.Name, v.ConfigMap.Optional, v.ConfigMap.Items)
-	case v.Secret != nil:
-		add(podvolumes.RefSecret, v.Secret.SecretName, v.Secret.Optional, v.Secret.Items)
-	case v.Projected != nil:
-		for _, source := range v.Projected.Sources {
-			if s := source.ConfigMap; s != nil {
-				add(podvolumes.RefConfigMap, s.Name, s.Optional, s.Items)
-			}
-			if s := source.Secret; s != nil {
-				add(podvolumes.RefSecret, s.Name, s.Optional, s.Items)
-			}
-		}
-	}
-	return references
-}
-
-// value returns the value of a key in the referenced object.
-func (r reference) value(object runtime.Object, key string) (value []byte, found bool) {
+// valueOf returns the value of a key in the referenced object.
+func valueOf(r podvolumes.Use, object runtime.Object, key string) (value []byte, found bool) {
 	switch o := object.(type) {
 	case *v1.Secret:
 		value, found = o.Data[key]
@@ -124,7 +27,7 @@ func (r reference) value(object runtime.Object, key string) (value []byte, found
 		if text, ok := o.Data[key]; ok {
 			return []byte(text), true
 		}
-		if r.asFiles {
+		if r.AsFiles {
 			value, found = o.BinaryData[key]
 		}
 	}
@@ -133,9 +36,9 @@ func (r reference) value(object runtime.Object, key string) (value []byte, found
 
 // selected returns the keys that the reference selects in its object, each with its name in the
 // container. The object may lack some of them.
-func (r reference) selected(object runtime.Object) []v1.KeyToPath {
-	if len(r.items) > 0 {
-		return r.items
+func selected(r podvolumes.Use, object runtime.Object) []v1.KeyToPath {
+	if len(r.Items) > 0 {
+		return r.Items
 	}
 	var keys []string
 	switch o := object.(type) {
@@ -147,7 +50,7 @@ func (r reference) selected(object runtime.Object) []v1.KeyToPath {
 	}
 	items := make([]v1.KeyToPath, len(keys))
 	for i, key := range keys {
-		items[i] = v1.KeyToPath{Key: key, Path: r.prefix + key}
+		items[i] = v1.KeyToPath{Key: key, Path: r.Prefix + key}
 	}
 	return items
 }

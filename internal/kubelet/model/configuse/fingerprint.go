@@ -79,19 +79,19 @@ func Changed(recorded string, pod *v1.Pod, c *v1.Container, get Getter, key KeyF
 // readsOnce reports whether a container reads a ConfigMap or Secret only at its start: through its
 // environment or a subPath mount.
 func readsOnce(pod *v1.Pod, c *v1.Container) bool {
-	if len(envReferences(pod, c)) > 0 {
+	if len(podvolumes.EnvUses(pod, c)) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return len(subPathReferences(pod, m)) > 0 })
 }
 
 // subPathReferences returns the references of a mount's volume, if the mount has a subPath.
-func subPathReferences(pod *v1.Pod, m v1.VolumeMount) []reference {
+func subPathReferences(pod *v1.Pod, m v1.VolumeMount) []podvolumes.Use {
 	i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == m.Name })
 	if m.SubPath == "" || i < 0 {
 		return nil
 	}
-	return volumeReferences(pod, &pod.Spec.Volumes[i])
+	return podvolumes.VolumeUses(pod, &pod.Spec.Volumes[i])
 }
 
 func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (fingerprint, error) {
@@ -139,17 +139,17 @@ type value struct {
 
 // add adds the values of a reference, which replace earlier ones of the same name. A missing object
 // or key adds nothing.
-func (vs values) add(r reference, get Getter) error {
-	object, err := get(r.object)
+func (vs values) add(r podvolumes.Use, get Getter) error {
+	object, err := get(r.Object)
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	for _, item := range r.selected(object) {
-		if data, found := r.value(object, item.Key); found {
-			vs[item.Path] = value{r.object, data}
+	for _, item := range selected(r, object) {
+		if data, found := valueOf(r, object, item.Key); found {
+			vs[item.Path] = value{r.Object, data}
 		}
 	}
 	return nil
@@ -158,13 +158,13 @@ func (vs values) add(r reference, get Getter) error {
 // variables returns the part of a container's environment that comes from ConfigMaps and Secrets.
 func variables(pod *v1.Pod, c *v1.Container, get Getter) (values, error) {
 	vs := values{}
-	for _, r := range envReferences(pod, c) {
+	for _, r := range podvolumes.EnvUses(pod, c) {
 		if err := vs.add(r, get); err != nil {
 			return nil, err
 		}
 	}
 	for _, variable := range c.Env {
-		_, isReference := envReference(pod, variable)
+		_, isReference := podvolumes.VariableUse(pod, variable)
 		extendsItself := strings.Contains(variable.Value, "$("+variable.Name+")")
 		if !isReference && !extendsItself {
 			delete(vs, variable.Name) // the spec overrides the object's value

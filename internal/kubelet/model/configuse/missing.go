@@ -6,7 +6,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -20,17 +19,20 @@ type Gap struct {
 // unknown is assumed to be complete.
 func Missing(pod *v1.Pod, get Getter) []Gap {
 	var gaps []Gap
-	for _, r := range requiredReferences(pod) {
-		object, err := get(r.object)
+	for _, r := range podvolumes.Uses(pod) {
+		if r.Optional {
+			continue
+		}
+		object, err := get(r.Object)
 		if apierrors.IsNotFound(err) {
-			gaps = addGap(gaps, r.object)
+			gaps = addGap(gaps, r.Object)
 		}
 		if err != nil {
 			continue
 		}
-		for _, item := range r.items {
-			if _, found := r.value(object, item.Key); !found {
-				gaps = addGap(gaps, r.object, item.Key)
+		for _, item := range r.Items {
+			if _, found := valueOf(r, object, item.Key); !found {
+				gaps = addGap(gaps, r.Object, item.Key)
 			}
 		}
 	}
@@ -49,17 +51,4 @@ func addGap(gaps []Gap, object podvolumes.Ref, keys ...string) []Gap {
 		}
 	}
 	return gaps
-}
-
-// requiredReferences returns the references without which a pod does not start. Ephemeral containers
-// are never started again.
-func requiredReferences(pod *v1.Pod) []reference {
-	var references []reference
-	for _, c := range criconfig.Containers(pod) {
-		references = append(references, envReferences(pod, c)...)
-	}
-	for i := range pod.Spec.Volumes {
-		references = append(references, volumeReferences(pod, &pod.Spec.Volumes[i])...)
-	}
-	return slices.DeleteFunc(references, func(r reference) bool { return r.optional })
 }

@@ -62,33 +62,14 @@ func Refs(pod *v1.Pod) []Ref {
 	}
 
 	for i := range pod.Spec.Volumes {
-		volumeRefs(&pod.Spec.Volumes[i], add)
 		add(RefClaim, ClaimName(pod, &pod.Spec.Volumes[i]))
 		if projectsBundles(&pod.Spec.Volumes[i]) {
 			refs = append(refs, TrustBundles)
 		}
 	}
 
-	for c := range containers(pod) {
-		for _, from := range c.EnvFrom {
-			if from.ConfigMapRef != nil {
-				add(RefConfigMap, from.ConfigMapRef.Name)
-			}
-			if from.SecretRef != nil {
-				add(RefSecret, from.SecretRef.Name)
-			}
-		}
-		for _, env := range c.Env {
-			if env.ValueFrom == nil {
-				continue
-			}
-			if ref := env.ValueFrom.ConfigMapKeyRef; ref != nil {
-				add(RefConfigMap, ref.Name)
-			}
-			if ref := env.ValueFrom.SecretKeyRef; ref != nil {
-				add(RefSecret, ref.Name)
-			}
-		}
+	for _, u := range Uses(pod) {
+		add(u.Object.Kind, u.Object.Name)
 	}
 
 	for _, pull := range pod.Spec.ImagePullSecrets {
@@ -102,24 +83,6 @@ func Refs(pod *v1.Pod) []Ref {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 	return slices.Compact(refs)
-}
-
-func volumeRefs(v *v1.Volume, add func(RefKind, string)) {
-	switch {
-	case v.ConfigMap != nil:
-		add(RefConfigMap, v.ConfigMap.Name)
-	case v.Secret != nil:
-		add(RefSecret, v.Secret.SecretName)
-	case v.Projected != nil:
-		for _, source := range v.Projected.Sources {
-			if source.ConfigMap != nil {
-				add(RefConfigMap, source.ConfigMap.Name)
-			}
-			if source.Secret != nil {
-				add(RefSecret, source.Secret.Name)
-			}
-		}
-	}
 }
 
 func projectsBundles(v *v1.Volume) bool {
