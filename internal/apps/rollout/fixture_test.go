@@ -70,10 +70,10 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		ready.LastTransitionTime = metav1.NewTime(epoch.Add(time.Hour))
 		status.State.Running = &v1.ContainerStateRunning{}
 	case "lost":
-		exit.Reason = unknownExit
+		exit.Reason = "Unknown"
 		status.State.Terminated = exit
 	case "ready after a reboot":
-		exit.Reason = unknownExit
+		exit.Reason = "Unknown"
 		fallthrough
 	case "ready after a crash":
 		ready.Status = v1.ConditionTrue
@@ -86,7 +86,7 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 	case "no-image":
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ImagePullBackOff"}
 	case "no-command":
-		exit.Reason = startError
+		exit.Reason = "StartError"
 		fallthrough
 	case "crashing":
 		status.RestartCount = crashRuns

@@ -9,15 +9,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
-
-// startError is containerd's reason for a container whose process it could not start.
-const startError = "StartError"
-
-// unknownExit is containerd's reason for a container whose process is gone, as after a power cut.
-const unknownExit = "Unknown"
 
 // A state says how a pod that is not ready is doing. A greater value is worse.
 type state int
@@ -78,31 +73,15 @@ func diagnose(pod *v1.Pod) symptom {
 }
 
 func diagnoseContainer(s *v1.ContainerStatus) symptom {
-	waiting := cmp.Or(s.State.Waiting, &v1.ContainerStateWaiting{})
-	switch waiting.Reason {
-	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName, reason.ImageInspectError,
-		reason.RegistryUnavailable, reason.SignatureValidationFailed, reason.CreateContainerConfigError, reason.CreateContainerError:
-		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, cmp.Or(waiting.Message, waiting.Reason))}
-	}
-
-	exit := s.State.Terminated
-	if slices.Contains([]string{reason.CrashLoopBackOff, reason.RunContainerError, reason.PostStartHookError}, waiting.Reason) {
-		exit = s.LastTerminationState.Terminated
-	}
-
-	switch {
-	case exit == nil && waiting.Reason == reason.RunContainerError:
-		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, waiting.Message)}
-	case exit == nil, wasLost(exit):
-		return symptom{}
-	case exit.Reason == startError:
-		_, cause, _ := strings.Cut(exit.Message, "unable to start container process: ")
-		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, cmp.Or(cause, exit.Message))}
-	case s.State.Terminated != nil && exit.ExitCode == 0:
-		// This is a finished init container. Any other container that exits is in CrashLoopBackOff next.
+	finding := diagnosis.Container(s)
+	if finding.Kind == diagnosis.None {
 		return symptom{}
 	}
+	if finding.Kind != diagnosis.Crashed {
+		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, finding.Cause)}
+	}
 
+	exit := finding.Exit
 	found := symptom{
 		state: crashed, runs: s.RestartCount + 1, lastStart: exit.StartedAt.Time,
 		message: fmt.Sprintf("container %s keeps exiting with code %d", s.Name, exit.ExitCode),
@@ -114,16 +93,11 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 	return found
 }
 
-// wasLost reports whether a container has ended with its host or its runtime, not by a crash.
-func wasLost(exit *v1.ContainerStateTerminated) bool {
-	return exit.Reason == unknownExit || exit.Reason == reason.ContainerStatusUnknown
-}
-
 // hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed.
 func hasRestartedAfterCrash(pod *v1.Pod) bool {
 	for _, status := range containerStatuses(pod) {
 		exit := status.LastTerminationState.Terminated
-		if exit != nil && !wasLost(exit) {
+		if exit != nil && !diagnosis.WasLost(exit) {
 			return true
 		}
 	}
@@ -138,7 +112,7 @@ func runsOf(pod *v1.Pod) []string {
 			ids = append(ids, s.ContainerID)
 		}
 		for _, exit := range []*v1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
-			if exit != nil && exit.Reason != startError {
+			if exit != nil && !diagnosis.NeverStarted(exit) {
 				ids = append(ids, cmp.Or(exit.ContainerID, s.ContainerID))
 			}
 		}

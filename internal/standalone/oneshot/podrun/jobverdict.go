@@ -7,6 +7,8 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 )
 
 // jobHistory accumulates what a Job's pods contribute to its outcome. The zero
@@ -42,7 +44,7 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 	}
 	v := evaluate(pod)
 	first := firstFailure(pod)
-	failedToStart := first != nil && notStarted(first.State.Terminated)
+	failedToStart := first != nil && diagnosis.NeverStarted(first.State.Terminated)
 	awaitsScheduling := !v.terminated && v.code == CodeRejected && pod.Spec.NodeName == ""
 	switch {
 	case !v.decided || v.code == 0:

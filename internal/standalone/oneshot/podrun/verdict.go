@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -70,32 +71,20 @@ func mayBecomeSchedulable(pod *v1.Pod, message string) bool {
 // startFailure returns the exit code and the cause if a container cannot start, and otherwise code 0.
 // The kubelet would retry, but the user of a one-shot run wants to know at once.
 func startFailure(c v1.ContainerStatus) (code int, message string) {
-	if t := c.State.Terminated; t != nil && notStarted(t) {
-		return CodeStart, "could not be started: " + cmp.Or(t.Message, t.Reason)
-	}
-	w := c.State.Waiting
-	if w == nil {
+	switch finding := diagnosis.Container(&c); {
+	case finding.Kind == diagnosis.NoImage:
+		return CodeImage, fmt.Sprintf("image %s: %s", c.Image, describeWait(c.State.Waiting))
+	case finding.Kind != diagnosis.CannotStart:
 		return 0, ""
+	case finding.Exit != nil:
+		return CodeStart, "could not be started: " + finding.Cause
+	default:
+		return CodeStart, describeWait(c.State.Waiting)
 	}
-	text := strings.TrimSuffix(w.Reason+": "+w.Message, ": ")
-	switch w.Reason {
-	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName, reason.ImageInspectError,
-		reason.RegistryUnavailable, reason.SignatureValidationFailed:
-		return CodeImage, fmt.Sprintf("image %s: %s", c.Image, text)
-	case reason.CreateContainerConfigError, reason.CreateContainerError, reason.RunContainerError:
-		return CodeStart, text
-	case reason.CrashLoopBackOff:
-		if t := c.LastTerminationState.Terminated; t != nil && notStarted(t) {
-			return CodeStart, "could not be started: " + cmp.Or(t.Message, t.Reason)
-		}
-	}
-	return 0, ""
 }
 
-// notStarted reports whether the runtime says that a container terminated before
-// its process began.
-func notStarted(t *v1.ContainerStateTerminated) bool {
-	return t.Reason == "StartError" || t.Reason == "ContainerCannotRun"
+func describeWait(w *v1.ContainerStateWaiting) string {
+	return strings.TrimSuffix(w.Reason+": "+w.Message, ": ")
 }
 
 // failureOf returns the exit code and the cause for a pod in the phase Failed. If a container has failed,
@@ -114,7 +103,7 @@ func failureOf(pod *v1.Pod) (code int, message string) {
 		return CodeRejected, cmp.Or(why, "failed, and no container status gives a reason")
 	}
 	t := first.State.Terminated
-	if notStarted(t) {
+	if diagnosis.NeverStarted(t) {
 		return startFailure(*first)
 	}
 	return int(t.ExitCode), describeExit(first.Name, t)
