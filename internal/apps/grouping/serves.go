@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -163,6 +164,12 @@ func link(members []*member) {
 		for _, r := range m.references() {
 			m.follow(r, members)
 		}
+		// A migration may share nothing with its application but the image.
+		if m.Key.Kind == "Job" && len(m.serves) == 0 {
+			m.serves = filter(members, func(o *member) bool {
+				return o.isWorkload() && o.Key.Namespace == m.Key.Namespace && o.images().HasAny(m.images().UnsortedList()...)
+			})
+		}
 		if selector := m.podSelector(); selector != nil {
 			for workload, podLabels := range pods {
 				if workload.Key.Namespace == m.Key.Namespace && selector.Matches(podLabels) {
@@ -190,4 +197,15 @@ func (m *member) follow(r reference, members []*member) {
 	if r.relation == reads && m.Key.Group == "batch" {
 		m.serves = append(m.serves, targets...)
 	}
+}
+
+// images returns the images of a member's containers.
+func (m *member) images() sets.Set[string] {
+	images := sets.New[string]()
+	if pod, _ := m.Pod(); pod != nil {
+		for _, c := range pod.Spec.Containers {
+			images.Insert(c.Image)
+		}
+	}
+	return images
 }
