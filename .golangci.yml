@@ -183,6 +183,7 @@ linters:
         - reason
         - rejected
         - resource
+        - revision
         - runtime
         - runtimeErr
         - secret

@@ -7,7 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
@@ -153,7 +156,7 @@ func (c *Controller) adoptApplication(ctx context.Context, a *application, past 
 func (past inheritance) filesOf(a *application, in *input) legacy {
 	var l legacy
 	for _, d := range past.applied {
-		if in.ownerOf(d) != a.name {
+		if past.ownerOf(d, in) != a.name {
 			continue
 		}
 		l.applied.Documents = append(l.applied.Documents, d)
@@ -164,7 +167,7 @@ func (past inheritance) filesOf(a *application, in *input) legacy {
 		}
 		switch {
 		case edit.Trial == nil:
-		case edit.Trial.RolledBack && in.digestOfFile(d.File) == edit.Digest:
+		case edit.Trial.RolledBack && past.isUnedited(d.File, in):
 			l.rollback = &revision.Rollback{Source: a.desired.Digest(), Failure: edit.Trial.Failure}
 		case !edit.Trial.RolledBack && edit.Trial.Started && edit.Trial.Storage != "":
 			l.ran = "the new version may have changed the data in " + edit.Trial.Storage
@@ -173,7 +176,7 @@ func (past inheritance) filesOf(a *application, in *input) legacy {
 
 	for _, d := range past.good {
 		_, isKnown := rollout.Find(l.good.Documents, d.Key)
-		if trial := past.edits[d.File].Trial; trial != nil && !trial.RolledBack && !isKnown && in.ownerOf(d) == a.name {
+		if trial := past.edits[d.File].Trial; trial != nil && !trial.RolledBack && !isKnown && past.ownerOf(d, in) == a.name {
 			l.good.Documents = append(l.good.Documents, d)
 		}
 	}
@@ -216,17 +219,42 @@ func (in *input) ownerOf(d manifest.Document) string {
 	return ""
 }
 
-// digestOfFile returns the digest by which 0.4.0 identified the version of a file.
-func (in *input) digestOfFile(file string) string {
-	var version revision.Revision
+// sourceOf returns the present documents of what 0.4.0 counted as one file. A kustomization that gathers
+// directories has been split since.
+func (past inheritance) sourceOf(file string, in *input) []manifest.Document {
+	var docs []manifest.Document
+	files := sets.New(file)
 	for _, app := range in.applications {
 		for _, d := range app.Documents {
-			if d.File == file && !helmchart.IsDocument(d) {
-				version.Documents = append(version.Documents, d)
+			if old, _ := rollout.Find(past.applied, d.Key); old.File == file {
+				files.Insert(d.File)
+			}
+		}
+		docs = append(docs, app.Documents...)
+	}
+	return slices.DeleteFunc(docs, func(d manifest.Document) bool { return !files.Has(d.File) || helmchart.IsDocument(d) })
+}
+
+// isUnedited reports whether a file still has the version that 0.4.0 applied last.
+func (past inheritance) isUnedited(file string, in *input) bool {
+	source := revision.Revision{Documents: past.sourceOf(file, in)}
+	return source.Digest() == past.edits[file].Digest
+}
+
+// ownerOf returns the application of an old document, or "". What an open edit renames belongs with its successor.
+func (past inheritance) ownerOf(d manifest.Document, in *input) string {
+	if _, open := past.edits[d.File]; open && in.owners[d.Key] == "" {
+		before := past.applied
+		if _, isApplied := rollout.Find(before, d.Key); !isApplied {
+			before = past.good
+		}
+		for _, added := range (rollout.Edit{Before: before, After: past.sourceOf(d.File, in)}).Added() {
+			if added.Key.Kind == d.Key.Kind {
+				return in.owners[added.Key]
 			}
 		}
 	}
-	return version.Digest()
+	return in.ownerOf(d)
 }
 
 // dropEdits removes the state file of 0.4.0 once none of its edits can be open. Until then, that release

@@ -255,12 +255,12 @@ func (k *check) immutable() []manifest.Key {
 	return k.plan.immutable
 }
 
-// drop cancels the running attempt, and returns nil.
-func (k *check) drop() *check {
-	if k != nil && k.cancel != nil {
-		k.cancel()
+// drop cancels the running attempt of a check, and forgets the check.
+func drop(k **check) {
+	if *k != nil && (*k).cancel != nil {
+		(*k).cancel()
 	}
-	return nil
+	*k = nil
 }
 
 // collectChecks receives the results of the checks. A step that follows from them needs fresh facts.
@@ -278,14 +278,14 @@ func (a *application) collectChecks() {
 // dropStaleChecks cancels the checks whose plan is no longer wanted.
 func (a *application) dropStaleChecks(f revision.Facts) {
 	if k := a.forward; k != nil && (a.Mode != "" || k.change != a.Change(f) || k.source != f.Source) {
-		a.forward = k.drop()
+		drop(&a.forward)
 	}
 	if a.Mode != "" || a.Phase != revision.Failed || a.Obstacle(f) != "" {
-		a.back = a.back.drop()
+		drop(&a.back)
 	}
 }
 
 func (a *application) dropChecks() {
-	a.forward = a.forward.drop()
-	a.back = a.back.drop()
+	drop(&a.forward)
+	drop(&a.back)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -242,10 +244,17 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 // RollBackFile rolls back those applications of a file that are on trial or have failed, and reports whether
 // there are any.
 func (c *Controller) RollBackFile(ctx context.Context, file string) (bool, error) {
+	// A kustomization also stands for the directories that it gathers.
+	dir := file[:strings.LastIndexAny(file, ":/")+1]
+	inFile := func(d manifest.Document) bool {
+		gathered := manifestdir.IsKustomization(file) && strings.HasPrefix(d.File, dir) && manifestdir.InRevision(d.File) == manifestdir.InRevision(file)
+		return d.File == file || gathered
+	}
+
 	var names []string
 	err := c.call(ctx, func(context.Context) error {
 		for _, a := range c.sorted() {
-			if a.Fallback != nil && filesOf(a.allDocuments()).Has(file) {
+			if a.Fallback != nil && slices.ContainsFunc(a.allDocuments(), inFile) {
 				names = append(names, a.name)
 			}
 		}

@@ -271,7 +271,7 @@ func (c *Controller) noteImports() {
 		for _, tag := range a.pinnedTags() {
 			if slices.ContainsFunc(refs, func(ref string) bool { return pinning.SameImage(tag, ref) }) {
 				a.Imported = sets.List(sets.New(a.Imported...).Insert(tag))
-				a.forward = a.forward.drop()
+				drop(&a.forward)
 			}
 		}
 	}

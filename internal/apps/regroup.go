@@ -36,7 +36,7 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 	for _, source := range in.applications {
 		a := cmp.Or(apps[source.Name], newApplication(source.Name, &revision.Record{}))
 		if a.forward != nil && !slices.EqualFunc(a.source.Documents, source.Documents, manifest.Document.Equal) {
-			a.forward = a.forward.drop() // its problems would name the wrong lines
+			drop(&a.forward) // its problems would name the wrong lines
 		}
 		a.name = source.Name
 		a.source = &source
