@@ -35,6 +35,12 @@ func (c *Controller) report() {
 		rollouts = append(rollouts, a.rolloutProblems(facts)...)
 	}
 
+	for i, p := range rollouts {
+		if p.Code == health.RolledBack && !c.cfg.Pins.Enabled() {
+			rollouts[i].Hint += `; a tag that has moved returns to its old image only with "pinImages: true" in the configuration`
+		}
+	}
+
 	for _, p := range held {
 		if !slices.ContainsFunc(c.held, manifest.SameAs(p)) {
 			c.cfg.Log.Warn("holding a change; keeping the applied revision", "problem", p.Summary())
