@@ -44,6 +44,8 @@ jobs:
     permissions:
       contents: write
       packages: write
+      id-token: write # signs the provenance
+      attestations: write
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
@@ -51,6 +53,10 @@ jobs:
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS
+      - name: Attest the provenance of the files
+        uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: SHA256SUMS
       - name: Push the images
         run: |
           skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"

@@ -83,3 +83,27 @@ jobs:
       # With systemd online, the package registers QEMU for arm64 binaries.
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq qemu-user-static
       - run: make compile-arm test-arm64
+
+  # Advisories appear without any change here, so they fail the nightly run and a release, not a pull request.
+  vulnerabilities:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: go install golang.org/x/vuln/cmd/govulncheck@latest
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq libseccomp-dev
+      - name: Check the programs that a release contains
+        run: |
+          status=0
+          govulncheck ./cmd/... || status=1
+          for module in runtime/git runtime/notify; do govulncheck -C "$module" ./... || status=1; done
+          govulncheck -C runtime github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2} github.com/opencontainers/runc || status=1
+          for module in runtime/helm runtime/restic; do govulncheck -C "$module" tool || status=1; done
+          exit "$status"
