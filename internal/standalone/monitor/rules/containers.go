@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -25,9 +26,6 @@ const (
 	runSlack = 10 * time.Second
 	// startGrace is how long the restart of a container may take, after its exit or the agent's start.
 	startGrace = time.Minute
-
-	// startError is containerd's reason for a container whose process it could not start.
-	startError = "StartError"
 
 	moreMemory = "raise resources.limits.memory, or find what uses the memory"
 )
@@ -64,9 +62,8 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		Code: health.ContainerCannotStart, Severity: health.Error, Hint: e.describePod(pod),
 		Message: fmt.Sprintf("%s: container %s cannot start", cmp.Or(w.Message, w.Reason), s.Name),
 	}
-	switch w.Reason {
-	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName,
-		reason.RegistryUnavailable, reason.SignatureValidationFailed:
+	switch {
+	case diagnosis.Container(s).Kind == diagnosis.NoImage:
 		cause, hint := pullFailure(w)
 		if e.isStandalone() && w.Reason != reason.InvalidImageName {
 			hint += ownImageHint
@@ -74,13 +71,13 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Code = health.ImagePullFailed
 		p.Message = cause + ": cannot pull image " + imageOf(pod, s)
 		p.Hint = hint
-	case reason.CreateContainerConfigError:
+	case w.Reason == reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
-	case reason.CreateContainerError:
+	case w.Reason == reason.CreateContainerError:
 		if match := privateMount.FindStringSubmatch(w.Message); match != nil {
 			p.Hint = fmt.Sprintf(`run "mount --make-rshared %s" where the node runs, and repeat that at each boot`, shellword.Quote(match[1]))
 		}
-	case reason.PostStartHookError: // the message may quote the hook's output
+	case w.Reason == reason.PostStartHookError: // the message may quote the hook's output
 		p.Message = "the postStart hook of container " + s.Name + " fails"
 	}
 	return p, true
@@ -121,7 +118,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			p.Severity = cmp.Or(p.Severity, health.Warning)
 		}
-	case exit.Reason == startError:
+	case diagnosis.NeverStarted(exit):
 		p.Code = health.ContainerCannotStart
 		p.Hint = "check its command, working directory and mounts against the image"
 	case failed && record.EndedBy != journal.Itself && record.EndedBy != journal.Signal:
@@ -161,7 +158,7 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 	running := s.State.Running
 	if running == nil {
 		// After a reboot or a single crash, a container is terminated until the kubelet starts it again.
-		expectsStart := (interrupted || record.Count == 1 && serves(pod)) && exit.Reason != startError
+		expectsStart := (interrupted || record.Count == 1 && serves(pod)) && !diagnosis.NeverStarted(exit)
 		waited := min(e.Now.Sub(e.Started), e.Now.Sub(exit.FinishedAt.Time))
 		if exit.ExitCode != 0 && (!expectsStart || waited >= startGrace) {
 			return health.Error
@@ -188,12 +185,11 @@ func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated
 }
 
 func describeExit(container string, exit *v1.ContainerStateTerminated) string {
-	switch exit.Reason {
-	case reason.OOMKilled:
+	switch {
+	case exit.Reason == reason.OOMKilled:
 		return "container " + container + " ran out of memory"
-	case startError:
-		cause := afterLast(exit.Message, "during container init: ", "unable to start container process: ")
-		return fmt.Sprintf("%s: container %s cannot start", cause, container)
+	case diagnosis.NeverStarted(exit):
+		return fmt.Sprintf("%s: container %s cannot start", diagnosis.StartCause(exit.Message), container)
 	default:
 		return fmt.Sprintf("container %s exited with code %d", container, exit.ExitCode)
 	}
@@ -201,7 +197,7 @@ func describeExit(container string, exit *v1.ContainerStateTerminated) string {
 
 // logOf refers to the log of a container's last completed run, if that run started.
 func logOf(s *v1.ContainerStatus) health.Log {
-	if exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); exit.Reason == startError {
+	if exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); diagnosis.NeverStarted(exit) {
 		return health.Log{}
 	}
 	return health.Log{Container: s.Name, Previous: s.State.Terminated == nil}
