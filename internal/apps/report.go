@@ -164,13 +164,16 @@ func (a *application) attribute(p health.Problem) health.Problem {
 	return p
 }
 
-// placeOf returns the document at which a problem of an object is reported: its own, or else a chart's, or
-// else the first.
+// placeOf returns the document at which a problem of an object is reported: its own, or else the one
+// that stands for the application: a chart, a workload or the first.
 func (a *application) placeOf(object health.Object) manifest.Document {
 	docs := a.allDocuments()
 	i := slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	if i < 0 {
 		i = slices.IndexFunc(docs, helmchart.IsChart)
+	}
+	if i < 0 {
+		i = slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.IsServer(d.Key) })
 	}
 	return docs[max(i, 0)]
 }
