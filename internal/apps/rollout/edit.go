@@ -102,12 +102,15 @@ func (e Edit) effects() []effect {
 		}
 	}
 
+	// A Job has read its configuration by the time of a later edit.
+	usesEdited := func(d manifest.Document) bool { return !IsJob(d.Key) && edited.HasAny(ConfigOf(d)...) }
+
 	var effects []effect
 	for _, d := range e.After {
 		if !IsWorkload(d.Key) {
 			continue
 		}
-		found := effect{doc: d, replaces: true, changesConfig: edited.HasAny(ConfigOf(d)...)}
+		found := effect{doc: d, replaces: true, changesConfig: usesEdited(d)}
 		if old, existed := Find(e.Before, d.Key); existed {
 			restarts := found.changesConfig && RestartsOnChange(d)
 			found.replaces = restarts || changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
@@ -118,7 +121,7 @@ func (e Edit) effects() []effect {
 		}
 	}
 	for _, d := range e.Others {
-		if edited.HasAny(ConfigOf(d)...) {
+		if usesEdited(d) {
 			effects = append(effects, effect{doc: d, foreign: true, changesConfig: true})
 		}
 	}

@@ -108,3 +108,13 @@ func TestCheckAnnotations(t *testing.T) {
 		}
 	}
 }
+
+// A rollback leaves the Job of the failed revision in place, and removes what that revision has added for it.
+func TestOldJobHoldsNoEdit(t *testing.T) {
+	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {template: {spec: {restartPolicy: Never, " +
+		"containers: [{name: c, image: m, " + usesGreeting + "}]}}}}"
+	edit := Edit{Before: parse(t, job, settings("greeting: a")), After: parse(t, job)}
+	if got := edit.effects(); len(got) > 0 {
+		t.Errorf("the edit is checked against %s", got[0].doc.Key)
+	}
+}

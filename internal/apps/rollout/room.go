@@ -42,7 +42,11 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 
 	pod, _ := d.Pod()
 	for _, node := range s.nodes {
-		for _, taint := range node.Spec.Taints {
+		taints := node.Spec.Taints
+		if node.Spec.Unschedulable {
+			taints = append(slices.Clip(taints), v1.Taint{Key: v1.TaintNodeUnschedulable})
+		}
+		for _, taint := range taints {
 			// The controller of DaemonSets adds tolerations for the node's conditions.
 			if d.Key.Kind != kindDaemonSet && repels(taint, pod) {
 				return "the node has the taint " + taint.Key, "the edit goes ahead when the node has recovered, or is uncordoned"
@@ -57,7 +61,7 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 
 // repels reports whether a taint for one of the node's conditions prevents a pod from being scheduled.
 func repels(taint v1.Taint, pod *v1.Pod) bool {
-	if !strings.HasPrefix(taint.Key, "node.kubernetes.io/") {
+	if !isForCondition(taint) {
 		return false
 	}
 	return !slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool { return t.Key == "" || t.Key == taint.Key })
@@ -86,18 +90,13 @@ func (s *Snapshot) countPlaced() (n int64) {
 	return n
 }
 
-// isNodeInTrouble reports whether the node is cordoned, not ready or under pressure.
+// isNodeInTrouble reports whether the node is cordoned, not ready, or under enough pressure to reject pods.
+// The condition of pressure alone does not count: a large claim can cause it for months.
 func (s *Snapshot) isNodeInTrouble() bool {
+	notReady := func(c v1.NodeCondition) bool { return c.Type == v1.NodeReady && c.Status != v1.ConditionTrue }
 	return slices.ContainsFunc(s.nodes, func(node v1.Node) bool {
-		return node.Spec.Unschedulable || slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
-			switch c.Type {
-			case v1.NodeReady:
-				return c.Status != v1.ConditionTrue
-			case v1.NodeMemoryPressure, v1.NodeDiskPressure, v1.NodePIDPressure:
-				return c.Status == v1.ConditionTrue
-			default:
-				return false
-			}
-		})
+		return node.Spec.Unschedulable || slices.ContainsFunc(node.Status.Conditions, notReady) || slices.ContainsFunc(node.Spec.Taints, isForCondition)
 	})
 }
+
+func isForCondition(taint v1.Taint) bool { return strings.HasPrefix(taint.Key, "node.kubernetes.io/") }

@@ -34,7 +34,7 @@ func (p phase) snapshot(now time.Time) *Snapshot {
 	case "old pod ready":
 		s.workloads[webObject].previous = []*v1.Pod{podIn("ready", "old", now)}
 	case "pressure":
-		s.nodes = []v1.Node{{Status: v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeDiskPressure, Status: v1.ConditionTrue}}}}}
+		s.nodes = []v1.Node{{Spec: v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeDiskPressure}}}}}
 	case "old pod stopping":
 		old := podIn("slow", "old", now)
 		old.DeletionTimestamp = new(metav1.NewTime(now.Add(time.Minute)))
