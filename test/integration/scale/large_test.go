@@ -75,6 +75,30 @@ func TestHundredNodes(t *testing.T) {
 	}
 }
 
+// TestNodeCleanupMemory measures the one program that watches every volume of a cluster. The volumes
+// are not of its classes.
+func TestNodeCleanupMemory(t *testing.T) {
+	const pvs, limit = 15000, 40 << 20
+	c := startCluster(t)
+	c.Stop(controlplane.ControllerManager, controlplane.Scheduler)
+	c.addForeignPVs(0, pvs)
+	meter := apimeter.New()
+	pids := map[string]int{"node cleanup": c.startNodeCleanup(meter)}
+	check := func(when string) {
+		c.awaitWatches(meter, 2)
+		c.await("the end of the lists", func() error { return atLeast(int(meter.Silence().Seconds()), 5) })
+		t.Logf("%s: %v", when, meter.Take())
+		if used := logMemory(t, pvs, pids)["node cleanup"]; used > limit {
+			t.Errorf("%s: %d MiB, want at most %d", when, used>>20, limit>>20)
+		}
+	}
+	check("after the start")
+
+	meter.Inject(apimeter.Expire())
+	c.await("the end of the watches", meter.EndWatches)
+	check("after a second list")
+}
+
 // logMemory logs and returns the anonymous memory of processes, in bytes.
 func logMemory(t *testing.T, pvs int, pids map[string]int) map[string]int64 {
 	memory := map[string]int64{}
