@@ -5,55 +5,13 @@
 package auditlog
 
 import (
-	_ "embed"
-	"fmt"
-	"os"
 	"sync"
 
 	"gopkg.in/natefinch/lumberjack.v2"
 	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
 	"k8s.io/apiserver/pkg/audit"
-	"k8s.io/apiserver/pkg/audit/policy"
 	logbackend "k8s.io/apiserver/plugin/pkg/audit/log"
-	"sigs.k8s.io/yaml"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
-
-//go:embed policy.yaml
-var defaultPolicy []byte
-
-// LoadPolicy reads a Policy of audit.k8s.io/v1 from a file, or returns the default policy if file is "".
-func LoadPolicy(file string) (audit.PolicyRuleEvaluator, error) {
-	if file == "" {
-		return parsePolicy(defaultPolicy)
-	}
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	evaluator, err := parsePolicy(data)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return evaluator, nil
-}
-
-func parsePolicy(data []byte) (audit.PolicyRuleEvaluator, error) {
-	data, err := textfile.DecodeConfig(data)
-	if err != nil {
-		return nil, err
-	}
-	// Upstream ignores a misspelled field, which widens its rule.
-	if err := yaml.UnmarshalStrict(data, &auditv1.Policy{}); err != nil {
-		return nil, err
-	}
-	p, err := policy.LoadPolicyFromBytes(data)
-	if err != nil {
-		return nil, err
-	}
-	return policy.NewPolicyRuleEvaluator(p), nil
-}
 
 // Config configures a Log. Only MaxAge may be zero.
 type Config struct {

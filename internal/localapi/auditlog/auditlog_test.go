@@ -47,12 +47,34 @@ func TestDefaultPolicy(t *testing.T) {
 	}
 }
 
+const header = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
+
+func TestPolicyAsSaved(t *testing.T) {
+	for form, text := range testkit.Pasted(header + "rules:\n- level: None\n  users: [ann]\n- level: Metadata\n") {
+		policy, err := parsePolicy([]byte(text))
+		if err != nil {
+			t.Fatalf("%s: %v", form, err)
+		}
+		for name, want := range map[string]audit.Level{"ann": audit.LevelNone, "bob": audit.LevelMetadata} {
+			if got := policy.EvaluatePolicyRule(authorizer.AttributesRecord{User: &user.DefaultInfo{Name: name}}).Level; got != want {
+				t.Errorf("%s: %s: got %s, want %s", form, name, got, want)
+			}
+		}
+	}
+}
+
 func TestInvalidPolicy(t *testing.T) {
-	const header = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
 	for text, want := range map[string]string{
-		header + "rules: [{level: None, user: [x]}]": `unknown field "user"`,
-		header + "rules: [{level: All}]":             "rules[0].level",
-		header:                                       "0 rules",
+		header + "rules: [{level: None, user: [x]}]":     `line 3: rules[0].user: unknown field; did you mean "users"?`,
+		header + "rules:\n- level: None\n  users: x":     "line 5: rules[0].users: expected a list",
+		header + "rules:\n- level: None\n- level: All":   `line 5: rules[1].level: Unsupported value: "All": supported values`,
+		header + "rules:\n\t- level: None":               "tab",
+		header + "---\nrules: [{level: None}]":           "line 4: a second document",
+		header + "rules: []":                             "line 3: rules: the policy has no rule",
+		header:                                           "the policy has no rule",
+		"kind: Policy\napiVersion: audit.k8s.io/v1beta1": "line 2: apiVersion: want audit.k8s.io/v1",
+		"kind: policy\napiVersion: audit.k8s.io/v1":      "line 1: kind: want Policy",
+		"": "the file is empty",
 	} {
 		if _, err := parsePolicy([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %s", text, err, want)
