@@ -92,7 +92,7 @@ func (c *Checker) check(ctx context.Context) []health.Problem {
 	if err != nil {
 		return append(c.pullProblems(c.cfg), c.invalidProblem(err))
 	}
-	return slices.Concat(c.pullProblems(next), c.pendingProblems(next), next.Warnings(next.Invocation.ConfigFile()))
+	return slices.Concat(c.pullProblems(next), c.pendingProblems(next), c.ignoredFileProblems(next), next.Warnings(next.Invocation.ConfigFile()))
 }
 
 // pendingProblems returns a warning if a restart would change the settings to next.
@@ -108,6 +108,24 @@ func (c *Checker) pendingProblems(next nodeconfig.Config) []health.Problem {
 		File:     next.Invocation.ConfigFile(),
 		Message:  "an edit of the settings awaits a restart; the node still runs with " + strings.Join(changes, "; "),
 		Hint:     `run "holdfast restart` + in.RootDirFlag() + `"; no container restarts`,
+	}}
+}
+
+// ignoredFileProblems returns a warning if not even a restart would read the default configuration file.
+func (c *Checker) ignoredFileProblems(next nodeconfig.Config) []health.Problem {
+	if !c.flags.IgnoresDefaultFile(next) {
+		return nil
+	}
+	remedy := `run "holdfast restart --config ` + upflags.DefaultConfigFile + `" with the node's other flags`
+	if next.Invocation.Unit != "" {
+		remedy = "remove --config from " + environmentFile + ` and run "holdfast restart"`
+	}
+	return []health.Problem{{
+		Code:     health.SettingsSuspicious,
+		Severity: health.Warning,
+		File:     upflags.DefaultConfigFile,
+		Message:  "the node does not read this file, because its flags select another file or none",
+		Hint:     "rename the file; or put all of the node's settings into it, then " + remedy,
 	}}
 }
 

@@ -48,6 +48,16 @@ func (f *Flags) usesDefaultFile() bool {
 	return slices.Contains(last.Invocation.Flags, "--config="+f.defaultFile)
 }
 
+// IgnoresDefaultFile reports whether the node of cfg has a default configuration file that it does not read.
+func (f *Flags) IgnoresDefaultFile(cfg nodeconfig.Config) bool {
+	defaultFile, err := os.Stat(f.defaultFile)
+	if err != nil || !f.isDefaultRoot(cfg.RootDir) {
+		return false
+	}
+	used, err := os.Stat(cfg.Invocation.ConfigFile())
+	return err != nil || !os.SameFile(used, defaultFile)
+}
+
 func (f *Flags) isDefaultRoot(root string) bool {
 	return instance.RealPath(nodeconfig.AnchorPath(f.dir, root)) == instance.RealPath(f.defaultRoot)
 }

@@ -19,12 +19,14 @@ func TestDefaultConfigFile(t *testing.T) {
 		file               string // "" for none
 		args               []string
 		otherRoot, wasUsed bool
+		wantIgnored        bool
 		want               string // a part of the manifest directory and the recorded flags, or of the error
 	}{
 		"no file":             {want: "/manifests []"},
 		"a file":              {file: "manifestDir: /pods", want: "/pods [--config=config.yaml]"},
 		"a file and flags":    {file: "manifestDir: /pods", args: []string{"--kubelet-port=1"}, want: "/pods [--config=config.yaml --kubelet-port=1]"},
-		"an empty --config":   {file: "manifestDir: /pods", args: []string{"--config="}, want: "/manifests [--config=]"},
+		"an empty --config":   {file: "manifestDir: /pods", args: []string{"--config="}, want: "/manifests [--config=]", wantIgnored: true},
+		"the file by name":    {file: "manifestDir: /pods", args: []string{"--config=./config.yaml"}, want: "/pods"},
 		"another node":        {file: "manifestDir: /pods", otherRoot: true, want: "/manifests []"},
 		"another root in it":  {file: "rootDir: /srv/node", want: "name the file with --config"},
 		"an invalid value":    {file: "apiPort: -1", want: "config.yaml:3: apiPort"},
@@ -59,6 +61,9 @@ func TestDefaultConfigFile(t *testing.T) {
 			cfg, err := f.Resolve("holdfast.service", io.Discard)
 			if got := fmt.Sprintln(cfg.ManifestDir, cfg.Invocation.Flags, err); !strings.Contains(got, test.want) {
 				t.Errorf("got %s, want %s", got, test.want)
+			}
+			if got := f.IgnoresDefaultFile(cfg); err == nil && got != test.wantIgnored {
+				t.Errorf("the file is ignored: got %t, want %t", got, test.wantIgnored)
 			}
 		})
 	}
