@@ -240,6 +240,7 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.completeSecurity(); err != nil {
 		return c, err
 	}
+	c.redactPastedCredentials()
 
 	if c.NodeName == "" {
 		host, err := os.Hostname()

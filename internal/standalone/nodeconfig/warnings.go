@@ -12,9 +12,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
 )
 
-// Warnings returns the sizes and credentials that are valid, but probably mistakes. file is the configuration
+// Warnings returns the settings and credentials that are valid, but probably mistakes. file is the configuration
 // file, or "". A credential that cannot be read is left to the component that uses it.
 func (c Config) Warnings(file string) []health.Problem {
 	var warnings []health.Problem
@@ -34,6 +35,18 @@ func (c Config) Warnings(file string) []health.Problem {
 	for _, credential := range c.credentials() {
 		if suspicion := credentialfile.Suspicion(credential.value); suspicion != "" {
 			warn(credential.field, "in "+credential.place+", "+suspicion, "correct that file, or add this warning to silences if the credential works")
+		}
+	}
+
+	paths := c.credentialPaths()
+	for _, field := range slices.Sorted(maps.Keys(paths)) {
+		if *paths[field] == redactedPath {
+			warn(field, "is a credential, not the path of a file", `save the credential in a file, write that file's path here, and run "holdfast restart"`)
+		}
+	}
+	if audit := c.Security.Audit; audit.On() && audit.PolicyFile != "" {
+		for _, part := range auditlog.IgnoredParts(audit.PolicyFile) {
+			warn("security.audit.policyFile", fmt.Sprintf("a part of %s is ignored: %v", audit.PolicyFile, part), `correct that file, and run "holdfast restart"`)
 		}
 	}
 	return warnings

@@ -1,0 +1,73 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func completeSettings(t *testing.T, settings string) (Config, error) {
+	t.Helper()
+	cfg, err := parse([]byte("apiVersion: " + APIVersion + "\nkind: " + Kind + "\n" + settings))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cfg.Complete()
+}
+
+func TestCredentialInPlaceOfPath(t *testing.T) {
+	secret := strings.Repeat(testkit.Marker, 5)
+	for field, settings := range map[string]string{
+		"security.sopsAgeKeyFile":            "security: {encryptSecrets: true, sopsAgeKeyFile: %q}",
+		"manifestRepository.tokenFile":       "manifestRepository: {url: 'https://a.test/r', tokenFile: %q}",
+		"manifestRepository.sshKeyFile":      "manifestRepository: {url: 'git@a.test:r', knownHostsFile: /k, sshKeyFile: %q}",
+		"manifestURL.bearerTokenFile":        "manifestURL: {url: 'https://a.test/', bearerTokenFile: %q}",
+		"images.credentials[0].passwordFile": "images: {credentials: [{registry: a.test, username: ann, passwordFile: %q}]}",
+	} {
+		for _, prefix := range []string{"AGE-SECRET-KEY-1", "-----BEGIN OPENSSH PRIVATE KEY-----\n", "ghp_", "glpat-"} {
+			cfg, err := completeSettings(t, fmt.Sprintf(settings, prefix+secret))
+			warnings := cfg.Warnings("")
+			if err != nil || len(warnings) != 1 || warnings[0].Field != field {
+				t.Errorf("%s: %q: got %v and the warnings %v", field, prefix, err, warnings)
+			}
+			if strings.Contains(fmt.Sprintf("%#v %v", cfg, warnings), testkit.Marker) {
+				t.Errorf("%s: %q: the settings retain the credential", field, prefix)
+			}
+		}
+	}
+}
+
+func TestPathsAreNotRedacted(t *testing.T) {
+	existing := filepath.Join(t.TempDir(), "github_pat_for_the_fleet_repository")
+	if err := os.WriteFile(existing, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{existing, "/missing/ghp_token"} {
+		cfg, err := completeSettings(t, fmt.Sprintf("manifestRepository: {url: 'https://a.test/r', tokenFile: %q}", path))
+		if got := cfg.ManifestRepository.TokenFile; err != nil || got != path {
+			t.Errorf("got %s, %v; want %s", got, err, path)
+		}
+	}
+}
+
+func TestIgnoredPartsOfAuditPolicy(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "policy.yaml")
+	for rules, want := range map[string]string{
+		"rules: [{level: None, users: [ann]}]":                   "",
+		"rules: [{level: None, Users: [ann]}]":                   "line 3: rules[0].Users",
+		"rules: [{level: None}]\n---\nrules: [{level: Request}]": "line 5: a second document",
+	} {
+		if err := os.WriteFile(file, []byte("apiVersion: audit.k8s.io/v1\nkind: Policy\n"+rules), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		cfg, err := completeSettings(t, fmt.Sprintf("security: {audit: {enabled: true, policyFile: %q}}", file))
+		warnings := cfg.Warnings("")
+		if err != nil || (len(warnings) == 0) != (want == "") || !strings.Contains(fmt.Sprint(warnings), want) {
+			t.Errorf("%q: got %v and the warnings %v, want %q", rules, err, warnings, want)
+		}
+	}
+}
