@@ -4,11 +4,13 @@ package gitrepo_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -29,6 +31,26 @@ func TestCredentialsAsSaved(t *testing.T) {
 				}
 				follow(t, settings).accepts(commit, "a")
 			}
+		})
+	}
+}
+
+func TestAllowedSignersAsSaved(t *testing.T) {
+	testenv.Need(t, "ssh-keygen")
+	key := filepath.Join(t.TempDir(), "id")
+	must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", key).Run())
+	public, err := os.ReadFile(key + ".pub")
+	must(t, err)
+	s := gitserver.Start(t)
+	s.Git("config", "gpg.format", "ssh")
+	commit := s.Commit("first", files{"a.yaml": configMap("a")}, "--gpg-sign="+key)
+
+	for form, text := range testkit.Pasted(`ann@example.com namespaces="git" ` + string(public)) {
+		t.Run(form, func(t *testing.T) {
+			settings := overHTTPS(s)
+			settings.AllowedSignersFile = filepath.Join(t.TempDir(), "signers")
+			must(t, os.WriteFile(settings.AllowedSignersFile, []byte(text), 0o600))
+			follow(t, settings).accepts(commit, "a")
 		})
 	}
 }

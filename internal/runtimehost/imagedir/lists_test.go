@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestParseList(t *testing.T) {
@@ -120,4 +121,13 @@ func TestLists(t *testing.T) {
 		w.advance(time.Second)
 		expect("removed while stopped", "a:1 c:1", "")
 	})
+}
+
+func TestListAsSaved(t *testing.T) {
+	for form, text := range testkit.Pasted("a.test/a:1 # note\na.test/b:2\n") {
+		got, _, err := parseList([]byte(text))
+		if err != nil || len(got) != 2 || got[0].ref != "a.test/a:1" || got[1].ref != "a.test/b:2" {
+			t.Errorf("%s: got %v, %v", form, got, err)
+		}
+	}
 }

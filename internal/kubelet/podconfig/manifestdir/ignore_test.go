@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestIgnorePatterns(t *testing.T) {
@@ -33,6 +34,15 @@ func TestIgnorePatterns(t *testing.T) {
 		name, isDir := strings.CutSuffix(tt.name, "/")
 		if got := excludes(patterns, "top/"+name, isDir); got != tt.want {
 			t.Errorf("%q excludes %s: got %t, want %t", tt.patterns, tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestIgnoreFileAsSaved(t *testing.T) {
+	for form, text := range testkit.Pasted("*.json\n!b.json\n") {
+		patterns, err := parseIgnoreFile("top", []byte(text))
+		if err != nil || !excludes(patterns, "top/a.json", false) || excludes(patterns, "top/b.json", false) {
+			t.Errorf("%s: got %v, %v", form, patterns, err)
 		}
 	}
 }
