@@ -21,8 +21,9 @@ type application struct {
 	*revision.Record
 	name string
 
-	// source is nil while the sources lack the application and nothing may be pruned.
-	source *grouping.Application
+	// source is nil while the sources lack the application but it may not be pruned.
+	source    *grouping.Application
+	removedAt time.Time
 	// desired is the source as a revision. It is nil while its digests must be computed again.
 	desired *revision.Revision
 

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -46,6 +47,10 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.immutable = nil
 	p.fetchFailed = false
 
+	if len(p.to.Documents) == 0 {
+		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], errors.New("that revision has no object that can return"))}
+		return p
+	}
 	if !p.rendered {
 		if problem := c.render(ctx, &p); problem != nil {
 			return p.withFetchProblem(problem)

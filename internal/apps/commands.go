@@ -86,6 +86,7 @@ func (c *Controller) setMode(a *application, mode revision.State) error {
 	}
 	if before != mode {
 		c.cfg.Log.Info("changed the mode of an application", "name", a.name, "to", cmp.Or(mode, "Running"))
+		c.input = nil // the next round removes the application if only its pause has retained it
 		a.resumed = true
 		a.observeSoon()
 	}
@@ -106,20 +107,29 @@ func (a *application) checkRunning() error {
 
 // Pause leaves the objects of an application as they are.
 func (c *Controller) Pause(ctx context.Context, name string) error {
-	return c.setModeUnlessStopped(ctx, name, revision.Paused)
-}
-
-// Resume undoes Pause.
-func (c *Controller) Resume(ctx context.Context, name string) error {
-	return c.setModeUnlessStopped(ctx, name, "")
-}
-
-func (c *Controller) setModeUnlessStopped(ctx context.Context, name string, mode revision.State) error {
 	return c.with(ctx, name, func(_ context.Context, a *application) error {
 		if a.Mode == revision.Stopped {
 			return a.checkRunning()
 		}
-		return c.setMode(a, mode)
+		return c.setMode(a, revision.Paused)
+	})
+}
+
+// Resume undoes Pause, and the changes that were made to the objects meanwhile.
+func (c *Controller) Resume(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		if a.Mode == revision.Stopped {
+			return a.checkRunning()
+		}
+		if a.Mode == "" {
+			return nil
+		}
+		for release := range a.Active.Charts {
+			if err := c.cfg.Charts.Reapply(ctx, release); err != nil {
+				return err
+			}
+		}
+		return c.setMode(a, "")
 	})
 }
 

@@ -73,7 +73,9 @@ type Controller struct {
 
 	input *input
 	apps  map[string]*application
-	store revision.Store
+	// removed are the stopped applications whose files are gone; see returnWindow.
+	removed []*application
+	store   revision.Store
 	// adopted is set once every application that has been applied has a record.
 	adopted bool
 	stamper stamper
@@ -208,8 +210,7 @@ func (c *Controller) round(ctx context.Context) error {
 		return nil
 	}
 	if in != c.input {
-		c.input = in
-		c.apps = regroup(c.apps, in)
+		c.setInput(in)
 	}
 	if !c.adopted {
 		if err := c.adopt(ctx); err != nil {

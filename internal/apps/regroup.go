@@ -3,6 +3,7 @@ package apps
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -14,14 +15,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
+
+// returnWindow is how long the files of a stopped application can be missing without starting it at their return.
+const returnWindow = 5 * time.Minute
+
+// setInput regroups the applications.
+func (c *Controller) setInput(in *input) {
+	c.removed = slices.DeleteFunc(c.removed, func(a *application) bool {
+		returned := slices.ContainsFunc(in.applications, func(source grouping.Application) bool { return hasName(a, source) })
+		expired := time.Since(a.removedAt) > returnWindow
+		if returned && !expired {
+			c.apps[a.name] = a
+		}
+		return returned || expired
+	})
+
+	old := c.apps
+	c.input = in
+	c.apps = regroup(old, in)
+	for _, a := range old {
+		if a.Mode == revision.Stopped && c.apps[a.name] == nil {
+			a.removedAt = time.Now()
+			c.removed = append(c.removed, a)
+		}
+	}
+}
 
 // regroup returns the applications of new input. A record follows its application through a rename, and an
 // applied document follows its file to another application. So a move changes no revision.
 func regroup(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
-	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile} {
+	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
+	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource} {
 		for _, source := range in.applications {
 			for _, name := range slices.Sorted(maps.Keys(left)) {
 				if apps[source.Name] == nil && matches(left[name], source) {
@@ -63,13 +91,14 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		a.relocate(in, defined)
 		a.source = nil
 		a.dropChecks()
-		if !in.prune && a.Active != nil {
+		if a.Active != nil && (!in.prune || a.Mode == revision.Paused) {
 			apps[name] = a
 			continue
 		}
+		gone := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return in.owners[d.Key] != "" })
 		for _, other := range apps {
-			if other.Trial != nil {
-				other.Trial.Forget(a.objects)
+			if other.Trial != nil && a.Active != nil {
+				other.Trial.Forget(gone)
 			}
 		}
 	}
@@ -89,6 +118,24 @@ func sharesFile(a *application, source grouping.Application) bool {
 	return filesOf(a.documents()).HasAny(filesOf(source.Documents).UnsortedList()...)
 }
 
+// sharesResource reports whether a source takes over a port, a host name or a volume of an application. It is
+// then the application's next revision, even if it has renamed everything.
+func sharesResource(a *application, source grouping.Application) bool {
+	return resourcesOf(slices.Concat(a.documents(), a.objects)).HasAny(resourcesOf(source.Documents).UnsortedList()...)
+}
+
+func resourcesOf(docs []manifest.Document) sets.Set[string] {
+	var view control.Application
+	describeObjects(&view, docs)
+	resources := sets.New(slices.Concat(view.Hosts, view.Claims, view.HostPaths)...)
+	for _, d := range docs {
+		for _, port := range rollout.HostPortsOf(d) {
+			resources.Insert(fmt.Sprint(":", port))
+		}
+	}
+	return resources
+}
+
 func filesOf(docs []manifest.Document) sets.Set[string] {
 	files := sets.New[string]()
 	for _, d := range docs {
@@ -105,8 +152,8 @@ func (a *application) documents() []manifest.Document {
 	return a.Active.Documents
 }
 
-// receive adds an applied document of another application. Its applied version also becomes part of the
-// fallback, because only the other application's trial knows whether an older version may return.
+// receive adds an applied document of another application. If the document is on trial there, its trial and
+// its last good version come with it.
 func (a *application) receive(d manifest.Document, from *application) {
 	if a.Active == nil {
 		a.Apply(&revision.Revision{Commit: from.Active.Commit}, nil, time.Now())
@@ -114,19 +161,41 @@ func (a *application) receive(d manifest.Document, from *application) {
 		a.Mode = from.Mode
 	}
 
-	for _, r := range []*revision.Revision{a.Active, a.Fallback} {
-		if r == nil {
-			continue
+	good, goodRevision := d, from.Active
+	if from.Fallback != nil {
+		if old, existed := rollout.Find(from.Fallback.Documents, d.Key); existed {
+			good, goodRevision = old, from.Fallback
 		}
-		r.Documents = append(rollout.Edit{Before: r.Documents, After: []manifest.Document{d}}.Removed(), d)
-		r.Charts = chartsOf(r.Documents, merged(from.Active.Charts, r.Charts))
-		for _, image := range serverImages(d) {
-			r.Pins = r.Pins.With(image, from.Active.Pins.Get(image))
+		if a.Trial == nil && (rollout.IsServer(d.Key) || !bytes.Equal(good.Written, d.Written)) {
+			a.Apply(new(planImages(a, nil).to), &rollout.Trial{}, time.Now())
 		}
+	}
+	if a.Trial != nil && from.Fallback != nil {
+		a.verdict = rollout.Pending
+		a.Trial.TakeOver(rollout.ObjectOf(d.Key), from.Trial)
+		for _, rendered := range from.objects {
+			if helmchart.IsChart(d) && rendered.File == d.File {
+				a.Trial.TakeOver(rollout.ObjectOf(rendered.Key), from.Trial)
+			}
+		}
+	}
+
+	copyDocument(a.Active, from.Active, d)
+	if a.Fallback != nil {
+		copyDocument(a.Fallback, goodRevision, good)
 	}
 	a.Restarts = merged(from.Restarts, a.Restarts)
 	a.dropChecks()
 	a.observeSoon()
+}
+
+// copyDocument adds a document of one revision to another, with its digests.
+func copyDocument(to, from *revision.Revision, d manifest.Document) {
+	to.Documents = append(rollout.Edit{Before: to.Documents, After: []manifest.Document{d}}.Removed(), d)
+	to.Charts = chartsOf(to.Documents, merged(from.Charts, to.Charts))
+	for _, image := range serverImages(d) {
+		to.Pins = to.Pins.With(image, from.Pins.Get(image))
+	}
 }
 
 // relocate drops the documents that other applications define, and gives the others their present positions.
@@ -156,6 +225,9 @@ func (a *application) relocate(in *input, defined map[manifest.Key]manifest.Docu
 		r.Charts = chartsOf(docs, r.Charts)
 	}
 
+	if a.Fallback != nil && len(a.Fallback.Documents) == 0 {
+		a.Fallback = nil
+	}
 	if len(a.documents()) == 0 {
 		a.Record = &revision.Record{}
 	}

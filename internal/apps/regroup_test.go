@@ -21,6 +21,7 @@ func inputOf(t *testing.T, words string) *input {
 	t.Helper()
 	templates := map[string]string{
 		"ConfigMap": "{apiVersion: v1, kind: ConfigMap, metadata: {name: NAME, labels: {version: VERSION}}, data: {VERSION: x}}",
+		"Service":   "{apiVersion: v1, kind: Service, metadata: {name: NAME}, spec: {type: LoadBalancer, ports: [{port: VERSION}]}}",
 		"Deployment": `{apiVersion: apps/v1, kind: Deployment, metadata: {name: NAME, labels: {version: VERSION}}, spec: {selector: {matchLabels: {a: b}},
   template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, env: [{name: V, valueFrom: {configMapKeyRef: {name: settings, key: VERSION}}}]}]}}}}`,
 	}
@@ -44,8 +45,7 @@ func inputOf(t *testing.T, words string) *input {
 
 // follow gives a controller new input, and puts the sources of the named applications on trial.
 func follow(c *Controller, in *input, names ...string) {
-	c.input = in
-	c.apps = regroup(c.apps, in)
+	c.setInput(in)
 	for name, a := range c.apps {
 		a.resumed = false
 		if a.source == nil {
@@ -135,5 +135,57 @@ func TestRetained(t *testing.T) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestSuccessorByPort(t *testing.T) {
+	const old = "shop/a=Deployment/shop@v1 shop/b=Service/shop@80 "
+	for port, want := range map[string]bool{"80": true, "81": false} {
+		renamed := "store/a=Deployment/store@v2 store/b=Service/store@" + port
+		c := running(t, old)
+		follow(c, inputOf(t, old+renamed)) // removed files remain for a moment
+		follow(c, inputOf(t, renamed))
+		if got := c.apps["store"].Active != nil; got != want {
+			t.Errorf("port %s: continues the old application: got %v, want %v", port, got, want)
+		}
+	}
+}
+
+func TestPausedApplicationIsNotRemoved(t *testing.T) {
+	c := running(t, "shop=Deployment/web@v1")
+	for _, mode := range []revision.State{revision.Paused, ""} {
+		c.apps["shop"].Mode = mode
+		follow(c, inputOf(t, ""))
+		if got, want := len(desiredObjects(c.sorted(), c.input).Documents) > 0, mode == revision.Paused; got != want {
+			t.Fatalf("mode %q: retained: got %v, want %v", mode, got, want)
+		}
+	}
+}
+
+func TestStoppedApplicationReturnsStopped(t *testing.T) {
+	c := running(t, "shop=Deployment/web@v1")
+	c.apps["shop"].Mode = revision.Stopped
+	follow(c, inputOf(t, ""))
+	follow(c, inputOf(t, "shop=Deployment/web@v1"))
+	if got := c.apps["shop"].Mode; got != revision.Stopped {
+		t.Errorf("got the mode %q, want Stopped", got)
+	}
+}
+
+func TestTrialFollowsItsWorkload(t *testing.T) {
+	c := running(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v1")
+	follow(c, inputOf(t, "shop=Deployment/web@v2 blog/a=Deployment/blog@v1"), "shop")
+	shop := c.apps["shop"]
+	shop.objects = shop.documents()
+	shop.Trial.Watch(shop.objects)
+	shop.Trial.Ran = "a migration"
+
+	follow(c, inputOf(t, "blog/b=Deployment/web@v2 blog/a=Deployment/blog@v1"))
+	blog := c.apps["blog"]
+	if blog.Phase != revision.OnTrial || len(blog.Trial.Members) != 1 || blog.Trial.DataRisk() == "" {
+		t.Fatalf("got %s with %+v, want the trial of web, with its risk", blog.Phase, blog.Trial)
+	}
+	if want := running(t, "blog/b=Deployment/web@v1 blog/a=Deployment/blog@v1").apps["blog"].Active; blog.Fallback.Digest() != want.Digest() {
+		t.Error("the fallback lacks the last good version of web")
 	}
 }

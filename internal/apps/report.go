@@ -132,6 +132,7 @@ func (a *application) rolledBackProblem() health.Problem {
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
 	if left := a.Numbered(a.Rollback.Number); left != nil && left.Outcome == revision.Good {
 		p.Severity = health.Warning // nothing has failed
+		p.Hint = fmt.Sprintf("revision %d stays applied until the files change", a.Active.Number)
 	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
@@ -192,7 +193,7 @@ func (a *application) view(f revision.Facts) control.Application {
 	files := filesOf(a.allDocuments())
 	if a.source != nil {
 		files.Insert(a.source.Invalid...)
-		view.Pending = a.source.Settling
+		view.Pending = a.source.Settling || (state == revision.Good && a.progress.Applying)
 	}
 	view.Files = sets.List(files)
 

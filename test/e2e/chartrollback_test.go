@@ -81,6 +81,8 @@ func TestChartRollback(t *testing.T) {
 	write("hook", "hook: true", crash)
 	write("data", "claim: true", "command: [/absent]")
 	n.waitForFileProblem(health.ManifestNotApplied, "plain.yaml", "StatefulSet default/plain", "lastest", "stays at revision")
+	n.write("plain.yaml", n.inlineChart("plain", appTemplate, "targetNamespace: typo"))
+	n.awaitState("plain", "Held", "namespace typo does not exist")
 	if got := n.waitForApp("plain"); got != before {
 		t.Errorf("containers: got %s, want %s", got, before)
 	}
@@ -120,4 +122,18 @@ func TestChartRollback(t *testing.T) {
 	write("unprobed", "unprobed: true")
 	write("data", "claim: true")
 	n.eventually("no problem is left", n.hasErrors())
+}
+
+func TestResumeAppliesChart(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	for name, serverSide := range map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`} {
+		n.write(name+".yaml", n.inlineChart(name, configMap(name, "k: chart"), serverSide))
+		n.awaitState(name, "Good", "")
+		n.holdfast("pause", name)
+		n.kubectl("patch", "configmap", name, "-p", `{"data": {"k": "repair"}}`)
+		n.holdfast("resume", name)
+		n.awaitOutput("kubectl get -o yaml configmap "+name, "k: chart")
+		n.awaitState(name, "Good", "")
+	}
 }

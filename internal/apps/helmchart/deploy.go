@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // install installs the release. It uses client-side apply, which most charts are written for.
@@ -59,9 +61,18 @@ func (o *operation) upgrade(ctx context.Context) error {
 	return o.deploy(ctx, args...)
 }
 
-// rollback returns to the revision that has the goal's digest.
+// rollback returns to the revision that has the goal's digest. That is the deployed one if it has drifted.
 func (o *operation) rollback(ctx context.Context) error {
-	return o.deploy(ctx, "rollback", o.release.Name, strconv.Itoa(o.goal.target(o.history)), maxHistory)
+	target := o.goal.target(o.history)
+	args := []string{"rollback", o.release.Name, strconv.Itoa(target), maxHistory}
+	if last := o.history.last(); target == last.number {
+		c, err := o.contentOf(ctx, last)
+		if err != nil {
+			return err
+		}
+		args = append(args, "--no-hooks", fmt.Sprint("--force-conflicts=", c.isServerSide()))
+	}
+	return o.deploy(ctx, args...)
 }
 
 // deploy runs an upgrade or a rollback, and records its failure.
@@ -100,11 +111,12 @@ func (o *operation) deployArgs(ctx context.Context, origin string, command ...st
 }
 
 func (o *operation) checkNamespace(ctx context.Context) error {
+	_, isDefined := rollout.Find(o.unapplied, manifest.Key{Kind: "Namespace", Name: o.release.Namespace})
 	_, err := o.core.Namespaces().Get(ctx, o.release.Namespace, metav1.GetOptions{})
 	switch {
 	case !apierrors.IsNotFound(err):
 		return err
-	case o.chart.spec.CreateNamespace:
+	case o.chart.spec.CreateNamespace, isDefined:
 		return nil
 	default:
 		return &fieldError{

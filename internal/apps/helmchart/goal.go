@@ -3,6 +3,9 @@ package helmchart
 import (
 	"cmp"
 	"context"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -78,6 +81,18 @@ func (o *operation) lastFailure(state *releaseState) failure {
 		return failure{}
 	}
 	return last.failure
+}
+
+// Reapply makes Run undo the changes of other clients to the objects of a deployed release, without hooks.
+// It is safe for concurrent use.
+func (c *Controller) Reapply(ctx context.Context, release string) error {
+	namespace, name, _ := strings.Cut(release, "/")
+	histories, err := c.histories(ctx, namespace)
+	last := histories[types.NamespacedName{Namespace: namespace, Name: name}].last()
+	if err != nil || last.status != statusDeployed || last.failure.Unfinished {
+		return err
+	}
+	return c.patchRevision(ctx, namespace, last, nil, map[string]any{failureAnnotation: failure{Drifted: true}.encode()})
 }
 
 // A Past is what Helm's records say of a release for which the caller has no record. Its digests may be empty.

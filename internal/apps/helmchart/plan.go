@@ -52,11 +52,14 @@ type goal struct {
 
 func (g goal) isReached(h history) bool {
 	last := h.last()
-	return last.status == statusDeployed && last.digest == g.Digest && !last.failure.Unfinished
+	return last.status == statusDeployed && last.digest == g.Digest && !last.failure.Unfinished && !last.failure.Drifted
 }
 
 // target returns the number of the revision to return to, or 0 if the goal needs an upgrade.
 func (g goal) target(h history) int {
+	if last := h.last(); last.failure.Drifted && last.digest == g.Digest {
+		return last.number
+	}
 	for _, r := range slices.Backward(h) {
 		if g.Restore && r.digest == g.Digest && (r.status == statusDeployed || r.status == statusSuperseded) {
 			return r.number

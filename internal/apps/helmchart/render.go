@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
@@ -86,7 +87,8 @@ func (c *Controller) Render(ctx context.Context, from, to Version) (rollout.Edit
 		after, found, err := op.stored(ctx, digest)
 		reusable := found && (to.Restore || digest == from.Digests[release.String()])
 		if err == nil && !reusable {
-			after, err = op.renderNext(ctx, &edit)
+			_, known := from.Digests[release.String()]
+			after, err = op.renderNext(ctx, &edit, known)
 		}
 		if err != nil {
 			return edit, new(problemOf(ch.doc, err))
@@ -120,8 +122,9 @@ func (o *operation) stored(ctx context.Context, digest string) (c content, found
 	return content{}, false, nil
 }
 
-// renderNext returns the revision that Helm would create next, and adds its hooks to edit.
-func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit) (content, error) {
+// renderNext returns the revision that Helm would create next, and adds its hooks to edit. known is set if the
+// applied version has the release too.
+func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bool) (content, error) {
 	// Helm rejects the dry run of an upgrade while another command is at work.
 	exists := o.history.isInstalled() && o.history.wasDeployed()
 	o.step = stepInstall
@@ -130,8 +133,8 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit) (content
 	}
 
 	c, err := o.dryRun(ctx)
-	if err != nil && !exists {
-		// An installation needs what its own revision creates, such as its namespace and the CRDs in crds/.
+	// An installation that has never worked has nothing to lose. A new one may need the CRDs in its crds/.
+	if err != nil && !exists && (known || applier.IsTransient(err.Error()) || rollout.SkipsPreflight(o.unapplied)) {
 		o.cfg.Log.Debug("cannot render a new release", "name", o.release.String(), "err", err)
 		err = ctx.Err()
 	}
@@ -148,6 +151,9 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit) (content
 // dryRun renders the operation's step in a workspace of its own.
 func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	if o.values, err = o.loadValues(ctx); err != nil {
+		return content{}, err
+	}
+	if err := o.checkNamespace(ctx); err != nil {
 		return content{}, err
 	}
 	if err := o.renderings.Acquire(ctx, 1); err != nil {

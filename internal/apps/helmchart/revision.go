@@ -86,6 +86,8 @@ type failure struct {
 	// [operation.adoptUnfinished]). The copy counts as failed even if its pods are ready.
 	Unfinished bool `json:"unfinished,omitempty"`
 
+	// Drifted is set on a deployed revision that is to be applied again; see [Controller.Reapply].
+	Drifted bool `json:"drifted,omitempty"`
 	// LastGood and Replaces are written only by 0.4.0. Each is the number of the last revision that worked,
 	// on a revision that has failed or is on trial.
 	LastGood int `json:"lastGood,omitempty"`

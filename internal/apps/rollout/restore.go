@@ -90,8 +90,26 @@ func isExclusive(d manifest.Document) bool {
 	if pod == nil {
 		return false
 	}
-	hasHostPort := slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(c v1.Container) bool {
-		return slices.ContainsFunc(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort != 0 })
-	})
-	return hasHostPort || pod.Spec.HostNetwork || storageOf([]manifest.Document{d}) != ""
+	return len(HostPortsOf(d)) > 0 || pod.Spec.HostNetwork || storageOf([]manifest.Document{d}) != ""
+}
+
+// HostPortsOf returns the ports of the host that a Service or a workload names.
+func HostPortsOf(d manifest.Document) []int32 {
+	var ports []int32
+	if service, ok := d.Object.(*v1.Service); ok {
+		for _, p := range service.Spec.Ports {
+			ports = append(ports, p.NodePort)
+			if service.Spec.Type == v1.ServiceTypeLoadBalancer {
+				ports = append(ports, p.Port)
+			}
+		}
+	}
+	if pod, _ := d.Pod(); pod != nil {
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			for _, p := range c.Ports {
+				ports = append(ports, p.HostPort)
+			}
+		}
+	}
+	return slices.DeleteFunc(ports, func(port int32) bool { return port == 0 })
 }

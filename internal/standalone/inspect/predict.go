@@ -52,7 +52,7 @@ func splitDefined(applied, docs []manifest.Document) (defined, others []manifest
 func noteHeld(changes []manifestdiff.Change, held []manifest.Key) {
 	for i := range changes {
 		c := &changes[i]
-		changesObject := c.Action == manifestdiff.Update || c.Action == manifestdiff.Remove
+		changesObject := c.Action == manifestdiff.Add || c.Action == manifestdiff.Update || c.Action == manifestdiff.Remove
 		if changesObject && slices.ContainsFunc(held, func(key manifest.Key) bool { return key.String() == c.Object }) {
 			// ErasesData remains: the change happens as soon as the cause is removed.
 			effect := "not applied while its application is held"
