@@ -86,7 +86,7 @@ func (c *Controller) setMode(a *application, mode revision.State) error {
 	}
 	if before != mode {
 		c.cfg.Log.Info("changed the mode of an application", "name", a.name, "to", cmp.Or(mode, "Running"))
-		c.input = nil // the next round removes the application if only its pause has retained it
+		c.received = nil // the mode may have deferred a move or a removal
 		a.resumed = true
 		a.observeSoon()
 	}

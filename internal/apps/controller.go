@@ -71,8 +71,9 @@ type Controller struct {
 
 	// The fields below are owned by Run.
 
-	input *input
-	apps  map[string]*application
+	// received is the last input, or nil if it must be grouped again. input is the same without deferred moves.
+	received, input *input
+	apps            map[string]*application
 	// removed are the stopped applications whose files are gone; see returnWindow.
 	removed []*application
 	store   revision.Store
@@ -96,6 +97,8 @@ type input struct {
 	owners map[manifest.Key]string
 	commit string
 	prune  bool
+	// deferred is set if a document is not in the application that its file belongs to; see deferMoves.
+	deferred bool
 }
 
 func newInput(set manifestdir.Set, prune bool) *input {
@@ -209,7 +212,7 @@ func (c *Controller) round(ctx context.Context) error {
 	if in == nil {
 		return nil
 	}
-	if in != c.input {
+	if in != c.received {
 		c.setInput(in)
 	}
 	if !c.adopted {
@@ -229,8 +232,13 @@ func (c *Controller) round(ctx context.Context) error {
 
 	var errs []error
 	for _, a := range apps {
+		wasAtRest := a.isAtRest()
 		if err := c.advance(ctx, a, snapshot); err != nil {
 			errs = append(errs, fmt.Errorf("application %s: %w", a.name, err))
+		}
+		if c.input.deferred && a.isAtRest() && !wasAtRest {
+			c.received = nil
+			c.wake.Notify()
 		}
 	}
 

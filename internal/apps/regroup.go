@@ -32,9 +32,10 @@ func (c *Controller) setInput(in *input) {
 		return returned || expired
 	})
 
-	old := c.apps
-	c.input = in
-	c.apps = regroup(old, in)
+	old := match(c.apps, in)
+	c.received = in
+	c.input = deferMoves(in, old)
+	c.apps = regroup(old, c.input)
 	for _, a := range old {
 		if a.Mode == revision.Stopped && c.apps[a.name] == nil {
 			a.removedAt = time.Now()
@@ -43,9 +44,9 @@ func (c *Controller) setInput(in *input) {
 	}
 }
 
-// regroup returns the applications of new input. A record follows its application through a rename, and an
-// applied document follows its file to another application. So a move changes no revision.
-func regroup(old map[string]*application, in *input) map[string]*application {
+// match returns the applications that have records, by their names in new input. An application that the
+// input lacks retains its name.
+func match(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
 	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
@@ -60,9 +61,18 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		}
 	}
 
+	return merged(left, apps)
+}
+
+// regroup returns the applications of new input, given the result of match. An applied document follows its
+// file to another application, so a move changes no revision.
+func regroup(old map[string]*application, in *input) map[string]*application {
+	apps := map[string]*application{}
+	left := maps.Clone(old)
 	defined := map[manifest.Key]manifest.Document{}
 	for _, source := range in.applications {
-		a := cmp.Or(apps[source.Name], newApplication(source.Name, &revision.Record{}))
+		delete(left, source.Name)
+		a := cmp.Or(old[source.Name], newApplication(source.Name, &revision.Record{}))
 		if a.forward != nil && !slices.EqualFunc(a.source.Documents, source.Documents, manifest.Document.Equal) {
 			drop(&a.forward) // its problems would name the wrong lines
 		}
@@ -88,6 +98,7 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 	}
 
 	for name, a := range left {
+		a.name = name
 		a.relocate(in, defined)
 		a.source = nil
 		a.dropChecks()
@@ -152,41 +163,64 @@ func (a *application) documents() []manifest.Document {
 	return a.Active.Documents
 }
 
-// receive adds an applied document of another application. If the document is on trial there, its trial and
-// its last good version come with it.
+// receive adds an applied document of another application. Both are at rest.
 func (a *application) receive(d manifest.Document, from *application) {
 	if a.Active == nil {
 		a.Apply(&revision.Revision{Commit: from.Active.Commit}, nil, time.Now())
 		a.Accept()
-		a.Mode = from.Mode
 	}
-
-	good, goodRevision := d, from.Active
-	if from.Fallback != nil {
-		if old, existed := rollout.Find(from.Fallback.Documents, d.Key); existed {
-			good, goodRevision = old, from.Fallback
-		}
-		if a.Trial == nil && (rollout.IsServer(d.Key) || !bytes.Equal(good.Written, d.Written)) {
-			a.Apply(new(planImages(a, nil).to), &rollout.Trial{}, time.Now())
-		}
-	}
-	if a.Trial != nil && from.Fallback != nil {
-		a.verdict = rollout.Pending
-		a.Trial.TakeOver(rollout.ObjectOf(d.Key), from.Trial)
-		for _, rendered := range from.objects {
-			if helmchart.IsChart(d) && rendered.File == d.File {
-				a.Trial.TakeOver(rollout.ObjectOf(rendered.Key), from.Trial)
-			}
-		}
-	}
-
 	copyDocument(a.Active, from.Active, d)
-	if a.Fallback != nil {
-		copyDocument(a.Fallback, goodRevision, good)
-	}
+	a.Received = merged(a.Received, map[string]int{d.Key.String(): a.History[len(a.History)-1].Number})
 	a.Restarts = merged(from.Restarts, a.Restarts)
 	a.dropChecks()
 	a.observeSoon()
+}
+
+// isAtRest reports whether the application has no state that a moved document would lose or disturb.
+func (a *application) isAtRest() bool { return a.Mode == "" && a.Fallback == nil && a.Rollback == nil }
+
+// has reports whether a document is in the applied revision, its fallback, or the revision that was rolled back.
+func (a *application) has(d manifest.Document) bool {
+	revisions := []*revision.Revision{a.Active, a.Fallback}
+	if a.Rollback != nil {
+		revisions = append(revisions, a.Numbered(a.Rollback.Number))
+	}
+	matches := func(own manifest.Document) bool { return own.Key == d.Key || bytes.Equal(own.Written, d.Written) }
+	return slices.ContainsFunc(revisions, func(r *revision.Revision) bool { return r != nil && slices.ContainsFunc(r.Documents, matches) })
+}
+
+// deferMoves returns the input without the moves from or to an application that is not at rest. records has
+// all applications by their new names.
+func deferMoves(in *input, records map[string]*application) *input {
+	out := *in
+	out.owners = maps.Clone(in.owners)
+	sources := map[string]grouping.Application{}
+	names := slices.Sorted(maps.Keys(records))
+	for _, source := range in.applications {
+		to := records[source.Name]
+		for _, d := range source.Documents {
+			for _, name := range names {
+				from := records[name]
+				if from == to || (from.isAtRest() && (to == nil || to.isAtRest())) {
+					continue
+				}
+				if from.has(d) && (to == nil || !to.has(d)) {
+					out.owners[d.Key] = name
+					out.deferred = true
+				}
+			}
+
+			owner := sources[out.owners[d.Key]]
+			owner.Name = out.owners[d.Key]
+			owner.Documents = append(owner.Documents, d)
+			owner.Invalid = sets.List(sets.New(owner.Invalid...).Insert(source.Invalid...))
+			owner.Settling = owner.Settling || source.Settling
+			sources[owner.Name] = owner
+		}
+	}
+
+	out.applications = slices.SortedFunc(maps.Values(sources), func(a, b grouping.Application) int { return cmp.Compare(a.Name, b.Name) })
+	return &out
 }
 
 // copyDocument adds a document of one revision to another, with its digests.

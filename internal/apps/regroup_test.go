@@ -74,17 +74,16 @@ func TestRegroup(t *testing.T) {
 		noPrune bool
 		want    string
 	}{
-		"a renamed directory":        {after: "store/a=Deployment/web@v1 store/b=Deployment/db@v1", want: "store(Stopped): db@v1 web@v1"},
-		"renamed and edited":         {after: "store/a=Deployment/web@v2", want: "store(Stopped): db@v1 web@v1"},
-		"every object is renamed":    {after: "shop/a=Deployment/site@v2", want: "shop(Stopped): db@v1 web@v1"},
-		"a split":                    {after: "web=Deployment/web@v2 db=Deployment/db@v1", want: "db(Stopped): db@v1, web(Stopped): web@v1"},
-		"a merge":                    {after: "blog/a=Deployment/web@v1 blog/b=Deployment/blog@v1", want: "blog(): blog@v1 web@v1"},
-		"a new application":          {after: "wiki=Deployment/wiki@v1", want: "wiki(): "},
-		"gone while nothing may end": {noPrune: true, want: "blog(): blog@v1, shop(Stopped): db@v1 web@v1"},
+		"a renamed directory":        {after: "store/a=Deployment/web@v1 store/b=Deployment/db@v1", want: "store: db@v1 web@v1"},
+		"renamed and edited":         {after: "store/a=Deployment/web@v2", want: "store: db@v1 web@v1"},
+		"every object is renamed":    {after: "shop/a=Deployment/site@v2", want: "shop: db@v1 web@v1"},
+		"a split":                    {after: "web=Deployment/web@v2 db=Deployment/db@v1", want: "db: db@v1, web: web@v1"},
+		"a merge":                    {after: "blog/a=Deployment/web@v1 blog/b=Deployment/blog@v1", want: "blog: blog@v1 web@v1"},
+		"a new application":          {after: "wiki=Deployment/wiki@v1", want: "wiki: "},
+		"gone while nothing may end": {noPrune: true, want: "blog: blog@v1, shop: db@v1 web@v1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := running(t, before)
-			c.apps["shop"].Mode = revision.Stopped
 			in := inputOf(t, tc.after)
 			in.prune = !tc.noPrune
 			follow(c, in)
@@ -96,7 +95,7 @@ func TestRegroup(t *testing.T) {
 					docs = append(docs, d.Key.Name+"@"+d.Meta().GetLabels()["version"])
 				}
 				slices.Sort(docs)
-				apps = append(apps, fmt.Sprintf("%s(%s): %s", a.name, a.Mode, strings.Join(docs, " ")))
+				apps = append(apps, fmt.Sprintf("%s: %s", a.name, strings.Join(docs, " ")))
 			}
 			if got := strings.Join(apps, ", "); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
@@ -172,20 +171,46 @@ func TestStoppedApplicationReturnsStopped(t *testing.T) {
 	}
 }
 
-func TestTrialFollowsItsWorkload(t *testing.T) {
-	c := running(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v1")
-	follow(c, inputOf(t, "shop=Deployment/web@v2 blog/a=Deployment/blog@v1"), "shop")
-	shop := c.apps["shop"]
-	shop.objects = shop.documents()
-	shop.Trial.Watch(shop.objects)
-	shop.Trial.Ran = "a migration"
+func TestMoveWaitsForRest(t *testing.T) {
+	const edited = "shop=Deployment/web@v2 shop=ConfigMap/added@v2 blog/a=Deployment/blog@v1"
+	moved := strings.ReplaceAll(edited, "shop=", "blog/b=")
+	for name, disturb := range map[string]func(shop, blog *application){
+		"on trial":            func(_, _ *application) {},
+		"rolled back":         func(shop, _ *application) { shop.RollBack(shop.Fallback, time.Time{}) },
+		"stopped":             func(shop, _ *application) { shop.Accept(); shop.Mode = revision.Stopped },
+		"the other is paused": func(shop, blog *application) { shop.Accept(); blog.Mode = revision.Paused },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := running(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v1")
+			follow(c, inputOf(t, edited), "shop")
+			shop, blog := c.apps["shop"], c.apps["blog"]
+			disturb(shop, blog)
+			sources := shop.desired.Digest() + blog.desired.Digest()
 
-	follow(c, inputOf(t, "blog/b=Deployment/web@v2 blog/a=Deployment/blog@v1"))
-	blog := c.apps["blog"]
-	if blog.Phase != revision.OnTrial || len(blog.Trial.Members) != 1 || blog.Trial.DataRisk() == "" {
-		t.Fatalf("got %s with %+v, want the trial of web, with its risk", blog.Phase, blog.Trial)
+			follow(c, inputOf(t, moved))
+			if c.apps["shop"] != shop || shop.desired.Digest()+blog.desired.Digest() != sources {
+				t.Fatal("the move has changed the source of an application")
+			}
+
+			c.each(func(a *application) { a.Accept(); a.Forget(); a.Mode = "" })
+			follow(c, inputOf(t, moved))
+			if c.apps["shop"] != nil || len(blog.documents()) < 2 {
+				t.Errorf("at rest, blog has only %v", blog.documents())
+			}
+		})
 	}
-	if want := running(t, "blog/b=Deployment/web@v1 blog/a=Deployment/blog@v1").apps["blog"].Active; blog.Fallback.Digest() != want.Digest() {
-		t.Error("the fallback lacks the last good version of web")
+}
+
+func TestRollbackRetainsWhatHasMovedIn(t *testing.T) {
+	c := running(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v1")
+	blog := c.apps["blog"]
+	first := blog.Active
+	follow(c, inputOf(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v2"), "blog")
+	blog.Accept()
+	follow(c, inputOf(t, "blog/b=Deployment/web@v1 blog/a=Deployment/blog@v2"))
+
+	want := running(t, "blog/b=Deployment/web@v1 blog/a=Deployment/blog@v1").apps["blog"].Active
+	if got := c.planReturn(blog, first).to; got.Digest() != want.Digest() {
+		t.Errorf("got %v, want the old blog beside web", got.Documents)
 	}
 }

@@ -146,6 +146,11 @@ func (c *Controller) planReturn(a *application, good *revision.Revision) plan {
 		return cmp.Or(c.input.owners[d.Key], a.name) != a.name
 	})
 	p.to.Charts = chartsOf(p.to.Documents, good.Charts)
+	for _, d := range (rollout.Edit{Before: a.Active.Documents, After: p.to.Documents}).Removed() {
+		if a.Received[d.Key.String()] >= good.Number {
+			copyDocument(&p.to, a.Active, d)
+		}
+	}
 	return p
 }
 

@@ -64,6 +64,9 @@ type Record struct {
 	// History has the latest revisions, the oldest first. Their documents are not parsed.
 	History []*Revision `json:"history"`
 
+	// Received has, for each object that has moved here from another application, the newest revision at that
+	// time. A rollback that far does not remove the object.
+	Received map[string]int `json:"received,omitempty"`
 	// Imported are the tags that a local archive has moved since they were resolved.
 	Imported []string `json:"imported,omitempty"`
 	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].

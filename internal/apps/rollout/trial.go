@@ -150,18 +150,6 @@ func (t *Trial) Watch(docs []manifest.Document) {
 	}
 }
 
-// TakeOver continues what another trial knows of an object that has moved to this trial's application.
-func (t *Trial) TakeOver(object health.Object, from *Trial) {
-	t.Ran = cmp.Or(t.Ran, from.DataRisk())
-	t.Seamless = false
-	t.Healthy = false
-	for _, m := range from.Members {
-		if m.Object == object {
-			*t.member(object, nil) = *m
-		}
-	}
-}
-
 // Forget stops watching the workloads among docs.
 func (t *Trial) Forget(docs []manifest.Document) {
 	t.Members = slices.DeleteFunc(t.Members, func(m *Member) bool {
