@@ -23,9 +23,9 @@ func behave() {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-// child starts a process with the given argv, whose first element may be any name. It exits with
+// startChild starts a process with the given argv, whose first element may be any name. It exits with
 // the test process at the latest, when its input closes.
-func child(t *testing.T, argv ...string) (pid int) {
+func startChild(t *testing.T, argv ...string) (pid int) {
 	t.Helper()
 	binary, err := os.Executable()
 	if err != nil {
@@ -66,11 +66,11 @@ func child(t *testing.T, argv ...string) (pid int) {
 func TestFindContainerd(t *testing.T) {
 	cfg := sampleConfig()
 	cfg.RootDir = t.TempDir()
-	child(t, "/usr/bin/containerd", "--config", "/etc/containerd/config.toml") // another instance
-	child(t, "/bin/vi", "--config", cfg.configFile())                          // another binary
-	child(t, "containerd-shim-runc-v2", "-address", cfg.socket()+".other")
-	own := child(t, "/any/containerd", "--config", cfg.configFile())
-	shim := child(t, "/any/containerd-shim-runc-v2", "-address", cfg.socket())
+	startChild(t, "/usr/bin/containerd", "--config", "/etc/containerd/config.toml") // another instance
+	startChild(t, "/bin/vi", "--config", cfg.configFile())                          // another binary
+	startChild(t, "containerd-shim-runc-v2", "-address", cfg.socket()+".other")
+	own := startChild(t, "/any/containerd", "--config", cfg.configFile())
+	shim := startChild(t, "/any/containerd-shim-runc-v2", "-address", cfg.socket())
 
 	pids := func(find func() ([]*daemon.Process, error)) []int {
 		t.Helper()

@@ -40,15 +40,18 @@ func TestReadLimits(t *testing.T) {
 		"memory.high":       {files: map[string]string{"memory.max": "2048", "memory.high": "1024"}, want: Limits{Memory: 1024}},
 		"its own namespace": {
 			map[string]string{"cgroup.controllers": "", "cgroup.type": "domain", "memory.max": "2048", "a.service/memory.max": "1024"},
-			"0::/a.service", Limits{Memory: 2048},
+			"0::/a.service",
+			Limits{Memory: 2048},
 		},
 		"the host's namespace, v2": {
 			map[string]string{"cgroup.controllers": "", "a/memory.max": "1024", "a/b/memory.max": "max", "a/b/cpu.max": "50000 100000"},
-			"0::/a/b", Limits{1024, 500, "/a/b"},
+			"0::/a/b",
+			Limits{1024, 500, "/a/b"},
 		},
 		"the host's hierarchy, v1": {
 			map[string]string{"memory/release_agent": "", "memory/a/memory.limit_in_bytes": "1024"},
-			"5:pids:/b\n4:memory:/a\n0::/c", Limits{1024, 0, "/a"},
+			"5:pids:/b\n4:memory:/a\n0::/c",
+			Limits{1024, 0, "/a"},
 		},
 		"Docker's subtree, v1": {map[string]string{"memory/memory.limit_in_bytes": "1024"}, "4:memory:/docker/a", Limits{Memory: 1024}},
 		"a set of CPUs":        {files: map[string]string{"cpu.max": "400000 100000", "cpuset.cpus.effective": "1,3"}, want: Limits{MilliCPU: 2000}},

@@ -17,8 +17,19 @@ func Typos(text string) []string {
 		before, after := strings.Join(lines[:i], ""), strings.Join(lines[i+1:], "")
 		edits := []string{"", line + line, "  " + line, "\t" + line, "- " + line, "---\n" + line, strings.TrimLeft(line, " ")}
 		for _, r := range [][2]string{
-			{"\n", " "}, {"  ", ""}, {"- ", ""}, {"- ", "-"}, {": ", ":"}, {": ", "="}, {":", ""},
-			{"=", " "}, {"=", ": "}, {"=", " = "}, {`"`, ""}, {"]", ""}, {"}", ""},
+			{"\n", " "},
+			{"  ", ""},
+			{"- ", ""},
+			{"- ", "-"},
+			{": ", ":"},
+			{": ", "="},
+			{":", ""},
+			{"=", " "},
+			{"=", ": "},
+			{"=", " = "},
+			{`"`, ""},
+			{"]", ""},
+			{"}", ""},
 		} {
 			edits = append(edits, strings.Replace(line, r[0], r[1], 1))
 		}
