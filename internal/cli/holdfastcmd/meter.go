@@ -107,5 +107,13 @@ func (m *meter) endLine() {
 func interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	context.AfterFunc(ctx, stop)
-	return ctx, stop
+	if signal.Ignored(unix.SIGHUP) { // as under nohup
+		return ctx, stop
+	}
+	// When a terminal closes, both the shell and the kernel may send SIGHUP, so a second one ends nothing.
+	ctx, stopHangup := signal.NotifyContext(ctx, unix.SIGHUP)
+	return ctx, func() {
+		stopHangup()
+		stop()
+	}
 }
