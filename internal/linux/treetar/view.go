@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"strconv"
 
@@ -58,6 +59,7 @@ func (c *Capture) View(dir string) (*View, error) {
 
 	// With a path of this form, the server takes over the descriptor of a filesystem that is mounted already.
 	options := &fuse.MountOptions{MaxWrite: viewRead, EnableAcl: true, DisableSplice: true}
+	options.Logger = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug) // it would report each optional request, such as POLL
 	server, err := fuse.NewServer(newViewFS(c, originals), "/dev/fd/"+strconv.Itoa(device), options)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("serve a FUSE filesystem: %w", err), view.Close())
