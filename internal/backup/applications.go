@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +26,15 @@ func listApplications(ctx context.Context, in *instance.Instance) ([]control.App
 }
 
 // volumesOf returns the names of an application's claims, and the paths of its host directories.
-func volumesOf(app control.Application) []string { return slices.Concat(app.Claims, app.HostPaths) }
+func volumesOf(app control.Application) []string { return slices.Concat(app.Claims, hostPathsOf(app)) }
+
+// hostPathsOf returns an application's host directories as a backup names them.
+func hostPathsOf(app control.Application) (paths []string) {
+	for _, path := range app.HostPaths {
+		paths = append(paths, filepath.Clean(path))
+	}
+	return paths
+}
 
 // VolumesOfApplication returns the claims and host directories of an application of a running node.
 func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) ([]string, error) {

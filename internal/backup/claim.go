@@ -253,6 +253,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 	var targets []claimdata.Target
 	for _, claim := range f.claims {
 		if claim.hostDir != nil {
+			session.AddHostDirectory(claim.hostDir)
 			targets = append(targets, claimdata.Target{Volume: claim.hostDir, Need: claim.need})
 			continue
 		}

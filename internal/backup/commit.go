@@ -89,6 +89,11 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		return err
 	}
 	c.addKey()
+	var unknown []string
+	c.state.hostPaths, unknown, err = c.allHostPaths(ctx, c.state.hostPaths)
+	if err != nil {
+		return err
+	}
 
 	objects := c.state.objects
 	var covered []*claimdata.Volume
@@ -105,6 +110,11 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	for _, o := range others {
 		if claim := objects.Claim(o.Claim); claim != nil {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
+		}
+	}
+	for _, path := range unknown {
+		if !isCovered(path, covered) {
+			c.state.omit(path, "its application is stopped, and no earlier backup has seen an annotation for it")
 		}
 	}
 	for _, p := range c.state.omitHostPaths(covered) {

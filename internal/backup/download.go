@@ -2,6 +2,7 @@ package backup
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -282,11 +283,26 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 // restoreHostPaths fills the host directories of the backup that are missing or empty. A directory with
 // files may belong to the host's system by now, so it is never replaced.
 func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.Session, source claimdata.Source) error {
+	// The snapshot of a directory includes the directories inside it, but of another instant, or read without a
+	// freeze. So all are checked first, and an inner directory's own snapshot then replaces that copy.
+	var parts []Part
+	emptyDirs := map[string]string{}
 	for _, p := range r.backup.Parts {
 		if r.remote == nil || !p.isHostPath() {
 			continue
 		}
-		err := r.restoreHostPath(ctx, session, source, p.Volume)
+		parts = append(parts, p)
+		// restoreHostPath reports an error that persists.
+		if plan, err := planHostPath(ctx, session, p.Volume, claimdata.Reject); err == nil {
+			emptyDirs[p.Name] = plan.Changes[0].Dir()
+		}
+	}
+	slices.SortStableFunc(parts, func(a, b Part) int {
+		return strings.Compare(cmp.Or(emptyDirs[a.Name], a.Name), cmp.Or(emptyDirs[b.Name], b.Name))
+	})
+
+	for _, p := range parts {
+		err := r.restoreHostPath(ctx, session, source, p.Volume, emptyDirs[p.Name])
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -301,10 +317,18 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 	return nil
 }
 
-// restoreHostPath fills one host directory. It returns an error if the directory has files.
-func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume) error {
+func planHostPath(ctx context.Context, session *claimdata.Session, v *claimdata.Volume, conflict claimdata.Conflict) (*claimdata.Plan, error) {
 	target := claimdata.Target{Volume: v, Need: needOf(v)}
-	plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Preserve, IgnoreOwnPods: true})
+	return session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: conflict, IgnoreOwnPods: true})
+}
+
+// restoreHostPath fills one host directory. It returns an error if the directory has files, unless it is
+// emptyDir, which had none before the restore. A restored symlink may have redirected the path since.
+func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume, emptyDir string) error {
+	plan, err := planHostPath(ctx, session, v, claimdata.Preserve)
+	if err == nil && plan.Changes[0].Dir() == emptyDir {
+		plan, err = planHostPath(ctx, session, v, claimdata.Overwrite)
+	}
 	if err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func (s *state) omit(path, reason string) {
 // omitHostPaths names the pods' own hostPath volumes as omitted, unless they are in one of the directories.
 func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []storefile.HostPath) {
 	for _, p := range s.hostPaths {
-		if !slices.ContainsFunc(covered, func(v *claimdata.Volume) bool { return isWithin(p.Path, v.Path) }) {
+		if !isCovered(p.Path, covered) {
 			omitted = append(omitted, p)
 		}
 	}
@@ -129,6 +129,10 @@ func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []storefile.
 		s.omit(p.Path, "it is a pod's own hostPath volume; only scheduled backups include those, on request")
 	}
 	return omitted
+}
+
+func isCovered(path string, volumes []*claimdata.Volume) bool {
+	return slices.ContainsFunc(volumes, func(v *claimdata.Volume) bool { return isWithin(path, v.Path) })
 }
 
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the

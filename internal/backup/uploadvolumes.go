@@ -25,6 +25,14 @@ func (u *upload) storeParts(ctx context.Context, batches chan<- batch) (err erro
 	if err != nil {
 		return err
 	}
+	u.store.HostPaths, _, err = u.allHostPaths(ctx, u.store.HostPaths)
+	if err != nil {
+		return err
+	}
+	// A full disk must not fail a backup to another disk.
+	if err := u.saveHostPaths(u.store.HostPaths); err != nil {
+		u.Progress.Step(fmt.Sprintf("Warning: cannot record the annotations of host directories: %v", err))
+	}
 	u.samples = nil
 
 	var repository []string

@@ -77,6 +77,39 @@ func TestApplicationData(t *testing.T) {
 	}
 }
 
+// TestHostDirectories has a stopped application with one host directory inside another.
+func TestHostDirectories(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo, outer := newRepository(t), t.TempDir()
+	inner := outer + "/apps/db"
+	n := newIsolatedHost(t).startNode(t, repo.settings(""))
+	n.mustShell("mkdir -p " + inner)
+	setNotes := func(text string) { n.mustShell("echo " + text + " | tee " + outer + "/note " + inner + "/note") }
+	setNotes("old")
+	app := fmt.Sprintf(vault, "backup.holdfast.dev/files: live, backup.holdfast.dev/db: consistent", outer)
+	n.write("vault.yaml", strings.Replace(app, "persistentVolumeClaim: {claimName: vault}", "hostPath: {path: "+inner+"/}", 1))
+	n.readsNote("deployment/vault", "old")
+	n.holdfast("backup", "--now")
+	n.holdfast("stop", "vault")
+	setNotes("good")
+	n.holdfast("backup", "--now")
+
+	setNotes("bad")
+	n.wantOutput(n.holdfast("restore", "--latest", "--application", "vault", "--overwrite"), outer+": its former data", inner+": its former data")
+	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
+
+	n.holdfast("down")
+	n.holdfast("backup", "--now")
+	n.mustShell("rm -r " + outer)
+	n.wantOutput(n.holdfast("restore", "--latest", "--overwrite"), inner+": restoring its data")
+	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
+
+	setNotes("survivor")
+	n.holdfast("restore", "--latest", "--overwrite")
+	n.mustShell("grep survivor " + outer + "/note && grep survivor " + inner + "/note")
+}
+
 // TestSlowUploadDelaysOnlyItself has a claim whose upload would take an hour.
 func TestSlowUploadDelaysOnlyItself(t *testing.T) {
 	t.Parallel()

@@ -17,10 +17,10 @@ import (
 
 // A HostPath is a hostPath volume in which a pod or a workload can store data.
 type HostPath struct {
-	Path   string
-	Volume string // its name in the pod
+	Path   string `json:"path"`
+	Volume string `json:"volume"` // its name in the pod
 	// Mode is the value of the pod's annotation that says how the volume is backed up, or "".
-	Mode string
+	Mode string `json:"mode"`
 }
 
 // volumesOf returns the claims and the writable hostPath volumes of an encoded pod or workload.

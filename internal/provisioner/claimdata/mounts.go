@@ -48,7 +48,7 @@ func (e *MissingDiskError) cause() string {
 }
 
 func (e *MissingDiskError) remedy() string {
-	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim"; `+
+	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim" (--application for a hostPath volume); `+
 		`or accept the directory as it is with "holdfast disks takeover %s"`,
 		shellword.Quote(e.Path))
 }

@@ -86,6 +86,9 @@ type Change struct {
 	staged *staged
 }
 
+// Dir returns the directory or device that receives the data.
+func (c *Change) Dir() string { return c.at.path }
+
 func (c *Change) notef(format string, args ...any) {
 	c.Notes = append(c.Notes, fmt.Sprintf(format, args...))
 }

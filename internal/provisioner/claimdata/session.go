@@ -87,6 +87,9 @@ func (s *Session) SetObjects(objects ...Objects) {
 	}
 }
 
+// AddHostDirectory makes a host directory count as a claim where directories overlap, until the next SetObjects.
+func (s *Session) AddHostDirectory(v *Volume) { s.volumes = append(s.volumes, v) }
+
 // Close unmounts the image files that were mounted for a stopped node.
 func (s *Session) Close() error {
 	if s.agent != nil {
