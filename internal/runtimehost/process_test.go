@@ -12,10 +12,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
 
-// behaviour is set in the environment of a process that child starts.
+// behaviour is set in the environment of a process that startChild starts.
 const behaviour = "HOLDFAST_TEST_CHILD"
 
-// behave is the main function of the processes that child starts. Using the test binary keeps a
+// behave is the main function of the processes that startChild starts. Using the test binary keeps a
 // shell from altering the arguments. It reports when it is ready, and waits until its input closes.
 func behave() {
 	_, _ = os.Stdout.WriteString("ready")

@@ -88,14 +88,15 @@ func TestRestoreRetainsClaims(t *testing.T) {
 }
 
 func TestIsInTheWay(t *testing.T) {
+	const hostPort = "ports: [{containerPort: 80, hostPort: 80}]"
 	const service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: %s, ports: [{port: 80}]}}"
 	for text, want := range map[string]bool{
 		web("web:1", "", ""):              false,
 		settings("a: b"):                  false,
 		fmt.Sprintf(service, "ClusterIP"): false,
 		fmt.Sprintf(service, "NodePort"):  true,
-		web("web:1", "ports: [{containerPort: 80, hostPort: 80}]", ""): true,
-		web("web:1", mount, claim):                                     true,
+		web("web:1", hostPort, ""):        true,
+		web("web:1", mount, claim):        true,
 	} {
 		if got := IsInTheWay(parse(t, text)[0]); got != want {
 			t.Errorf("got %v, want %v for %s", got, want, text)

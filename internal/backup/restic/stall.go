@@ -47,7 +47,7 @@ func waitWhileBusy(cmd *exec.Cmd, reported *progressCounter, timeout time.Durati
 
 	killChildren(cmd.Process.Pid)
 	_ = cmd.Process.Kill() // It fails only if restic has exited.
-	<-exited
+	<-exited               //nolint:errcheck // the error is that of the kill
 	return &Error{Cause: ErrUnreachable, Message: fmt.Sprintf("no progress for %v", timeout)}
 }
 

@@ -221,7 +221,7 @@ func TestOnlyTheEndIsRetained(t *testing.T) {
 }
 
 func TestCrashLoopsDisplaceNothing(t *testing.T) {
-	random := rand.New(rand.NewPCG(uint64(testkit.Seed(t)), 0))
+	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 	var exits []Exit
 	want := map[string]int{}
 	for i := range 2000 {
