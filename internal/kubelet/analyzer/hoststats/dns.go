@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // Paths of the host's resolver configuration.
@@ -94,5 +95,5 @@ func readDNS(path string) (criconfig.DNS, error) {
 	if err != nil {
 		return criconfig.DNS{}, fmt.Errorf("read the resolver configuration: %w", err)
 	}
-	return criconfig.ParseResolvConf(text), nil
+	return criconfig.ParseResolvConf(textfile.DecodeVerbatim(text)), nil
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 const (
@@ -148,7 +150,7 @@ func isResponseTo(response, query *dns.Msg) bool {
 // administrator may list to resolve Service names on the host.
 func parseResolvers(data []byte, self netip.Addr) []netip.AddrPort {
 	var resolvers []netip.AddrPort
-	for line := range strings.Lines(string(data)) {
+	for line := range strings.Lines(string(textfile.DecodeVerbatim(data))) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 || fields[0] != "nameserver" {
 			continue
