@@ -82,10 +82,3 @@ func TestBackupPage(t *testing.T) {
 	}
 	n.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout="+waitTimeout.String())
 }
-
-func writeFile(t *testing.T, path, content string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}

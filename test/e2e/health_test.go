@@ -19,8 +19,6 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-const demoImage = "holdfast.local/demo:latest"
-
 // healthyWorkloads returns ten workloads, with a Service, an autoscaler and a claim.
 func healthyWorkloads() string {
 	const requests = "resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}"

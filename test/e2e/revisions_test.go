@@ -15,6 +15,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
+const demoImage = "holdfast.local/demo:latest"
+
+func writeFile(t *testing.T, path, content string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // demoWorkload returns a workload of one container, "main". container and pod are further fields.
 func demoWorkload(kind, name, spec, image, args, container, pod string) string {
 	template := fmt.Sprintf(`template: {metadata: {labels: {app: %s}}, spec: {terminationGracePeriodSeconds: 0,
