@@ -96,7 +96,7 @@ func (c *Controller) facts(a *application) revision.Facts {
 	if a.Active != nil {
 		f.Policy = rollout.PolicyOf(a.Active.Documents)
 	}
-	if f.Forward == revision.CheckPassed {
+	if f.Forward == revision.CheckPassed || len(a.forward.immutable()) > 0 {
 		f.Rolls = len(a.forward.plan.edit.Affected()) > 0
 	}
 	return f

@@ -273,7 +273,7 @@ func (a *application) collectChecks() {
 	for _, k := range []*check{a.forward, a.back} {
 		if k.collect() {
 			a.desired = nil // a Secret with values may have changed that only the new revision names
-			if k.passed {
+			if k.passed || len(k.immutable()) > 0 {
 				a.observeSoon()
 			}
 		}

@@ -17,7 +17,7 @@ type Facts struct {
 
 	// Forward is the check of the pending [Change], and Back is the check of a rollback to the fallback.
 	Forward, Back CheckState
-	// Rolls is set if the change that has passed its checks concerns any workload.
+	// Rolls is set if the change concerns a workload, and waits at most for the owner to delete an object.
 	Rolls bool
 
 	// Verdict is that of the trial, and Applied says whether all objects of the active revision are in the API.
@@ -127,7 +127,7 @@ func (r *Record) Next(f Facts) Action {
 
 		{changing && f.Forward == CheckDue, Check},
 		// The next rollout cuts a healthy trial short. Any other change joins the trial.
-		{changing && f.Forward == CheckPassed && f.Rolls && r.Trial != nil && r.Trial.Healthy, Accept},
+		{changing && f.Rolls && r.Trial != nil && r.Trial.Healthy, Accept},
 		{changing && f.Forward == CheckPassed, Apply},
 
 		{returning && f.Back == CheckDue, CheckRollback},
