@@ -214,3 +214,15 @@ func TestRollbackRetainsWhatHasMovedIn(t *testing.T) {
 		t.Errorf("got %v, want the old blog beside web", got.Documents)
 	}
 }
+
+func TestRollbackNamesChangedSharedObject(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1 common/a=ConfigMap/settings@v1")
+	if got := c.changedElsewhere(c.apps["web"]); got != "" {
+		t.Errorf("got %q before any change", got)
+	}
+	common := c.apps["common"]
+	common.Apply(new(*common.desired), &rollout.Trial{}, time.Now())
+	if got := c.changedElsewhere(c.apps["web"]); !strings.Contains(got, "application common") {
+		t.Errorf("got %q, want the owner of the ConfigMap", got)
+	}
+}

@@ -32,12 +32,14 @@ func (c *Controller) report() {
 		facts := c.facts(a)
 		views = append(views, a.view(facts))
 		held = append(held, a.heldProblems()...)
-		rollouts = append(rollouts, a.rolloutProblems(facts)...)
-	}
-
-	for i, p := range rollouts {
-		if p.Code == health.RolledBack && !c.cfg.Pins.Enabled() {
-			rollouts[i].Hint += `; a tag that has moved returns to its old image only with "pinImages: true" in the configuration`
+		for _, p := range a.rolloutProblems(facts) {
+			if p.Code == health.RolledBack {
+				p.Hint += c.changedElsewhere(a)
+				if !c.cfg.Pins.Enabled() {
+					p.Hint += `; a tag that has moved returns to its old image only with "pinImages: true" in the configuration`
+				}
+			}
+			rollouts = append(rollouts, p)
 		}
 	}
 
@@ -49,6 +51,18 @@ func (c *Controller) report() {
 	c.held = held
 	c.views.Store(&views)
 	c.cfg.Report(held, rollouts)
+}
+
+// changedElsewhere continues a remedy with an object that a rollback has not restored, because another
+// application has it. It returns "" if there is none.
+func (c *Controller) changedElsewhere(a *application) string {
+	for _, need := range a.Active.Needs {
+		owner := c.apps[c.input.owners[need.Object]]
+		if owner != nil && owner.Active != nil && owner.Active.Number > 1 && owner.Active.Time.After(a.Active.Time) {
+			return fmt.Sprintf("; %s is not rolled back, because it belongs to application %s, which has changed too: if the pods still fail, roll that back", need.Object, owner.name)
+		}
+	}
+	return ""
 }
 
 // heldProblems returns why a change is held. A retry is the node's own idea, and gives the owner nothing to do.
