@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -52,7 +53,8 @@ type inheritance struct {
 // adopt creates the records of what is applied already. It changes no object.
 func (c *Controller) adopt(ctx context.Context) (err error) {
 	var past inheritance
-	if c.cfg.Charts != nil {
+	hasChart := func(app grouping.Application) bool { return slices.ContainsFunc(app.Documents, helmchart.IsChart) }
+	if c.cfg.Charts != nil && slices.ContainsFunc(c.input.applications, hasChart) {
 		if past.releases, err = c.cfg.Charts.Pasts(ctx); err != nil {
 			return err
 		}

@@ -53,6 +53,8 @@ func (c *Controller) with(ctx context.Context, name string, f func(context.Conte
 		switch a := c.apps[name]; {
 		case a == nil || c.input == nil:
 			return fmt.Errorf(`there is no application %q; "holdfast status" lists them`, name)
+		case c.locked:
+			return fmt.Errorf(`%w; see "holdfast status"`, errLocked)
 		case a.Active == nil:
 			return fmt.Errorf(`application %s has not been applied; see "holdfast status"`, name)
 		default:

@@ -77,6 +77,9 @@ type Controller struct {
 	// removed are the stopped applications whose files are gone; see returnWindow.
 	removed []*application
 	store   revision.Store
+	// locked is set from a start without the encryption key until the key is back. Applications with
+	// incomplete records are left alone meanwhile, and nothing is saved or pruned.
+	locked bool
 	// adopted is set once every application that has been applied has a record.
 	adopted bool
 	stamper stamper
@@ -187,6 +190,7 @@ func (c *Controller) Run(ctx context.Context) error {
 
 // load restores the records. Without them the applications are adopted again, and lose only their past.
 func (c *Controller) load() error {
+	c.locked = c.store.Locked()
 	records, err := c.store.Load(c.cfg.Parser)
 	switch {
 	case errors.Is(err, statefile.ErrNewer):
@@ -205,12 +209,27 @@ func (c *Controller) load() error {
 	return nil
 }
 
+// unlock completes the records once the encryption key is back.
+func (c *Controller) unlock() {
+	records, _ := c.store.Load(c.cfg.Parser) // load has reported the error
+	for name, record := range records {
+		if a := c.apps[name]; a != nil && a.Incomplete {
+			a.Record = record
+		}
+	}
+	c.locked = false
+	c.received = nil
+}
+
 // round takes all steps that are due. The error of one application does not delay the others.
 func (c *Controller) round(ctx context.Context) error {
 	c.due = time.Time{}
 	in := c.latest.Load()
 	if in == nil {
 		return nil
+	}
+	if c.locked && !c.store.Locked() {
+		c.unlock()
 	}
 	if in != c.received {
 		c.setInput(in)
@@ -232,6 +251,9 @@ func (c *Controller) round(ctx context.Context) error {
 
 	var errs []error
 	for _, a := range apps {
+		if c.locked && a.Incomplete {
+			continue
+		}
 		wasAtRest := a.isAtRest()
 		if err := c.advance(ctx, a, snapshot); err != nil {
 			errs = append(errs, fmt.Errorf("application %s: %w", a.name, err))
@@ -250,7 +272,12 @@ func (c *Controller) round(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+var errLocked = errors.New("the encryption key is unavailable")
+
 func (c *Controller) save() error {
+	if c.locked {
+		return fmt.Errorf("save the revisions: %w", errLocked)
+	}
 	records := map[string]*revision.Record{}
 	for name, a := range c.apps {
 		if a.Active != nil {

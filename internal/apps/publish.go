@@ -16,6 +16,7 @@ import (
 func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	apps := c.sorted()
 	desired := desiredObjects(apps, c.input)
+	desired.Prune = desired.Prune && !c.locked
 	all := desired.Documents
 	desired.Documents = c.plain(all)
 

@@ -185,6 +185,9 @@ func TestEncryption(t *testing.T) {
 		}
 	})
 	n.subtest("the key's medium is missing at the start", func(t *testing.T) {
+		n.write("paused.yaml", "---\n{apiVersion: v1, kind: Secret, metadata: {name: paused}}\n"+configMap("paused", "a: b"))
+		n.awaitState("paused", "Good", "")
+		n.holdfast("pause", "paused")
 		n.holdfast("down")
 		if err := os.Rename(keyFile, keyFile+".away"); err != nil {
 			t.Fatal(err)
@@ -205,6 +208,9 @@ func TestEncryption(t *testing.T) {
 		}
 		n.eventually("the Secrets are back", n.hasPasswords)
 		n.running("needy")
+		n.awaitState("paused", "Paused", "")
+		n.holdfast("resume", "paused")
+		n.awaitState("paused", "Good", "")
 	})
 	n.subtest("a backup needs the key", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "backup")

@@ -64,6 +64,8 @@ type Record struct {
 	// History has the latest revisions, the oldest first. Their documents are not parsed.
 	History []*Revision `json:"history"`
 
+	// Incomplete is set if a document could not be decrypted; see [Store.Load].
+	Incomplete bool `json:"-"`
 	// Received has, for each object that has moved here from another application, the newest revision at that
 	// time. A rollback that far does not remove the object.
 	Received map[string]int `json:"received,omitempty"`

@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -34,8 +36,17 @@ type storedDocument struct {
 	Ref int `json:"ref"`
 }
 
-// Load returns the records by name. It returns no record at all if a document is unreadable, because the
-// node would prune its object. The error for a missing file matches [fs.ErrNotExist].
+// Locked reports whether the store is encrypted, and its key is unavailable.
+func (s *Store) Locked() bool {
+	settings, err := keyring.ReadSettings(filepath.Dir(s.Path))
+	if err == nil && settings.Encrypts() {
+		_, err = keyring.Load(settings.KeyFile)
+	}
+	return err != nil
+}
+
+// Load returns the records by name. A revision lacks the Secrets that cannot be decrypted, and no rollback
+// returns to it. The error for a missing file matches [fs.ErrNotExist].
 func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
 	data, err := keyring.ReadState(s.Path)
 	if err != nil {
@@ -69,12 +80,20 @@ func (r *Record) resolve(docs map[int]manifest.Document, parser *manifest.Parser
 		for _, ref := range rev.Refs {
 			d, ok := docs[ref]
 			if !ok {
-				return fmt.Errorf("revision %d has a document that cannot be decrypted", rev.Number)
+				r.Incomplete = true
+				rev.Outcome = Replaced
+				continue
 			}
 			rev.Documents = append(rev.Documents, d)
 		}
 	}
 
+	if r.Fallback != nil && len(r.Fallback.Documents) < len(r.Fallback.Refs) {
+		r.Fallback = nil
+	}
+	if r.Rollback != nil && r.Incomplete {
+		r.Rollback.RetryAt = time.Time{}
+	}
 	if r.Active, err = r.Active.Parsed(parser); err == nil && r.Fallback != nil {
 		r.Fallback, err = r.Fallback.Parsed(parser)
 	}

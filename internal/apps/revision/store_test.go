@@ -63,7 +63,7 @@ func TestStore(t *testing.T) {
 	if err := store.Save(records); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := store.Load(parser); err == nil {
-		t.Error("a revision was loaded without one of its documents")
+	if records, err = store.Load(parser); err != nil || !records["app"].Incomplete {
+		t.Errorf("the loss of a document is not noticed: %v", err)
 	}
 }
