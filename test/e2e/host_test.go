@@ -30,7 +30,7 @@ func takeInventory(t *testing.T) inventory {
 		Rules:    append(lines(t, "iptables-save", "-t", "filter"), lines(t, "iptables-save", "-t", "nat")...),
 		Cgroups:  glob(t, "/sys/fs/cgroup/*/holdfast-*", "/sys/fs/cgroup/holdfast-*"),
 		Forward:  read(t, "/proc/sys/net/ipv4/ip_forward"),
-		RunDirs:  glob(t, "/run/holdfast/*"),
+		RunDirs:  runDirs(t),
 		NetNS:    glob(t, "/run/netns/*", "/var/run/netns/*"),
 		Programs: processes(t, "holdfast-e2e-"),
 	}
@@ -101,4 +101,14 @@ func processes(t *testing.T, text string) []string {
 		}
 	}
 	return found
+}
+
+// runDirs lists the instances' directories in /run. The directory that they share counts only once no
+// instance is left, because the last one removes it.
+func runDirs(t *testing.T) []string {
+	dirs := glob(t, "/run/holdfast/*")
+	if len(dirs) > 1 {
+		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(dir) == "host" })
+	}
+	return dirs
 }
