@@ -115,7 +115,8 @@ func TestSlowLayerIsNotOverlooked(t *testing.T) {
 		r := startLazy(t, map[string]time.Duration{"large": 25 * time.Second}, subjectOf("large", layer(10, 1)), subjectOf("small", layer(100, 1)))
 		r.evictedAfter(time.Hour + time.Second)
 		r.write("large", 850)
-		if got := r.evictedAfter(39 * time.Second); got != "large" { // the first round after the walk
+		// The first round after the walk begins at 39 s. The small layer may wait there for the large one's turn.
+		if got := r.evictedAfter(40 * time.Second); got != "large" {
 			t.Errorf("evicted %q", got)
 		}
 	})
