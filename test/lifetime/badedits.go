@@ -9,7 +9,7 @@ import (
 // A mistake is a valid change that does not work.
 type mistake string
 
-// The node can see the first four before it applies them. The others show in the rollout.
+// The node can see the first five before it applies them. The others show in the rollout.
 const (
 	wrongTag     mistake = "tag"     // the image does not exist
 	newPort      mistake = "port"    // the Service has the port of a version whose image does not exist yet

@@ -2,13 +2,16 @@ package rollout
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -42,6 +45,10 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 
 	pod, _ := d.Pod()
 	for _, node := range s.nodes {
+		if cause := exceeds(pod, node.Status.Allocatable); cause != "" {
+			return cause, "lower resources.requests; a limit without a request counts as one"
+		}
+
 		taints := node.Spec.Taints
 		if node.Spec.Unschedulable {
 			taints = append(slices.Clip(taints), v1.Taint{Key: v1.TaintNodeUnschedulable})
@@ -57,6 +64,28 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 		}
 	}
 	return "", ""
+}
+
+// exceeds returns why a pod would not even fit an empty node, or "". A resource that the node lacks altogether may
+// come from a device plugin of the same edit.
+func exceeds(pod *v1.Pod, allocatable v1.ResourceList) string {
+	pod = pod.DeepCopy()
+	corev1.SetDefaults_Pod(pod) // turns limits into requests
+	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
+
+	for _, name := range slices.Sorted(maps.Keys(requests)) {
+		request, available := requests[name], allocatable[name]
+		if !available.IsZero() && request.Cmp(available) > 0 {
+			return fmt.Sprintf("a pod requests %s of %s, and the node has %s", &request, name, &available)
+		}
+	}
+	return ""
+}
+
+// leavesNode reports whether a workload that serves asks for pods that this node does not match.
+func (s *Snapshot) leavesNode(d manifest.Document) bool {
+	w := s.workloads[ObjectOf(d.Key)]
+	return IsServer(d.Key) && replicasOf(d) > 0 && !s.wouldRun(d) && w != nil && countReady(w.current) > 0
 }
 
 // repels reports whether a taint for one of the node's conditions prevents a pod from being scheduled.

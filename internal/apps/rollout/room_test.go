@@ -13,7 +13,7 @@ import (
 func TestLacksRoom(t *testing.T) {
 	rolling := web("web:2", "", "")
 	recreate := strings.Replace(rolling, "spec: {", "spec: {strategy: {type: Recreate}, ", 1)
-	full := v1.Node{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourcePods: resource.MustParse("1")}}}
+	full := v1.Node{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourcePods: resource.MustParse("1"), v1.ResourceMemory: resource.MustParse("4Gi")}}}
 	pressed := v1.Node{Spec: v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeDiskPressure}}}}
 	for name, tc := range map[string]struct {
 		after, state string
@@ -27,7 +27,11 @@ func TestLacksRoom(t *testing.T) {
 		"tolerated pressure":   {after: web("web:2", "", "tolerations: [{operator: Exists}]"), state: "ready", node: pressed},
 		"nothing to lose":      {after: recreate, state: "crashing", node: pressed},
 		"no place for a surge": {after: rolling, state: "ready", node: full, want: "the node runs its limit of 1 pods"},
-		"the old pod's place":  {after: recreate, state: "ready", node: full},
+		"a mistyped unit": {
+			after: web("web:2", "resources: {limits: {memory: 512Gi}}", ""), state: "ready", node: full,
+			want: "a pod requests 512Gi of memory, and the node has 4Gi",
+		},
+		"the old pod's place": {after: recreate, state: "ready", node: full},
 	} {
 		pod := podIn(tc.state, "old", epoch)
 		pod.Spec.NodeName = "node"
@@ -36,6 +40,23 @@ func TestLacksRoom(t *testing.T) {
 		edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, tc.after)}
 		if got, _ := s.lacksRoom(edit, edit.After[0], tc.shortage); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestLeavesNode(t *testing.T) {
+	for _, tc := range []struct {
+		pod, state string
+		want       bool
+	}{
+		{"", "ready", false},
+		{"nodeSelector: {zone: typo}", "ready", true},
+		{"nodeSelector: {zone: typo}", "crashing", false},
+	} {
+		s := snapshotOf(1, podIn(tc.state, "old", epoch), epoch)
+		s.nodes = []v1.Node{{}}
+		if got := s.leavesNode(parse(t, web("web:1", "", tc.pod))[0]); got != tc.want {
+			t.Errorf("%+v: got %t", tc, got)
 		}
 	}
 }
