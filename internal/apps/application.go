@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // An application is a record, with what this process knows besides.
@@ -73,9 +74,26 @@ func (a *application) onActivated() {
 	a.observeAt = time.Now().Add(rollout.PollInterval)
 }
 
-// isSteady reports whether the application runs, and has no change of its own under way.
-func (a *application) isSteady() bool {
-	return a.Mode == "" && a.forward == nil && (a.Phase == revision.Good || (a.Trial != nil && a.Trial.Healthy))
+// users returns the workloads of the other applications, except those that wait for the owner.
+func (c *Controller) users(a *application) map[health.Object]rollout.User {
+	users := map[health.Object]rollout.User{}
+	for _, other := range c.apps {
+		if other == a || other.Mode != "" || (other.Phase == revision.Failed && !other.mayReturn(c.facts(other))) {
+			continue
+		}
+		changing := other.Phase == revision.RollingBack || (other.Trial != nil && !other.Trial.Healthy)
+		for _, d := range other.objects {
+			if object := rollout.ObjectOf(d.Key); rollout.IsServer(d.Key) {
+				users[object] = rollout.User{Changing: changing, Served: other.Trial.Served(object)}
+			}
+		}
+	}
+	return users
+}
+
+// mayReturn reports whether a failed application is about to be rolled back.
+func (a *application) mayReturn(f revision.Facts) bool {
+	return a.Obstacle(f) == "" && len(a.back.problems()) == 0
 }
 
 func (c *Controller) facts(a *application) revision.Facts {
@@ -198,11 +216,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		if a.Fallback == nil && !a.progress.Applying {
 			a.Trial.Watch(a.objects) // a first revision is not rendered in advance
 		}
-		for _, other := range c.apps {
-			if other != a && !other.isSteady() {
-				a.Trial.Forget(rollout.Edit{Before: other.objects, After: a.objects}.Removed())
-			}
-		}
+		a.Trial.Follow(c.users(a))
 		a.verdict = c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)
 		a.observeAt = time.Now().Add(a.Trial.Interval())
 	case a.Phase == revision.RollingBack:

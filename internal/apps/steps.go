@@ -177,7 +177,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		}
 		p.edit.Others = nil
 		for _, other := range c.sorted() {
-			if other != a && other.isSteady() {
+			if other != a {
 				p.edit.Others = append(p.edit.Others, other.objects...)
 			}
 		}

@@ -560,3 +560,27 @@ func TestGoodEditsAreNotRolledBack(t *testing.T) {
 		t.Errorf("an edit has counted as failed:\n%s", log)
 	}
 }
+
+// One change breaks both a workload and a ConfigMap that it shares with another application.
+func TestRollbackOfSharedObject(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	write := func(command, container string) {
+		const uses = "envFrom: [{configMapRef: {name: shared}}], "
+		user := demoWorkload("Deployment", "user", "strategy: {type: Recreate}", demoImage, "serve", uses+container, "")
+		n.write("user.yaml", annotated(user, "holdfast.dev/progress-deadline: 20s"))
+		n.write("other.yaml", demoWorkload("Deployment", "other", "", demoImage, "serve", uses, ""))
+		n.write("shared.yaml", configMap("shared", "COMMAND: "+command))
+	}
+	write("/demo", `command: ["$(COMMAND)"]`)
+	n.waitForApp("user")
+	other := n.waitForApp("other")
+
+	write("/typo", "command: [/absent]")
+	n.awaitState("user", "RolledBack", "/absent")
+	n.awaitState("shared", "RolledBack", "Deployment default/user")
+	n.waitForApp("user", "$(COMMAND)")
+	if got := n.waitForApp("other"); got != other {
+		t.Errorf("the other application was restarted: %s, then %s", other, got)
+	}
+}

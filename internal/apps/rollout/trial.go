@@ -57,8 +57,12 @@ type Member struct {
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
 	Data string `json:"data,omitempty"`
+	// Foreign is set for a workload of another application; see [Trial.Follow].
+	Foreign bool `json:"foreign,omitempty"`
 
-	clocks clocks
+	// changing is [User.Changing].
+	changing bool
+	clocks   clocks
 }
 
 // A Failure is why a rollout has failed.
@@ -99,13 +103,11 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 
 	for _, effect := range e.effects() {
 		object := ObjectOf(effect.doc.Key)
-		w := s.workloads[object]
-		if effect.foreign && (w == nil || countReady(w.pods()) == 0) {
-			continue // another application's outage decides nothing
-		}
-		m := t.member(object, w)
+		m := t.member(object, s.workloads[object])
+		m.Foreign = effect.foreign
 		m.Config = m.Config || effect.changesConfig
 		m.Data = cmp.Or(m.Data, e.riskOf(effect, storage))
+		m.changing = false
 		m.clocks = clocks{}
 		t.Seamless = t.Seamless && m.Data == ""
 	}
@@ -137,7 +139,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Config: m.Config, Data: m.Data}
+		*m = Member{Object: m.Object, Ready: m.Ready, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 

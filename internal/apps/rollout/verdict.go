@@ -105,7 +105,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	t.noteHealth(s.now, ready, crashed)
 
 	switch {
-	case !ready:
+	case !ready, t.awaitsUser():
 		t.readySince = time.Time{}
 	case watched == 0:
 		return Succeeded
@@ -132,7 +132,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 func (t *Trial) servers(s *Snapshot) iter.Seq2[*Member, *workload] {
 	return func(yield func(*Member, *workload) bool) {
 		for _, m := range t.Members {
-			if t.NoWait || m.Object.Kind == kindJob || m.Object.Kind == kindCronJob {
+			if t.NoWait || m.changing || m.Object.Kind == kindJob || m.Object.Kind == kindCronJob {
 				continue
 			}
 			// The snapshot may be a moment older than the workload.
