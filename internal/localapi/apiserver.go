@@ -106,7 +106,7 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 	}
 
 	a.services = aggregator.NewEndpointServiceResolver(a.informers.Core().V1().Services().Lister(), a.endpointSlices)
-	a.storages = newStorages(store, s.cfg.SecretTransformer)
+	a.storages = newStorages(store, s.cfg.SecretTransformer, &s.writers)
 	a.customStatus = customstatus.NewReader(a.storages.usage.store, etcdstore.KeyPrefix, a.storages.usage.writeCount)
 	if err := s.buildChain(a); err != nil {
 		return nil, errors.Join(err, a.storages.close())
@@ -132,6 +132,7 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 	s.awaitHeartbeats(cfg)
+	s.identifyWriters(cfg)
 	if err := s.configureAdmission(cfg, a); err != nil {
 		return err
 	}

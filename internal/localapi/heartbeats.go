@@ -21,7 +21,7 @@ import (
 const heartbeatTimeout = 3 * time.Second
 
 // Heartbeats tracks the readers of the node's Lease and of the Node. A heartbeat is an update of these
-// objects that only shows that the kubelet is alive. Each heartbeat syncs the store several times. No
+// objects that only shows that the kubelet is alive. A heartbeat of the Node syncs the store. No
 // component of this process depends on heartbeats, because the API dies with the kubelet. So the kubelet
 // skips heartbeats until another client reads or watches the object.
 type Heartbeats struct {

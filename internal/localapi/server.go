@@ -173,6 +173,7 @@ type Server struct {
 	tokens     tokens
 	components componentAuth
 	heartbeats Heartbeats
+	writers    writers
 
 	api   atomic.Pointer[api]             // nil until Run has built it
 	store atomic.Pointer[etcdstore.Store] // nil while the store is closed
@@ -253,6 +254,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	errs := make(chan error, len(s.listeners)+2) // one for each sender
 	servers.Go(func() {
 		err := a.run(serverCtx)
+		a.storages.flush(ctx, s.log)
 		errs <- errors.Join(err, a.storages.close())
 	})
 	for _, l := range s.listeners[1:] {

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"path"
 	"slices"
 	"sync"
+	"time"
 
 	"go.etcd.io/etcd/client/v3/kubernetes"
+	coordinationv1 "k8s.io/api/coordination/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	storagemigrationv1 "k8s.io/api/storagemigration/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -29,6 +32,7 @@ import (
 	"k8s.io/kubernetes/pkg/kubeapiserver"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/localapi/leasestore"
 )
 
 // storages creates the storage of every resource on one in-process client of
@@ -42,6 +46,7 @@ type storages struct {
 	options *genericoptions.EtcdOptions
 	client  *kubernetes.Client
 	lists   listLimiter
+	leases  *leasestore.Store
 	usage   *usage
 	secrets value.Transformer // nil unless Secrets are encrypted
 
@@ -51,7 +56,7 @@ type storages struct {
 	open map[*resourceStorage]struct{} // guarded by mu
 }
 
-func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
+func newStorages(store *etcdstore.Store, secrets value.Transformer, writers *writers) *storages {
 	options := genericoptions.NewEtcdOptions(storagebackend.NewDefaultConfig(etcdstore.KeyPrefix, nil))
 	options.DefaultStorageMediaType = runtime.ContentTypeProtobuf
 	options.EnableWatchCache = false
@@ -65,11 +70,12 @@ func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	// Adds the store's latency to the trace of a slow request.
 	client.KV = etcd3.NewETCDLatencyTracker(client.KV)
 	shared := &kubernetes.Client{Client: client}
-	lists := newListLimiter(store.Guard(shared))
+	lists := newListLimiter(store.Guard(countingStore{shared, writers}))
 	shared.Kubernetes = lists
 	return &storages{
 		options: options, client: shared, lists: lists, usage: newUsage(client), secrets: secrets,
-		open: map[*resourceStorage]struct{}{},
+		leases: leasestore.New(shared, etcdstore.KeyPrefix+"/leases/"),
+		open:   map[*resourceStorage]struct{}{},
 	}
 }
 
@@ -129,8 +135,12 @@ func (s *storages) newStorage(
 		transformer = identity.NewEncryptCheckTransformer()
 	}
 	versioner := storage.APIObjectVersioner{}
-	client := &kubernetes.Client{Client: s.client.Client}
-	client.Kubernetes = s.usage.track(s.client.Kubernetes, cfg.GroupResource, path.Join(cfg.Prefix, prefix))
+	backend := s.client
+	if cfg.GroupResource == coordinationv1.Resource("leases") {
+		backend = s.leases.Client()
+	}
+	client := &kubernetes.Client{Client: backend.Client}
+	client.Kubernetes = s.usage.track(backend.Kubernetes, cfg.GroupResource, path.Join(cfg.Prefix, prefix))
 	// Only a watch cache would consult the compactor.
 	raw, err := etcd3.New(client, nil, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		transformer, cfg.LeaseManagerConfig, etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
@@ -154,6 +164,18 @@ func (s *storages) newStorage(
 	defer s.mu.Unlock()
 	s.open[r] = struct{}{}
 	return r, r.destroy, nil
+}
+
+// flushTimeout keeps a stalled disk from delaying a stop.
+const flushTimeout = 2 * time.Second
+
+// flush saves the renewals of Leases, even if ctx is done. A failure loses no more than a crash would.
+func (s *storages) flush(ctx context.Context, log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+	defer cancel()
+	if err := s.leases.Flush(ctx); err != nil {
+		log.Warn("cannot save the renewals of Leases", "err", err)
+	}
 }
 
 // close destroys every storage and closes the client.

@@ -135,5 +135,8 @@ func (a *apiServer) problems(node string) []health.Problem {
 		shortage.Object = health.Node(node)
 		problems = append(problems, *shortage)
 	}
+	if heavy := a.HeavyWrites(); heavy != nil {
+		problems = append(problems, *heavy)
+	}
 	return problems
 }

@@ -9,6 +9,8 @@ const (
 	StoreFull Code = "StoreFull"
 	// StoreDiskFull means that the store's disk has too little free space for new objects.
 	StoreDiskFull Code = "StoreDiskFull"
+	// StoreWritesHeavy means that a client has written to the store at least ten times a minute for half an hour.
+	StoreWritesHeavy Code = "StoreWritesHeavy"
 	// NodeUpdateRejected means that the API rejects the kubelet's updates of its Node, usually
 	// because a webhook does not respond.
 	NodeUpdateRejected Code = "NodeUpdateRejected"

@@ -132,6 +132,7 @@ var knownCodes = []Code{
 	StatusIncomplete,
 	StoreDamaged,
 	StoreDiskFull,
+	StoreWritesHeavy,
 	StoreFull,
 	TargetPortMissing,
 	TargetPortRefused,
