@@ -43,7 +43,7 @@ func (c *checker) checkBadEdit(s status) *violation {
 // state returns the state in which the edit must leave its application, in any layout.
 func (e *badEdit) state() string {
 	switch {
-	case slices.Contains([]mistake{wrongTag, newPort, renamedLabel, wrongKey}, e.mistake):
+	case slices.Contains([]mistake{wrongTag, newPort, renamedLabel, wrongKey, tooLarge}, e.mistake):
 		return "Held"
 	case e.needsOperator:
 		return "Failed"
