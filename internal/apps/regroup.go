@@ -104,13 +104,6 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		a.dropChecks()
 		if a.Active != nil && (!in.prune || a.Mode == revision.Paused) {
 			apps[name] = a
-			continue
-		}
-		gone := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return in.owners[d.Key] != "" })
-		for _, other := range apps {
-			if other.Trial != nil && a.Active != nil {
-				other.Trial.Forget(gone)
-			}
 		}
 	}
 	return apps

@@ -94,7 +94,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		for _, m := range previous.Members {
 			t.Members = append(t.Members, new(*m))
 		}
-		t.Forget(e.Removed())
+		t.forget(e.Removed())
 	}
 	if task := e.task(); task != "" {
 		t.Ran = cmp.Or(t.Ran, task+" may have changed data")
@@ -152,8 +152,8 @@ func (t *Trial) Watch(docs []manifest.Document) {
 	}
 }
 
-// Forget stops watching the workloads among docs.
-func (t *Trial) Forget(docs []manifest.Document) {
+// forget stops watching the workloads among docs.
+func (t *Trial) forget(docs []manifest.Document) {
 	t.Members = slices.DeleteFunc(t.Members, func(m *Member) bool {
 		return slices.ContainsFunc(docs, func(d manifest.Document) bool { return ObjectOf(d.Key) == m.Object })
 	})
