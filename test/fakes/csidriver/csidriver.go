@@ -40,6 +40,8 @@ type Config struct {
 	Lacks, Also []spec.NodeServiceCapability_RPC_Type
 	// Mount enables real mounts, which require root. Otherwise volumes are empty directories.
 	Mount bool
+	// StagingSubdir is the directory in the staging path at which a volume is mounted. Default: none.
+	StagingSubdir string
 	// Usage is the result of NodeGetVolumeStats. If nil, the driver reports the usage of the
 	// volume's filesystem, with a fixed total of 10 inodes.
 	Usage []*spec.VolumeUsage

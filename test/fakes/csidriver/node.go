@@ -77,7 +77,7 @@ func (d *Driver) NodeStageVolume(_ context.Context, r *spec.NodeStageVolumeReque
 	if _, err := os.Stat(path); err != nil {
 		return nil, d.reject("%s: the caller must create the directory: %v", path, err)
 	}
-	if err := d.mount(d.Data(r.GetVolumeId()), path, r.GetVolumeCapability(), false); err != nil {
+	if err := d.mount(d.Data(r.GetVolumeId()), filepath.Join(path, d.cfg.StagingSubdir), r.GetVolumeCapability(), false); err != nil {
 		return nil, err
 	}
 	d.staged[r.GetVolumeId()] = path
@@ -91,7 +91,7 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, r *spec.NodeUnstageVolumeR
 	if len(d.users[r.GetVolumeId()]) > 0 {
 		return nil, d.reject("%s is unstaged while still published: %v", r.GetVolumeId(), d.users[r.GetVolumeId()])
 	}
-	if err := d.unmount(r.GetStagingTargetPath(), false); err != nil {
+	if err := d.unmount(filepath.Join(r.GetStagingTargetPath(), d.cfg.StagingSubdir), d.cfg.StagingSubdir != ""); err != nil {
 		return nil, err
 	}
 	delete(d.staged, r.GetVolumeId())
@@ -113,6 +113,8 @@ func (d *Driver) NodePublishVolume(_ context.Context, r *spec.NodePublishVolumeR
 		return nil, d.reject("%s is published from %s, and staged at %q", r.GetVolumeId(), source, d.staged[r.GetVolumeId()])
 	case r.GetVolumeCapability().GetBlock() != nil:
 		source = d.Data(r.GetVolumeId())
+	default:
+		source = filepath.Join(source, d.cfg.StagingSubdir)
 	}
 	if err := d.mount(source, r.GetTargetPath(), r.GetVolumeCapability(), r.GetReadonly()); err != nil {
 		return nil, err

@@ -85,11 +85,11 @@ type Host struct {
 
 	mu struct {
 		sync.Mutex
-		drivers map[string]*driver // by name
-		staged  map[string]bool    // staging paths that this process has staged, and whether each was then a mount point
-		grown   map[volume]int64   // size in bytes to which this process expanded a volume
-		done    map[string]bool    // target paths that this process has published or verified
-		attach  map[string]bool    // last known attachRequired, by driver
+		drivers map[string]*driver  // by name
+		staged  map[string][]string // staging paths that this process has staged, and the driver's mount points in each
+		grown   map[volume]int64    // size in bytes to which this process expanded a volume
+		done    map[string]bool     // target paths that this process has published or verified
+		attach  map[string]bool     // last known attachRequired, by driver
 		locks   map[volume]*lock
 	}
 }
@@ -117,7 +117,7 @@ func New(cfg Config) *Host {
 	}
 	h.users.volumes = map[string]volume{}
 	h.mu.drivers = map[string]*driver{}
-	h.mu.staged = map[string]bool{}
+	h.mu.staged = map[string][]string{}
 	h.mu.grown = map[volume]int64{}
 	h.mu.done = map[string]bool{}
 	h.mu.attach = map[string]bool{}

@@ -2,8 +2,10 @@ package csi
 
 import (
 	"io/fs"
+	"path/filepath"
 	"slices"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
 )
@@ -21,4 +23,26 @@ func mounted(path string) (bool, error) {
 		return slices.ContainsFunc(infos, func(i mount.MountInfo) bool { return i.MountPoint == path }), err
 	}
 	return stat.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
+}
+
+// mountPoints returns where a driver has mounted a volume for the staging path dir: at dir, below it
+// as Ceph's RBD driver does, or nowhere.
+func mountPoints(dir string) ([]string, error) {
+	if isMount, _ := mounted(dir); isMount { // After an error, the mount table decides.
+		return []string{dir}, nil
+	}
+	parent, err := filepath.EvalSymlinks(filepath.Dir(dir))
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(parent, filepath.Base(dir))))
+	if err != nil {
+		return nil, err
+	}
+
+	var points []string
+	for _, m := range mounts {
+		points = append(points, m.Mountpoint)
+	}
+	return points, nil
 }

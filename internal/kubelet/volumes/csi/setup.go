@@ -293,24 +293,28 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 		return err
 	}
 
-	isMount, _ := mounted(dir) // A driver need not mount anything at the staging path.
+	points, err := mountPoints(dir)
+	if err != nil && !isNotExist(err) {
+		return fmt.Errorf("find the mounts of the staged volume: %w", err)
+	}
 	h.mu.Lock()
-	h.mu.staged[dir] = isMount
+	h.mu.staged[dir] = points
 	h.mu.Unlock()
 	return nil
 }
 
-// isStaged reports whether this process has staged a volume at dir, and the driver's mount is still
-// there. A NodeUnstageVolume that timed out may remove the mount after the next NodeStageVolume.
+// isStaged reports whether this process has staged a volume at dir, and the driver's mounts are still
+// there. A NodeUnstageVolume that timed out may remove them after the next NodeStageVolume.
 func (h *Host) isStaged(dir string) bool {
 	h.mu.Lock()
-	wasMount, staged := h.mu.staged[dir]
+	points, staged := h.mu.staged[dir]
 	h.mu.Unlock()
-	if !wasMount {
-		return staged
+	for _, point := range points {
+		if isMount, _ := mounted(point); !isMount { // If in doubt, stage again.
+			return false
+		}
 	}
-	isMount, _ := mounted(dir) // If in doubt, stage again.
-	return isMount
+	return staged
 }
 
 // publish calls NodePublishVolume.

@@ -118,18 +118,22 @@ func (w *world) wantUsable(v *podvolumes.Volume) {
 
 func TestStagingMountVanishes(t *testing.T) {
 	testenv.Need(t, "root")
-	w := start(t, mounting)
-	a, b := persistent("a", "pv"), persistent("b", "pv")
-	defer w.tearDown(a)
-	defer w.tearDown(b)
-	if err := os.WriteFile(filepath.Join(w.setUp(a), "table"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Unmount(w.staging("pv"), 0); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(filepath.Join(w.setUp(b), "table")); err != nil {
-		t.Errorf("the second pod lacks the data: %v", err)
+	for name, subdir := range map[string]string{"at the staging path": "", "below it": "volume"} {
+		t.Run(name, func(t *testing.T) {
+			w := start(t, func(c *csidriver.Config) { c.Mount, c.StagingSubdir = true, subdir })
+			a, b := persistent("a", "pv"), persistent("b", "pv")
+			defer w.tearDown(a)
+			defer w.tearDown(b)
+			if err := os.WriteFile(filepath.Join(w.setUp(a), "table"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if err := unix.Unmount(filepath.Join(w.staging("pv"), subdir), 0); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := os.Stat(filepath.Join(w.setUp(b), "table")); err != nil {
+				t.Errorf("the second pod lacks the data: %v", err)
+			}
+		})
 	}
 }
 
