@@ -33,6 +33,8 @@ type Problem struct {
 
 	// Silenced means that the owner has turned off notifications of the problem.
 	Silenced bool `json:"silenced,omitempty"`
+	// Confirmed means that the node's monitor has seen the problem for long enough to alert the owner.
+	Confirmed bool `json:"-"`
 
 	// Source names the source of pods whose content has the problem: file, http or api.
 	Source string `json:"source,omitempty"`

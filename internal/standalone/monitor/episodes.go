@@ -21,6 +21,10 @@ const (
 	retention = 7 * 24 * time.Hour
 	// relapseWindow is how soon a problem must return to continue its episode.
 	relapseWindow = 10 * time.Minute
+	// A problem is confirmed once it has been seen over a span of confirmAfter, in which it was never absent for
+	// maxGap. confirmAfter is shorter than period, so that two evaluations suffice.
+	confirmAfter = 45 * time.Second
+	maxGap       = 4 * time.Minute
 
 	// These bound the file to about 150 KB, and its writes to half of the history's budget.
 	maxEpisodes  = 250
@@ -30,15 +34,58 @@ const (
 	fileVersion = 1
 )
 
-// episodes records when each problem began and ended. An episode is one period in which a problem lasts.
-// An ongoing episode has no Until.
-type episodes struct {
-	list    []control.PastProblem // in the order in which they began
-	changed bool                  // whether list has changed since the last save
+// An episode is one period in which a problem lasts or keeps returning. An ongoing episode has no Until.
+type episode struct {
+	control.PastProblem
+	// Returned is when the problem last began again, or zero.
+	Returned time.Time `json:"returned,omitzero"`
+
+	firstSeen time.Time // the start of the span that confirms the problem; zero for an episode of the last process
+	reported  time.Time // the Since that the problem's component gave at the last sighting
 }
 
-// update records the current problems. It also sets a problem's Since to the start of its episode, if Since
-// is zero or the episode began earlier, as it may have before a restart.
+// began returns when the latest occurrence of the problem began.
+func (e *episode) began() time.Time { return cmp.Or(e.Returned, e.Since) }
+
+// see records a sighting, and reports whether the episode must be saved. A new message alone is no reason
+// for that, because the numbers in messages change too often.
+func (e *episode) see(p health.Problem, now time.Time) (changed bool) {
+	changed = p.IsError() && !e.IsError()
+	absent := !e.Until.IsZero()
+	if absent && now.Sub(e.Until) > maxGap {
+		e.firstSeen = now
+	}
+
+	// The Since of a file's problem advances when another edit fails. Any other Since also advances while
+	// one problem lasts, for example at each crash of a loop.
+	replaced := p.File != "" && !e.reported.IsZero() && p.Since.After(e.reported)
+	if absent || replaced {
+		e.Returned = cmp.Or(p.Since, now)
+		changed = true
+	}
+	e.reported = p.Since
+	e.Until = time.Time{}
+
+	// The record shows the problem at its worst.
+	if p.IsError() || !e.IsError() {
+		e.Problem = summary(p, e.Since)
+	}
+	return changed
+}
+
+// isOver reports whether the episode ended so long ago that a return of its problem is a new episode.
+func (e *episode) isOver(now time.Time) bool {
+	return !e.Until.IsZero() && now.Sub(e.Until) > relapseWindow
+}
+
+// episodes is the node's tracker of problems: it decides when each began, is confirmed, and ended.
+type episodes struct {
+	list    []episode // in the order in which they began
+	changed bool      // whether list has changed since the last save
+}
+
+// update records the current problems, and sets their Confirmed. It also sets a problem's Since, if that is
+// zero or the problem has lasted longer, as it may have before a restart.
 func (e *episodes) update(problems []health.Problem, now time.Time) {
 	// latest maps each problem to the index of its newest episode.
 	latest := make(map[health.Key]int, len(e.list))
@@ -50,30 +97,23 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 	for i := range problems {
 		p := &problems[i]
 		at, known := latest[p.Key()]
-		if !known || isOver(e.list[at], now) {
+		if !known || e.list[at].isOver(now) {
 			at = len(e.list)
 			latest[p.Key()] = at
-			e.list = append(e.list, control.PastProblem{Problem: summary(*p, cmp.Or(p.Since, now))})
-			e.changed = true
-		}
-		episode := &e.list[at]
-		hasReturned := !episode.Until.IsZero()
-		hasWorsened := p.IsError() && !episode.IsError()
-		if hasReturned || hasWorsened {
+			e.list = append(e.list, episode{PastProblem: control.PastProblem{Problem: summary(*p, cmp.Or(p.Since, now))}, firstSeen: now})
 			e.changed = true
 		}
 
-		// A new message alone does not set e.changed, because the numbers in messages change too often.
-		isMilder := episode.IsError() && !p.IsError()
-		if !current[at] && !isMilder {
-			episode.Problem = summary(*p, episode.Since)
+		// Of the problems that share a key, the first is the worst.
+		episode := &e.list[at]
+		if !current[at] && episode.see(*p, now) {
+			e.changed = true
 		}
-		episode.Until = time.Time{}
+		if p.Since.IsZero() || !current[at] && episode.began().Before(p.Since) {
+			p.Since = episode.began()
+		}
+		p.Confirmed = now.Sub(cmp.Or(episode.firstSeen, episode.Since)) >= confirmAfter
 		current[at] = true
-		hasLastedLonger := !hasReturned && episode.Since.Before(p.Since)
-		if p.Since.IsZero() || hasLastedLonger {
-			p.Since = episode.Since
-		}
 	}
 
 	for i := range e.list {
@@ -84,11 +124,6 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 		}
 	}
 	e.expire(now)
-}
-
-// isOver reports whether an episode ended so long ago that a return of its problem is a new episode.
-func isOver(episode control.PastProblem, now time.Time) bool {
-	return !episode.Until.IsZero() && now.Sub(episode.Until) > relapseWindow
 }
 
 // summary returns what is retained of a problem.
@@ -104,13 +139,13 @@ func summary(p health.Problem, since time.Time) health.Problem {
 
 // expire deletes the episodes that ended a week ago, and then the ended episodes beyond maxEpisodes.
 func (e *episodes) expire(now time.Time) {
-	e.list = slices.DeleteFunc(e.list, func(p control.PastProblem) bool { return !p.Until.IsZero() && now.Sub(p.Until) > retention })
-	e.list = trim(e.list, func(p control.PastProblem) bool { return !p.Until.IsZero() })
+	e.list = slices.DeleteFunc(e.list, func(p episode) bool { return !p.Until.IsZero() && now.Sub(p.Until) > retention })
+	e.list = trim(e.list, func(p episode) bool { return !p.Until.IsZero() })
 }
 
 // trim deletes the episodes beyond maxEpisodes, as far as they are removable. It chooses the oldest of the most
 // frequent codes, so that one mistake in a thousand files does not displace the other problems.
-func trim(list []control.PastProblem, removable func(control.PastProblem) bool) []control.PastProblem {
+func trim(list []episode, removable func(episode) bool) []episode {
 	counts := map[health.Code]int{}
 	for _, p := range list {
 		counts[p.Code]++
@@ -122,7 +157,7 @@ func trim(list []control.PastProblem, removable func(control.PastProblem) bool) 
 		counts[code]--
 		excess[code]++
 	}
-	return slices.DeleteFunc(list, func(p control.PastProblem) bool {
+	return slices.DeleteFunc(list, func(p episode) bool {
 		if excess[p.Code] == 0 || !removable(p) {
 			return false
 		}
@@ -135,6 +170,7 @@ func (e *episodes) ongoing() []health.Problem {
 	var problems []health.Problem
 	for _, p := range e.list {
 		if p.Until.IsZero() {
+			p.Since = p.began()
 			problems = append(problems, p.Problem)
 		}
 	}
@@ -142,15 +178,20 @@ func (e *episodes) ongoing() []health.Problem {
 }
 
 func (e *episodes) ended() []control.PastProblem {
-	ended := slices.DeleteFunc(slices.Clone(e.list), func(p control.PastProblem) bool { return p.Until.IsZero() })
+	var ended []control.PastProblem
+	for _, p := range e.list {
+		if !p.Until.IsZero() {
+			ended = append(ended, p.PastProblem)
+		}
+	}
 	slices.SortStableFunc(ended, func(a, b control.PastProblem) int { return b.Until.Compare(a.Until) })
 	return ended
 }
 
 // file is the content of Config.File.
 type file struct {
-	Version  int                   `json:"version"`
-	Problems []control.PastProblem `json:"problems"`
+	Version  int       `json:"version"`
+	Problems []episode `json:"problems"`
 }
 
 func load(path string) (episodes, error) {
@@ -161,8 +202,8 @@ func load(path string) (episodes, error) {
 	return episodes{list: f.Problems}, err
 }
 
-func store(path string, list []control.PastProblem) error {
-	list = trim(list, func(control.PastProblem) bool { return true })
+func store(path string, list []episode) error {
+	list = trim(list, func(episode) bool { return true })
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}

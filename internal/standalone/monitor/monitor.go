@@ -68,7 +68,8 @@ type Monitor struct {
 func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
 
 // Subscribe registers a function that receives the whole list after every evaluation, with the silenced
-// problems. Calls do not overlap; they must not block, modify the list or call the Monitor. Subscribe must precede Run.
+// problems. Only confirmed problems call for an alert.
+// Calls do not overlap; they must not block, modify the list or call the Monitor. Subscribe must precede Run.
 func (m *Monitor) Subscribe(subscriber func([]health.Problem)) {
 	m.subscribers = append(m.subscribers, subscriber)
 }

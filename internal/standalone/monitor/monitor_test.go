@@ -85,11 +85,11 @@ func (n *node) past() string {
 func TestEpisodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "history", "problems.json")
-		began := time.Now()
 		n := startNode(t, file, crash)
 		close(n.ready)
 		n.have(5*time.Minute, crash)
 		n.have(3 * time.Minute) // a flap
+		began := time.Now().Add(period)
 		n.have(2*time.Minute, crash)
 		n.stop()
 
@@ -373,5 +373,36 @@ func TestOneMistakeDisplacesNoOtherProblem(t *testing.T) {
 	}
 	if len(e.list) != maxEpisodes || e.list[0].Code != crash.Code {
 		t.Errorf("got %d episodes, the first of which is %v", len(e.list), e.list[0])
+	}
+}
+
+func TestSinceAndConfirmation(t *testing.T) {
+	// Each string has a character for each minute. A digit is the minute of a Since, and a dot is an absence.
+	for name, tc := range map[string]struct{ file, reported, since, confirmed string }{
+		"a crash loop":                  {"", "0113", "0000", "nyyy"},
+		"a return":                      {"", "00.334", "00.333", "ny.yyy"},
+		"two single sightings":          {"", "0......7", "0......7", "n......n"},
+		"another edit fails later":      {"a.yaml", "00..444", "00..444", "ny..yyy"},
+		"another edit fails in between": {"a.yaml", "0022", "0022", "nyyy"},
+		"the message keeps changing":    {"a.yaml", "012", "012", "nyy"},
+	} {
+		var e episodes
+		var since, confirmed strings.Builder
+		minute := func(m int) time.Time { return time.Date(2026, 1, 1, 0, m, 0, 0, time.UTC) }
+		for now, reported := range tc.reported {
+			if reported == '.' {
+				e.update(nil, minute(now))
+				since.WriteByte('.')
+				confirmed.WriteByte('.')
+				continue
+			}
+			problems := []health.Problem{{File: tc.file, Since: minute(int(reported - '0'))}}
+			e.update(problems, minute(now))
+			fmt.Fprint(&since, problems[0].Since.Minute())
+			confirmed.WriteByte(map[bool]byte{true: 'y', false: 'n'}[problems[0].Confirmed])
+		}
+		if since.String() != tc.since || confirmed.String() != tc.confirmed {
+			t.Errorf("%s: got %s and %s, want %s and %s", name, &since, &confirmed, tc.since, tc.confirmed)
+		}
 	}
 }

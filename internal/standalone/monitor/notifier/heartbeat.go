@@ -1,7 +1,6 @@
 package notifier
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -38,9 +37,6 @@ type HeartbeatConfig struct {
 type Heartbeat struct {
 	cfg    HeartbeatConfig
 	latest mailbox
-
-	// firstSeen is when each current problem began. Only Run uses it.
-	firstSeen map[health.Key]time.Time
 }
 
 // NewHeartbeat returns a Heartbeat that sends nothing until Run is called.
@@ -66,7 +62,7 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 		case problems := <-h.latest:
 			wasFailing := state.isFailing()
 			evaluated = time.Now()
-			state = h.stateOf(problems, evaluated)
+			state = stateOf(problems)
 			isNews := h.cfg.BeatsAtChange && state.isFailing() != wasFailing
 			isScheduled := due != nil
 			if isScheduled && !isNews {
@@ -102,17 +98,11 @@ func (h *Heartbeat) report(err, lastErr error) {
 	h.cfg.Report([]health.Problem{failure(HeartbeatName, err)})
 }
 
-// stateOf returns the codes of the problems that have lasted long enough to be announced.
-func (h *Heartbeat) stateOf(problems []health.Problem, now time.Time) State {
-	before := h.firstSeen
-	h.firstSeen = map[health.Key]time.Time{}
+// stateOf returns the codes of the confirmed problems.
+func stateOf(problems []health.Problem) State {
 	var state State
 	for _, p := range problems {
-		// The recorded time comes first, because the Since of a crash loop is reset at each crash. Since
-		// comes next, because a problem may be older than this process.
-		began := cmp.Or(before[p.Key()], p.Since, now)
-		h.firstSeen[p.Key()] = began
-		if p.Silenced || now.Sub(began) < confirmAfter {
+		if p.Silenced || !p.Confirmed {
 			continue
 		}
 		if p.IsError() {

@@ -103,7 +103,7 @@ func TestHeartbeatFollowsErrors(t *testing.T) {
 		silenced.Silenced = true
 		p.pass(2, silenced)
 		web := crash("web")
-		web.Since = time.Now()
+		web.Confirmed = false
 		p.pass(1, web)
 		expect(1, "[]")
 		p.pass(5, web, crash("db"))

@@ -1,16 +1,19 @@
 // Package notifier notifies a node's owner when a problem begins and when it ends, and sends the
 // heartbeat by which an outside service notices a dead node.
 //
-// A tracker decides what is news. Each recipient has a queue, which is sent as one message and
+// The monitor tracks the problems; this package remembers only what it has announced.
+// Each recipient has a queue, which is sent as one message and
 // retained until that succeeds. Both are stored, so that a restart neither repeats nor loses a
 // message. The heartbeat is independent of them, so that a slow service does not delay it. Notifier.Run
 // sends to a few recipients at a time, in goroutines for which it waits.
 package notifier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -28,7 +31,7 @@ type Config struct {
 	ErrorsOnly bool
 	// Send sends a message, as the package's function [Send] does.
 	Send func(ctx context.Context, url string, m Message) error
-	// File stores the tracker and the queues.
+	// File stores the announcements and the queues.
 	File string
 	// Report receives a problem for each destination that fails.
 	Report func([]health.Problem)
@@ -54,6 +57,7 @@ type Notifier struct {
 	// The fields below belong to Run.
 	state        state
 	unsaved      bool
+	started      time.Time // the first evaluation
 	destinations []*destination
 }
 
@@ -111,8 +115,12 @@ func (n *Notifier) Run(ctx context.Context) error {
 }
 
 func (n *Notifier) enqueue(problems []health.Problem) {
-	events, changed := n.state.Problems.update(problems, time.Now())
-	if changed {
+	now := time.Now()
+	n.started = cmp.Or(n.started, now)
+	before := maps.Clone(n.state.Problems)
+	events := n.state.Problems.begin(problems, now)
+	events = append(events, n.state.Problems.end(problems, now, now.Sub(n.started))...)
+	if !maps.Equal(before, n.state.Problems) {
 		n.unsaved = true
 	}
 	for _, q := range n.state.Queues {

@@ -16,17 +16,20 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A world is a notifier with two destinations, on the clock of a synctest bubble.
+// A world is a monitor and a notifier with two destinations, on the clock of a synctest bubble.
 type world struct {
-	t    *testing.T
-	cfg  Config
-	n    *Notifier
-	stop func()
+	t        *testing.T
+	cfg      Config
+	pastFile string
+	ready    func()
+	stop     func()
 
 	mu       sync.Mutex
+	problems []health.Problem
 	offline  map[string]bool
 	received map[string][]Message
 	rejects  string // messages with this text
@@ -35,6 +38,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, offline: map[string]bool{}, received: map[string][]Message{}, stop: func() {}}
+	w.pastFile = filepath.Join(t.TempDir(), "problems.json")
 	w.cfg = Config{
 		Node: "box",
 		URLs: []string{"a://", "b://"},
@@ -67,16 +71,27 @@ func (w *world) locked(f func()) {
 
 func (w *world) restart() {
 	w.stop()
-	w.n = New(w.cfg)
-	w.stop = testkit.Run(w.t, w.n.Run)
+	ready := make(chan struct{})
+	m := monitor.New(monitor.Config{Ready: ready, File: w.pastFile, Log: w.cfg.Log, Evaluate: func(context.Context) (problems []health.Problem) {
+		w.locked(func() { problems = w.problems })
+		return problems
+	}})
+	n := New(w.cfg)
+	m.Subscribe(n.Observe)
+	stopMonitor, stopNotifier := testkit.Run(w.t, m.Run), testkit.Run(w.t, n.Run)
+	w.ready = sync.OnceFunc(func() { close(ready) })
+	w.stop = sync.OnceFunc(func() {
+		stopMonitor()
+		stopNotifier()
+	})
 }
 
-// pass evaluates once a minute.
+// pass gives the node these problems for a while. It returns between two of the monitor's evaluations.
 func (w *world) pass(minutes int, problems ...health.Problem) {
-	for range minutes {
-		w.n.Observe(problems)
-		time.Sleep(time.Minute)
-	}
+	w.locked(func() { w.problems = problems })
+	w.ready()
+	end := time.Now().Round(time.Minute).Add(time.Duration(minutes) * time.Minute)
+	time.Sleep(time.Until(end) - time.Second)
 }
 
 // expect checks the titles that a destination has received since the last call, and returns the texts.
@@ -97,7 +112,7 @@ func (w *world) expect(url string, want ...string) (texts string) {
 
 func crash(name string) health.Problem {
 	return health.Problem{
-		Code: "CrashLoop", Severity: health.Error, Object: health.Pod("default", name),
+		Code: "CrashLoop", Severity: health.Error, Object: health.Pod("default", name), Confirmed: true,
 		Message: "password=hunter2", Hint: "hunter2", Text: "hunter2", Log: health.Log{Tail: "hunter2"},
 	}
 }
@@ -203,8 +218,9 @@ func TestEndTimeSurvivesRestart(t *testing.T) {
 		w := newWorld(t)
 		w.pass(5, crash("web"))
 		w.expect("a://", "1 error")
-		ended := time.Now().Local().Format("(Jan 2 15:04)")
+		ended := time.Now().Round(time.Minute).Local().Format("(Jan 2 15:04)")
 		w.pass(2)
+		w.stop()
 		time.Sleep(3 * time.Hour)
 		w.restart()
 		w.pass(10)
@@ -326,5 +342,20 @@ func TestRetryAfter(t *testing.T) {
 		w.expect("a://")
 		w.pass(8, crash("web"))
 		w.expect("a://", "1 error")
+	})
+}
+
+func TestAnnouncementsOfRelease040(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.cfg.File = filepath.Join(t.TempDir(), "notifications.json")
+		const stored = `{"version": 1, "problems": {"CrashLoop Pod default/web": {"subject": "web", "announced": "error"},
+			"CrashLoop Pod default/db": {"subject": "db", "announced": "error"}, "CrashLoop Pod default/passing": {"subject": "passing"}}}`
+		if err := os.WriteFile(w.cfg.File, []byte(stored), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w.restart()
+		w.pass(30, crash("web"))
+		w.expect("a://", "1 resolved")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,7 +19,7 @@ const stateVersion = 1
 // state is the content of Config.File.
 type state struct {
 	Version  int               `json:"version"`
-	Problems tracker           `json:"problems"`
+	Problems announcements     `json:"problems"`
 	Queues   map[string]*queue `json:"queues"` // by queueKey
 }
 
@@ -30,12 +31,8 @@ func queueKey(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte
 func load(file string, urls []string) (state, error) {
 	stored, err := statefile.Load[state](file, stateVersion)
 
-	s := state{Version: stateVersion, Problems: tracker{}, Queues: map[string]*queue{}}
-	for key, e := range stored.Problems {
-		if e != nil {
-			s.Problems[key] = e
-		}
-	}
+	s := state{Version: stateVersion, Problems: announcements{}, Queues: map[string]*queue{}}
+	maps.Copy(s.Problems, stored.Problems)
 	for _, r := range Recipients(urls) {
 		// Release 0.4.0 had one queue for all recipients of a URL.
 		q := cmp.Or(stored.Queues[queueKey(r.URL)], stored.Queues[queueKey(r.configured)], &queue{})

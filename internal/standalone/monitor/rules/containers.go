@@ -115,6 +115,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
 		p.Code = health.OutOfMemory
 		p.Hint = moreMemory
+		p.Since = exit.FinishedAt.Time
 		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			p.Severity = cmp.Or(p.Severity, health.Warning)
 		}
