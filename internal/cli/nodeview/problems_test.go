@@ -55,3 +55,15 @@ func TestTimeline(t *testing.T) {
 		t.Errorf("got\n%s", &out)
 	}
 }
+
+func TestEachRollbackIsListed(t *testing.T) {
+	for _, code := range []health.Code{health.RolledBack, health.RolloutFailed} {
+		var problems []health.Problem
+		for i := range 10 {
+			problems = append(problems, health.Problem{Code: code, File: fmt.Sprint(i, ".yaml"), Message: "the operator has requested it"})
+		}
+		if got := verdictOf(cli.Table, problems...); strings.Count(got, ".yaml") != len(problems) {
+			t.Errorf("got %s", got)
+		}
+	}
+}

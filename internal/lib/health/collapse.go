@@ -18,7 +18,7 @@ func Collapse(problems []Problem) []Problem {
 func CollapseFunc[T any](items []T, problem func(*T) *Problem) []T {
 	counts := map[Problem]int{}
 	for i := range items {
-		if p := problem(&items[i]); p.File != "" {
+		if p := problem(&items[i]); p.isMistake() {
 			counts[p.mistake()]++
 		}
 	}
@@ -27,7 +27,7 @@ func CollapseFunc[T any](items []T, problem func(*T) *Problem) []T {
 	shown := map[Problem]bool{}
 	for _, item := range items {
 		p := problem(&item)
-		if mistake := p.mistake(); p.File != "" && counts[mistake] > maxRepeats {
+		if mistake := p.mistake(); p.isMistake() && counts[mistake] > maxRepeats {
 			if shown[mistake] {
 				continue
 			}
@@ -37,6 +37,12 @@ func CollapseFunc[T any](items []T, problem func(*T) *Problem) []T {
 		collapsed = append(collapsed, item)
 	}
 	return collapsed
+}
+
+// isMistake reports whether a problem is in the text of a manifest. What has become of an application is
+// reported at a manifest too, but needs a decision for each application.
+func (p Problem) isMistake() bool {
+	return p.File != "" && p.Code != RolledBack && p.Code != RolloutFailed
 }
 
 // mistake returns a problem without its place.
