@@ -203,3 +203,11 @@ func TestSparkline(t *testing.T) {
 		}
 	}
 }
+
+func TestNoForecastAtTheSize(t *testing.T) {
+	for _, rate := range []float64{0, 1 << 20} {
+		if got := growthCells(&v1alpha1.Growth{BytesPerSecond: rate, TimeUntilFull: &metav1.Duration{}})[1].text; got != "-" {
+			t.Errorf("at %v bytes a second: got the forecast %q", rate, got)
+		}
+	}
+}

@@ -120,6 +120,9 @@ func growthCells(g *v1alpha1.Growth) []cell {
 
 	// A growing volume may have no forecast yet, which does not mean that it will never be full.
 	switch {
+	case g.TimeUntilFull != nil && g.TimeUntilFull.Duration == 0:
+		// The volume has reached its size, and is not even full unless a quota enforces the size.
+		cells[1].text = "-"
 	case g.TimeUntilFull != nil:
 		cells[1].text = duration.HumanDuration(g.TimeUntilFull.Duration)
 	case g.BytesPerSecond <= 0:

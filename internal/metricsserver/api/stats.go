@@ -164,6 +164,8 @@ func untilFull(g *v1alpha1.Growth) string {
 		return unknownCell // there may be no forecast yet
 	case g.TimeUntilFull == nil:
 		return "<never>"
+	case g.TimeUntilFull.Duration == 0:
+		return "<none>" // the volume has reached its size, which may not be enforced
 	}
 	return duration.HumanDuration(g.TimeUntilFull.Duration)
 }
