@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 )
@@ -89,4 +90,23 @@ endpoints: [{addresses: [`+lanAddress+`]}]
 		}
 		n.remove("hub.yaml")
 	})
+}
+
+// TestStalledChartDownload has a registry that begins its response, and then sends nothing.
+func TestStalledChartDownload(t *testing.T) {
+	t.Parallel()
+	host := newIsolatedHost(t)
+	host.host.serveOn(t, "127.0.0.1:5000", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		w.Header().Set("Content-Type", "application/vnd.oci.image.manifest.v1+json")
+		w.Header().Set("Content-Length", "1000")
+		w.Header().Set("Docker-Content-Digest", "sha256:"+strings.Repeat("0", 64))
+		if req.Method == http.MethodGet {
+			w.(http.Flusher).Flush()
+			<-req.Context().Done()
+		}
+	}))
+	n := host.startNode(t)
+	n.write("app.yaml", `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: app},
+  spec: {chart: "oci://127.0.0.1:5000/app", version: 1.0.0, plainHTTP: true}}`)
+	n.awaitChartProblem("the server has sent nothing for 2m0s")
 }

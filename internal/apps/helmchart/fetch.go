@@ -18,13 +18,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 )
 
-const (
-	fetchTimeout = 5 * time.Minute
-	// cacheGrace is how long the archive of a removed chart is retained, in case it returns.
-	cacheGrace = 5 * time.Minute
-)
+// cacheGrace is how long the archive of a removed chart is retained, in case it returns.
+const cacheGrace = 5 * time.Minute
 
 // cacheName returns the file name of a chart's archive in the cache.
 func cacheName(s *chartSpec) string {
@@ -49,7 +47,7 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 		return cached, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, remote.DownloadTimeout)
 	defer cancel()
 	var data []byte
 	err := o.repositories.Do(spec.repository(), func() error {
@@ -122,7 +120,7 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := w.helm(ctx, "", append([]string{"pull", reference, "--destination=" + dir}, flags...)...); err != nil {
+	if err := w.helmDownload(ctx, append([]string{"pull", reference, "--destination=" + dir}, flags...)...); err != nil {
 		return nil, err
 	}
 

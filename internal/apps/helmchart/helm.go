@@ -1,6 +1,7 @@
 package helmchart
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +14,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
+	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -67,6 +72,40 @@ func (w *workspace) write(data []byte) string {
 
 // helm runs one command. When ctx is done, Helm is asked to stop and then killed.
 func (w *workspace) helm(ctx context.Context, stdin string, args ...string) error {
+	return w.runHelm(ctx, stdin, args, (*exec.Cmd).Wait)
+}
+
+// helmDownload runs a command that downloads, and stops it if it stalls. Helm reports no progress and
+// retains a download in memory, so the measure is the kernel's count of the bytes that Helm has read.
+func (w *workspace) helmDownload(ctx context.Context, args ...string) error {
+	ctx, stop := context.WithCancel(ctx)
+	var watcher errgroup.Group
+	err := w.runHelm(ctx, "", args, func(cmd *exec.Cmd) error {
+		pid := cmd.Process.Pid
+		watcher.Go(func() error {
+			err := remote.Watch(ctx, func() (uint64, error) { return bytesRead(pid) })
+			if err != nil {
+				stop()
+			}
+			return err
+		})
+		return cmd.Wait()
+	})
+	stop()
+	return cmp.Or(watcher.Wait(), err)
+}
+
+func bytesRead(pid int) (uint64, error) {
+	process, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0, err
+	}
+	counters, err := process.IO()
+	return counters.RChar, err
+}
+
+// runHelm starts Helm, and calls wait in place of [exec.Cmd.Wait].
+func (w *workspace) runHelm(ctx context.Context, stdin string, args []string, wait func(*exec.Cmd) error) error {
 	if w.err != nil {
 		return w.err
 	}
@@ -80,7 +119,7 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	err := child.Run(cmd)
+	err := child.RunWith(cmd, func() error { return wait(cmd) })
 	if err == nil {
 		return nil
 	}

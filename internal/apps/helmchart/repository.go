@@ -45,7 +45,7 @@ func (w *workspace) addRepository(ctx context.Context, repo *repository, chart s
 	index, err := w.readIndex(ctx, repo, chart)
 	if errors.Is(err, chartindex.ErrLayout) {
 		// Helm reads any YAML, at its usual cost.
-		if err := w.helm(ctx, "", append([]string{"repo", "update"}, flags...)...); err != nil {
+		if err := w.helmDownload(ctx, append([]string{"repo", "update"}, flags...)...); err != nil {
 			return nil, fmt.Errorf("%s/index.yaml is not a chart index, or Helm cannot load it: %w", repo.URL, err)
 		}
 		return flags, nil

@@ -16,6 +16,9 @@ import (
 // StallTimeout is how long a download may receive nothing.
 const StallTimeout = 2 * time.Minute
 
+// DownloadTimeout is how long a download may take while it makes progress.
+const DownloadTimeout = 30 * time.Minute
+
 // maxRetryAfter bounds the delay that a server may request, because its clock or the host's may be wrong.
 const maxRetryAfter = time.Hour
 

@@ -84,3 +84,23 @@ func TestGate(t *testing.T) {
 		}
 	})
 }
+
+func TestWatch(t *testing.T) {
+	for name, tc := range map[string]struct {
+		perPoll   uint64
+		err, want error
+	}{
+		"a slow link":               {perPoll: 500},
+		"only housekeeping":         {perPoll: 50, want: errStalled},
+		"a kernel without counters": {err: errors.ErrUnsupported},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			var n uint64
+			if err := Watch(ctx, func() (uint64, error) { n += tc.perPoll; return n, tc.err }); !errors.Is(err, tc.want) {
+				t.Errorf("%s: got %v, want %v", name, err, tc.want)
+			}
+		})
+	}
+}
