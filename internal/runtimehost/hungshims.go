@@ -259,7 +259,7 @@ func (h *Host) ShimProblems() []health.Problem {
 			Severity: health.Error,
 			Object:   health.Object{Kind: "Shim", Name: strconv.Itoa(pid)},
 			Message:  "the shim does not respond, so the containers of these pods cannot be stopped, restarted or entered: " + strings.Join(shim.pods(), ", "),
-			Hint:     fmt.Sprintf("the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; kill -9 %d does so now, without a grace period", pid),
+			Hint:     fmt.Sprintf(`the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; "kill -9 %d" does so now, without a grace period`, pid),
 			Since:    shim.since,
 		})
 	}

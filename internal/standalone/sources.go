@@ -250,7 +250,7 @@ func (e *environment) mayPrune(set manifestdir.Set) bool {
 func dirWarnings(set manifestdir.Set) []health.Problem {
 	var warnings []health.Problem
 	if git := set.Git; git.Name != "" {
-		hint := fmt.Sprintf("finish it, or undo it with git %s --abort", git.Name)
+		hint := fmt.Sprintf(`finish it, or undo it with "git %s --abort" in that directory`, git.Name)
 		if git.Name == "checkout" {
 			hint = "if no git command is running, remove " + git.Marker
 		}
