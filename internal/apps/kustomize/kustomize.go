@@ -5,6 +5,8 @@
 package kustomize
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -142,7 +144,7 @@ func (f *localFS) loadKustomization(path string, in input) error {
 		f.component = true
 	}
 	f.deprecations.report(path, &k)
-	if err := checkKustomization(&k); err != nil {
+	if err := cmp.Or(checkAliases(in.data, true), checkKustomization(&k)); err != nil {
 		return fmt.Errorf("%s: %w", in.name, err)
 	}
 	for _, g := range generatorsOf(&k, in.name, positions) {
@@ -168,6 +170,9 @@ func (f *localFS) loadFile(path string, in input) ([]byte, error) {
 	}
 	if listed {
 		return in.data, nil
+	}
+	if err := checkAliases(in.data, bytes.Contains(in.data, []byte(konfig.BuiltinPluginApiVersion))); err != nil {
+		return nil, err
 	}
 	f.manifests = append(f.manifests, in)
 	return manifest.FlattenEncrypted(in.name, in.data), nil
