@@ -3,6 +3,8 @@ package manifest
 import (
 	"regexp"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
 // Problems end up in logs and events, which more users can read than Secrets.
@@ -32,4 +34,22 @@ func withoutMalformedKey(path string) string {
 		}
 	}
 	return path
+}
+
+// pathOf returns the path of a member of the mapping at parent. It withholds a confidential key that has no
+// value, because YAML reads the text after a brace or a comma in an unquoted password as such a key.
+func (d *decoder) pathOf(parent string, m member) string {
+	if d.isConfidential(parent) && m.value.isNull() {
+		return child(parent, withheld)
+	}
+	return child(parent, m.name)
+}
+
+// withholdValue removes a confidential value from an error of upstream's validation.
+func withholdValue(e *field.Error) {
+	e.BadValue = field.OmitValueType{}
+	// For these keys the detail is the JSON parser's error, which quotes a character.
+	if e.Type == field.ErrorTypeInvalid && (e.Field == "data[.dockerconfigjson]" || e.Field == "data[.dockercfg]") {
+		e.Detail = "not a JSON object; generate it with `kubectl create secret docker-registry`"
+	}
 }

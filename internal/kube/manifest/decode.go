@@ -305,7 +305,7 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 		line, col := root.locate(e.Field)
 		suggestion, hint := advise(e)
 		if d.isConfidential(e.Field) && !strings.HasPrefix(e.Field, "metadata") {
-			e.BadValue = field.OmitValueType{}
+			withholdValue(e)
 		}
 		d.report(line, col, ReasonInvalid, e.Field, ErrorMessage(e), suggestion, hint)
 	}

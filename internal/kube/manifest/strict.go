@@ -64,15 +64,17 @@ func (c *checker) wrongType(v *value, path, want, hint string) {
 func (d *decoder) duplicates(v *value, path string) {
 	for _, m := range v.repeated {
 		first := v.fields[v.index[m.name]].line
-		d.report(m.line, m.col, ReasonDuplicateKey, child(path, m.name),
+		d.report(m.line, m.col, ReasonDuplicateKey, d.pathOf(path, m),
 			fmt.Sprintf("duplicate key, first written at line %d", first), "", "keep one of the two")
 	}
 }
 
 // value checks that v, which is at path, can be decoded into the type t.
 func (c *checker) value(v *value, t reflect.Type, path string) {
-	c.duplicates(v, path)
 	t = deref(t)
+	if t.Kind() == reflect.Struct || t.Kind() == reflect.Map || t.Kind() == reflect.Interface || isUnmarshaler(t) {
+		c.duplicates(v, path) // elsewhere a mapping is a mistyped value, and its keys are parts of that value
+	}
 	switch {
 	case v.isNull():
 		return // the API treats null as absent
@@ -116,11 +118,11 @@ func (c *checker) object(v *value, t reflect.Type, path string) {
 			continue
 		}
 		suggestion, hint := c.advise(m, t, path)
-		name := m.name
-		if c.isConfidential(path) && m.value.isNull() && suggestion == "" {
-			name = withheld // in a flow mapping, the text after a comma in a value is such a key
+		field := c.pathOf(path, m)
+		if suggestion != "" { // the key is a misspelled field
+			field = child(path, m.name)
 		}
-		c.report(m.line, m.col, ReasonUnknownField, child(path, name), "unknown field", suggestion, hint)
+		c.report(m.line, m.col, ReasonUnknownField, field, "unknown field", suggestion, hint)
 	}
 }
 

@@ -223,9 +223,13 @@ func jsonTree(data []byte) (*value, []Problem) {
 	}
 	if err != nil {
 		line, col := b.position(b.dec.InputOffset())
+		cause := err.Error()
+		if strings.HasPrefix(cause, "invalid ") {
+			cause = "invalid character" // the parser quotes the character, which may be part of a secret
+		}
 		return nil, []Problem{{
 			Line: line, Column: col, Reason: ReasonSyntax,
-			Message: "not valid JSON: " + err.Error(), Hint: jsonHint(err),
+			Message: "not valid JSON: " + cause, Hint: jsonHint(err),
 		}}
 	}
 	return v, nil
@@ -362,7 +366,7 @@ func number(text string) (any, error) {
 	f, err := strconv.ParseFloat(text, 64)
 	finite := !math.IsInf(f, 0) && !math.IsNaN(f)
 	if err != nil || !finite {
-		return nil, fmt.Errorf("the number %s is out of range", text)
+		return nil, errors.New("the number is out of range")
 	}
 	return f, nil
 }

@@ -271,7 +271,7 @@ func (b *yamlBuilder) checkLimits(n *yaml.Node, depth int) {
 		b.report(n, fmt.Sprintf("aliases (*name) expand to more than %d values", maxAliased), "write fewer of them")
 		b.stop = true
 	case n.Kind == yaml.AliasNode && slices.Contains(b.open, n.Alias):
-		b.report(n, "the alias *"+n.Value+" refers to a value that contains it", "remove the alias")
+		b.report(n, "the alias refers to a value that contains it", "remove the alias")
 		b.stop = true
 	}
 }

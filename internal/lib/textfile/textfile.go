@@ -105,7 +105,7 @@ func toUTF8(data []byte) (text []byte, failure string) {
 	for i := 0; ; {
 		r, size := utf8.DecodeRune(data[i:])
 		if r == utf8.RuneError && size == 1 {
-			return data[:i], fmt.Sprintf("the byte 0x%02X is not valid UTF-8", data[i])
+			return data[:i], "a character is not valid UTF-8"
 		}
 		i += size
 	}

@@ -63,7 +63,7 @@ func TestDecodeConfigErrors(t *testing.T) {
 	const noBreak = ": the line contains a no-break space (U+00A0); replace it with an ordinary space"
 	le := binary.LittleEndian
 	for _, tt := range []struct{ name, in, want string }{
-		{"Latin-1", "a: 1\r# caf\xe9\r", "line 2: the byte 0xE9 is not valid UTF-8; save the file as UTF-8"},
+		{"Latin-1", "a: 1\r# caf\xe9\r", "line 2: a character is not valid UTF-8; save the file as UTF-8"},
 		{"half a UTF-16 unit", utf16Of(le, bom+"a\nb")[:7], "line 2: truncated or invalid UTF-16; save the file as UTF-8"},
 		{"unpaired surrogate", utf16Of(le, bom+"a") + "\x00\xd8a\x00", "line 1: truncated or invalid UTF-16; save the file as UTF-8"},
 		{"half a UTF-32 unit", utf32Of(le, "ab")[:6], "line 1: truncated or invalid UTF-32; save the file as UTF-8"},

@@ -9,7 +9,7 @@ import (
 const Marker = "hunter2"
 
 // Typos returns copies of a text file, each with one mistake: a line is dropped, repeated, shifted, joined to
-// the next or cut off, a separator is missing or wrong, or a character with a special meaning precedes [Marker].
+// the next or cut off, a separator is missing or wrong, or characters with a special meaning surround [Marker].
 func Typos(text string) []string {
 	var all []string
 	lines := slices.Collect(strings.Lines(text))
@@ -35,6 +35,9 @@ func Typos(text string) []string {
 		}
 		for _, special := range []string{"*", "&", "!", "@", "%", `"`, "'", "{", "[", `\`, "a, ", "a: ", "!!int ", "\n", "\xfc", "\x00"} {
 			edits = append(edits, strings.Replace(line, Marker, special+Marker, 1))
+		}
+		for _, pattern := range []string{"{_}", "{_, _}", "a, _, _", "[_]", "&_ [*_]"} {
+			edits = append(edits, strings.Replace(line, Marker, strings.ReplaceAll(pattern, "_", Marker), 1))
 		}
 		for _, edit := range edits {
 			if edit != line {

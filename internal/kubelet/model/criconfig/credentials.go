@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -60,6 +61,9 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 	var lastErr error
 	for _, s := range secrets {
 		auths, err := registryAuths(s)
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok { // its message quotes a character
+			err = fmt.Errorf("not valid JSON at byte %d; check quotes and commas, and remove any comment", syntax.Offset)
+		}
 		if err != nil {
 			lastErr = fmt.Errorf("secret %s/%s: %w", s.Namespace, s.Name, err)
 			continue
