@@ -6,13 +6,12 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // A tombstone is what is remembered of an object whose document is missing. It contains no secret.
@@ -28,6 +27,8 @@ type tombstone struct {
 	Job string `json:"job,omitempty"`
 }
 
+const tombstoneVersion = 1
+
 // tombstoneFile is the on-disk form of tombstones.
 type tombstoneFile struct {
 	Version    int         `json:"version"`
@@ -38,12 +39,12 @@ type tombstoneFile struct {
 // because pruning must work on a full disk. If the file is lost, returning Services get new addresses, and
 // the waits before deletions start again.
 type tombstones struct {
-	path string // "" if the set is not persisted
-	ttl  time.Duration
-	log  *slog.Logger
+	ttl time.Duration
+	log *slog.Logger
 
-	mu  sync.Mutex
-	all map[manifest.Key]tombstone // nil until it is loaded
+	mu   sync.Mutex
+	path string                     // "" if the set is not persisted
+	all  map[manifest.Key]tombstone // nil until it is loaded
 }
 
 func newTombstones(cfg Config) *tombstones {
@@ -121,13 +122,12 @@ func (t *tombstones) loadLocked() {
 	}
 	t.all = map[manifest.Key]tombstone{}
 
-	var file tombstoneFile
-	data, err := os.ReadFile(t.path)
-	if err == nil {
-		err = json.Unmarshal(data, &file)
-	}
+	file, err := statefile.Load[tombstoneFile](t.path, tombstoneVersion)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.log.Warn("cannot restore what is remembered of pruned objects", "file", t.path, "err", err)
+	}
+	if errors.Is(err, statefile.ErrNewer) {
+		t.path = "" // The file must be left unchanged.
 	}
 
 	for _, stone := range file.Tombstones {
@@ -143,9 +143,9 @@ func (t *tombstones) saveLocked() {
 		return
 	}
 	stones := slices.SortedFunc(maps.Values(t.all), func(a, b tombstone) int { return a.Since.Compare(b.Since) })
-	data, err := json.Marshal(tombstoneFile{Version: 1, Tombstones: stones})
+	data, err := json.Marshal(tombstoneFile{Version: tombstoneVersion, Tombstones: stones})
 	if err == nil {
-		err = atomicfile.Write(t.path, data, 0o600)
+		err = statefile.Write(t.path, data, 0o600)
 	}
 	if err != nil {
 		t.log.Warn("cannot save what is remembered of pruned objects", "file", t.path, "err", err)

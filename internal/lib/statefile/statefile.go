@@ -4,6 +4,10 @@
 //   - A file with a newer version than the caller's is not decoded.
 //   - No file's version rises while an upgrade is on trial, because any earlier release may then be put back.
 //     A new file counts as version 1.
+//
+// The kubelet's checkpoints are not state files. The device checkpoint has upstream's format, without a version.
+// A pod checkpoint is a header before a body that may be ciphertext, and only the kubelet of a cluster writes it.
+// Package checkpointfile rejects a newer version.
 package statefile
 
 import (
@@ -81,6 +85,14 @@ func SaveIndented(path string, value any, perm fs.FileMode) error {
 		return err
 	}
 	return atomicfile.Write(path, indented.Bytes(), perm)
+}
+
+// Write is [Save] for JSON that the caller has encoded.
+func Write(path string, data []byte, perm fs.FileMode) error {
+	if err := checkVersion(path, data, trialMarker); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	return atomicfile.Write(path, data, perm)
 }
 
 // Encode returns what [Save] would write, for a caller that encrypts or compares the content first. A compact

@@ -16,9 +16,9 @@ import (
 	discoveryinformers "k8s.io/client-go/informers/discovery/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
 )
 
@@ -122,7 +122,7 @@ func (p *Publisher) publish() error {
 
 	err = createDir(p.cfg.Dir)
 	if err == nil {
-		err = atomicfile.Write(filepath.Join(p.cfg.Dir, zonefile.Name), data, 0o644)
+		err = statefile.Write(filepath.Join(p.cfg.Dir, zonefile.Name), data, 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("publish DNS records: %w", err)

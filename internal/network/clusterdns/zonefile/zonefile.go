@@ -5,8 +5,9 @@ package zonefile
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/netip"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // Name is the name of the file in the name server's directory.
@@ -64,12 +65,6 @@ func Encode(z Zone) ([]byte, error) {
 
 // Decode parses a file. It rejects other format versions.
 func Decode(data []byte) (Zone, error) {
-	var f file
-	if err := json.Unmarshal(data, &f); err != nil {
-		return Zone{}, err
-	}
-	if f.Version != formatVersion {
-		return Zone{}, fmt.Errorf("format version is %d, want %d", f.Version, formatVersion)
-	}
-	return f.Zone, nil
+	f, err := statefile.Decode[file](Name, data, formatVersion)
+	return f.Zone, err
 }
