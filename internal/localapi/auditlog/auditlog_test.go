@@ -117,3 +117,11 @@ func TestFailureIsReportedOnce(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+// Upstream's loader logs a raw warning for each key that it does not know.
+func TestUpstreamGetsNoKeyInTheWrongCase(t *testing.T) {
+	got, err := normalize([]byte(header + "rules: [{level: None, Users: [ann], verbs: [get]}]"))
+	if want := `"rules":[{"level":"None","verbs":["get"]}]`; err != nil || !strings.Contains(string(got), want) {
+		t.Errorf("got %s, %v; want %s", got, err, want)
+	}
+}

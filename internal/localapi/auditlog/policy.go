@@ -7,6 +7,7 @@ import (
 	"os"
 
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
+	"k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
 	"k8s.io/apiserver/pkg/audit"
@@ -58,15 +59,33 @@ func parsePolicy(data []byte) (audit.PolicyRuleEvaluator, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Upstream ignores a misspelled field, which widens its rule.
-	if err := yaml.UnmarshalStrict(text, &auditv1.Policy{}); err != nil {
+	normalized, err := normalize(text)
+	if err != nil {
 		return nil, explain(text, err)
 	}
-	p, err := policy.LoadPolicyFromBytes(text)
+	p, err := policy.LoadPolicyFromBytes(normalized)
 	if err != nil {
 		return nil, explain(text, err)
 	}
 	return policy.NewPolicyRuleEvaluator(p), nil
+}
+
+// normalize returns a policy as JSON. It rejects a misspelled field, which upstream ignores although that widens
+// the rule. It drops a key in the wrong case, which upstream would log and ignore, and [IgnoredParts] reports.
+func normalize(text []byte) ([]byte, error) {
+	var anyCase auditv1.Policy
+	if err := yaml.UnmarshalStrict(text, &anyCase); err != nil {
+		return nil, err
+	}
+	data, err := yaml.YAMLToJSON(text)
+	if err != nil {
+		return nil, err
+	}
+	exactCase := auditv1.Policy{TypeMeta: anyCase.TypeMeta}
+	if err := json.Unmarshal(data, &exactCase); err != nil { // apimachinery's decoder is case-sensitive
+		return nil, err
+	}
+	return json.Marshal(exactCase)
 }
 
 // explain replaces the error with which a library has rejected a policy by the first problem of the policy,
