@@ -107,7 +107,7 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 		}
 		return nil, nil, err
 	}
-	return s, warnings, nil
+	return s, append(warnings, s.suspiciousSizes()...), nil
 }
 
 // lookup returns the field of the struct t that key sets, or a warning.

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -12,5 +13,13 @@ func TestSettingsAsSaved(t *testing.T) {
 		if err != nil || len(warnings) > 0 || got.StorageClassMap["fast"].HostDir != "/mnt/fast" {
 			t.Errorf("%s: got %v, %q, %v", form, got, warnings, err)
 		}
+	}
+}
+
+func TestSuspiciousSize(t *testing.T) {
+	_, warnings, err := Parse(map[string]string{"directoryClassMap": "fast: {hostDir: /mnt/fast, capacity: 500m}"})
+	want := []string{"directoryClassMap[fast].capacity is 500 thousandths of a byte; for megabytes, write 500Mi"}
+	if err != nil || !slices.Equal(warnings, want) {
+		t.Errorf("got %q, %v; want %q", warnings, err, want)
 	}
 }
