@@ -46,7 +46,8 @@ func TestNoErrorQuotesASecret(t *testing.T) {
 notifications: {urls: ["generic+SERVER/hook?key=hunter2"]}
 manifestRepository: {url: "SERVER/fleet.git", tokenFile: DIR/token}
 manifestURL: {url: "SERVER/pods", bearerTokenFile: DIR/bearer}
-images: {dockerConfigFile: DIR/docker, credentials: [{registry: a.test, username: ann, passwordFile: DIR/password}]}
+images: {dockerConfigFile: DIR/docker, credentials: [{registry: a.test, username: ann, passwordFile: DIR/password},
+  {registry: b.test, username: ann, passwordFile: hunter2}]}
 backups: {repository: DIR/repository, passwordFile: DIR/password, environmentFile: DIR/env}
 security: {encryptSecrets: true, sopsAgeKeyFile: DIR/age}
 `))
@@ -73,6 +74,8 @@ security: {encryptSecrets: true, sopsAgeKeyFile: DIR/age}
 	if err := os.CopyFS(filepath.Join(n.root, "manifests"), os.DirFS(staged)); err != nil {
 		t.Fatal(err)
 	}
+	n.write("docker.yaml", "{apiVersion: v1, kind: Secret, metadata: {name: docker}, type: kubernetes.io/dockerconfigjson, stringData: {.dockerconfigjson: hunter2}}\n")
+	n.waitForFileProblem(health.ManifestInvalid, "docker.yaml", "not a JSON object")
 	n.write("sops.yaml", "{apiVersion: v1, kind: Secret, metadata: {name: db}, sops: {age: [{recipient: age1}]}}\n")
 	n.waitForFileProblem(health.ManifestInvalid, "sops.yaml", "mistyped key")
 	n.waitForFileProblem(health.SettingsSuspicious, n.flags[1], "part of the credential")
@@ -88,6 +91,9 @@ security: {encryptSecrets: true, sopsAgeKeyFile: DIR/age}
 		n.report() // evaluates the problems
 		return hook.hasReceived("ManifestInvalid")()
 	})
+	writeFile(t, n.flags[1], "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nsecurity: {encryptionKeyFile: hunter2}\n")
+	n.waitForFileProblem(health.SettingsInvalid, n.flags[1], "security.encryptionKeyFile")
+	published["status with a pasted key"], _ = n.try("status", "-o", "json")
 	writeFile(t, n.flags[1], "notifications:\n  urls: ntfy://a.test/hunter2\n")
 	n.waitForFileProblem(health.SettingsInvalid, n.flags[1], "notifications.urls")
 

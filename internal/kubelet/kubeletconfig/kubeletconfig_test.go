@@ -225,7 +225,7 @@ func TestRejected(t *testing.T) {
 		"negative":             {fields: "imageMinimumGCAge: -1s\n", want: "imageMinimumGCAge: -1s must not be negative"},
 		"a mode":               {fields: "authorization: {mode: RBAC}\n", want: `authorization.mode: "RBAC" is unknown: use one of AlwaysAllow, Webhook`},
 		"an address":           {fields: "clusterDNS: [dns]\n", want: `clusterDNS: "dns" is not an IP address`},
-		"a relative path":      {fields: "podLogsDir: /var/../logs\n", want: `podLogsDir: "/var/../logs" must be an absolute path`},
+		"a relative path":      {fields: "podLogsDir: /var/../logs\n", want: `podLogsDir: must be an absolute path`},
 		"half of a pair":       {fields: "tlsCertFile: /a\n", want: "tlsCertFile: must be set together with tlsPrivateKeyFile"},
 		"low over high":        {fields: "imageGCLowThresholdPercent: 90\n", want: "90 must be less than imageGCHighThresholdPercent, which is 85"},
 		"pulls":                {fields: "maxParallelImagePulls: 3\nserializeImagePulls: true\n", want: "set serializeImagePulls: false"},

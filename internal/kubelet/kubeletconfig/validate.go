@@ -208,7 +208,7 @@ func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		unclean := field == "podLogsDir" && filepath.Clean(path) != strings.TrimRight(path, "/")
 		valid := filepath.IsAbs(path) && !unclean
 		if path != "" && !valid {
-			report(field, "%q must be an absolute path without . and ..", path)
+			report(field, "must be an absolute path without . and ..") // the value may be a pasted key
 		}
 	}
 	if (k.TLSCertFile == "") != (k.TLSPrivateKeyFile == "") {

@@ -5,6 +5,8 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
+	"os"
 	"regexp"
 	"strings"
 )
@@ -53,4 +55,15 @@ func hasPassphrase(key *pem.Block) bool {
 		return !bytes.HasPrefix(cipher, []byte(openSSHNoCipher))
 	}
 	return strings.Contains(key.Type+key.Headers["Proc-Type"], "ENCRYPTED")
+}
+
+// CheckPlainPEM explains why a file that other programs read has no PEM block, if the cause is one that [Clean]
+// would remove. Otherwise it returns nil, also for a file that cannot be read.
+func CheckPlainPEM(path string) error {
+	data, _ := os.ReadFile(path) // the caller has the error
+	plain, _ := pem.Decode(data)
+	if cleaned, _ := pem.Decode(Clean(data)); plain == nil && cleaned != nil {
+		return fmt.Errorf("%s is not plain PEM: save it as UTF-8, without a byte order mark or indentation", path)
+	}
+	return nil
 }

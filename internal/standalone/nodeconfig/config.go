@@ -198,6 +198,7 @@ func (c *Config) RelistThreshold() time.Duration {
 // Complete returns c with defaults applied, and all validation errors. It does not check the files that
 // [Config.CheckPullFiles] checks.
 func (c Config) Complete() (Config, error) {
+	c.redactPastedCredentials("")
 	c, err := c.withDefaults()
 	if err != nil {
 		return c, err
@@ -240,7 +241,6 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.completeSecurity(); err != nil {
 		return c, err
 	}
-	c.redactPastedCredentials()
 
 	if c.NodeName == "" {
 		host, err := os.Hostname()

@@ -219,7 +219,7 @@ func TestKubeletSettingsValidated(t *testing.T) {
 			"shutdownGracePeriodByPodPriority[1]: priority 7 is listed twice",
 		},
 		"half of a pair":       {"tlsCertFile: /etc/tls.crt", "kubelet.tlsCertFile: must be set together with tlsPrivateKeyFile"},
-		"a relative path":      {"authentication: {x509: {clientCAFile: ca.crt}}", `kubelet.authentication.x509.clientCAFile: "ca.crt" must be an absolute path`},
+		"a relative path":      {"authentication: {x509: {clientCAFile: ca.crt}}", `kubelet.authentication.x509.clientCAFile: must be an absolute path`},
 		"looking all the time": {"containerLogMonitorInterval: 1s", "containerLogMonitorInterval: 1s must be at least"},
 	} {
 		t.Run(name, func(t *testing.T) {

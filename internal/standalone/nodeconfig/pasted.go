@@ -2,32 +2,40 @@ package nodeconfig
 
 import (
 	"fmt"
-	"os"
-	"regexp"
+	"path/filepath"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 )
 
-// redactedPath replaces a credential that was written in place of the path of its file.
+// redactedPath replaces a value that may be a credential in place of the path of its file.
 const redactedPath = "/[redacted]"
 
-// pastedCredential matches an age key, a PEM key, a token of GitHub, GitLab or Docker Hub, and a JWT.
-var pastedCredential = regexp.MustCompile(`AGE-SECRET-KEY-|PRIVATE KEY-----|\b(gh[opsu]_|github_pat_|glpat-|gldt-|dckr_pat_|eyJ)[\w.-]{20}`)
+// The description of a field that has redactedPath, and its remedy.
+const (
+	redactedMessage = "names no file, and is not shown because it may be the credential itself"
+	redactedHint    = "write the absolute path of a file, such as /etc/holdfast/NAME"
+)
 
-// redactPastedCredentials replaces each path that is a credential, because the error of a missing file quotes
-// its path in events, logs and notifications. The file remains missing, so a node that runs with the mistake
-// still starts. [Config.Warnings] names the field.
-func (c *Config) redactPastedCredentials() {
+// redactPastedCredentials replaces each value that is not evidently a path, because the error of a missing
+// file quotes its path in events, logs and notifications. The file remains missing, so a node that runs with the
+// mistake still starts. [Config.Warnings] names the field. Relative paths must not be resolved yet, and start at dir.
+func (c *Config) redactPastedCredentials(dir string) {
+	// Copies of c share these slices.
+	c.Images.Credentials = slices.Clone(c.Images.Credentials)
+	c.Images.Mirrors = slices.Clone(c.Images.Mirrors)
+	for i, mirror := range c.Images.Mirrors {
+		c.Images.Mirrors[i].Endpoints = slices.Clone(mirror.Endpoints)
+	}
+
 	for _, path := range c.credentialPaths() {
-		if !pastedCredential.MatchString(*path) {
-			continue
-		}
-		if _, err := os.Lstat(*path); err != nil {
+		if *path != "" && !credentialfile.IsPath(dir, *path) {
 			*path = redactedPath
 		}
 	}
 }
 
-// credentialPaths returns the paths of keys, tokens and passwords, by field. It omits the encryption key,
-// whose file the node creates, and the backups' files, whose validation rejects a credential without quoting it.
+// credentialPaths returns the paths of keys, tokens and passwords, by field.
 func (c *Config) credentialPaths() map[string]*string {
 	paths := map[string]*string{
 		"security.sopsAgeKeyFile":       &c.Security.SOPSAgeKeyFile,
@@ -36,6 +44,12 @@ func (c *Config) credentialPaths() map[string]*string {
 		"manifestURL.bearerTokenFile":   &c.ManifestURL.BearerTokenFile,
 		"manifestURL.keyFile":           &c.ManifestURL.KeyFile,
 		"kubelet.tlsPrivateKeyFile":     &c.Kubelet.TLSPrivateKeyFile,
+		"security.encryptionKeyFile":    &c.Security.EncryptionKeyFile,
+		"images.dockerConfigFile":       &c.Images.DockerConfigFile,
+		"images.registriesFile":         &c.Images.RegistriesFile,
+	}
+	if filepath.IsAbs(c.Backups.PasswordFile) { // Validation rejects any other value without quoting it.
+		paths["backups.passwordFile"] = &c.Backups.PasswordFile
 	}
 	for i := range c.Images.Credentials {
 		paths[fmt.Sprintf("images.credentials[%d].passwordFile", i)] = &c.Images.Credentials[i].PasswordFile

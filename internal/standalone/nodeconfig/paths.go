@@ -19,6 +19,7 @@ func AnchorPath(dir, path string) string {
 // Anchor makes the relative paths of c start at dir, the working directory of another process.
 // Complete would resolve them against the working directory of this process.
 func (c *Config) Anchor(dir string) {
+	c.redactPastedCredentials(dir)
 	paths := []*string{
 		&c.RootDir, &c.ManifestDir,
 		&c.ManifestURL.CAFile, &c.ManifestURL.CertFile, &c.ManifestURL.KeyFile, &c.ManifestURL.BearerTokenFile, &c.ManifestURL.SignatureKeyFile,

@@ -179,6 +179,9 @@ func (c Config) checkSecurity() error {
 // with the node's state.
 func (c Config) checkKeyFile() error {
 	file := c.Security.EncryptionKeyFile
+	if file == redactedPath { // The node would create this file.
+		return fmt.Errorf("security.encryptionKeyFile: %s; %s", redactedMessage, redactedHint)
+	}
 	within := func(dir string) bool { return strings.HasPrefix(file, dir+string(filepath.Separator)) }
 	isBelowRoot := within(c.RootDir) && filepath.Dir(file) != c.RootDir
 	if within(c.ManifestDir) || isBelowRoot {

@@ -41,7 +41,7 @@ func (c Config) Warnings(file string) []health.Problem {
 	paths := c.credentialPaths()
 	for _, field := range slices.Sorted(maps.Keys(paths)) {
 		if *paths[field] == redactedPath {
-			warn(field, "is a credential, not the path of a file", `save the credential in a file, write that file's path here, and run "holdfast restart"`)
+			warn(field, redactedMessage, redactedHint+`, and run "holdfast restart"`)
 		}
 	}
 	if audit := c.Security.Audit; audit.On() && audit.PolicyFile != "" {
@@ -57,15 +57,10 @@ func (c Config) sizes() map[string]string {
 	quantities := map[string]*resource.Quantity{
 		"manifestURL.maxBytes":        c.ManifestURL.MaxBytes,
 		"manifestRepository.maxBytes": c.ManifestRepository.MaxBytes,
-		"disks.cleanBytesPerSecond":   &c.Disks.CleanBytesPerSecond,
 	}
-	for name, class := range c.Disks.DirectoryClassMap {
-		quantities["disks.directoryClassMap["+name+"].capacity"] = class.Capacity
-	}
-	for name, class := range c.Disks.StorageClassMap {
-		if selector := class.DeviceSelector; selector != nil {
-			quantities["disks.storageClassMap["+name+"].deviceSelector.minSize"] = selector.MinSize
-			quantities["disks.storageClassMap["+name+"].deviceSelector.maxSize"] = selector.MaxSize
+	if disks, err := c.DiskSettings(); err == nil {
+		for field, size := range disks.Sizes() {
+			quantities["disks."+field] = size
 		}
 	}
 

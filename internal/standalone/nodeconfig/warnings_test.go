@@ -26,9 +26,10 @@ func TestCredentialInPlaceOfPath(t *testing.T) {
 		"manifestRepository.tokenFile":       "manifestRepository: {url: 'https://a.test/r', tokenFile: %q}",
 		"manifestRepository.sshKeyFile":      "manifestRepository: {url: 'git@a.test:r', knownHostsFile: /k, sshKeyFile: %q}",
 		"manifestURL.bearerTokenFile":        "manifestURL: {url: 'https://a.test/', bearerTokenFile: %q}",
+		"images.dockerConfigFile":            "images: {dockerConfigFile: %q}",
 		"images.credentials[0].passwordFile": "images: {credentials: [{registry: a.test, username: ann, passwordFile: %q}]}",
 	} {
-		for _, prefix := range []string{"AGE-SECRET-KEY-1", "-----BEGIN OPENSSH PRIVATE KEY-----\n", "ghp_", "glpat-"} {
+		for _, prefix := range []string{"AGE-SECRET-KEY-1", "-----BEGIN OPENSSH PRIVATE KEY-----\n", "ghp_", "", "my pass", "a/B+", "/Zq/", "//", strings.Repeat("x", 300)} {
 			cfg, err := completeSettings(t, fmt.Sprintf(settings, prefix+secret))
 			warnings := cfg.Warnings("")
 			if err != nil || len(warnings) != 1 || warnings[0].Field != field {
@@ -41,15 +42,39 @@ func TestCredentialInPlaceOfPath(t *testing.T) {
 	}
 }
 
+func TestCredentialInPlaceOfRequiredPath(t *testing.T) {
+	for field, settings := range map[string]string{
+		"security.encryptionKeyFile":    "security: {encryptionKeyFile: %q}",
+		"backups.passwordFile":          "backups: {repository: /mnt/backups, passwordFile: %q}",
+		"manifestURL.certFile, keyFile": "manifestURL: {url: 'https://a.test/', certFile: /dev/null, keyFile: %q}",
+	} {
+		for _, secret := range []string{testkit.Marker, "/" + testkit.Marker} {
+			cfg, err := completeSettings(t, fmt.Sprintf(settings, secret))
+			if got := fmt.Sprint(err, cfg.Warnings("")); !strings.Contains(got, field) || strings.Contains(got, testkit.Marker) {
+				t.Errorf("%s: %q: got %s", field, secret, got)
+			}
+		}
+	}
+}
+
 func TestPathsAreNotRedacted(t *testing.T) {
-	existing := filepath.Join(t.TempDir(), "github_pat_for_the_fleet_repository")
-	if err := os.WriteFile(existing, nil, 0o600); err != nil {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "present"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{existing, "/missing/ghp_token"} {
-		cfg, err := completeSettings(t, fmt.Sprintf("manifestRepository: {url: 'https://a.test/r', tokenFile: %q}", path))
-		if got := cfg.ManifestRepository.TokenFile; err != nil || got != path {
-			t.Errorf("got %s, %v; want %s", got, err, path)
+	for path, want := range map[string]string{
+		"present":          dir + "/present",
+		"present/later":    dir + "/present/later",
+		"./later":          dir + "/later",
+		"later.key":        dir + "/later.key",
+		"/unmounted/token": "/unmounted/token",
+		testkit.Marker:     redactedPath,
+	} {
+		cfg := Config{Security: Security{EncryptionKeyFile: path}}
+		cfg.Anchor(dir)
+		cfg, err := cfg.Complete()
+		if got := cfg.Security.EncryptionKeyFile; got != want || (err != nil) != (want == redactedPath) {
+			t.Errorf("got %s, %v; want %s", got, err, want)
 		}
 	}
 }
