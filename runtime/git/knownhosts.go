@@ -83,12 +83,17 @@ func listed(check ssh.HostKeyCallback, address string) []knownhosts.KnownKey {
 	return nil
 }
 
+// has reports whether a key or a CA is listed for an address.
+func (h knownHosts) has(address string) bool {
+	return len(listed(h.keys, address))+len(listed(h.authorities, address)) > 0
+}
+
 // entry returns the address under which a server is listed.
 func (h knownHosts) entry(address string) string {
-	if len(listed(h.keys, address))+len(listed(h.authorities, address)) > 0 {
+	if h.has(address) {
 		return address
 	}
-	host, _, _ := net.SplitHostPort(address) // dialSSH has joined it
+	host, _, _ := net.SplitHostPort(address) // sshAddress has joined it
 	return net.JoinHostPort(host, "22")
 }
 

@@ -53,6 +53,9 @@ func TestKnownHosts(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+		if tt.want && !hosts.has(hosts.entry(address)) {
+			t.Errorf("%s: the host is not listed", name)
+		}
 		// The server presents the first of the client's algorithms for which it has a key.
 		presented := host.PublicKey()
 		if algorithms := hosts.algorithms(address); slices.Index(algorithms, certificate.Type()) < slices.Index(algorithms, presented.Type()) {

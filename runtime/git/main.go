@@ -41,6 +41,8 @@ type request struct {
 	Files map[string][]byte
 	// TokenSuspicion names a probable mistake in the token, if there is one.
 	TokenSuspicion string
+	// CheckOnly requests only that the files are parsed. The server is not contacted.
+	CheckOnly bool
 
 	// Known lists the commits that need not be downloaded.
 	Known []string
@@ -95,8 +97,20 @@ func run() error {
 	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return fmt.Errorf("read the request: %w", err)
 	}
+	if req.CheckOnly {
+		return errors.Join(checkFiles(req), json.NewEncoder(os.Stdout).Encode(result{}))
+	}
 	res, err := fetchInTime(context.Background(), req)
 	return errors.Join(err, json.NewEncoder(os.Stdout).Encode(res))
+}
+
+// checkFiles returns the error with which the request's keys would fail every fetch.
+func checkFiles(req request) error {
+	_, err := readSigners(req)
+	if err == nil && req.Scheme == "ssh" {
+		_, err = sshConfig(req, req.sshAddress())
+	}
+	return err
 }
 
 // fetchInTime is fetch within the request's timeouts. A rejection is part of the result, and no error.

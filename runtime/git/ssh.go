@@ -22,9 +22,13 @@ type sshConnection struct {
 	stderr io.Reader
 }
 
+func (r request) sshAddress() string {
+	server := url.URL{Host: r.Host}
+	return net.JoinHostPort(strings.ToLower(server.Hostname()), cmp.Or(server.Port(), "22"))
+}
+
 func dialSSH(ctx context.Context, req request) (*sshConnection, error) {
-	server := url.URL{Host: req.Host}
-	address := net.JoinHostPort(strings.ToLower(server.Hostname()), cmp.Or(server.Port(), "22"))
+	address := req.sshAddress()
 	config, err := sshConfig(req, address)
 	if err != nil {
 		return nil, err
@@ -64,6 +68,9 @@ func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
 	}
+	if !hosts.has(hosts.entry(address)) {
+		return nil, unknownHostError(req)
+	}
 	return &ssh.ClientConfig{
 		User:              cmp.Or(req.User, "git"),
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(key)},
@@ -72,11 +79,15 @@ func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
 	}, nil
 }
 
+func unknownHostError(req request) error {
+	return fmt.Errorf("manifestRepository.knownHostsFile: %s has no key of %s on a valid line; add the output of ssh-keyscan, after comparing it with the server's fingerprint", req.KnownHostsFile, req.Host)
+}
+
 func describeHandshake(err error, req request) error {
 	keyErr, isKeyErr := errors.AsType[*knownhosts.KeyError](err)
 	switch {
 	case isKeyErr && len(keyErr.Want) == 0:
-		return fmt.Errorf("%s has no key of %s on a valid line; add the output of ssh-keyscan, after comparing it with the server's fingerprint", req.KnownHostsFile, req.Host)
+		return unknownHostError(req)
 	case isKeyErr:
 		return fmt.Errorf("the host key of %s differs from the key in %s; replace that only if the server's key is known to have changed", req.Host, req.KnownHostsFile)
 	case strings.Contains(err.Error(), "unable to authenticate"):

@@ -1,6 +1,7 @@
 package gitrepo
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -10,6 +11,21 @@ import (
 // CheckFiles returns an error for each file of the settings that a fetch could not use.
 func (s Settings) CheckFiles() error {
 	_, err := s.readFiles()
+	return err
+}
+
+// CheckKeys is like [Settings.CheckFiles], but also runs holdfast-git to parse the SSH key, the known hosts and
+// the allowed signers as a fetch does. It does not contact the server.
+func (s Settings) CheckKeys(ctx context.Context, binary string) error {
+	if s.SSHKeyFile == "" && s.AllowedSignersFile == "" {
+		return s.CheckFiles()
+	}
+	req, err := newRequest(s)
+	if err != nil {
+		return err
+	}
+	req.CheckOnly = true
+	_, err = req.run(ctx, binary)
 	return err
 }
 

@@ -3,9 +3,11 @@
 package gitrepo_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
@@ -29,6 +31,7 @@ func TestCredentialsAsSaved(t *testing.T) {
 					*path = filepath.Join(t.TempDir(), "file")
 					must(t, os.WriteFile(*path, []byte(testkit.Pasted(string(clean))[form]), 0o600))
 				}
+				must(t, checkKeys(t, settings))
 				follow(t, settings).accepts(commit, "a")
 			}
 		})
@@ -50,7 +53,35 @@ func TestAllowedSignersAsSaved(t *testing.T) {
 			settings := overHTTPS(s)
 			settings.AllowedSignersFile = filepath.Join(t.TempDir(), "signers")
 			must(t, os.WriteFile(settings.AllowedSignersFile, []byte(text), 0o600))
+			must(t, checkKeys(t, settings))
 			follow(t, settings).accepts(commit, "a")
 		})
+	}
+}
+
+func checkKeys(t *testing.T, s gitrepo.Settings) error {
+	t.Helper()
+	return s.CheckKeys(t.Context(), filepath.Join(testenv.RuntimeDir(t), gitrepo.BinaryName))
+}
+
+func TestCheckKeys(t *testing.T) {
+	s := gitserver.Start(t)
+	file := filepath.Join(t.TempDir(), "file")
+	hosts, signers := overSSH(s), overHTTPS(s)
+	hosts.KnownHostsFile, signers.AllowedSignersFile = file, file
+	for _, tt := range []struct {
+		settings      gitrepo.Settings
+		content, want string
+	}{
+		{hosts, "", "has no key of"},
+		{hosts, "SHA256:fingerprint", "has no key of"},
+		{hosts, "\n@revoked * ssh-rsa AAA", "line 2: the revoked key is invalid"},
+		{signers, "# team", "lists no key"},
+		{signers, "ann@example.com", "line 1: want an SSH public key"},
+	} {
+		must(t, os.WriteFile(file, []byte(tt.content), 0o600))
+		if err := checkKeys(t, tt.settings); !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%q: got %v, want %q", tt.content, err, tt.want)
+		}
 	}
 }

@@ -34,6 +34,7 @@ type (
 		Proxy                      string
 		Files                      map[string][]byte
 		TokenSuspicion             string
+		CheckOnly                  bool
 
 		Known                 []string
 		Paths                 []string
@@ -50,34 +51,45 @@ type (
 	}
 )
 
-// fetch resolves the ref, and writes the files that paths need to dir unless the commit is among the known
-// ones.
-func fetch(ctx context.Context, binary string, s Settings, paths, known []string, dir string) (result, error) {
+// newRequest returns a request with the address and the credentials of the settings.
+func newRequest(s Settings) (request, error) {
 	e, err := parseURL(s.URL)
 	if err != nil {
-		return result{}, fmt.Errorf("manifestRepository.url: %w", err)
-	}
-	// A configured timeout may allow for a server that is slow to begin, so it is the only limit.
-	stallTimeout := remote.StallTimeout
-	if s.Timeout != nil {
-		stallTimeout = 0
+		return request{}, fmt.Errorf("manifestRepository.url: %w", err)
 	}
 	files, err := s.readFiles()
-	if err != nil {
-		return result{}, errors.New(oneLine(err.Error(), maxMessage))
-	}
-	input, err := json.Marshal(request{
+	return request{
 		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
 		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
 		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
-		Known: known, Paths: paths, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(), StallTimeout: stallTimeout,
 		Files: files, TokenSuspicion: credentialfile.Suspicion(string(files[s.TokenFile])),
-	})
+	}, err
+}
+
+// fetch resolves the ref, and writes the files that paths need to dir unless the commit is among the known
+// ones.
+func fetch(ctx context.Context, binary string, s Settings, paths, known []string, dir string) (result, error) {
+	req, err := newRequest(s)
+	if err != nil {
+		return result{}, errors.New(oneLine(err.Error(), maxMessage))
+	}
+	req.Known, req.Paths, req.Dir = known, paths, dir
+	req.MaxBytes, req.Timeout = s.maxBytes(), s.timeout()
+	// A configured timeout may allow for a server that is slow to begin, so it is the only limit.
+	if s.Timeout == nil {
+		req.StallTimeout = remote.StallTimeout
+	}
+	return req.run(ctx, binary)
+}
+
+// run passes the request to holdfast-git.
+func (r request) run(ctx context.Context, binary string) (result, error) {
+	input, err := json.Marshal(r)
 	if err != nil {
 		return result{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, s.timeout()+killDelay)
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout+killDelay)
 	defer cancel()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, binary)

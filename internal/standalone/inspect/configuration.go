@@ -13,10 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -65,12 +67,27 @@ func contentError(field string, err error) error {
 	return fmt.Errorf("%s: %w", field, err)
 }
 
+// checkRepositoryFiles checks a repository's files, as far as the installed binaries allow.
+func checkRepositoryFiles(ctx context.Context, s gitrepo.Settings) error {
+	if !s.IsSet() {
+		return nil
+	}
+	runtimeDir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return s.CheckFiles()
+	}
+	return s.CheckKeys(ctx, filepath.Join(runtimeDir, gitrepo.BinaryName))
+}
+
 // checkReferences checks the files and services that a valid configuration names.
 func checkReferences(ctx context.Context, path string, cfg nodeconfig.Config) []health.Problem {
 	_, errEnvironment := restic.ReadEnvironment(cfg.Backups.EnvironmentFile)
+	_, errKey := keyring.Load(cfg.Security.EncryptionKeyFile)
 	problems := settingsProblems(path, errors.Join(
 		cfg.CheckPullFiles(),
-		cfg.ManifestRepository.CheckFiles(),
+		checkRepositoryFiles(ctx, cfg.ManifestRepository),
+		contentError("manifestURL", cfg.ManifestURL.CheckToken()),
+		contentError("security.encryptionKeyFile", errKey),
 		contentError("backups.environmentFile", errEnvironment),
 		contentError("security.sopsAgeKeyFile", sops.CheckKeyFile(cfg.Security.SOPSAgeKeyFile)),
 	))

@@ -14,9 +14,12 @@ func TestCheckConfiguration(t *testing.T) {
 		head: "",
 		`{"apiVersion": "holdfast.dev/v1alpha1", "kind": "NodeConfiguration", "nodeName": "n1"}`:       "",
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {a: 'kind: NodeConfiguration'}}": "",
-		head + "apiPrt: 1\n":                   "node.yaml: line 4: ",
-		head + "apiPort: 70000\n":              "node.yaml:4: apiPort: 70000 is not a valid port",
-		head + "silences: [{code: Unknown}]\n": "node.yaml:4: silences[0].code",
+		head + "apiPrt: 1\n":                                                        "node.yaml: line 4: ",
+		head + "apiPort: 70000\n":                                                   "node.yaml:4: apiPort: 70000 is not a valid port",
+		head + "silences: [{code: Unknown}]\n":                                      "node.yaml:4: silences[0].code",
+		head + "security: {encryptionKeyFile: new.key}\n":                           "",
+		head + "security: {encryptionKeyFile: node.yaml}\n":                         "line 1 is not a key",
+		head + "manifestURL: {url: 'https://a.test', bearerTokenFile: node.yaml}\n": "has several lines",
 	} {
 		if err := os.WriteFile("node.yaml", []byte(text), 0o600); err != nil {
 			t.Fatal(err)

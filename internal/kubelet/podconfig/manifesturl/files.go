@@ -42,6 +42,12 @@ func (s Source) keyPair() (tls.Certificate, error) {
 	return tls.X509KeyPair(credentialfile.Clean(cert), credentialfile.Clean(key))
 }
 
+// CheckToken returns the error with which the bearer token's file would fail a request.
+func (s Source) CheckToken() error {
+	_, err := s.token()
+	return err
+}
+
 // token reads the bearer token. It returns "" if none is configured.
 func (s Source) token() (string, error) {
 	if s.BearerTokenFile == "" {
