@@ -13,6 +13,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -69,7 +70,7 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 	case clientcmd.IsEmptyConfig(err):
 		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
 	case err != nil:
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+		return nil, "", fmt.Errorf("kubeconfig: %w", kubeconfigfile.Explain(err, rules.GetLoadingPrecedence()...))
 	}
 	namespace, _, err := loader.Namespace()
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/version"
@@ -129,7 +130,7 @@ func loadKubeconfig(file string) (config *rest.Config, err error) {
 		config, err = clientcmd.BuildConfigFromFlags("", file)
 	}
 	if err != nil {
-		return nil, err
+		return nil, kubeconfigfile.Explain(err, file)
 	}
 	config.UserAgent = "holdfast-metrics-server/" + version.Version
 	return config, nil

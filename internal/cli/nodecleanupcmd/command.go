@@ -18,6 +18,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup"
 )
 
@@ -121,7 +122,7 @@ func (o *options) findCluster() (err error) {
 		return errors.New("no cluster is configured: give --kubeconfig, or run this in a pod with a service account")
 	}
 	if err != nil {
-		return fmt.Errorf("--kubeconfig: %w", err)
+		return fmt.Errorf("--kubeconfig: %w", kubeconfigfile.Explain(err, o.kubeconfig))
 	}
 	namespace, _, err := loader.Namespace()
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
@@ -131,7 +132,7 @@ func (o *options) client() (kubernetes.Interface, error) {
 	if clientcmd.IsEmptyConfig(err) {
 		return nil, errors.New("no cluster is configured: outside a pod, give --kubeconfig or set KUBECONFIG")
 	} else if err != nil {
-		return nil, fmt.Errorf("load the kubeconfig: %w", err)
+		return nil, fmt.Errorf("load the kubeconfig: %w", kubeconfigfile.Explain(err, rules.GetLoadingPrecedence()...))
 	}
 	cfg.QPS = o.qps
 	cfg.Burst = o.burst

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
@@ -49,7 +50,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 
 	config, err := clientcmd.Load(data)
 	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig %s is not a kubeconfig: %w", path, err)
+		return nil, "", fmt.Errorf("kubeconfig: %w", kubeconfigfile.Explain(err, path))
 	}
 	for _, c := range config.Clusters {
 		c.LocationOfOrigin = path
@@ -67,7 +68,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 
 	c, err = clientcmd.NewDefaultClientConfig(*config, nil).ClientConfig()
 	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig %s: %w", path, err)
+		return nil, "", fmt.Errorf("kubeconfig %s: %w", path, kubeconfigfile.Explain(err, path))
 	}
 	return c, note, nil
 }

@@ -2,12 +2,15 @@ package certmanager
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // text returns a valid kubeconfig with the given user section.
@@ -127,4 +130,18 @@ func FuzzLoad(f *testing.F) {
 			t.Errorf("got %v, %v, want one of them", c, err)
 		}
 	})
+}
+
+func TestKubeconfigAsSaved(t *testing.T) {
+	valid := text("token: " + testkit.Marker)
+	for form, content := range testkit.Pasted(valid) {
+		if c, _, err := LoadKubeconfig(write(t, content, 0o600)); err != nil || c.BearerToken != testkit.Marker {
+			t.Errorf("%s: got %v, %v", form, c, err)
+		}
+	}
+	for _, content := range testkit.Typos(valid) {
+		if _, _, err := LoadKubeconfig(write(t, content, 0o600)); strings.Contains(fmt.Sprint(err), testkit.Marker) {
+			t.Errorf("%q: got %v", content, err)
+		}
+	}
 }
