@@ -9,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // imageCredentials returns the node's own pull secret. It is read again for each pull, from the
@@ -36,7 +38,7 @@ func (n *Node) imageCredentials() ([]*v1.Secret, error) {
 			return []*v1.Secret{{
 				ObjectMeta: metav1.ObjectMeta{Name: file},
 				Type:       format.kind,
-				Data:       map[string][]byte{format.key: data},
+				Data:       map[string][]byte{format.key: textfile.DecodeVerbatim(data)},
 			}}, nil
 		}
 	}

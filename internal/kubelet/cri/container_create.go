@@ -18,7 +18,8 @@ func (r *Runtime) CreateContainer(ctx context.Context, sandboxID string, config 
 		SandboxConfig: sandbox,
 	})
 	if err != nil {
-		return "", fmt.Errorf("create container %q: %w", config.GetMetadata().GetName(), translate(err))
+		err = explainSeccomp(translate(err), config.GetLinux().GetSecurityContext().GetSeccomp().GetLocalhostRef())
+		return "", fmt.Errorf("create container %q: %w", config.GetMetadata().GetName(), err)
 	}
 	return got.GetContainerId(), nil
 }

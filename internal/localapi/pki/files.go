@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -12,6 +13,7 @@ import (
 	"os"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 )
 
 // load reads NAME.crt and NAME.key. The error is fs.ErrNotExist only if the certificate is missing;
@@ -25,7 +27,7 @@ func (a *Authority) load(name string) (*x509.Certificate, *ecdsa.PrivateKey, err
 
 	block, _ := pem.Decode(data)
 	if block == nil {
-		return nil, nil, fmt.Errorf("read certificate %s: no PEM block", certFile)
+		return nil, nil, cmp.Or(credentialfile.CheckPlainPEM(certFile), fmt.Errorf("read certificate %s: no PEM block", certFile))
 	}
 
 	cert, err := x509.ParseCertificate(block.Bytes)
@@ -84,18 +86,15 @@ func encodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return encode("EC PRIVATE KEY", der), nil
 }
 
+// readKey reads an ECDSA key in any form that OpenSSL writes, because the CA may be the operator's own.
 func readKey(file string) (*ecdsa.PrivateKey, error) {
-	data, err := os.ReadFile(file)
+	signer, err := readSigner(file)
 	if err != nil {
-		return nil, fmt.Errorf("read key: %w", err)
+		return nil, cmp.Or(credentialfile.CheckPlainPEM(file), err)
 	}
-	block, _ := pem.Decode(data)
-	if block == nil {
-		return nil, fmt.Errorf("read key %s: no PEM block", file)
-	}
-	key, err := x509.ParseECPrivateKey(block.Bytes)
-	if err != nil {
-		return nil, fmt.Errorf("read key %s: %w", file, err)
+	key, ok := signer.(*ecdsa.PrivateKey)
+	if !ok {
+		return nil, fmt.Errorf("read key %s: want an ECDSA key", file)
 	}
 	return key, nil
 }

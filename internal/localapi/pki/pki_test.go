@@ -128,7 +128,7 @@ func TestDamage(t *testing.T) {
 	}{
 		{"authority garbled", "ca.crt", []byte("x"), "no PEM block"},
 		{"CA key missing", "ca.key", nil, "ca.key"},
-		{"CA key garbled", "ca.key", []byte("x"), "no PEM block"},
+		{"CA key garbled", "ca.key", []byte("x"), "does not contain a valid"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	kubemanifest "github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
@@ -292,6 +293,10 @@ func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 		e.ClientCertFile = tls.CertFile
 		e.ClientKeyFile = tls.KeyFile
 		e.InsecureSkipVerify = tls.InsecureSkipVerify
+	}
+
+	if e.ClientKeyFile != "" && !credentialfile.IsPath("", e.ClientKeyFile) {
+		return e, errors.New("tls.key_file: names no file; write the absolute path of the key's file")
 	}
 
 	var errs []error

@@ -8,6 +8,7 @@
 package registries
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -17,6 +18,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 )
 
 // Config configures registry access. The zero value uses no mirrors or credentials, and the proxy
@@ -261,7 +264,8 @@ func (e Endpoint) fileProblems() map[string]error {
 	if e.CAFile != "" {
 		pem, err := os.ReadFile(e.CAFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
-			err = fmt.Errorf("%s contains no PEM certificate that containerd can read: save it as UTF-8, without a byte order mark or indentation", e.CAFile)
+			_, err = credentialfile.Read(e.CAFile, credentialfile.Certificates)
+			err = cmp.Or(err, credentialfile.CheckPlainPEM(e.CAFile), fmt.Errorf("%s holds no certificate that containerd can read", e.CAFile))
 		}
 		if err != nil {
 			errs["caFile"] = err
@@ -269,7 +273,7 @@ func (e Endpoint) fileProblems() map[string]error {
 	}
 	if e.ClientCertFile != "" && e.ClientKeyFile != "" {
 		if _, err := tls.LoadX509KeyPair(e.ClientCertFile, e.ClientKeyFile); err != nil {
-			errs["clientCertFile"] = err
+			errs["clientCertFile"] = cmp.Or(credentialfile.CheckPlainPEM(e.ClientCertFile), credentialfile.CheckPlainPEM(e.ClientKeyFile), err)
 		}
 	}
 	return errs

@@ -78,7 +78,7 @@ func TestCheck(t *testing.T) {
 		"capability":                   {config: one(Endpoint{URL: validURL, Capabilities: []string{"push"}}), want: `endpoints[0].capabilities: "push"`},
 		"missing path":                 {config: one(Endpoint{URL: validURL, OverridePath: true}), want: "endpoints[0].overridePath"},
 		"CA is missing":                {config: one(Endpoint{URL: validURL, CAFile: dir + "/none"}), want: "endpoints[0].caFile: open " + dir + "/none: no such file"},
-		"CA is text":                   {config: one(Endpoint{URL: validURL, CAFile: text}), want: "contains no PEM certificate"},
+		"CA is text":                   {config: one(Endpoint{URL: validURL, CAFile: text}), want: "holds no certificate in PEM"},
 		"CA for http":                  {config: one(Endpoint{URL: "http://mirror.example", CAFile: ca}), want: "endpoints[0].caFile: has no meaning"},
 		"skip for http":                {config: one(Endpoint{URL: "http://mirror.example", InsecureSkipVerify: true}), want: "endpoints[0].insecureSkipVerify: has no meaning"},
 		"certificate alone":            {config: one(Endpoint{URL: validURL, ClientCertFile: ca}), want: "endpoints[0].clientKeyFile: required"},

@@ -10,6 +10,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var (
@@ -194,4 +195,17 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%v %q became %v %q, %v", key, object, key2, object2, err)
 		}
 	})
+}
+
+func TestKeyAsSaved(t *testing.T) {
+	file := encode(t, secret, cipher(t, 0))
+	for form, text := range testkit.Pasted(base64.StdEncoding.EncodeToString(make([]byte, 32)) + "\n") {
+		c, err := checkpointfile.ParseKey([]byte(text))
+		if err == nil {
+			_, _, err = checkpointfile.Decode(file, c)
+		}
+		if err != nil {
+			t.Errorf("%s: %v", form, err)
+		}
+	}
 }

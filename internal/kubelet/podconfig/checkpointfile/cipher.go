@@ -1,7 +1,6 @@
 package checkpointfile
 
 import (
-	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/rand"
@@ -10,6 +9,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 )
 
 // keySize is the size in bytes of an AES-256 key.
@@ -24,9 +26,13 @@ type Cipher struct {
 // errKeyFile is returned by ParseKey, which never includes its input in an error.
 var errKeyFile = errors.New("want 32 random bytes in base64, as `head -c 32 /dev/urandom | base64` prints them")
 
-// ParseKey parses a key file: 32 bytes in base64, with optional surrounding whitespace.
+// ParseKey parses a key file: 32 bytes in base64, with optional surrounding whitespace and comment lines.
 func ParseKey(text []byte) (*Cipher, error) {
-	key, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text)))
+	encoded, err := credentialfile.Password(text)
+	if err != nil {
+		return nil, errKeyFile
+	}
+	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
 	if err != nil || len(key) != keySize {
 		return nil, errKeyFile
 	}
