@@ -85,8 +85,7 @@ func (n *node) killDuringRewrite(pid int) {
 
 // reported returns the node's errors and warnings of one code.
 func (n *node) reported(code health.Code) []health.Problem {
-	r := n.report()
-	return slices.DeleteFunc(slices.Concat(r.Problems, r.Warnings), func(p health.Problem) bool { return p.Code != code })
+	return slices.DeleteFunc(n.problems(), func(p health.Problem) bool { return p.Code != code })
 }
 
 func (n *node) hasPasswords() error {

@@ -145,8 +145,7 @@ func TestFailedUpgrade(t *testing.T) {
 			h.reboot()
 			h.container()
 			h.wantProblem(health.UpgradeFailed, test.cause)
-			h.must(installedGuard + " forget")
-			h.wantNoProblem(health.UpgradeFailed)
+			h.repair(health.UpgradeFailed, "holdfast-guard", installedGuard)
 		})
 	}
 }

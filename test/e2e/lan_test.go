@@ -7,6 +7,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // hasIngress returns a check of the addresses in a LoadBalancer's status, separated by spaces.
@@ -92,7 +94,7 @@ func TestServicesAndTheLAN(t *testing.T) {
 		n.up()
 		n.eventually("nothing is cut off", allOf(w.lan.serves(pod4), w.lan.serves(pod6), w.lan.serves(hostAddress+":80", "from shop")))
 		n.eventually("both are warnings", n.hasWarning("network.allowedNetworks", "annotate -n default service shop holdfast.dev/pinned=true"))
-		n.kubectl("annotate", "service", "shop", "holdfast.dev/pinned=true")
+		n.repair(health.LoadBalancerIPIgnored, "shop")
 		n.eventually("the remedy works", allOf(w.lan.refuses("tcp", hostAddress+":80"), w.lan.serves(second+":80", "from shop")))
 	})
 	n.subtest("allowed networks", func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -48,7 +49,7 @@ func (h bootedHost) problems() map[health.Code]string {
 	}
 	texts := map[health.Code]string{}
 	for _, p := range append(report.Problems, report.Warnings...) {
-		texts[p.Code] += p.File + ": " + p.Message + "\n"
+		texts[p.Code] += p.File + ": " + p.Message + "\nremedy: " + p.Hint + "\n"
 	}
 	return texts
 }
@@ -69,6 +70,14 @@ func (h bootedHost) wantNoProblem(codes ...health.Code) {
 			h.t.Errorf("%s: %s", code, text)
 		}
 	}
+}
+
+// repair runs the remedyScript of a problem, which must end the problem.
+func (h bootedHost) repair(code health.Code, fill ...string) {
+	h.t.Helper()
+	_, hint, _ := strings.Cut(h.problems()[code], "\nremedy: ")
+	h.must(remedyScript(h.t, health.Problem{Code: code, Hint: hint}, fill...))
+	h.wantNoProblem(code)
 }
 
 // TestInvalidSettings starts the unit with each kind of invalid settings.
@@ -135,8 +144,8 @@ func TestSettingsThatFailToStart(t *testing.T) {
 	h.wantProblem(health.SettingsFallback, "address already in use")
 
 	h.configure("apiPort: 6444")
-	h.must("holdfast restart; test ! -e /var/lib/holdfast/state/last-good.json")
-	h.wantNoProblem(health.SettingsFallback)
+	h.repair(health.SettingsFallback)
+	h.must("test ! -e /var/lib/holdfast/state/last-good.json")
 }
 
 // TestFallbackIsCautious checks that a node with its last good settings prunes, erases and exposes

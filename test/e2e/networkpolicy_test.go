@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -212,7 +213,8 @@ func TestNetworkPolicy(t *testing.T) {
 func (n *node) hasWarning(texts ...string) func() error {
 	return func() error {
 		var all strings.Builder
-		for _, warning := range n.report().Warnings {
+		_, warnings := health.Split(n.problems())
+		for _, warning := range warnings {
 			fmt.Fprintln(&all, warning, warning.Hint)
 		}
 		return containsAll(all.String(), texts...)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +42,7 @@ spec: {type: LoadBalancer, selector: {app: %[1]s}, ports: [{port: %[2]d, targetP
 func (n *node) awaitCode(code health.Code) (found health.Problem) {
 	n.t.Helper()
 	n.eventually("the node reports "+string(code), func() error {
-		problems := n.report().Problems
+		problems, _ := health.Split(n.problems())
 		i := slices.IndexFunc(problems, func(p health.Problem) bool { return p.Code == code })
 		if i < 0 {
 			return fmt.Errorf("it reports %v", problems)
@@ -221,16 +220,7 @@ func TestDamagedStore(t *testing.T) {
 		}
 		n.eventually("the static pod serves", host.lan.serves(hostAddress+":8002"))
 	}
-	problem := n.awaitCode(health.StoreDamaged)
-	out, _ := n.try("status")
-	t.Log(out)
-	command := regexp.MustCompile(`"holdfast ([^"]+)"`).FindStringSubmatch(problem.Hint)
-	if command == nil {
-		t.Fatalf("the hint %q has no command", problem.Hint)
-	}
-	if out, err := n.run("", holdfastBin, strings.Fields(command[1])...); err != nil {
-		t.Fatalf("%s: %v\n%s", command[0], err, out)
-	}
+	n.repair(health.StoreDamaged, "")
 	n.up()
 	n.kubectl("get", "configmap", "retained")
 	n.eventually("the Deployment serves again", host.lan.serves(hostAddress+":8001"))

@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -43,8 +42,7 @@ func configMap(name, data string) string {
 func (n *node) waitForFileProblem(code health.Code, file string, texts ...string) (found health.Problem) {
 	n.t.Helper()
 	n.eventually(fmt.Sprintf("%s has the problem %s", file, code), func() error {
-		report := n.report()
-		all := slices.Concat(report.Problems, report.Warnings)
+		all := n.problems()
 		for _, found = range all {
 			if found.Code == code && found.File == file {
 				return containsAll(found.String()+"\n"+found.Log.Tail, texts...)

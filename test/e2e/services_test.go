@@ -16,6 +16,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -52,7 +53,8 @@ func (n *node) getService(name string) *v1.Service {
 func (n *node) hasProblem(texts ...string) func() error {
 	return func() error {
 		var all strings.Builder
-		for _, p := range n.report().Problems {
+		errs, _ := health.Split(n.problems())
+		for _, p := range errs {
 			fmt.Fprintln(&all, p.Code, p.Reason, p)
 		}
 		return containsAll(all.String(), texts...)

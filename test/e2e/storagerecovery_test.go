@@ -45,20 +45,6 @@ func (n *node) wantNote(pod, text string) {
 	})
 }
 
-// storageProblem waits for a problem with that code.
-func (n *node) storageProblem(code health.Code) (problem health.Problem) {
-	n.t.Helper()
-	n.eventually("status reports "+string(code), func() error {
-		problems := n.reported(code)
-		if len(problems) == 0 {
-			return fmt.Errorf("got %+v", n.report())
-		}
-		problem = problems[0]
-		return nil
-	})
-	return problem
-}
-
 func (n *node) mountRejected(pod, why string) {
 	n.t.Helper()
 	n.eventually("the volume of "+pod+" is not mounted", func() error {
@@ -88,11 +74,12 @@ func TestDiskAfterRestoreAndReinstall(t *testing.T) {
 	n.holdfast("down")
 	n.holdfast("restore", backup)
 	n.up()
-	stale := n.storageProblem(health.VolumeStale)
+	n.awaitProblem(health.VolumeStale, "")
 	n.mountRejected("old", "older backup")
-	n.holdfast("disks", "unbind", stale.Object.Name)
+	n.followRemedy(health.VolumeStale, "")
 	n.kubectl("delete", "pod/old")
-	n.storageProblem(health.VolumeHeld)
+	n.awaitEnd(health.VolumeStale, "")
+	n.awaitProblem(health.VolumeHeld, "")
 
 	t.Log("its owner does, even after a reinstallation, and although a spare disk fits better")
 	n.holdfast("uninstall", "--yes")
@@ -145,7 +132,7 @@ func TestPoolAfterAccidents(t *testing.T) {
 	disktest.Unmount(t, point)
 	n.up()
 	n.kubectlIn(claimAndPod("plain", "4Mi", ""), "apply", "-f", "-")
-	n.storageProblem(health.PoolHeld)
+	n.awaitProblem(health.PoolHeld, "")
 	n.disk("default/plain", lifecycle.StateFailed)
 	disktest.Mount(t, device, point, "ext4")
 	n.startOn("hard", "image")

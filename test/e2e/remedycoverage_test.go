@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// remedyNotRun has the codes whose remedy has a command that no test here runs, and the obstacle.
+var remedyNotRun = map[string]string{
+	"BackupIncomplete":       "it shares the commands of BackupFailed",
+	"BackupOverdue":          "it needs two missed backups",
+	"DataInContainer":        "it needs Docker",
+	"HelmReleaseBusy":        "it needs a Helm command of the owner that is killed in mid-release",
+	"HostUnfit":              "its commands change the host's kernel",
+	"ManifestInvalid":        "its commands of sops and kustomize have placeholders, and some open an editor",
+	"NoBackup":               "it needs data that is a day old",
+	"NodeDiskFilling":        "it needs a root directory on a nearly full disk; its commands only show usage",
+	"PersistentVolumeFailed": "only a cluster has it",
+	"PodNetworkBlocked":      "its remedy needs a new pod range, or firewalld",
+	"RestoreUnfinished":      "the lifetime test runs a copy of its remedy",
+	"SecretModified":         "its command opens an editor",
+	"SnapshotOverdue":        "it needs read errors of the store",
+	"UnplannedReboot":        "it needs systemd's journal of an earlier boot",
+	"VolumeFailed":           "its commands need the name of a backup, or repeat an earlier command",
+	"VolumeHidden":           "it needs a container that an earlier release has started",
+}
+
+// withoutCommand has the codes whose remedy is only advice. The helpers that wait for a problem verify that.
+var withoutCommand = strings.Fields(`
+	AuditLogFailing BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
+	ClaimFrozen ClaimNotExpanded ContainerLimitIgnored DNSDown DNSForwardingFailing DRACheckpointDamaged DataInImageVolume
+	DependencyNotReady DeviceCheckpointDamaged EncryptionIncomplete ExportRecordDamaged FieldContested GracefulShutdownUnavailable
+	HelmObjectMissing HelmReleaseFailed HelmRemovalPending HistoryNotSaved HostPathNotBackedUp ImageArchiveInvalid ImageCleanupFailed
+	ImageListFailed IneffectiveField IngressCertificateExpiring IngressCertificateMissing IngressServiceMissing
+	IngressWithoutController LoadBalancerIPUnavailable LogFlood MemoryNearLimit MirrorCredentialsShared MirrorPodFailed MountFailed
+	NetworkPolicyFailed NetworkPolicyNotEnforced NodeNotReady NodePortUnrestricted NodeUnhealthy NodeUpdateRejected OutOfMemory
+	PlaintextSecrets PluginNotRegistered PodConflict PodNetworkFailed PodNetworkOpen PodSyncFailed PodUnschedulable ProbeCannotRun
+	ReadinessFlapping ReservedCPUsUnavailable ResizeDeferred ResizeInfeasible ResourcePressure RunningFromCheckpoint RunsOverlap
+	RuntimeDatabaseReset RuntimeDown ScrapeFailing ServicePortInUse ServiceRangeOverlaps ServiceRulesFailed ServiceWithoutEndpoints
+	SourceUnreadable StandardPathUnavailable StatusIncomplete StoreDiskFull StoreFull StoreWritesHeavy TargetPortMissing TargetPortRefused
+	VolumeFilling VolumeFillsDisk VolumeFull VolumeHeld VolumeOverSize VolumeQuotaLost VolumeUnavailable WatchFailing`)
+
+// TestEveryRemedyIsRun checks that each problem code has a test that runs its remedy, or is listed above.
+func TestEveryRemedyIsRun(t *testing.T) {
+	run := namesIn(t, "*_test.go", `\.(?:followRemedy|repair|repairAfter|awaitEnd)\(health\.(\w+)`)
+	for _, code := range namesIn(t, "../../internal/lib/health/known.go", `\t(\w+),`) {
+		listed := remedyNotRun[code] != "" || slices.Contains(withoutCommand, code)
+		switch tested := slices.Contains(run, code); {
+		case tested && listed:
+			t.Errorf("a test runs the remedy of %s: remove the code from this file", code)
+		case !tested && !listed:
+			t.Errorf("no test runs the remedy of %s: call repair or followRemedy, or list the code in this file", code)
+		}
+	}
+}
+
+// namesIn returns the first group of each match of an expression in some files.
+func namesIn(t *testing.T, files, expression string) (names []string) {
+	t.Helper()
+	paths, err := filepath.Glob(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range regexp.MustCompile(expression).FindAllSubmatch(text, -1) {
+			names = append(names, string(match[1]))
+		}
+	}
+	if len(names) == 0 {
+		t.Fatalf("nothing in %s matches %s", files, expression)
+	}
+	return names
+}
