@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // A view shows restic the host's files, and one more mount at a path that the host does not have. restic
@@ -33,7 +35,7 @@ func (v *view) enter(cmd *exec.Cmd) error {
 
 	// Any directory that restic does not need can serve as the mount point.
 	const root = "/sys/kernel"
-	if err := unix.Mount("tmpfs", root, "tmpfs", 0, "mode=755"); err != nil {
+	if err := unix.Mount(diskprobe.ReaderRoot, root, "tmpfs", 0, "mode=755"); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
 	// The mount is unbindable, because otherwise the mirror of its parent directory would contain it.

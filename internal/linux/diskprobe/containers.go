@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// ReaderRoot is the source of the root filesystem of Holdfast's own sandboxes. Their processes see all mounts
+// of the host, but write to no volume.
+const ReaderRoot = "holdfast-reader"
+
 // A Container is a process with a root directory of its own that has a directory mounted.
 type Container struct {
 	PID string
@@ -90,6 +94,9 @@ func findWriters(dir region, own *mountTable) (found []Container) {
 			continue
 		}
 		seen[namespace] = true
+		if top := table.byPoint["/"]; top != nil && top.source == ReaderRoot {
+			continue
+		}
 
 		cgroups, _ := os.ReadFile(process + "/cgroup")
 		pod := podOfCgroup(string(cgroups))
