@@ -146,9 +146,12 @@ func (c *Controller) Start(ctx context.Context, name string) error {
 func (c *Controller) Stop(ctx context.Context, name string) error {
 	var app *application
 	var objects []manifest.Document
-	err := c.with(ctx, name, func(_ context.Context, a *application) error {
+	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
 		if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
 			return errors.New("its chart is being applied; try again when Helm has finished")
+		}
+		if err := c.cfg.Cluster.CheckStop(ctx, a.objects); err != nil {
+			return err
 		}
 		if a.Trial != nil {
 			a.Trial.Ran = a.Trial.DataRisk() // the pods that would show it are about to go

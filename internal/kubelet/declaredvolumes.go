@@ -6,7 +6,9 @@ import (
 	"io"
 	"os"
 	"syscall"
+	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
@@ -17,6 +19,16 @@ import (
 // pod's running containers, as last measured.
 func (k *Kubelet) DeclaredVolumes(uid types.UID) []ephemeral.DeclaredVolume {
 	return k.analyzer.podFiles.Usage(uid).Declared
+}
+
+// MeasureFiles updates the result of DeclaredVolumes. It waits for the pod's first status, and gives up on a
+// slow runtime or a slow measurement.
+func (k *Kubelet) MeasureFiles(ctx context.Context, pod *v1.Pod) {
+	const timeout = 30 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, _ = k.env.runtime.cache.GetNewerThan(ctx, pod.UID, time.Time{}) // The PLEG reports the runtime's errors.
+	k.analyzer.podFiles.Refresh(ctx, pod)
 }
 
 // declaredVolumes is the value of podsync.Config.DeclaredVolumes.

@@ -20,9 +20,10 @@ import (
 // applied, and watched while they roll out.
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
-		Client:   api.admin,
-		DryRun:   s.objects.DryRun,
-		Shortage: api.Shortage,
+		Client:     api.admin,
+		DryRun:     s.objects.DryRun,
+		Shortage:   api.Shortage,
+		HiddenData: s.hiddenData,
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()

@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,6 +29,17 @@ func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod
 		}
 	}
 	return problems
+}
+
+// hiddenData returns a pod's VolumeHidden problem, or nil.
+func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
+	s.kubelet.MeasureFiles(ctx, pod) // Just after an upgrade, the pod has no measurement yet.
+	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
+		if p, _ := declaredVolumeProblem(pod, volume); p.Code == health.VolumeHidden {
+			return &p
+		}
+	}
+	return nil
 }
 
 func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health.Problem, bool) {

@@ -3,10 +3,12 @@
 package e2e
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -17,6 +19,46 @@ func TestClaimWinsOverImageVolume(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
 	n := newIsolatedHost(t).startNode(t)
+	n.holdfast("image", "load", databaseImage(t))
+	n.write("app.yaml", strings.Replace(claimAndPod("app", "10Mi", ""), "holdfast.local/demo", "holdfast.local/db", 1))
+	n.running(appPod)
+
+	n.demo(appPod, "write", "/data/tables/note", "precious")
+	tables := filepath.Join(n.disk("default/app", lifecycle.StateBound).Path, "tables")
+	n.wantOutput(n.mustShell("cd "+tables+"; cat note; stat -c %u:%g ."), "precious", "999:998")
+}
+
+// TestHiddenDataHoldsChanges upgrades a node whose container has its data in a VOLUME, with an edit pending.
+func TestHiddenDataHoldsChanges(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root")
+	forEachRelease(t, func(t *testing.T, released string) {
+		n := newIsolatedHost(t).newNode(t)
+		n.mustShell(released + " up --detach --node-name edge-1; " + released + " image load " + databaseImage(t))
+		in := n.openInstance()
+		n.instances[in.ID] = in
+		app := strings.Replace(fmt.Sprintf(vault, "edit: first", t.TempDir()), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
+		n.write("vault.yaml", app)
+		n.eventually("the container writes", func() error {
+			_, err := n.try("kubectl", "exec", "deployment/vault", "--", "/demo", "write", "/data/tables/note", "precious")
+			return err
+		})
+		n.stopAgent()
+		n.write("vault.yaml", strings.Replace(app, "edit: first", "edit: second", 1))
+		n.up()
+
+		n.awaitState("vault", "Held", "would erase /data/tables")
+		n.fails("holdfast stop vault", "would erase /data/tables")
+		n.mustShell(strings.Split(n.awaitCode(health.VolumeHidden).Hint, `"`)[1])
+		n.holdfast("restart", "vault")
+		n.eventually("the edit is applied", func() error { return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "edit: second") })
+		n.mustShell("grep precious " + n.disk("default/vault", lifecycle.StateBound).Path + "/tables/note")
+	}, "v0.4.0")
+}
+
+// databaseImage returns the archive of an image that declares the VOLUME /data/tables.
+func databaseImage(t *testing.T) string {
+	t.Helper()
 	var archive strings.Builder
 	_, err := ociimage.Build(&archive, ociimage.Image{
 		Refs: []string{"holdfast.local/db:latest"}, Entrypoint: []string{"/demo"}, User: "db", Volumes: []string{"/data/tables"},
@@ -30,11 +72,5 @@ func TestClaimWinsOverImageVolume(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "db.tar")
 	writeFile(t, file, archive.String())
-	n.holdfast("image", "load", file)
-	n.write("app.yaml", strings.Replace(claimAndPod("app", "10Mi", ""), "holdfast.local/demo", "holdfast.local/db", 1))
-	n.running(appPod)
-
-	n.demo(appPod, "write", "/data/tables/note", "precious")
-	tables := filepath.Join(n.disk("default/app", lifecycle.StateBound).Path, "tables")
-	n.wantOutput(n.mustShell("cd "+tables+"; cat note; stat -c %u:%g ."), "precious", "999:998")
+	return file
 }

@@ -85,6 +85,7 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 		}
 	}
 
+	c.checkHiddenData(ctx, e, s, &f)
 	err = c.checkClaims(ctx, e, &f)
 	return f, err
 }

@@ -24,6 +24,8 @@ type Cluster struct {
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
 	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
 	Shortage func() *health.Problem
+	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.
+	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
 	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }

@@ -1,0 +1,33 @@
+package rollout
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+func TestHiddenDataHoldsAnEdit(t *testing.T) {
+	before := web("web:1", "", "")
+	cluster := Cluster{HiddenData: func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }}
+	for name, tc := range map[string]struct {
+		after string
+		want  int
+	}{
+		"a new image":    {web("web:2", "", ""), 1},
+		"a rename":       {strings.Replace(before, "name: web", "name: www", 1), 1},
+		"fewer replicas": {strings.Replace(before, "spec: {", "spec: {replicas: 0, ", 1), 1},
+		"more replicas":  {strings.Replace(before, "spec: {", "spec: {replicas: 2, ", 1), 0},
+		"no change":      {before, 0},
+	} {
+		var f Findings
+		edit := Edit{Before: parse(t, before), After: parse(t, tc.after)}
+		cluster.checkHiddenData(t.Context(), edit, snapshotOf(1, podIn("ready", "old", epoch), epoch), &f)
+		if len(f.Problems) != tc.want {
+			t.Errorf("%s: got %v, want %d problems", name, f.Problems, tc.want)
+		}
+	}
+}
