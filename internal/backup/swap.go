@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -93,14 +92,10 @@ func (s *Stage) Discard() error { return filetree.Remove(s.dir) }
 // crash, Finish completes it.
 func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) {
 	p := plan{Version: planVersion, Paths: paths, Aside: asideName(s.root, now), Retain: s.retained}
-	data, err := json.MarshalIndent(p, "", "  ")
-	if err != nil {
-		return "", err
-	}
 	if err := syncTree(s.Path()); err != nil {
 		return "", fmt.Errorf("write the restored files: %w", err)
 	}
-	if err := atomicfile.Write(filepath.Join(s.dir, "plan.json"), append(data, '\n'), 0o600); err != nil {
+	if err := statefile.SaveIndented(filepath.Join(s.dir, "plan.json"), p, 0o600); err != nil {
 		return "", err
 	}
 	return filepath.Join(s.root, p.Aside), Finish(s.root)
@@ -114,20 +109,14 @@ func asideName(root string, now time.Time) string {
 // Finish completes a committed restore of root. It does nothing if there is none.
 func Finish(root string) error {
 	s := stageOf(root)
-	data, err := os.ReadFile(filepath.Join(s.dir, "plan.json"))
-	if errors.Is(err, fs.ErrNotExist) {
+	p, err := statefile.Load[plan](filepath.Join(s.dir, "plan.json"), planVersion)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	}
-	if err != nil {
+	case errors.Is(err, statefile.ErrDamaged):
+		return fmt.Errorf("finish the restore: %w (remove the directory and restore again)", err)
+	case err != nil:
 		return fmt.Errorf("finish the restore: %w", err)
-	}
-
-	var p plan
-	if err := json.Unmarshal(data, &p); err != nil {
-		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir, "plan.json"), err)
-	}
-	if p.Version > planVersion {
-		return fmt.Errorf("finish the restore: %w", ErrNewer)
 	}
 
 	for _, path := range p.Paths {
