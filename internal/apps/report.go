@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -246,6 +247,9 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 		if rollout.IsWorkload(d.Key) {
 			view.Workloads = append(view.Workloads, rollout.ObjectOf(d.Key))
 			hostPaths.Insert(rollout.HostPathsOf(d)...)
+			if pod, _ := d.Pod(); pod != nil {
+				view.HostVolumes = append(view.HostVolumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
+			}
 		}
 
 		switch obj := d.Object.(type) {

@@ -89,8 +89,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		return err
 	}
 	c.addKey()
-	var unknown []string
-	c.state.hostPaths, unknown, err = c.allHostPaths(ctx, c.state.hostPaths)
+	c.state.hostPaths, err = c.allHostPaths(ctx, c.state.hostPaths)
 	if err != nil {
 		return err
 	}
@@ -112,14 +111,9 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
 		}
 	}
-	for _, path := range unknown {
-		if !isCovered(path, covered) {
-			c.state.omit(path, "its application is stopped, and no earlier backup has seen an annotation for it")
-		}
-	}
 	for _, p := range c.state.omitHostPaths(covered) {
 		if !isSystemPath(p.Path, c.in.Root) && claimdata.MayBeDirectory(p.Path) {
-			c.parts = append(c.parts, offsite.Part{Name: p.Path, Undecided: wellknown.BackupVolumePrefix + p.Volume})
+			c.parts = append(c.parts, offsite.Part{Name: p.Path, Undecided: wellknown.BackupVolumePrefix + p.Name})
 		}
 	}
 	return nil

@@ -1,14 +1,14 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -18,67 +18,61 @@ const (
 	hostPathsVersion = 1
 )
 
-// A hostPathsRecord has the annotated hostPath volumes as of the last run. A stopped application has no
-// workloads in the store, so its annotations are taken from this record. The record is in every backup.
+// A hostPathsRecord has the annotated hostPath volumes as of the last run. It stands in for the agent, which
+// alone knows the workloads of a stopped application. The record is in every backup.
 type hostPathsRecord struct {
-	Version int                  `json:"version"`
-	Volumes []storefile.HostPath `json:"volumes"`
+	Version int                 `json:"version"`
+	Volumes []hostvolume.Volume `json:"volumes"`
 }
 
-func (a access) loadHostPaths() ([]storefile.HostPath, error) {
+func (a access) loadHostPaths() ([]hostvolume.Volume, error) {
 	record, err := statefile.Load[hostPathsRecord](a.in.Path(hostPathsFile), hostPathsVersion)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: remove the file, and start any stopped application for one backup", err)
+		return nil, fmt.Errorf("%w: remove the file, and back up while the node runs", err)
 	}
 	return record.Volumes, nil
 }
 
 // saveHostPaths records the annotated volumes, if they have changed.
-func (a access) saveHostPaths(volumes []storefile.HostPath) error {
-	volumes = slices.DeleteFunc(slices.Clone(volumes), func(p storefile.HostPath) bool { return p.Mode == "" })
-	if recorded, err := a.loadHostPaths(); err != nil || slices.Equal(recorded, volumes) {
+func (a access) saveHostPaths(volumes []hostvolume.Volume) error {
+	volumes = slices.DeleteFunc(slices.Clone(volumes), func(p hostvolume.Volume) bool { return p.Mode == "" })
+	if recorded, err := a.loadHostPaths(); errors.Is(err, statefile.ErrNewer) || (err == nil && slices.Equal(recorded, volumes)) {
 		return err
 	}
 	return statefile.Save(a.in.Path(hostPathsFile), hostPathsRecord{Version: hostPathsVersion, Volumes: volumes})
 }
 
-// allHostPaths returns the hostPath volumes of the store, and the recorded volumes that still apply. unknown
-// has the other host paths of stopped applications.
-func (a access) allHostPaths(ctx context.Context, inStore []storefile.HostPath) (all []storefile.HostPath, unknown []string, _ error) {
-	recorded, err := a.loadHostPaths()
-	if err != nil {
-		return nil, nil, err
-	}
-	// Without a response from the agent, any application may be stopped.
-	apps, errApps := listApplications(ctx, a.in)
-	all = slices.Clone(inStore)
-	for _, p := range recorded {
-		if !slices.Contains(all, p) && (errApps != nil || stillApplies(p.Path, inStore, apps)) {
-			all = append(all, p)
+// allHostPaths returns the hostPath volumes of the store, and those of the workloads that the store lacks.
+func (a access) allHostPaths(ctx context.Context, inStore []hostvolume.Volume) ([]hostvolume.Volume, error) {
+	apps, err := listApplications(ctx, a.in)
+	all, complete := withApplications(inStore, apps)
+	if err != nil || !complete {
+		recorded, err := a.loadHostPaths()
+		if err != nil {
+			return nil, err
 		}
+		all = append(all, recorded...)
 	}
-	slices.SortStableFunc(all, func(a, b storefile.HostPath) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(all, func(a, b hostvolume.Volume) int {
+		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode))
+	})
+	return slices.Compact(all), nil
+}
 
+// withApplications adds the volumes of stopped applications, and the annotated volumes of workloads that are
+// about to start or have ended. complete is false if the chart of a stopped application may not be loaded yet.
+func withApplications(inStore []hostvolume.Volume, apps []control.Application) (all []hostvolume.Volume, complete bool) {
+	all = slices.Clone(inStore)
 	for _, app := range apps {
-		for _, path := range hostPathsOf(app) {
-			if app.Stopped && !hasPath(all, path) {
-				unknown = append(unknown, path)
+		for _, v := range app.HostVolumes {
+			if app.Stopped || (v.Mode != "" && !hasPath(inStore, v.Path)) {
+				all = append(all, v)
 			}
 		}
 	}
-	return all, unknown, nil
+	return all, !slices.ContainsFunc(apps, func(app control.Application) bool { return app.Stopped && len(app.Workloads) == 0 })
 }
 
-// stillApplies reports whether a recorded annotation for path may be that of a workload which the store lacks.
-func stillApplies(path string, inStore []storefile.HostPath, apps []control.Application) bool {
-	return slices.ContainsFunc(apps, func(app control.Application) bool {
-		if slices.Contains(hostPathsOf(app), path) {
-			return app.Stopped || !hasPath(inStore, path)
-		}
-		return app.Stopped && len(app.Workloads) == 0 // its chart may not be loaded yet
-	})
-}
-
-func hasPath(volumes []storefile.HostPath, path string) bool {
-	return slices.ContainsFunc(volumes, func(p storefile.HostPath) bool { return p.Path == path })
+func hasPath(volumes []hostvolume.Volume, path string) bool {
+	return slices.ContainsFunc(volumes, func(p hostvolume.Volume) bool { return p.Path == path })
 }

@@ -1,30 +1,33 @@
 package backup
 
 import (
+	"slices"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-func TestRecordedAnnotationStillApplies(t *testing.T) {
-	paths, unannotated := []string{"/srv/"}, []storefile.HostPath{{Path: "/srv"}}
+func TestHostPathsOfApplications(t *testing.T) {
+	annotated, plain := []hostvolume.Volume{{Path: "/srv", Mode: "live"}}, []hostvolume.Volume{{Path: "/srv"}}
 	for name, test := range map[string]struct {
-		app     control.Application
-		inStore []storefile.HostPath
-		want    bool
+		stopped                 bool
+		declared, inStore, want []hostvolume.Volume
 	}{
-		"stopped":                 {control.Application{Stopped: true, HostPaths: paths}, nil, true},
-		"stopped, and shared":     {control.Application{Stopped: true, HostPaths: paths}, unannotated, true},
-		"stopped, and not loaded": {control.Application{Stopped: true}, nil, true},
-		"starting":                {control.Application{HostPaths: paths}, nil, true},
-		"the annotation is gone":  {control.Application{HostPaths: paths}, unannotated, false},
-		"the volume is gone":      {control.Application{}, nil, false},
-		"another one is stopped":  {control.Application{Stopped: true, Workloads: make([]health.Object, 1)}, nil, false},
+		"stopped":                {stopped: true, declared: annotated, want: annotated},
+		"stopped, and undecided": {stopped: true, declared: plain, want: plain},
+		"stopped, and shared":    {stopped: true, declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
+		"starting":               {declared: annotated, want: annotated},
+		"a Job that has ended":   {declared: plain},
+		"paused, and edited":     {declared: annotated, inStore: plain, want: plain},
 	} {
-		if got := stillApplies("/srv", test.inStore, []control.Application{test.app}); got != test.want {
-			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		app := control.Application{Stopped: test.stopped, HostVolumes: test.declared, Workloads: make([]health.Object, 1)}
+		if got, complete := withApplications(test.inStore, []control.Application{app}); !slices.Equal(got, test.want) || !complete {
+			t.Errorf("%s: got %v and %t, want %v and true", name, got, complete, test.want)
 		}
+	}
+	if _, complete := withApplications(nil, []control.Application{{Stopped: true}}); complete {
+		t.Error("a stopped application without workloads counts as known")
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -36,7 +36,7 @@ type state struct {
 	index   Index
 	objects claimdata.Objects
 	// hostPaths are the paths of the host that pods write to without a claim.
-	hostPaths []storefile.HostPath
+	hostPaths []hostvolume.Volume
 	// volumesOfPods has the volumes of each pod that has several.
 	volumesOfPods [][]string
 
@@ -118,13 +118,13 @@ func (s *state) omit(path, reason string) {
 }
 
 // omitHostPaths names the pods' own hostPath volumes as omitted, unless they are in one of the directories.
-func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []storefile.HostPath) {
+func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []hostvolume.Volume) {
 	for _, p := range s.hostPaths {
 		if !isCovered(p.Path, covered) {
 			omitted = append(omitted, p)
 		}
 	}
-	omitted = slices.CompactFunc(omitted, func(a, b storefile.HostPath) bool { return a.Path == b.Path })
+	omitted = slices.CompactFunc(omitted, func(a, b hostvolume.Volume) bool { return a.Path == b.Path })
 	for _, p := range omitted {
 		s.omit(p.Path, "it is a pod's own hostPath volume; only scheduled backups include those, on request")
 	}

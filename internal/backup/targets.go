@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -27,7 +27,7 @@ var modes = []string{wellknown.BackupFrozen, wellknown.BackupConsistent, wellkno
 
 // targetsOf returns the claims, the hostPath volumes for which a pod has an annotation, and the directories
 // that the configuration lists. If those disagree about a directory, the strictest mode applies.
-func targetsOf(objects claimdata.Objects, hostPaths []storefile.HostPath, configured []string) (targets []target) {
+func targetsOf(objects claimdata.Objects, hostPaths []hostvolume.Volume, configured []string) (targets []target) {
 	volumes, _ := objects.List()
 	for _, v := range volumes {
 		annotations := objects.Claim(v.Claim).Annotations
@@ -47,7 +47,7 @@ func targetsOf(objects claimdata.Objects, hostPaths []storefile.HostPath, config
 		// An invalid mode comes before all others, so that it is reported.
 		other, ok := dirs[p.Path]
 		if p.Mode != "" && (!ok || slices.Index(modes, p.Mode) < slices.Index(modes, other.mode)) {
-			dirs[p.Path] = target{Volume: claimdata.HostDirectory(p.Path), annotation: wellknown.BackupVolumePrefix + p.Volume, mode: p.Mode}
+			dirs[p.Path] = target{Volume: claimdata.HostDirectory(p.Path), annotation: wellknown.BackupVolumePrefix + p.Name, mode: p.Mode}
 		}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -41,9 +41,9 @@ func TestModeOfHostDirectory(t *testing.T) {
 		{[]string{"live", "consistent", "exclude"}, []string{"/srv"}, "consistent"},
 		{[]string{"tyop", "frozen"}, nil, "tyop"},
 	} {
-		var paths []storefile.HostPath
+		var paths []hostvolume.Volume
 		for _, mode := range test.annotations {
-			paths = append(paths, storefile.HostPath{Path: "/srv", Mode: mode})
+			paths = append(paths, hostvolume.Volume{Path: "/srv", Mode: mode})
 		}
 		var got []string
 		for _, target := range targetsOf(claimdata.Objects{}, paths, test.configured) {

@@ -25,7 +25,7 @@ func (u *upload) storeParts(ctx context.Context, batches chan<- batch) (err erro
 	if err != nil {
 		return err
 	}
-	u.store.HostPaths, _, err = u.allHostPaths(ctx, u.store.HostPaths)
+	u.store.HostPaths, err = u.allHostPaths(ctx, u.store.HostPaths)
 	if err != nil {
 		return err
 	}
@@ -223,6 +223,9 @@ func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.V
 	stored, err := u.session.Store(ctx, group, cfg)
 	if err == nil || ctx.Err() != nil || isRepositoryFailure(err) || errors.Is(err, claimdata.ErrNoSpace) {
 		return stored, err
+	}
+	if cfg.InPlace && !errors.Is(err, claimdata.ErrIncomplete) {
+		return stored, err // If the storage has stalled, another attempt would double the outage.
 	}
 	// One more attempt may succeed: a pod may have been terminated during the freeze, or the parent snapshot
 	// may have lacked a file.

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/scheme"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
@@ -48,7 +49,7 @@ type Contents struct {
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
 	// HostPaths are the writable hostPath volumes in the specs of pods and workloads, sorted.
-	HostPaths []HostPath
+	HostPaths []hostvolume.Volume
 	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.
 	// A backup reads the volumes of one pod at the same instant.
 	VolumesOfPods [][]string
@@ -69,7 +70,7 @@ func Read(path string) (Contents, error) {
 	}
 	s.Digest = hex.EncodeToString(s.digest[:])
 	slices.Sort(s.EncryptionKeys)
-	slices.SortFunc(s.HostPaths, func(a, b HostPath) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(s.HostPaths, func(a, b hostvolume.Volume) int { return strings.Compare(a.Path, b.Path) })
 	s.HostPaths = slices.Compact(s.HostPaths)
 	return s.Contents, nil
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -36,6 +37,8 @@ type Application struct {
 	Claims []string `json:"claims,omitempty"`
 	// HostPaths are the hostPath volumes that its pods can write to.
 	HostPaths []string `json:"hostPaths,omitempty"`
+	// HostVolumes are those of HostPaths that can store data, with their backup annotations.
+	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
 
 	History []Revision `json:"history,omitempty"` // the oldest first
 }

@@ -1,0 +1,56 @@
+// Package hostvolume finds the hostPath volumes in which a pod can store data. Its functions are pure.
+package hostvolume
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+)
+
+// A Volume is a hostPath volume that is mounted writable, and survives a reboot.
+type Volume struct {
+	Path string `json:"path"`
+	Name string `json:"volume"` // in the pod
+	// Mode is the value of the pod's annotation that says how the volume is backed up, or "".
+	Mode string `json:"mode"`
+}
+
+// Of returns the volumes of a pod or a template.
+func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
+	for _, v := range spec.Volumes {
+		if v.HostPath != nil && isPersistent(v.HostPath) && isMountedWritable(spec, v.Name) {
+			volumes = append(volumes, Volume{Path: path.Clean(v.HostPath.Path), Name: v.Name, Mode: annotations[wellknown.BackupVolumePrefix+v.Name]})
+		}
+	}
+	return volumes
+}
+
+// isPersistent reports whether a volume is a file or a directory that survives a reboot.
+func isPersistent(source *corev1.HostPathVolumeSource) bool {
+	special := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev, corev1.HostPathBlockDev}
+	if slices.Contains(special, ptr.Deref(source.Type, corev1.HostPathUnset)) {
+		return false
+	}
+	for _, volatile := range []string{"/dev/", "/proc/", "/sys/", "/run/", "/var/run/"} {
+		if strings.HasPrefix(path.Clean(source.Path)+"/", volatile) {
+			return false
+		}
+	}
+	return true
+}
+
+func isMountedWritable(spec corev1.PodSpec, volume string) bool {
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		for _, mount := range c.VolumeMounts {
+			if mount.Name == volume && !mount.ReadOnly {
+				return true
+			}
+		}
+	}
+	return false
+}
