@@ -183,7 +183,12 @@ func (u *upload) repairHint() string {
 }
 
 // checkHint returns the remedy for a check that has failed.
-func (u *upload) checkHint() string {
+func (u *upload) checkHint(failure error) string {
+	// No command of restic repairs or removes such a file.
+	if kind, prefix := restic.CorruptFile(failure); kind == "snapshot" {
+		return fmt.Sprintf(`one snapshot is lost: on the storage, move the file snapshots/%s* out of the repository, and then run "%s backup --now"`,
+			prefix, u.in.Command())
+	}
 	if !u.Repair {
 		return u.repairHint()
 	}

@@ -23,7 +23,7 @@ import (
 
 // withRemote runs use with a repository that is only read. Without a cache, restic would fetch each
 // directory by itself. The cache is encrypted like the repository.
-func withRemote(ctx context.Context, settings nodeconfig.Backups, use func(*remote) error) (err error) {
+func withRemote(ctx context.Context, settings nodeconfig.Backups, warn func(string), use func(*remote) error) (err error) {
 	cache, err := os.MkdirTemp("", "holdfast-restore-")
 	if err != nil {
 		return err
@@ -35,16 +35,25 @@ func withRemote(ctx context.Context, settings nodeconfig.Backups, use func(*remo
 	if err != nil {
 		return err
 	}
-	r.catalog, err = readCatalog(ctx, r.restic)
+	snapshots, unreadable, err := r.restic.Snapshots(ctx, catalog.Tag)
 	if err != nil {
 		return fmt.Errorf("open the repository: %w", err)
 	}
-	return use(r)
+	for _, id := range unreadable {
+		warn(fmt.Sprintf("Warning: passing over the unreadable file snapshots/%s, which may belong to the newest backup", id))
+	}
+	r.catalog = catalog.New(snapshots)
+
+	err = use(r)
+	if kind, _ := restic.CorruptFile(err); kind == "index" {
+		return fmt.Errorf(`%w: run restic's "repair index --no-cache", which loses nothing, and restore again`, err)
+	}
+	return err
 }
 
 // ListRepository returns the backups in a repository that match a query.
-func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query) (entries []catalog.Entry, err error) {
-	err = withRemote(ctx, settings, func(r *remote) error {
+func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, warn func(string)) (entries []catalog.Entry, err error) {
+	err = withRemote(ctx, settings, warn, func(r *remote) error {
 		entries, err = r.catalog.List(q)
 		return err
 	})
@@ -55,7 +64,7 @@ func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 // some data was not restored, the error names that data; see [Source.Partial].
 func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, progress claimdata.Progress, use func(Source) error) error {
 	progress.Step("opening the repository " + settings.Repository)
-	return withRemote(ctx, settings, func(r *remote) error {
+	return withRemote(ctx, settings, progress.Step, func(r *remote) error {
 		if err := r.choose(q, progress); err != nil {
 			return err
 		}
@@ -202,7 +211,7 @@ func (s *remoteSource) verify(ctx context.Context, claim string) error {
 		err = s.dump(ctx, part, progressWriter{s.progress})
 	}
 	if err != nil {
-		return fmt.Errorf("claim %s: %w", claim, err)
+		return fmt.Errorf("%s: %w", claimdata.Describe(claim), err)
 	}
 	return nil
 }

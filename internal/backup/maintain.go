@@ -30,7 +30,8 @@ func (u *upload) maintain(ctx context.Context) error {
 	return u.withRunLock(ctx, unix.LOCK_EX, func(ctx context.Context) error {
 		check, retention := u.dueTasks()
 		if check {
-			u.done.Checked = u.record(ctx, u.check(ctx), u.checkHint(), func(s *offsite.Status) *offsite.Task { return &s.Check })
+			result := u.check(ctx)
+			u.done.Checked = u.record(ctx, result, u.checkHint(result), func(s *offsite.Status) *offsite.Task { return &s.Check })
 		}
 		if retention && u.mayRemove(ctx) {
 			const hint = "if the storage permits no deletion, set backups.appendOnly to true"

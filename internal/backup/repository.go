@@ -74,11 +74,6 @@ func newRestic(settings nodeconfig.Backups, cfg restic.Config) (*restic.Client, 
 	return restic.New(cfg)
 }
 
-func readCatalog(ctx context.Context, client *restic.Client) (*catalog.Catalog, error) {
-	snapshots, err := client.Snapshots(ctx, catalog.Tag)
-	return catalog.New(snapshots), err
-}
-
 // knownRepositories is a file in the node's state that lists the addresses at which it has found a
 // repository, one on each line.
 const knownRepositories = "state/backup-repositories"
@@ -106,10 +101,11 @@ var (
 
 // refreshCatalog lists the repository.
 func (u *upload) refreshCatalog(ctx context.Context) (*catalog.Catalog, error) {
-	content, err := readCatalog(ctx, u.restic)
+	snapshots, _, err := u.restic.Snapshots(ctx, catalog.Tag) // The check reports unreadable snapshots.
 	if err != nil {
 		return nil, err
 	}
+	content := catalog.New(snapshots)
 	u.catalog.Store(content)
 	return content, nil
 }
@@ -285,7 +281,8 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
 	case errors.Is(err, restic.ErrFull):
-		f.Hint = "the earlier backups are intact; give the storage more space, or lower backups.retention: the node then removes the expired backups"
+		f.Hint = "the earlier backups are intact; give the storage more space, or lower backups.retention: " +
+			"the node then removes the expired backups, for which a few megabytes must be free"
 	case errors.Is(err, restic.ErrLocked):
 		f.Hint = "wait for that process; the node removes a lock once it has seen no renewal for 30 minutes"
 	case errors.Is(err, claimdata.ErrNoSpace):

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -77,7 +78,7 @@ func TestApplicationData(t *testing.T) {
 	}
 }
 
-// TestHostDirectories has a stopped application with one host directory inside another.
+// TestHostDirectories has one host directory inside another. Their application is stopped before the first backup.
 func TestHostDirectories(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
@@ -90,7 +91,6 @@ func TestHostDirectories(t *testing.T) {
 	app := fmt.Sprintf(vault, "backup.holdfast.dev/files: live, backup.holdfast.dev/db: consistent", outer)
 	n.write("vault.yaml", strings.Replace(app, "persistentVolumeClaim: {claimName: vault}", "hostPath: {path: "+inner+"/}", 1))
 	n.readsNote("deployment/vault", "old")
-	n.holdfast("backup", "--now")
 	n.holdfast("stop", "vault")
 	setNotes("good")
 	n.holdfast("backup", "--now")
@@ -135,6 +135,28 @@ func TestSlowUploadDelaysOnlyItself(t *testing.T) {
 	n.mustShell(holdfastBin + " --root-dir " + root + " restore --new-identity " + strings.Join(repo.flags(), " ") + "; grep second " + root + "/volumes/*_app/data/note")
 }
 
+// TestRestoreDuringUpload restores an application while restic, which sees the mounts of all pods, uploads its claim.
+func TestRestoreDuringUpload(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo := newRepository(t)
+	n := newIsolatedHost(t).startNode(t, repo.settings("uploadLimit: 50Ki"))
+	n.write("vault.yaml", fmt.Sprintf(vault, "", t.TempDir()))
+	data := n.disk("default/vault", lifecycle.StateBound).Path
+	n.mustShell("cd " + data + "; echo good >note; holdfast backup --now; echo bad >note; head -c 30M /dev/urandom >film")
+	n.readsNote("deployment/vault", "bad")
+
+	upload := exec.CommandContext(t.Context(), holdfastBin, "--root-dir", n.root, "backup", "--now")
+	if err := upload.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = upload.Wait() }) // The end of the test kills it.
+	n.eventually("restic writes a pack", func() error { return containsAll(n.mustShell("ls -R "+repo.dir+"/data"), "-tmp-") })
+
+	n.holdfast("restore", "--latest", "--application", "vault", "--overwrite")
+	n.readsNote("deployment/vault", "good")
+}
+
 // TestFullStorageRecovers fills the storage with data that no backup needs.
 func TestFullStorageRecovers(t *testing.T) {
 	t.Parallel()
@@ -148,6 +170,32 @@ func TestFullStorageRecovers(t *testing.T) {
 	backUp("1M")
 	n.mustShell("cd " + repo.disk + "; cat /dev/zero >filler 2>/dev/null || truncate -s -1M filler")
 	n.wantOutput(backUp("6M"), "the storage is full: applying the retention", "Backup complete")
+}
+
+// TestCorruptMetadata follows the remedies for a corrupt snapshot file and a corrupt index.
+func TestCorruptMetadata(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo := newRepository(t)
+	n := newIsolatedHost(t).startNode(t, repo.settings(""))
+	n.write("vault.yaml", strings.Replace(fmt.Sprintf(vault, "", t.TempDir()), "annotations: {", "annotations: {holdfast.dev/backup: live, ", 1))
+	data := n.disk("default/vault", lifecycle.StateBound).Path
+	n.mustShell("cd " + data + "; mkdir cache; touch cache/.page thumbs; echo good >note; holdfast backup --now; holdfast backup --now")
+
+	newest := strings.TrimSpace(n.mustShell("ls -t " + repo.dir + "/snapshots/* | sed -n 1p"))
+	flipBit(t, newest)
+	n.wantOutput(n.holdfast("restore", "--latest", "--claim", "vault", "--overwrite", "--dry-run"), "unreadable file snapshots/"+filepath.Base(newest))
+	n.fails("holdfast backup --now --check", "move the file snapshots/"+filepath.Base(newest)[:10])
+	n.mustShell("rm " + newest + "; holdfast backup --now")
+	if left := n.reported(health.BackupCheckFailed); len(left) > 0 {
+		t.Errorf("the error has not ended: %v", left)
+	}
+
+	flipBit(t, glob(t, repo.dir+"/index/*")[0])
+	const restore = "holdfast restore --latest --claim vault --overwrite"
+	n.fails(restore, "repair index --no-cache")
+	n.mustShell("holdfast restic repair index --no-cache; " + restore)
+	n.mustShell("cd " + data + "; grep good note; rmdir cache; test ! -e thumbs")
 }
 
 // TestRepositoryOfRelease continues and copies a repository in which 0.4.0 has stored zeros for a file.

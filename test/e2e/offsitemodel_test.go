@@ -135,7 +135,7 @@ func (m *backupModel) copy() {
 		holdfast restic init --copy-chunker-params; holdfast restic copy; rm -r %[1]s.old`, m.repo.dir, m.repo.passwordFile))
 }
 
-func (m *backupModel) tag() { m.holdfast("restic", "tag", "--add", "audited") }
+func (m *backupModel) tag() { m.holdfast("restic", "tag", "--set", "audited") }
 
 // damageAndRepair flips a bit in a pack or removes the pack, and then follows the manual.
 func (m *backupModel) damageAndRepair() {

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+
+	"golang.org/x/sys/unix"
 )
 
 // Backup describes one snapshot to store.
@@ -25,12 +27,14 @@ type Backup struct {
 	DraftDir string
 
 	Host string
+	// Tags must contain neither commas nor the special characters of patterns.
 	Tags []string
 	// Parent is the snapshot that supplies unchanged files. Without it, all files are read.
 	Parent string
 	// InUse indicates that files may vanish while they are read, which is then no error.
 	InUse bool
-	// Omit lists paths relative to Mount, and OmitName a name, that are left out.
+	// Omit lists paths relative to Mount, and OmitName a name, that are left out. A directory in Omit is
+	// stored empty.
 	Omit     []string
 	OmitName string
 
@@ -89,8 +93,13 @@ func hasVanished(message string) bool {
 	return vanishedText.MatchString(message) && !strings.Contains(message, "the repository could be damaged")
 }
 
+// tagsPattern begins an exclude pattern that matches no file, and continues with the snapshot's tags. restic
+// lists the patterns along with the snapshot, and has no command that changes them, as "tag" does the tags.
+const tagsPattern = "/holdfast/tags/"
+
 func (b Backup) args() []string {
-	args := []string{"backup", "--json", "--retry-lock", lockTimeout, "--host", b.Host, "--tag", strings.Join(b.Tags, ",")}
+	tags := strings.Join(b.Tags, ",")
+	args := []string{"backup", "--json", "--retry-lock", lockTimeout, "--host", b.Host, "--tag", tags, "--exclude", tagsPattern + tags}
 	if b.Mount == nil {
 		return append(args, "--force", "--stdin", "--stdin-filename", b.Path)
 	}
@@ -102,7 +111,11 @@ func (b Backup) args() []string {
 		args = append(args, "--parent", b.Parent)
 	}
 	for _, omitted := range b.Omit {
-		args = append(args, "--exclude", escapePattern(path.Join(b.DraftDir+b.Path, omitted)))
+		pattern := escapePattern(path.Join(b.DraftDir+b.Path, omitted))
+		if isDirAt(b.Mount, omitted) {
+			pattern += "/*"
+		}
+		args = append(args, "--exclude", pattern)
 	}
 	if b.OmitName != "" {
 		args = append(args, "--exclude", escapePattern(b.OmitName))
@@ -110,6 +123,12 @@ func (b Backup) args() []string {
 	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
 	// paths.
 	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
+}
+
+func isDirAt(dir *os.File, name string) bool {
+	var stat unix.Stat_t
+	err := unix.Fstatat(int(dir.Fd()), name, &stat, unix.AT_SYMLINK_NOFOLLOW)
+	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
 // escapePattern returns the pattern that matches only text.

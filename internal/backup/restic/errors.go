@@ -67,12 +67,26 @@ func causeOf(message string) error {
 	}
 }
 
+var corruptFileText = regexp.MustCompile(`LoadRaw\(<(\w+)/(\w+)>\): invalid data`)
+
+// CorruptFile returns the repository's file whose checksum an error reports as wrong: its kind, such as
+// "snapshot" or "index", and the beginning of its name. For any other error, or nil, both are "".
+func CorruptFile(err error) (kind, prefix string) {
+	if failure, ok := errors.AsType[*Error](err); ok {
+		if match := corruptFileText.FindStringSubmatch(failure.Message); match != nil {
+			return match[1], match[2]
+		}
+	}
+	return "", ""
+}
+
 // messages collects what restic writes to standard error, and ends a call that cannot succeed.
 type messages struct {
-	// maxRetries, strict and tolerate are as in [call].
+	// maxRetries, strict, tolerate and observe are as in [call].
 	maxRetries int
 	strict     bool
 	tolerate   func(file, message string) bool
+	observe    func(message string)
 	// secrets are the credentials to redact.
 	secrets []string
 	// abort kills restic.
@@ -83,9 +97,8 @@ type messages struct {
 	// recent has the last messages, at most maxRecent.
 	recent []string
 	fatal  *Error // why the call was aborted
-	// unremoved is the message about a snapshot that the storage has not deleted. restic exits with 0 in that
-	// case.
-	unremoved string
+	// ignored is a failure to list or delete snapshots, after which restic exits with 0.
+	ignored *Error
 }
 
 const (
@@ -115,6 +128,9 @@ func (m *messages) add(line []byte) {
 	if text == "" || m.fatal != nil || isStackFrame(line) {
 		return
 	}
+	if m.observe != nil {
+		m.observe(text)
+	}
 	m.recent = append(m.recent, text)
 	m.recent = m.recent[max(len(m.recent)-maxRecent, 0):]
 
@@ -128,7 +144,9 @@ func (m *messages) add(line []byte) {
 			m.abortWith(&Error{Cause: cause, Message: reason})
 		}
 	case strings.HasPrefix(text, "unable to remove snapshot"):
-		m.unremoved = strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")
+		m.ignored = &Error{Message: strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")}
+	case strings.HasPrefix(text, "could not load snapshots"):
+		m.ignored = &Error{Cause: causeOf(text), Message: text}
 	case m.strict && event.Type == "error" && strings.Contains(text, "no space left"):
 		m.abortWith(&Error{Cause: ErrFull, Message: text})
 	case m.strict && event.Type == "error":

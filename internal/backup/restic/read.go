@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +26,7 @@ type Snapshot struct {
 	Hostname string    `json:"hostname"`
 	Paths    []string  `json:"paths"`
 	Tags     []string  `json:"tags"`
+	Excludes []string  `json:"excludes"`
 	// Original is set if the snapshot has got a new ID. After copy and tag it is the first ID, but after
 	// rewrite and repair only the previous ID.
 	Original string `json:"original"`
@@ -33,10 +35,40 @@ type Snapshot struct {
 	} `json:"summary"`
 }
 
-// Snapshots lists the snapshots with a tag. It fails within seconds if the storage refuses connections.
-func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapshot, err error) {
-	err = c.output(ctx, call{args: []string{"snapshots", "--no-lock", "--json", "--tag", tag}, maxRetries: probeRetries}, &snapshots)
-	return snapshots, err
+// firstTags returns the tags with which the snapshot was stored. For a snapshot of 0.4.0 or of another
+// program, it returns the present tags.
+func (s Snapshot) firstTags() []string {
+	for _, pattern := range s.Excludes {
+		if tags, ok := strings.CutPrefix(pattern, tagsPattern); ok {
+			return strings.Split(tags, ",")
+		}
+	}
+	return s.Tags
+}
+
+var unreadableSnapshotText = regexp.MustCompile(`^Ignoring "(\w+)": `)
+
+// Snapshots lists the snapshots that were stored with a tag, each with the tags that it had then. It also
+// returns the IDs of the snapshots that cannot be read. It fails within seconds if the storage refuses connections.
+func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapshot, unreadable []string, _ error) {
+	list := call{args: []string{"snapshots", "--no-lock", "--json"}, maxRetries: probeRetries}
+	list.observe = func(message string) {
+		if match := unreadableSnapshotText.FindStringSubmatch(message); match != nil {
+			unreadable = append(unreadable, match[1])
+		}
+	}
+	var all []Snapshot
+	if err := c.output(ctx, list, &all); err != nil {
+		return nil, nil, err
+	}
+
+	for _, s := range all {
+		s.Tags = s.firstTags()
+		if slices.Contains(s.Tags, tag) {
+			snapshots = append(snapshots, s)
+		}
+	}
+	return snapshots, unreadable, nil
 }
 
 // Dump writes a file of a snapshot to w, or a directory as a tar archive.

@@ -137,6 +137,8 @@ type call struct {
 	strict bool
 	// tolerate, if set, receives each error about a single file, and reports whether strict ignores it.
 	tolerate func(file, message string) bool
+	// observe, if set, receives each message on stderr that is not tolerated.
+	observe func(message string)
 	// progress, if set, counts what restic reports on stdout.
 	progress *progressCounter
 	// dir is the working directory, or "".
@@ -177,7 +179,7 @@ func (c *Client) run(ctx context.Context, call call) error {
 	}
 	cmd.Stdout = call.stdout
 	cmd.Dir = call.dir
-	log := &messages{maxRetries: call.maxRetries, strict: call.strict, tolerate: call.tolerate, secrets: c.secrets}
+	log := &messages{maxRetries: call.maxRetries, strict: call.strict, tolerate: call.tolerate, observe: call.observe, secrets: c.secrets}
 	log.abort = func() { _ = cmd.Process.Kill() } // it fails only if restic has exited
 	cmd.Stderr = &lineWriter{handle: log.add}
 
@@ -208,8 +210,8 @@ func (c *Client) run(ctx context.Context, call call) error {
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return log.failure(exit)
 	}
-	if log.unremoved != "" {
-		return &Error{Message: log.unremoved}
+	if log.ignored != nil {
+		return log.ignored
 	}
 	if errors.Is(err, exec.ErrWaitDelay) {
 		return nil // restic has succeeded, and an ssh process that it started has retained its output

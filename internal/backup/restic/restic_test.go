@@ -41,6 +41,7 @@ func TestFailures(t *testing.T) {
 		{`echo '{"message_type":"exit_error","code":12,"message":"Fatal: wrong password"}'; exit 12`, ErrPassword},
 		{`echo "Fatal: repository does not exist"; exit 10`, ErrNoRepository},
 		{`echo "Fatal: Stat: The access key ID $AWS_ACCESS_KEY_ID does not exist"; exit 1`, ErrCredentials},
+		{`echo "could not load snapshots: unexpected HTTP response (403)"; exit 0`, ErrCredentials},
 		{retry + retry + retry + "exec sleep 3600", ErrUnreachable},
 		{`echo "Save(<data/1>) returned error, retrying after 1s: no space left on device"; exec sleep 3600`, ErrFull},
 		{`echo '{"message_type":"error","error":{"message":"parts of x not found"},"item":"/x"}'; exec sleep 3600`, ErrFile},

@@ -195,7 +195,7 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	if flags.list {
-		entries, err := backup.ListRepository(ctx, settings, query)
+		entries, err := backup.ListRepository(ctx, settings, query, func(warning string) { cmd.PrintErrln(warning) })
 		if err != nil {
 			return err
 		}

@@ -63,7 +63,7 @@ func (g group) each(ctx context.Context, do func(context.Context, *member) error
 	for _, m := range g {
 		err := do(ctx, m)
 		if err != nil && len(g) > 1 {
-			return fmt.Errorf("claim %s: %w", m.Claim, err)
+			return fmt.Errorf("%s: %w", Describe(m.Claim), err)
 		}
 		if err != nil {
 			return err

@@ -124,7 +124,7 @@ type RefusedError struct {
 func (e *RefusedError) Error() string {
 	lines := make([]string, len(e.Claims))
 	for i, claim := range e.Claims {
-		lines[i] = fmt.Sprintf("claim %s: %v", claim, e.Causes[i])
+		lines[i] = fmt.Sprintf("%s: %v", Describe(claim), e.Causes[i])
 	}
 	return strings.Join(lines, "\n")
 }

@@ -171,7 +171,7 @@ func TestAllOtherDataIsNamed(t *testing.T) {
 
 	volumes, omitted := n.objects.List()
 	omitted = append(omitted, New(n.cfg).Unbound(n.objects)...)
-	want := []string{"claim shop/nfs: PersistentVolume pvc-nfs is neither", "pvc-2_shop_cart/data: it holds data of claim shop/cart", "shop/gone, and is in the trash"}
+	want := []string{"claim shop/nfs: PersistentVolume pvc-nfs is neither", "pvc-2_shop_cart/data: it holds data of claim shop/cart", "the trash, which has former data of shop/gone"}
 	if len(volumes) != 1 || len(omitted) != len(want) {
 		t.Fatalf("got %v and the omissions %q", volumes, omitted)
 	}

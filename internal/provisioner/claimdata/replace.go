@@ -95,7 +95,7 @@ func (p *Plan) CanWriteAhead() bool {
 func (p *Plan) WriteAhead(ctx context.Context, source Source) error {
 	for _, c := range p.Changes {
 		if err := p.write(ctx, c, source); err != nil {
-			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
 		}
 	}
 	return nil
@@ -112,7 +112,7 @@ func (p *Plan) AwaitUnmounted(ctx context.Context) error {
 				break
 			}
 			if !retry.Sleep(ctx, 100*time.Millisecond) {
-				return fmt.Errorf("claim %s: %w; the volume is unchanged", c.Volume.Claim, err)
+				return fmt.Errorf("%s: %w; the volume is unchanged", Describe(c.Volume.Claim), err)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (c *Change) isInEnclave(n neighbor) bool {
 func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error) {
 	commit := func(c *Change) error {
 		if err := p.commit(context.WithoutCancel(ctx), c); err != nil {
-			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
 		}
 		done = append(done, c.Volume.Claim)
 		return nil
@@ -151,7 +151,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 			continue
 		}
 		if err := p.write(ctx, c, source); err != nil {
-			return done, fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+			return done, fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
 		}
 		if c.Volume.Kind == Block {
 			done = append(done, c.Volume.Claim)
@@ -195,7 +195,7 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 		err = p.checkUnused(c, false)
 	}
 	if err != nil {
-		return fmt.Errorf("claim %s: %w; the volume is unchanged", c.Volume.Claim, err)
+		return fmt.Errorf("%s: %w; the volume is unchanged", Describe(c.Volume.Claim), err)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (p *Plan) assignExistingData() error {
 			err = p.session.acceptDisk(p.session.confine(c.Volume.Path))
 		}
 		if err != nil {
-			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -13,6 +14,14 @@ import (
 // HostDirectory returns a directory of the host as a volume, so that it gets the checks of a claim's
 // directory. Its path takes the place of a claim's name.
 func HostDirectory(path string) *Volume { return &Volume{Claim: path, Kind: Path, Path: path} }
+
+// Describe returns how messages name a claim or a [HostDirectory].
+func Describe(name string) string {
+	if filepath.IsAbs(name) {
+		return "directory " + name
+	}
+	return "claim " + name
+}
 
 // MayBeDirectory reports whether a path of the host is a directory. It assumes so for a path on a file server,
 // which might not respond.

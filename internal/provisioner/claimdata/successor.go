@@ -1,10 +1,12 @@
 package claimdata
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -54,6 +56,7 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 	for _, pv := range objects.Volumes {
 		hasClaim[pv.Name] = pv.Spec.ClaimRef != nil
 	}
+	var inTrash []string
 	entries, err := g.entries(g.pools())
 	for _, e := range entries {
 		var reason string
@@ -61,7 +64,8 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 		case e.Empty:
 			continue
 		case e.deleted:
-			reason = fmt.Sprintf("it holds deleted data of claim %s, and is in the trash", e.Claim)
+			inTrash = append(inTrash, cmp.Or(e.Claim, e.name))
+			continue
 		case hasClaim[dirpool.VolumeName(e.name)]:
 			continue
 		case e.Ephemeral && !e.Released: // the provisioner is about to erase it
@@ -72,6 +76,10 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 			reason = fmt.Sprintf("it holds data of claim %s, but no claim is bound to it", e.Claim)
 		}
 		omitted = append(omitted, Omission{Path: e.path(), Reason: reason})
+	}
+	if len(inTrash) > 0 {
+		slices.Sort(inTrash)
+		omitted = append(omitted, Omission{Reason: "the trash, which has former data of " + strings.Join(slices.Compact(inTrash), ", ")})
 	}
 	if err != nil {
 		omitted = append(omitted, Omission{Reason: fmt.Sprintf("any data without a bound claim in a pool that cannot be read: %v", err)})
