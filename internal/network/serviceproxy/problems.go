@@ -2,6 +2,7 @@ package serviceproxy
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -73,11 +74,17 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 	var problems []health.Problem
 	object := health.Object{Kind: "Service", Namespace: service.Namespace, Name: service.Name}
 	for _, text := range c.pin(service).unusable {
-		problems = append(problems, health.Problem{
+		p := health.Problem{
 			Code: health.LoadBalancerIPUnavailable, Severity: health.Error, Object: object,
 			Message: fmt.Sprintf("the requested address %q is not a unicast address of one of the Service's IP families", text),
 			Hint:    "correct it, or remove it from the Service to use all addresses",
-		})
+		}
+		// Removing a loopback address would publish a port that was meant to be private.
+		if addr, err := netip.ParseAddr(text); err == nil && addr.IsLoopback() {
+			p.Message = "a LoadBalancer cannot be restricted to the loopback address " + text
+			p.Hint = "change the type to ClusterIP, and give the container's port a hostPort and the hostIP 127.0.0.1"
+		}
+		problems = append(problems, p)
 	}
 
 	if c.isUnpinned(service) {
