@@ -43,6 +43,9 @@ A file of the kind NodeConfiguration that is given by name is checked as a start
 would check it, with the files that it names and the URLs of its notifications.
 No message is sent.
 
+It warns of likely mistakes, such as those of a converted Compose file.
+Warnings do not change the exit code.
+
 It does not check what depends on a host or a running node: whether the pods
 fit, whether their images and the objects that they refer to exist, and whether
 the kernel supports AppArmor.

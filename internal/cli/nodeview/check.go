@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -16,14 +17,10 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	w = cli.Escape(w)
 	printGroups(w, c.Applications, format)
 	for _, f := range c.Problems {
-		line := ProblemLine(f)
-		if f.Hint != "" {
-			line += "; " + f.Hint
-		}
-		fmt.Fprintln(w, line)
+		fmt.Fprintln(w, lineWithHint(f))
 	}
 	for _, p := range c.Warnings {
-		fmt.Fprintln(w, "Warning: "+ProblemLine(p))
+		fmt.Fprintln(w, "Warning: "+lineWithHint(p))
 	}
 	for _, i := range c.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
@@ -42,6 +39,13 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	}
 	_, err := fmt.Fprintln(w, summary)
 	return err
+}
+
+func lineWithHint(p health.Problem) string {
+	if p.Hint == "" {
+		return ProblemLine(p)
+	}
+	return ProblemLine(p) + "; " + p.Hint
 }
 
 // count returns "1 file", "2 files".

@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/pitfalls"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -90,6 +91,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		Skipped:   skipped,
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
+		Warnings:  pitfalls.Find(set.Documents),
 		Ignored:   ignoredFiles(set.Ignored),
 
 		Applications: describeGroups(grouping.Group(set)),
