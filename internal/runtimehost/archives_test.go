@@ -73,7 +73,7 @@ func compressed(t *testing.T, data []byte) []byte {
 
 // TestArchives imports each form of archive into the real containerd.
 func TestArchives(t *testing.T) {
-	testenv.Need(t, "root", "runtime", "iptables")
+	testenv.Need(t, "root", "ip", "runtime", "iptables")
 	h, stop := run(t, testConfig(t, "archives"))
 	defer stop()
 	ctx := t.Context()

@@ -35,7 +35,7 @@ var claimed struct {
 // testConfig returns a dedicated instance that is removed when the test ends.
 func testConfig(t *testing.T, id string) Config {
 	t.Helper()
-	testenv.Need(t, "root", "iptables")
+	testenv.Need(t, "root", "ip", "iptables")
 	used, err := podnet.UsedSubnets("")
 	if err != nil {
 		t.Fatal(err)

@@ -10,20 +10,22 @@ import (
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // inside is set in the environment of the process that runs the tests.
 const inside = "HOLDFAST_TEST_INSIDE"
 
 // TestMain runs the tests in their own network and mount namespaces, with an empty /run and
-// /var/lib/cni. That isolates them from the host and other tests, and exposes leaks. Without root,
-// the tests that need it are skipped.
+// /var/lib/cni. That isolates them from the host and other tests, and exposes leaks. Without root or
+// ip(8), the tests that need them are skipped.
 func TestMain(m *testing.M) {
 	if os.Getenv(behaviour) != "" {
 		behave()
 		return
 	}
-	if os.Geteuid() != 0 {
+	if !testenv.Has("root", "ip") {
 		goleak.VerifyTestMain(m)
 		return
 	}

@@ -44,7 +44,8 @@ type netns string
 
 func newIsolatedHost(t *testing.T) *isolatedHost {
 	t.Helper()
-	testenv.Need(t, "root", "ip", "nsenter", "iptables")
+	needNode(t)
+	testenv.Need(t, "ip", "nsenter", "iptables")
 	id := strings.ToLower(rand.Text()[:8])
 	host, lan := "hf-e2e-host-"+id, "hf-e2e-lan-"+id
 	for _, name := range []string{host, lan} {

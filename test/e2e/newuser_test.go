@@ -18,7 +18,8 @@ import (
 
 // TestNewUser follows a new user's first hour. Each step builds on the previous one.
 func TestNewUser(t *testing.T) {
-	testenv.Need(t, "root")
+	needNode(t)
+	testenv.Need(t, "ip", "iptables")
 	host := takeInventory(t)
 	n := newNode(t)
 	example, err := os.ReadFile("../../examples/web.yaml")

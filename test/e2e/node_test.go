@@ -53,15 +53,21 @@ type node struct {
 	instances map[string]*instance.Instance // every instance that the node has had, by ID
 }
 
-// newNode returns a node that is not running yet. It is uninstalled when the test ends.
-func newNode(t *testing.T) *node {
+// needNode skips t unless a node can run. test/runner/run counts such a skip as a failure.
+func needNode(t *testing.T) {
 	t.Helper()
 	testenv.Need(t, "root")
 	for _, bin := range []string{holdfastBin, kubectlBin, ctrBin} {
 		if _, err := os.Stat(bin); err != nil {
-			t.Fatalf("%v (run \"make e2e\", which builds it)", err)
+			t.Skipf(`%v: run "make build bin/tools/kubectl" first`, err)
 		}
 	}
+}
+
+// newNode returns a node that is not running yet. It is uninstalled when the test ends.
+func newNode(t *testing.T) *node {
+	t.Helper()
+	needNode(t)
 	root, err := os.MkdirTemp("", "holdfast-e2e-") //nolint:usetesting // outlives the test's own clean-up: uninstall comes first
 	if err != nil {
 		t.Fatal(err)

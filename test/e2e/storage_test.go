@@ -24,7 +24,8 @@ import (
 // uninstalls it.
 func TestStorage(t *testing.T) {
 	t.Parallel()
-	testenv.Need(t, "root", "loop", "mkfs.ext4", "mkfs.btrfs", "btrfs")
+	needNode(t)
+	testenv.Need(t, "loop", "mkfs.ext4", "mkfs.btrfs", "btrfs")
 	disk, spare, limited := testenv.LoopDevice(t, 32<<20), testenv.LoopDevice(t, 8<<20), testenv.LoopDevice(t, 256<<20)
 	discovery, pool, config := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "node.yaml")
 	disktest.Mkfs(t, "btrfs", limited)

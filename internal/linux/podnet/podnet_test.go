@@ -205,7 +205,7 @@ func TestRemovals(t *testing.T) {
 // no other test runs on it.
 func enterNewNamespace(t *testing.T) {
 	t.Helper()
-	testenv.Need(t, "root", "iptables")
+	testenv.Need(t, "root", "ip", "iptables")
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // Isolate re-executes this process in its own mount namespace, and returns only there. Its mounts
@@ -16,7 +18,7 @@ import (
 // layer, it does nothing.
 func Isolate() {
 	const marker = "HOLDFAST_OWN_MOUNTS"
-	if os.Getenv(marker) != "" || os.Geteuid() != 0 || os.Getenv("HOLDFAST_LAYER") == "unit" {
+	if os.Getenv(marker) != "" || !testenv.Has("root") || os.Getenv("HOLDFAST_LAYER") == "unit" {
 		return
 	}
 	runtime.LockOSThread() // the namespace is per thread until the exec

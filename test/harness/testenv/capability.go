@@ -57,14 +57,17 @@ func cgroup2() error {
 }
 
 // sysResource requires CAP_SYS_RESOURCE, which root has unless it is in a container.
-func sysResource() error {
+func sysResource() error { return effective(unix.CAP_SYS_RESOURCE, "CAP_SYS_RESOURCE") }
+
+// effective requires one of the first 32 Linux capabilities.
+func effective(capability uint, name string) error {
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var data [2]unix.CapUserData
 	if err := unix.Capget(&header, &data[0]); err != nil {
 		return err
 	}
-	if data[0].Effective&(1<<unix.CAP_SYS_RESOURCE) == 0 {
-		return errors.New("this process lacks CAP_SYS_RESOURCE")
+	if data[0].Effective&(1<<capability) == 0 {
+		return errors.New("this process lacks " + name)
 	}
 	return nil
 }

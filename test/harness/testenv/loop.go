@@ -10,10 +10,10 @@ import (
 )
 
 // LoopDevice returns a new zero-filled block device of size bytes. It is detached when the test
-// ends, so its users must have closed it by then. It calls Need for "root".
+// ends, so its users must have closed it by then. It calls Need for "root" and "loop".
 func LoopDevice(t testing.TB, size int64) string {
 	t.Helper()
-	Need(t, "root")
+	Need(t, "root", "loop")
 	backing, err := os.CreateTemp(t.TempDir(), "disk-*.img")
 	if err != nil {
 		t.Fatal(err)

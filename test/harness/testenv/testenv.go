@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // Need skips t unless the host meets every named requirement, and fails t instead if
@@ -38,6 +40,11 @@ func Need(t testing.TB, names ...string) {
 	}
 }
 
+// Has reports whether the host meets every named requirement. It is for TestMain, which cannot call Need.
+func Has(names ...string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return has(name) != nil })
+}
+
 func required() []string { return strings.Split(os.Getenv("HOLDFAST_REQUIRE"), ",") }
 
 func has(name string) error {
@@ -49,7 +56,8 @@ func has(name string) error {
 		if os.Geteuid() != 0 {
 			return fmt.Errorf("user id is %d", os.Geteuid())
 		}
-		return nil
+		// Root in an unprivileged container can create no mount, namespace or cgroup.
+		return effective(unix.CAP_SYS_ADMIN, "CAP_SYS_ADMIN")
 	case "loop":
 		_, err := os.Stat("/dev/loop-control")
 		return err
@@ -87,7 +95,7 @@ func runtimeDir() (string, error) {
 		dir = filepath.Join(root, "bin", "runtime")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "containerd")); err != nil {
-		return "", fmt.Errorf("no bundled runtime (runtime/build.sh builds it): %w", err)
+		return "", fmt.Errorf("no bundled runtime (make runtime builds it): %w", err)
 	}
 	return filepath.Abs(dir)
 }
