@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/podman"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -65,6 +66,17 @@ func (r reader) section(page, title string) []string {
 	scripts := r.blocksIn(text)
 	if len(scripts) == 0 {
 		r.t.Fatalf("%s has no section %q with commands", page, title)
+	}
+	return scripts
+}
+
+// tutorial returns the shell blocks of a section of Getting started. They run in the directory that the
+// page's first block enters.
+func (r reader) tutorial(title string) (scripts []string) {
+	const page = "install/getting-started.md"
+	enter := r.blocks(page)[0]
+	for _, script := range r.section(page, title) {
+		scripts = append(scripts, enter+strings.TrimPrefix(script, "cd "+r.home+"\n"))
 	}
 	return scripts
 }
@@ -128,7 +140,6 @@ func TestGettingStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const page = "install/getting-started.md"
 	for _, step := range []struct{ section, want string }{
 		{"Run an application", "hello from myapp-"},
 		{"Break the manifest", `did you mean "image"`},
@@ -136,30 +147,36 @@ func TestGettingStarted(t *testing.T) {
 		{"Lose the data", "precious"},
 		{"Run your own image", "myapp:1"},
 	} {
-		if err := containsAll(r.follow(r.section(page, step.section)), step.want); err != nil {
+		if err := containsAll(r.follow(r.tutorial(step.section)), step.want); err != nil {
 			t.Fatalf("%s: %v", step.section, err)
 		}
 	}
 	r.awaitText("curl localhost:8090", "my application")
 	r.awaitText("holdfast backup "+r.home+"/later.tar.gz", "keep a copy of each: docker.io/library/myapp:1\n")
-	if err := containsAll(r.follow(r.section(page, "Clean up")), "deleted"); err != nil {
+	if err := containsAll(r.follow(r.tutorial("Clean up")), "deleted"); err != nil {
 		t.Fatal(err)
 	}
 	r.awaitText("curl localhost:8000", "hello from hello-")
 }
 
-func TestFromCompose(t *testing.T) {
+// TestTutorialInContainer runs the sections of Getting started that depend on where the node runs.
+func TestTutorialInContainer(t *testing.T) {
 	t.Parallel()
-	r := newReader(t)
-	const tutorial = "install/getting-started.md"
-	writeTree(t, r.home, map[string]string{"docker/volumes/myapp_data/_data/note": "moved\n"})
-	// The reader starts from the tutorial's manifest, with their own image, outside the manifest directory.
-	for _, section := range []string{"Run an application", "Run your own image"} {
-		first := r.section(tutorial, section)[0]
-		r.mustShell(strings.ReplaceAll(first, r.root+"/manifests/myapp.yaml", "myapp.yaml"))
+	w := newIsolatedHost(t)
+	engine := newPodman(t, w)
+	engine.Run("run", "-d", "--name", "node", "--privileged", "-p", "127.0.0.1:8090:8090",
+		"-v", "holdfast:/var/lib/holdfast", "-v", t.TempDir()+":/manifests", podman.Image)
+	r := reader{&node{t: t}, "/", strings.NewReplacer("curl localhost:8090", "")} // curl runs outside
+
+	var out string
+	for _, section := range []string{"Run an application", "Lose the data"} {
+		for _, script := range r.tutorial(section) {
+			r.eventually("these commands succeed: "+script, func() (err error) {
+				out, err = engine.Try("", "exec", "node", "bash", "-ec", script)
+				return err
+			})
+		}
+		r.eventually("the application serves", w.host.serves("127.0.0.1:8090", "hello from myapp-"))
 	}
-	r.follow(r.blocks("install/from-compose.md"))
-	if got := r.follow([]string{"holdfast kubectl exec deployment/myapp -- cat /data/note"}); got != "moved\n" {
-		t.Errorf("the application reads %q", got)
-	}
+	r.wantOutput(out, "precious")
 }
