@@ -204,6 +204,11 @@ func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
 // Outdated returns the error for a PV that is older than its volume's record, or is a copy. t is
 // zero if the volume contains no known claim's data.
 func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
+	if pv.Status.Phase == v1.VolumePending && localpv.ClaimUID(pv) != "" {
+		// It may be about to be bound to the claim that owns the data, which must then not be deleted.
+		return &StaleError{Cause: "was recreated, and is not bound yet", Hint: "wait until the volume controller has bound or released it"}
+	}
+
 	e := &StaleError{
 		Cause: "comes from an older backup or an export, and its volume has been wiped or used since",
 		Hint:  n.UnbindHint(pv),
@@ -213,6 +218,12 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 		e.Hint += "; then, " + n.RecoveryHint(t)
 	}
 	return e
+}
+
+// OldNodeNameError returns the error for a volume whose PV was created under an earlier name of the node.
+func OldNodeNameError(pv *v1.PersistentVolume) error {
+	return fmt.Errorf("its PersistentVolume %s was created for another node name, and may have a claim's data; "+
+		`recreate the PersistentVolume for this node: see "Renamed nodes" in the provisioner's manual`, pv.Name)
 }
 
 // isNewerThan reports whether pv, the record's own PV, is in a state that the record has already

@@ -34,6 +34,10 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
+	if err := p.checkOldNodeName(ctx, v); err != nil {
+		return err
+	}
+
 	switch s {
 	case provision:
 		return p.provision(ctx, v, pools)

@@ -98,11 +98,14 @@ type Provisioner struct {
 	blockers map[string]string
 	// trashInUse indicates that the trash of some pool had a volume at the last sync.
 	trashInUse bool
+	// renamed indicates that a PersistentVolume of an earlier name of the node was found.
+	renamed bool
 
 	mu      sync.Mutex // guards the fields below, whose values are replaced and never modified
 	classes map[string]dirpool.Class
 	entries []lifecycle.Status
 	// orphans maps the path of each directory without a PersistentVolume to the directory's last claim.
+	// Run's goroutine, its only writer, may read it without mu.
 	orphans map[string]lifecycle.Tenant
 	// readyErr is the error that Ready returns.
 	readyErr error

@@ -55,6 +55,7 @@ func TestCluster(t *testing.T) {
 		"unmounted-disk": testUnmountedDisk,
 		"exported-pv":    testExportedPV,
 		"moved-pool":     testMovedPool,
+		"renamed-node":   testRenamedNode,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fixture{
@@ -281,6 +282,37 @@ func testLostPV(f *fixture) {
 		return pv.Spec.ClaimRef.UID == claim.UID && pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	})
 	f.must(os.Stat(file))
+}
+
+func testRenamedNode(f *fixture) {
+	a, ctx := f.agent("a", "10Mi"), f.t.Context()
+	claim, file := a.use("data")
+	a.stop()
+	a.node = f.class + "-b"
+	f.Node(a.node)
+	a.start()
+	f.must(nil, a.Takeover(ctx, a.class.HostDir)) // The agent has no state directory.
+	a.awaitState(file, lifecycle.StateFailed)
+	wantText(f.t, fmt.Sprint(a.Wipe(ctx, filepath.Dir(file))), volumeName(claim), "Renamed nodes")
+
+	pv := f.awaitPV(claim, "bound", localpv.Bound)
+	f.must(nil, f.pvs.Delete(ctx, pv.Name, metav1.DeleteOptions{}))
+	f.patchPV(claim, `{"metadata":{"finalizers":null}}`)
+	f.awaitNoPV(claim)
+	pv.UID, pv.ResourceVersion = "", ""
+	pv.Labels[nodeLabel] = digest(a.node)
+	pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values = []string{a.node}
+	pv, err := f.pvs.Create(ctx, pv, metav1.CreateOptions{})
+	f.must(nil, err)
+	f.Eventually("the new PersistentVolume is on record", func(context.Context) (bool, error) {
+		r, err := a.class.Pool().Record(dirName(claim))
+		return r.PVUID == pv.UID, err
+	})
+	a.awaitState(file, lifecycle.StateBound)
+	f.must(os.Stat(file))
+
+	f.release(claim)
+	a.awaitVolumes(0)
 }
 
 // The API loses a volume and its claim, as in a restore of etcd, and an export of the PV is applied.

@@ -53,6 +53,16 @@ func TestCheckPV(t *testing.T) {
 	}
 }
 
+// A recreated PersistentVolume is pending before it is bound to its claim again.
+func TestPendingPVNeedsNoDeletion(t *testing.T) {
+	pv := inUse().pv
+	pv.UID, pv.Spec.ClaimRef.UID, pv.Status.Phase = "copy", "1", corev1.VolumePending
+	got := CheckPV(lifecycle.Node{}, pv, nil, pv.Name, dirpool.Record{Claim: "default/data", ClaimUID: "1", PVUID: "pv"})
+	if got == nil || strings.Contains(got.Hint, "delete") {
+		t.Errorf("got %v, want advice to wait", got)
+	}
+}
+
 // A new store knows nothing of what the pool holds.
 func TestDataFollowsTheName(t *testing.T) {
 	for name, tc := range map[string]struct {

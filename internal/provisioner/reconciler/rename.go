@@ -18,8 +18,7 @@ func (r *Reconciler) withdrawFromOldNode(ctx context.Context, rec lifecycle.Reco
 	if !localpv.Unbound(pv) || rec.Phase != lifecycle.PhaseOffered {
 		// The operator's copy of the PV is likely to retain the labels that hide it from this node.
 		r.cfg.WatchAllPVs(pv)
-		return fmt.Errorf("its PersistentVolume %s was created for another node name, and may have a claim's data; "+
-			`recreate the PersistentVolume for this node: see "Renamed nodes" in the provisioner's manual`, pv.Name)
+		return lifecycle.OldNodeNameError(pv)
 	}
 
 	// If that Node exists, this host may be a clone of it, with a copy of its records.
