@@ -35,7 +35,7 @@ func (m *Manager) updateBaselines(ctx context.Context, seen observations, l layo
 			continue
 		}
 		if order, ok := m.candidates(ctx, t.signal, l); ok {
-			m.setBaseline(s, order)
+			m.renewBaseline(ctx, t, order)
 		}
 	}
 }
@@ -50,11 +50,17 @@ func (h history) crosses(p *Policy, s Signal) bool {
 	return false
 }
 
-func (m *Manager) setBaseline(s shortage, order []candidate) {
-	if m.baselines[s.signal] == nil && time.Since(m.started) < startupTimeout && !m.knowsAllData() {
+// renewBaseline replaces an outdated baseline by the usage in order. It reads the signal again, because a pod may
+// have consumed the rest while it was measured.
+func (m *Manager) renewBaseline(ctx context.Context, t threshold, order []candidate) {
+	before := m.baselines[t.signal]
+	if before == nil && time.Since(m.started) < startupTimeout && !m.knowsAllData() {
 		return
 	}
-	m.baselines[s.signal] = &baseline{available: s.available, used: usageByWorkload(order)}
+	seen, _ := m.observe(ctx)
+	if o, known := seen[t.signal]; known && before.outdated(t.shortage(seen, m.cfg.SingleNode)) {
+		m.baselines[t.signal] = &baseline{available: o.available, used: usageByWorkload(order)}
+	}
 }
 
 // knowsAllData reports whether all pods are known, and all of their emptyDirs have been measured.

@@ -50,13 +50,16 @@ func (m *Manager) crossings(seen observations) []crossing {
 
 func (m *Manager) remedy(s Signal) string {
 	const orConfigure = ", or change the eviction thresholds in the kubelet's configuration"
+	freeDisk := func(dir string) string {
+		return "delete unneeded data on the disk that holds " + dir + " (never in that directory itself)" + orConfigure
+	}
 	switch s {
 	case NodeFSAvailable, NodeFSInodesFree:
-		return "delete files on the filesystem of " + m.cfg.Dir + orConfigure
+		return freeDisk(m.cfg.Dir)
 	case ImageFSAvailable, ImageFSInodesFree:
-		return "delete files on the filesystem of " + m.mounts.images + orConfigure
+		return freeDisk(m.mounts.images)
 	case ContainerFSAvailable, ContainerFSInodesFree:
-		return "delete files on the filesystem of " + m.mounts.layers + orConfigure
+		return freeDisk(m.mounts.layers)
 	default:
 		return "stop or limit pods or other processes" + orConfigure
 	}

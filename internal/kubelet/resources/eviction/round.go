@@ -152,7 +152,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 	first, why := chooseVictim(s, order, before)
 	if first == nil {
 		if before.outdated(s) {
-			m.setBaseline(s, order)
+			m.renewBaseline(ctx, t, order)
 		}
 		return nil, cmp.Or(m.growingVolume(s), why)
 	}

@@ -64,6 +64,10 @@ func (b *baseline) outdated(s shortage) bool {
 	if b == nil {
 		return true
 	}
+	if s.signal.isDisk() && s.available < 2*s.noise() {
+		// Nothing can grow on a full disk, so a new baseline would acquit a cause whose measurement is late.
+		return false
+	}
 	change := max(b.available-s.available, s.available-b.available)
 	return change >= max(s.available/4, 4*s.noise())
 }

@@ -19,6 +19,7 @@ type simulation struct {
 	capacity   int64
 	available  int64
 	pods       map[string]int64
+	unmeasured map[string]int64 // the part of pods that no measurement has seen yet
 	before     *baseline
 }
 
@@ -26,7 +27,7 @@ type simulation struct {
 func (n *simulation) round() string {
 	var order []candidate
 	for name, used := range n.pods {
-		order = append(order, candidate{pod: subjectOf(name).pod, used: used})
+		order = append(order, candidate{pod: subjectOf(name).pod, used: used - n.unmeasured[name]})
 	}
 	slices.SortFunc(order, func(a, b candidate) int { return cmp.Compare(b.used, a.used) })
 
@@ -36,7 +37,7 @@ func (n *simulation) round() string {
 	if crossed {
 		if victim, _ := chooseVictim(s, order, n.before); victim != nil {
 			n.before.forget(victim)
-			n.available += victim.used
+			n.available += n.pods[victim.pod.Name]
 			delete(n.pods, victim.pod.Name)
 			return victim.pod.Name
 		}
@@ -122,13 +123,18 @@ func simulate(t *testing.T, random *rand.Rand, th threshold) {
 		}
 	}
 
+	// A walk can take longer than a round.
+	slowWalks := th.signal.isDisk() && random.IntN(2) == 0
 	for step := n.available>>random.IntN(9) + 1; ; {
+		if slowWalks {
+			n.unmeasured = map[string]int64{"runaway": min(step, n.available)}
+		}
 		n.grow("runaway", step)
 		got := n.round()
 		if got == "runaway" {
 			break
 		}
-		if got != "" || n.available == 0 {
+		if got != "" || n.available == 0 && n.unmeasured["runaway"] == 0 {
 			t.Fatalf("%s: evicted %q, with %d available and a runaway of %d", start, got, n.available, n.pods["runaway"])
 		}
 	}
