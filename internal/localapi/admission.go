@@ -90,6 +90,9 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
 		custom("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
+		custom("HoldfastBacklog", func() (admission.Interface, error) {
+			return backlogPlugin{a.informers.Core().V1().Pods().Lister()}, nil
+		}),
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -59,7 +60,7 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 				return "the node has the taint " + taint.Key, "the edit goes ahead when the node has recovered, or is uncordoned"
 			}
 		}
-		if limit := node.Status.Allocatable.Pods().Value(); e.needsExtraPod(d) && limit > 0 && s.countPlaced() >= limit {
+		if limit := node.Status.Allocatable.Pods().Value(); e.needsExtraPod(d) && limit > 0 && !s.hasPlace(d, limit) {
 			return fmt.Sprintf("the node runs its limit of %d pods", limit), "remove pods, or raise kubelet.maxPods"
 		}
 	}
@@ -108,6 +109,12 @@ func (e Edit) needsExtraPod(d manifest.Document) bool {
 	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(deployment.Spec.Strategy.RollingUpdate.MaxUnavailable, int(replicasOf(d)), false)
 	old, _ := Find(e.Before, d.Key)
 	return unavailable == 0 && replicasOf(d) >= replicasOf(old)
+}
+
+// hasPlace reports whether the node has a place for one more pod of a workload, or an oversized workload must yield one.
+func (s *Snapshot) hasPlace(d manifest.Document, limit int64) bool {
+	key := kubeworkload.Key{Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name}
+	return s.countPlaced() < limit || kubeworkload.Count(s.pods).YieldsTo(key)
 }
 
 func (s *Snapshot) countPlaced() (n int64) {

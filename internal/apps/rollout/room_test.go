@@ -15,9 +15,11 @@ func TestLacksRoom(t *testing.T) {
 	recreate := strings.Replace(rolling, "spec: {", "spec: {strategy: {type: Recreate}, ", 1)
 	full := v1.Node{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourcePods: resource.MustParse("1"), v1.ResourceMemory: resource.MustParse("4Gi")}}}
 	pressed := v1.Node{Spec: v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeDiskPressure}}}}
+	placed, waiting := &v1.Pod{Spec: v1.PodSpec{NodeName: "node"}}, &v1.Pod{}
 	for name, tc := range map[string]struct {
 		after, state string
 		node         v1.Node
+		neighbour    []*v1.Pod
 		shortage     *health.Problem
 		want         string
 	}{
@@ -31,11 +33,14 @@ func TestLacksRoom(t *testing.T) {
 			after: web("web:2", "resources: {limits: {memory: 512Gi}}", ""), state: "ready", node: full,
 			want: "a pod requests 512Gi of memory, and the node has 4Gi",
 		},
-		"the old pod's place": {after: recreate, state: "ready", node: full},
+		"the old pod's place":   {after: recreate, state: "ready", node: full},
+		"an extra replica":      {after: rolling, state: "ready", node: full, neighbour: []*v1.Pod{placed, placed, placed, waiting}},
+		"a neighbour that fits": {after: rolling, state: "ready", node: full, neighbour: []*v1.Pod{placed, placed, placed}, want: "the node runs its limit of 1 pods"},
 	} {
 		pod := podIn(tc.state, "old", epoch)
 		pod.Spec.NodeName = "node"
 		s := snapshotOf(1, pod, epoch)
+		s.pods = append(s.pods, tc.neighbour...)
 		s.nodes = []v1.Node{tc.node}
 		edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, tc.after)}
 		if got, _ := s.lacksRoom(edit, edit.After[0], tc.shortage); got != tc.want {

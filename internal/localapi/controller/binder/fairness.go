@@ -15,34 +15,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
-// A share counts a workload's pods. Terminating pods are not counted.
-type share struct{ bound, pending int }
-
-func countShares(bound, pending []*corev1.Pod) map[workload.Key]share {
-	shares := map[workload.Key]share{}
-	for _, pod := range slices.Concat(bound, pending) {
-		key := workload.Of(pod)
-		s := shares[key]
-		switch {
-		case pod.Spec.NodeName == "":
-			s.pending++
-		case pod.DeletionTimestamp == nil:
-			s.bound++
-		}
-		shares[key] = s
-	}
-	return shares
-}
-
 // sortFairly orders pending pods, which are sorted by age, by priority. Within a priority, a nominated pod
 // comes first, so that the others leave its place free. Then each workload gets its first pod before any gets
 // its second, and so on.
-func sortFairly(pending []*corev1.Pod, shares map[workload.Key]share) {
+func sortFairly(pending []*corev1.Pod, shares workload.Shares) {
 	ordinal := make(map[*corev1.Pod]int, len(pending))
 	ahead := map[workload.Key]int{}
 	for _, pod := range pending {
 		key := workload.Of(pod)
-		ordinal[pod] = shares[key].bound + ahead[key]
+		ordinal[pod] = shares[key].Bound + ahead[key]
 		ahead[key]++
 	}
 	slices.SortStableFunc(pending, func(p, q *corev1.Pod) int {
@@ -93,26 +74,11 @@ func (p places) update(snap *snapshot, now time.Time) {
 
 // vacancyReasons returns the resources that an extra replica could only get by taking a vacancy.
 func vacancyReasons(pod *corev1.Pod, snap *snapshot) []string {
-	if len(snap.vacancies) == 0 || snap.shares[workload.Of(pod)].bound == 0 {
+	if len(snap.vacancies) == 0 || snap.shares[workload.Of(pod)].Bound == 0 {
 		return nil
 	}
 	reserved := slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
 	return resourceReasons(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated, reserved)))
-}
-
-// oversized returns the workload with the most pods among those that cannot fit the node: most of its pods
-// wait, or some wait while the node has no place left. A Job is never oversized, because it is a queue
-// that ends by itself.
-func oversized(shares map[workload.Key]share, nodeFull bool) (largest workload.Key, found bool) {
-	for key, s := range shares {
-		if key.Kind == "Job" || s.pending == 0 || !nodeFull && s.pending <= s.bound {
-			continue
-		}
-		if cmp.Or(cmp.Compare(s.bound, shares[largest].bound), cmp.Compare(key.String(), largest.String())) > 0 {
-			largest, found = key, true
-		}
-	}
-	return largest, found
 }
 
 // extraReplicas returns the youngest pods of an oversized workload, as many as must end for pod to fit, or nil.
@@ -154,7 +120,7 @@ func extraReplicas(pod *corev1.Pod, snap *snapshot, of workload.Key) (victims []
 func (b *Binder) displaceOrReport(ctx context.Context, pod *corev1.Pod, snap *snapshot, reasons []string) error {
 	message := unavailable(reasons)
 	var victims []*corev1.Pod
-	cause, found := oversized(snap.shares, slices.Contains(reasons, reasonPods))
+	cause, found := snap.shares.Oversized(slices.Contains(reasons, reasonPods))
 	if found {
 		victims = extraReplicas(pod, snap, cause)
 	}

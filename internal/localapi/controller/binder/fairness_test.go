@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -38,7 +39,7 @@ func podNames(pods []*corev1.Pod) (names []string) {
 
 func TestSortFairly(t *testing.T) {
 	pending := slices.Concat(waiting("many", 2), waiting("web", 2))
-	sortFairly(pending, countShares(onNode("many", 1), pending))
+	sortFairly(pending, workload.Count(slices.Concat(onNode("many", 1), pending)))
 	if got, want := podNames(pending), []string{"web0", "many0", "web1", "many1"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -50,7 +51,7 @@ func TestVacancy(t *testing.T) {
 	p.update(&snapshot{pods: slices.Concat(onNode("many", 2), onNode("web", 1))}, now)
 	fits := func(owner string, at time.Time) bool {
 		snap := &snapshot{node: testNode(nil), pods: onNode("many", 2)}
-		snap.shares = countShares(snap.pods, nil)
+		snap.shares = workload.Count(snap.pods)
 		p.update(snap, at)
 		reasons, _ := filter(waiting(owner, 1)[0], snap)
 		return len(reasons) == 0
@@ -83,8 +84,8 @@ func TestExtraReplicas(t *testing.T) {
 		"the shares would swap":      {slices.Concat(onNode("many", 2), onNode("web", 1)), waiting("many", 9), nil},
 	} {
 		web := waiting("web", 1)
-		snap := &snapshot{node: testNode(nil), pods: test.bound, shares: countShares(test.bound, slices.Concat(test.pending, web))}
-		cause, _ := oversized(snap.shares, true)
+		snap := &snapshot{node: testNode(nil), pods: test.bound, shares: workload.Count(slices.Concat(test.bound, test.pending, web))}
+		cause, _ := snap.shares.Oversized(true)
 		if got := podNames(extraReplicas(web[0], snap, cause)); !slices.Equal(got, test.want) {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}

@@ -60,7 +60,7 @@ type snapshot struct {
 	deadline time.Time
 
 	// shares counts the pods of each workload, as of the start of the reconciliation.
-	shares map[workload.Key]share
+	shares workload.Shares
 	// vacancies reserve resources against the extra replicas of other workloads.
 	vacancies []*corev1.Pod
 }

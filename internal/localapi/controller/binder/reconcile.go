@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
 )
 
@@ -54,7 +55,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 		}
 	}
 
-	snap.shares = countShares(snap.pods, pending)
+	snap.shares = workload.Count(slices.Concat(snap.pods, pending))
 	b.places.update(snap, time.Now())
 	sortFairly(pending, snap.shares)
 

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
@@ -124,7 +125,8 @@ func (e *evaluation) createProblems() []health.Problem {
 	rejected := map[health.Object]*v1.Event{}
 	for _, event := range e.Warnings {
 		owner, known := e.owners[event.InvolvedObject.UID]
-		if !known || event.Reason != "FailedCreate" {
+		// A backlog is reported through the pods that wait.
+		if !known || event.Reason != "FailedCreate" || strings.Contains(event.Message, workload.ErrBacklog.Error()) {
 			continue
 		}
 		if rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner])) {
