@@ -54,6 +54,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		Pods:     pods.loop.Specs,
 		Statuses: e.runtime.cache,
 		Runtime:  e.runtime.client,
+		Walks:    scheduler,
 		Processes: func(pod *v1.Pod, id string) ([]int, error) {
 			return cgroups.Processes(resources.cgroups.Container(resources.cgroups.Group(pod), id))
 		},

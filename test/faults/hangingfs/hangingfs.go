@@ -40,7 +40,13 @@ type FS struct {
 // even if requests are pending.
 func Mount(t testing.TB, dir string) *FS {
 	t.Helper()
-	f, err := mount(dir)
+	return MountAs(t, dir, "fuse.hangingfs")
+}
+
+// MountAs is like Mount, with the type that the mount table shows, such as fuse.sshfs.
+func MountAs(t testing.TB, dir, fsType string) *FS {
+	t.Helper()
+	f, err := mount(dir, fsType)
 	if err != nil {
 		t.Fatalf("mount a filesystem that can hang: %v", err)
 	}
@@ -52,7 +58,7 @@ func Mount(t testing.TB, dir string) *FS {
 	return f
 }
 
-func mount(dir string) (*FS, error) {
+func mount(dir, fsType string) (*FS, error) {
 	fuse, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/fuse: %w", err)
@@ -63,7 +69,7 @@ func mount(dir string) (*FS, error) {
 		return nil, errors.Join(err, unix.Close(fuse))
 	}
 	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other", fuse)
-	if err := unix.Mount("hangingfs", dir, "fuse.hangingfs", unix.MS_NOSUID|unix.MS_NODEV, options); err != nil {
+	if err := unix.Mount("hangingfs", dir, fsType, unix.MS_NOSUID|unix.MS_NODEV, options); err != nil {
 		return nil, errors.Join(&os.PathError{Op: "mount", Path: dir, Err: err}, f.closeFiles())
 	}
 	go f.serve()

@@ -17,6 +17,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
@@ -50,6 +51,7 @@ type Config struct {
 	Pods     func() []*v1.Pod // the desired pods; must not block
 	Statuses statuses
 	Runtime  runtime
+	Walks    *walks.Scheduler
 	// Processes returns the PIDs of a container.
 	Processes func(pod *v1.Pod, containerID string) ([]int, error)
 	Log       *slog.Logger

@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
@@ -48,7 +49,7 @@ func (n *node) ContainerLayout(_ context.Context, id string) (ephemeral.Layout, 
 
 func (n *node) config(dir string, pods ...*v1.Pod) Config {
 	return Config{
-		Dir: dir, Pods: func() []*v1.Pod { return pods }, Statuses: n, Runtime: n,
+		Dir: dir, Pods: func() []*v1.Pod { return pods }, Statuses: n, Runtime: n, Walks: new(walks.Scheduler),
 		Processes: func(*v1.Pod, string) ([]int, error) { return nil, nil }, Log: slog.New(slog.DiscardHandler),
 	}
 }

@@ -40,11 +40,11 @@ type container struct {
 	firstSizes map[ephemeral.Bind]uint64
 }
 
-// scan measures a pod. work is how long that took, not counting the wait for the runtime.
+// scan measures a pod. work is how long that took, not counting the waits for the runtime and the scheduler.
 func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, work time.Duration, err error) {
 	running, err := s.inspect(ctx, pod)
 	began := time.Now()
-	// measure returns the usage of a path. It adds any error to err, unless the path does not exist.
+	// measure returns the usage of a file. It adds any error to err, unless the file does not exist.
 	measure := func(path string) ephemeral.Amount {
 		used, measureErr := diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 		if !errors.Is(measureErr, fs.ErrNotExist) {
@@ -66,7 +66,9 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 	counted := map[string]bool{}
 	for _, c := range running {
 		for _, b := range c.volumes {
-			used := measure(b.HostPath)
+			used, waited, walkErr := s.walk(ctx, b.HostPath)
+			err = errors.Join(err, walkErr)
+			began = began.Add(waited)
 			u.ImageVolumes[c.id] = u.ImageVolumes[c.id].Plus(used)
 			u.Declared = append(u.Declared, c.describe(b, used))
 		}
@@ -82,6 +84,21 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 	u.Deleted = s.deletedFiles(ctx, pod, running)
 	u.Time = time.Now()
 	return u, u.Time.Sub(began), err
+}
+
+// walk measures a directory, and returns how long it waited for its turn. A missing directory is empty.
+func (s *scanner) walk(ctx context.Context, dir string) (used ephemeral.Amount, waited time.Duration, err error) {
+	queued := time.Now()
+	err = s.cfg.Walks.Ephemeral(ctx, dir, func() error {
+		waited = time.Since(queued)
+		usage, err := diskusage.Measure(ctx, dir, diskusage.Options{Background: true})
+		used = ephemeral.Amount(usage)
+		return err
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return used, waited, err
 }
 
 // terminationLogs returns the paths of the termination message files of all of a pod's containers.

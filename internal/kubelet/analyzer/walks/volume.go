@@ -80,6 +80,15 @@ func (s *Scheduler) Volume(ctx context.Context, path string, walk func() (diskus
 	return new(usage.(diskusage.Usage)), err
 }
 
+// Ephemeral calls walk for a directory that counts toward a pod's storage limit, and so never rests.
+func (s *Scheduler) Ephemeral(ctx context.Context, path string, walk func() error) error {
+	var root unix.Stat_t
+	if err := unix.Stat(path, &root); err != nil {
+		return &fs.PathError{Op: "stat", Path: path, Err: err}
+	}
+	return s.Do(ctx, Queue{Device: root.Dev, Urgent: true}, walk)
+}
+
 func (s *Scheduler) load(key string) result {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -3,6 +3,7 @@
 // Each filesystem has one queue for the walks that eviction depends on, and one for the others. A walk
 // occupies its queue for one turn at most and then continues beside the next, so a huge tree or a dead disk
 // delays no other directory for long. Calls that only wait, such as statfs or a CSI request, are not queued.
+// Nor are the directories of logs: rotation leaves a few files in each, and a pod cannot add any.
 //
 // A walk runs in its caller's goroutine. All methods are safe for concurrent use.
 package walks

@@ -8,8 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 func TestHungWalksCostOneTurn(t *testing.T) {
@@ -63,6 +67,29 @@ func TestChangeEndsTheRest(t *testing.T) {
 	for change, want := range map[diskusage.Usage]bool{{Bytes: 1 << 20, Inodes: 10}: true, {Bytes: 20 << 20}: false, {Inodes: 2000}: false} {
 		if got := last.validFor(result{filesystem: change}); got != want {
 			t.Errorf("after a change of %+v: valid = %t, want %t", change, got, want)
+		}
+	}
+}
+
+func TestRemoteFilesystemIsNotWalked(t *testing.T) {
+	testenv.Need(t, "root")
+	for fsType, want := range map[string]bool{"fuse.sshfs": false, "fuse.rclone": false, "fuse.mergerfs": true} {
+		dir := t.TempDir()
+		hangingfs.MountAs(t, dir, fsType)
+
+		var s Scheduler
+		walked := false
+		usage, err := s.Volume(t.Context(), dir, func() (diskusage.Usage, error) { walked = true; return diskusage.Usage{}, nil })
+		if err != nil || walked != want || (usage != nil) != want {
+			t.Errorf("%s: got %v, %v, and walked = %t; want walked = %t", fsType, usage, err, walked, want)
+		}
+	}
+}
+
+func TestRemoteByMagic(t *testing.T) {
+	for magic, want := range map[uint32]bool{unix.NFS_SUPER_MAGIC: true, unix.SMB2_SUPER_MAGIC: true, unix.EXT4_SUPER_MAGIC: false, unix.TMPFS_MAGIC: false} {
+		if got := remote(magic, 0); got != want {
+			t.Errorf("remote(%#x) = %t, want %t", magic, got, want)
 		}
 	}
 }

@@ -111,8 +111,8 @@ func (h *Host) quotaUsage(ctx context.Context, path string) (used projectquota.U
 		return used, true
 	}
 
-	counted, err := diskusage.Measure(ctx, path, diskusage.Options{Background: true})
-	if err != nil {
+	counted, err := h.scheduledWalk(ctx, path)
+	if err != nil || counted == nil {
 		return used, true // verify at the next measurement
 	}
 	// Read the quota again, to include the data that was written during the walk.
@@ -121,7 +121,7 @@ func (h *Host) quotaUsage(ctx context.Context, path string) (used projectquota.U
 		return used, false
 	}
 
-	evaded = evadesQuota(used, counted)
+	evaded = evadesQuota(used, *counted)
 	if evaded {
 		h.log.Warn("volume has files outside its project quota; measuring it by walking from now on",
 			"path", path, "count", counted.Bytes, "bytes", used.Bytes)
