@@ -48,11 +48,15 @@ func canFillDisk(m *model) []string {
 func fillDisk(m *model, percent string) []string {
 	m.diskPercent, _ = strconv.Atoi(percent) // from canFillDisk
 	m.mayLackImage = m.registryAway          // unused images are collected
-	const file = rootDir + "/other-data"
 	return []string{
-		fmt.Sprintf(`set -- $(df -B1 --output=size,avail %s | tail -1); fallocate -l $(($2 - $1 * %d / 100)) %s || true`, rootDir, 100-m.diskPercent, file),
+		fillTo(m.diskPercent, rootDir+"/other-data"),
 		"sleep 15", // until the node has measured it
 	}
+}
+
+// fillTo creates a file with which the root directory's disk is that full.
+func fillTo(percent int, file string) string {
+	return fmt.Sprintf(`set -- $(df -B1 --output=size,avail %s | tail -1); fallocate -l $(($2 - $1 * %d / 100)) %s || true`, rootDir, 100-percent, file)
 }
 
 func freeDisk(m *model, _ string) []string {

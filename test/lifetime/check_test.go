@@ -38,6 +38,7 @@ const (
 	undoesItself   invariant = "a bad change undoes itself"
 
 	exitsAreRecorded invariant = "exits are recorded"
+	onlyCausePays    invariant = "only the cause pays"
 )
 
 // A violation is a broken invariant.

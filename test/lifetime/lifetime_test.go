@@ -134,6 +134,7 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 			t.Fatal(err)
 		}
 		all["reboots"] = reboots
+		all["neighbours"] = neighbourPlan()
 	}
 	return all
 }

@@ -50,6 +50,7 @@ type model struct {
 	edits   int // the last revision of any manifest
 	maxPods int
 
+	smallHost        bool
 	schedulesBackups bool
 	followsGit       bool
 	usedLatest       bool // a manifest has had the tag latest, whose rollouts need the registry
@@ -66,6 +67,7 @@ type model struct {
 	storeDamaged bool
 	awayDisk     string // the data disk that is not mounted
 	diskIsDead   bool   // awayDisk will never return
+	hasNeighbour bool
 	registryAway bool
 	mayLackImage bool // the node may have to pull from the registry that is away
 
@@ -110,7 +112,9 @@ func (m *model) running(a app) bool { return m.deployed(a) && !m.manifests[a.nam
 func (m *model) writable() bool { return m.diskPercent < 100 && !m.storeFull && !m.storeDamaged }
 
 // calm reports whether no accident is in effect that gets in the way of maintenance.
-func (m *model) calm() bool { return m.writable() && m.broken == "" && m.awayDisk == "" }
+func (m *model) calm() bool {
+	return m.writable() && m.broken == "" && m.awayDisk == "" && !m.hasNeighbour
+}
 
 // roomy reports whether the node is calm and has free space for a second copy of its volumes.
 func (m *model) roomy() bool { return m.calm() && m.diskPercent == 0 }

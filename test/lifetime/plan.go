@@ -52,7 +52,7 @@ type call string
 // happens when a plan is shortened.
 func (c call) apply(m *model) (commands []string, ok bool) {
 	name, arg, _ := strings.Cut(string(c), ":")
-	for _, s := range steps() {
+	for _, s := range slices.Concat(steps(), neighbourSteps()) {
 		if s.name == name && slices.Contains(s.possible(m), arg) {
 			m.last = effects{}
 			return s.do(m, arg), true

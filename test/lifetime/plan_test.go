@@ -30,6 +30,12 @@ func TestPlansCanBeReplayed(t *testing.T) {
 	}
 }
 
+func TestNeighbourPlanCanBeReplayed(t *testing.T) {
+	if _, err := parsePlan(neighbourPlan().String()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestShorten(t *testing.T) {
 	p, err := parsePlan("install:current add:web add:db reboot backup edit:web delete-claim:db restart restore:0 remove:web")
 	if err != nil {

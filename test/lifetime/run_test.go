@@ -67,6 +67,13 @@ func (c *checker) runDirective(command string) *violation {
 		return c.awaitFallback(arg)
 	case expectExit:
 		return c.expectExit(arg)
+	case limitMemory:
+		c.host.Memory = smallMemory
+		c.host.reboot()
+	case expectReport:
+		return c.expectReport(arg)
+	case checkBystanders:
+		return c.checkBystanders()
 	case writeRecords:
 		return c.writeAfterSaving()
 	case backUp, tryBackUp:

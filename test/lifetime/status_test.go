@@ -18,12 +18,15 @@ const exitProblems = 4
 
 // A status is the result of "holdfast status -o json", by its released keys.
 type status struct {
-	code   int
-	Ready  bool
-	Faults []struct{ Code, File, Object, Message, Hint string }
+	code     int
+	Ready    bool
+	Faults   []problem
+	Warnings []problem
 
 	Applications []application
 }
+
+type problem struct{ Code, File, Object, Message, Hint string }
 
 type application struct {
 	Name, State string
@@ -53,9 +56,11 @@ func (h *host) status() status {
 }
 
 // errors returns one line for each error.
-func (s status) errors() string {
+func (s status) errors() string { return describe(s.Faults) }
+
+func describe(problems []problem) string {
 	var lines strings.Builder
-	for _, f := range s.Faults {
+	for _, f := range problems {
 		fmt.Fprintf(&lines, "\n%s %s %s: %s (%s)", f.Code, f.File, f.Object, f.Message, f.Hint)
 	}
 	return lines.String()

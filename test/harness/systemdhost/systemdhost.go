@@ -50,6 +50,8 @@ type Host struct {
 	// JoinCgroup runs commands in systemd's own cgroup under cgroup v2, where a process from outside
 	// cannot move itself into one of the host's cgroups.
 	JoinCgroup bool
+	// Memory limits the host to that many bytes from its next boot. Default: no limit.
+	Memory int64
 
 	cgroups []string      // one directory in each hierarchy
 	first   *exec.Cmd     // PID 1; nil while the host is off
@@ -249,7 +251,22 @@ func (h *Host) makeCgroups() error {
 			return err
 		}
 	}
-	return nil
+	return h.limitMemory()
+}
+
+func (h *Host) limitMemory() error {
+	if h.Memory == 0 {
+		return nil
+	}
+	for _, group := range h.cgroups {
+		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
+			file := filepath.Join(group, name)
+			if _, err := os.Stat(file); err == nil {
+				return os.WriteFile(file, strconv.AppendInt(nil, h.Memory, 10), 0)
+			}
+		}
+	}
+	return errors.New("no cgroup hierarchy has the memory controller")
 }
 
 // inherit gives a cgroup the resources of its hierarchy: CPUs and memory nodes in the v1 cpuset,

@@ -18,7 +18,7 @@ import (
 )
 
 // serveRegistry serves the image of app.tar in dir, under any name and any tag but "typo". While dir has a
-// file tag-moved, the tag latest names the image of broken.tar.
+// file tag-moved, the tag latest names the image of broken.tar. The directory neighbour is served as files.
 func serveRegistry(dir string) error {
 	blobs := map[string][]byte{}
 	good, err := readImage(filepath.Join(dir, "app.tar"), blobs)
@@ -34,6 +34,7 @@ func serveRegistry(dir string) error {
 		w.Header().Set("Docker-Content-Digest", digest)
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(blobs[strings.TrimPrefix(digest, "sha256:")]))
 	}
+	http.Handle("/neighbour/", http.FileServer(http.Dir(dir)))
 	http.HandleFunc("/v2/{$}", func(http.ResponseWriter, *http.Request) {})
 	http.HandleFunc("/v2/{name}/blobs/{digest}", func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue("digest")) })
 	http.HandleFunc("/v2/{name}/manifests/{reference}", func(w http.ResponseWriter, r *http.Request) {

@@ -5,6 +5,9 @@
 //	app exit                      succeed
 //	app sleep DURATION            succeed after that time
 //	app occupy FILE               write 20 MiB, and wait
+//	app grow FILE KIB             write that much each second
+//	app leak                      allocate more and more memory
+//	app flood                     log 200 MB, and wait
 //	app registry DIR              serve images on 127.0.0.1:5000
 //	app git DIR                   serve git repositories on 127.0.0.1:5001
 //	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
@@ -53,6 +56,12 @@ func run(args []string) error {
 			return err
 		}
 		select {}
+	case len(args) == 3 && args[0] == "grow":
+		return grow(args[1], args[2])
+	case len(args) == 1 && args[0] == "leak":
+		return leak()
+	case len(args) == 1 && args[0] == "flood":
+		return flood()
 	case len(args) == 2 && args[0] == "registry":
 		return serveRegistry(args[1])
 	case len(args) == 2 && args[0] == "git":
