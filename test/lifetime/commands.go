@@ -105,7 +105,10 @@ func (m *model) write(name string, s spec) []string {
 }
 
 func (m *model) writeConfig() string {
-	var adoptedClass, waitForMounts, snapshots string
+	var adoptedClass, waitForMounts, snapshots, statsPeriod string
+	if m.smallHost {
+		statsPeriod = ", volumeStatsAggPeriod: 10s" // the rate of a claim takes two periods
+	}
 	if wasUpgraded := m.binary != m.installed; wasUpgraded {
 		waitForMounts = "  waitForMounts: true\n" // only a new node has this default
 	}
@@ -116,12 +119,12 @@ func (m *model) writeConfig() string {
 	config := fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
 kind: NodeConfiguration
 nodeName: box
-kubelet: {maxPods: %d}
+kubelet: {maxPods: %d%s}
 disks:
   storageClassMap:
     %s: {hostDir: %s, dirtyVolumePolicy: Wipe}
   directoryClassMap:
     %s: {hostDir: %s/volumes, reclaimPolicy: Retain}
-`, m.maxPods, classDisk, disksDir, classPool, poolDir)
+`, m.maxPods, statsPeriod, classDisk, disksDir, classPool, poolDir)
 	return writeFile(configFile, config+adoptedClass+waitForMounts+snapshots+m.backupSettings()+m.repositorySettings())
 }

@@ -82,7 +82,8 @@ func removeNeighbour(m *model, _ string) []string {
 		checkBystanders,
 		"if systemctl is-active file-server; then systemctl stop file-server; umount -l " + neighbourDir + "; fi",
 		"rm -f " + neighbourFile + " " + rootDir + "/other-data " + recordings + "/old",
-		until(`[ -z "$(kubectl get deployments,cronjobs,secrets -n neighbour -o name)" ]`),
+		until(`[ -z "$(kubectl get deployments,cronjobs -n neighbour -o name)" ]`),
+		until("! kubectl get secrets -n neighbour -l status=deployed -o name | grep ."),
 		"kubectl delete namespace neighbour",
 		"rm -r " + neighbourDir,
 	}
