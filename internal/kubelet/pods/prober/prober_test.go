@@ -435,3 +435,26 @@ func TestReadinessFlapping(t *testing.T) {
 		w.wantProblems("")
 	})
 }
+
+func TestNextDue(t *testing.T) {
+	exec := v1.ProbeHandler{Exec: &v1.ExecAction{}}
+	for name, tc := range map[string]struct {
+		probe       v1.Probe
+		ok          bool
+		began, want int64 // in milliseconds
+	}{
+		"moves to an earlier tick": {v1.Probe{PeriodSeconds: 10}, true, 3700, 10_000},
+		"late timer":               {v1.Probe{PeriodSeconds: 10}, true, 5020, 15_000},
+		"early timer":              {v1.Probe{PeriodSeconds: 10}, true, 4999, 15_000},
+		"odd period":               {v1.Probe{PeriodSeconds: 7}, true, 3700, 11_000},
+		"short period":             {v1.Probe{PeriodSeconds: 2}, true, 3700, 5700},
+		"failure":                  {v1.Probe{PeriodSeconds: 10}, false, 3700, 13_700},
+		"below the threshold":      {v1.Probe{PeriodSeconds: 10, SuccessThreshold: 2}, true, 3700, 13_700},
+		"exec":                     {v1.Probe{PeriodSeconds: 10, ProbeHandler: exec}, true, 3700, 13_700},
+	} {
+		w := worker{probe: &tc.probe, lastOK: tc.ok, streak: 1}
+		if got := w.nextDue(time.UnixMilli(tc.began)).UnixMilli(); got != tc.want {
+			t.Errorf("%s: the next probe is at %d ms, want %d", name, got, tc.want)
+		}
+	}
+}

@@ -23,6 +23,9 @@ const (
 
 	// minAlignedPeriod is the shortest period for which a shift by half a second does not matter.
 	minAlignedPeriod = 5 * time.Second
+
+	// sharedTick is the interval at which most probes of healthy containers run. It divides the usual periods.
+	sharedTick = 5 * time.Second
 )
 
 // A worker runs one probe of one container.
@@ -110,14 +113,20 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 }
 
 // nextDue returns the time of the probe that follows one which began at now. The probes of healthy
-// containers move to the nearest whole second, so that they wake the node together. Exec probes are too
-// heavy to be run in bursts, and failures are counted at their exact period.
+// containers move to a common tick, so that they wake the node together: to the preceding sharedTick if
+// that divides their period, and otherwise to the nearest whole second. Exec probes are too heavy to be
+// run in bursts, and results count toward a threshold at their exact period.
 func (w *worker) nextDue(now time.Time) time.Time {
 	due := now.Add(w.period())
-	if !w.lastOK || w.probe.Exec != nil || w.period() < minAlignedPeriod {
+	if !w.lastOK || w.streak < int(w.probe.SuccessThreshold) || w.probe.Exec != nil || w.period() < minAlignedPeriod {
 		return due
 	}
-	return notify.Align(due.Add(-time.Second/2), time.Second, 0)
+	tick := time.Second
+	if w.period()%sharedTick == 0 {
+		tick = sharedTick
+	}
+	// The half second also keeps a probe on its tick if the timer has fired early.
+	return notify.Align(due.Add(time.Second/2-tick), tick, 0)
 }
 
 // adopt resets the worker for a new container. It returns false while it is unknown whether that
