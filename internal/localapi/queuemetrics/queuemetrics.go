@@ -2,8 +2,11 @@
 // periodic work.
 //
 // client-go gives each named queue a goroutine that updates two gauges twice a second, which for
-// thirty idle queues is most of a node's wake-ups. This provider computes those gauges when they
+// thirty idle queues is much of a node's wake-ups. This provider computes those gauges when they
 // are scraped, and ends that goroutine. It starts none of its own.
+//
+// With those goroutines, an idle node was measured at 0.82 % of a core instead of 0.56 %, and with 30
+// pods at 1.94 % instead of 1.38 %. TestIdleBudget in bench/idle bounds the wake-ups.
 package queuemetrics
 
 import (
