@@ -13,3 +13,9 @@ spec:
   valuesContent: |
     crds:
       enabled: true
+    # One replica needs no leader election. Without a surge, an update does not keep two running.
+    extraArgs: [--leader-elect=false]
+    strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+    cainjector:
+      extraArgs: [--leader-elect=false]
+      strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
