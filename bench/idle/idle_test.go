@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 )
@@ -37,20 +38,46 @@ func TestParseBlockStat(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	before := counters{at: time.Unix(0, 0), cpu: time.Minute, wakeups: map[string]int64{"stays": 100, "exits": 900}, written: 1 << 30, flushes: 500}
-	after := counters{at: time.Unix(1800, 0), cpu: time.Minute + 9*time.Second, wakeups: map[string]int64{"stays": 1900, "new": 1800}, written: 1<<30 + 1<<17, flushes: 504}
+	before := counters{at: time.Unix(0, 0), sources: map[string]counts{
+		"host":  {cpuSeconds: 60, writtenBytes: 1 << 30, flushCount: 500},
+		"stays": {wakeupCount: 100, switchCount: 100},
+		"exits": {wakeupCount: 900, switchCount: 900},
+	}}
+	after := counters{at: time.Unix(1800, 0), memory: 120 << 20, sources: map[string]counts{
+		"host":  {cpuSeconds: 69, writtenBytes: 1<<30 + 1<<17, flushCount: 504, logWrittenBytes: 1 << 20, logFlushCount: 10},
+		"stays": {wakeupCount: 1900, switchCount: 3700},
+		"new":   {wakeupCount: 1800, switchCount: 1800},
+	}}
 	used := after.since(before)
 	used.idleCase = idleCase{pods: manyPods}
 
 	const want = `| | 0 pods | 30 pods |
 |---|--:|--:|
 | smallest memory limit | 192 MiB | – |
-| idle CPU, of one core | – | 0.50 % |
+| anonymous memory | – | 120 MiB |
+| CPU, of one core | – | 0.50 % |
 | wake-ups a second | – | 2 |
-| written to the disk in a day | – | 6.0 MiB |
-| flushes of the disk in an hour | – | 8 |
+| the same with preemptions | – | 3 |
+| the node's writes in a day | – | 6.0 MiB |
+| the node's flushes in an hour | – | 8 |
+| pod logs: writes in a day | – | 48.0 MiB |
+| pod logs: flushes in an hour | – | 20 |
 `
 	if got := (results{costs: []cost{used}, limits: []limit{{0, 192}}}).table(); got != want {
 		t.Errorf("got:\n%s", got)
+	}
+}
+
+func TestHourlyWorkCountsOnceAnHour(t *testing.T) {
+	for _, period := range []time.Duration{5 * time.Minute, 30 * time.Minute, 2 * time.Hour} {
+		// Both nodes write 1 MiB an hour, and the hourly work writes 2 MiB.
+		steady := period.Hours() * (1 << 20)
+		r := results{costs: []cost{
+			{idleCase: idleCase{pods: manyPods, inUse: true}, period: period, counts: counts{writtenBytes: steady}},
+			{idleCase: inUseCase(), period: period, counts: counts{writtenBytes: steady + 2<<20}},
+		}}
+		if got, want := r.headlines(), "writes 72 MiB a day"; !strings.Contains(got, want) {
+			t.Errorf("a period of %v: no %q in:\n%s", period, want, got)
+		}
 	}
 }

@@ -131,6 +131,9 @@ func tryLimit(ctx context.Context, binary, client string, l limit) (err error) {
 	if err := n.setMemoryLimit(int64(l.mib) << 20); err != nil {
 		return err
 	}
+	if err := n.configure(applications(l.pods), ""); err != nil {
+		return err
+	}
 	if err := n.start(ctx, binary, false); err != nil {
 		return err
 	}
@@ -173,7 +176,7 @@ func (n *node) checkMemory() error {
 
 // checkWorks returns an error unless the node starts its pods, rests without thrashing, and takes an apply.
 func (n *node) checkWorks(ctx context.Context) error {
-	if err := n.awaitServing(ctx); err != nil {
+	if err := n.await(ctx, n.checkServes); err != nil {
 		return err
 	}
 	retry.Sleep(ctx, trialRest)

@@ -1,5 +1,5 @@
-// Command idle measures what a node costs while nothing happens: its CPU, its wake-ups, its writes at
-// the block device, and the smallest memory limit under which it works.
+// Command idle measures what a node costs while it is idle or in steady use: its CPU, memory and
+// wake-ups, its writes at the block device, and the smallest memory limit under which it works.
 //
 // Each case is a node on an isolated host, and all run side by side. They do not disturb each other,
 // because only CPU time and counters are read. The memory limits are searched while the other nodes
@@ -32,6 +32,7 @@ type options struct {
 	docs         bool
 	settle, idle time.Duration
 	files        int
+	inUse        bool
 	limits       limitRange
 }
 
@@ -57,6 +58,7 @@ func run(ctx context.Context) error {
 	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
 	flag.IntVar(&o.files, "files", 100_000, "number of files in one container; 0 skips that node")
+	flag.BoolVar(&o.inUse, "in-use", true, "also measure a node in use, which takes two nodes")
 	flag.IntVar(&o.limits.low, "limit-low", 96, "a memory limit in MiB that is known to be too small")
 	flag.IntVar(&o.limits.high, "limit-high", 592, "the largest memory limit to try, in MiB; 0 skips the search")
 	flag.IntVar(&o.limits.step, "limit-step", 16, "precision of the search, in MiB")
@@ -68,7 +70,7 @@ func run(ctx context.Context) error {
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return err
 	}
-	head, err := page.Head("idle", fmt.Sprintf("An idle period of %.0f minutes, after %.0f of rest. Single", o.idle.Minutes(), o.settle.Minutes()))
+	head, err := page.Head("idle", fmt.Sprintf("A period of %.0f minutes, after %.0f of rest. Single", o.idle.Minutes(), o.settle.Minutes()))
 	if err != nil {
 		return err
 	}
@@ -135,6 +137,9 @@ func (o options) cases() []idleCase {
 	cases := []idleCase{{}, {pods: manyPods}}
 	if o.files > 0 {
 		cases = append(cases, idleCase{pods: manyPods, files: o.files})
+	}
+	if o.inUse {
+		cases = append(cases, idleCase{pods: manyPods, inUse: true}, inUseCase())
 	}
 	return cases
 }

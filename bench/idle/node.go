@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -17,9 +18,10 @@ import (
 )
 
 const (
-	// diskDir and rootDir are paths on the isolated host.
-	diskDir = "/var/lib/disk"
-	rootDir = diskDir + "/root"
+	// These are paths on the isolated host.
+	diskDir    = "/var/lib/disk"
+	rootDir    = diskDir + "/root"
+	podLogsDir = rootDir + "/logs/pods"
 
 	replicas = 3 // of each Deployment
 	claims   = 3 // Deployments that have a claim
@@ -28,21 +30,27 @@ const (
 	pollInterval = 5 * time.Second
 )
 
-// startScript is the program of the isolated host. Its loop device is released with the mount namespace.
+// startScript is the program of the isolated host. Its loop devices are released with the mount namespace.
 const startScript = `#!/bin/sh -e
-mkdir ` + diskDir + `
+disk() {
+	mkdir -p "$2"
+	truncate -s 4G "$1"
+	mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$1"
+	mount -o loop "$1" "$2"
+	rmdir "$2/lost+found"
+}
 if [ "$OWN_DISK" ]; then
-	truncate -s 4G disk.img
-	mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 disk.img
-	mount -o loop disk.img ` + diskDir + `
+	disk disk.img ` + diskDir + `
+	disk logs.img ` + podLogsDir + `
 fi
+until [ -s node.yaml ]; do sleep 0.1; done
 mkdir -p ` + rootDir + `/manifests
 if [ -s apps.yaml ]; then cp apps.yaml ` + rootDir + `/manifests; fi
 exec "$HOLDFAST" up --root-dir ` + rootDir + ` --config node.yaml
 `
 
-// settings leave the node unaware of a memory limit, below which it would keep a reserve by evicting pods.
-const settings = "{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, followContainerLimits: false}\n"
+// baseSettings leave the node unaware of a memory limit, below which it would keep a reserve by evicting pods.
+const baseSettings = "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nfollowContainerLimits: false\n"
 
 // A node is "holdfast up" on an isolated host. Its clients run outside that host's cgroup.
 type node struct {
@@ -66,17 +74,27 @@ func newNode(client string, pods int) (*node, error) {
 		return nil, err
 	}
 	n := &node{host: host, cgroups: cgroups, client: client, pods: pods, exited: make(chan struct{})}
-	for name, content := range map[string]string{"start.sh": startScript, "node.yaml": settings, "apps.yaml": manifests(pods)} {
-		if err := os.WriteFile(n.path(name), []byte(content), 0o700); err != nil { //nolint:gosec // one is a script
-			return nil, errors.Join(err, n.remove())
-		}
+	if err := os.WriteFile(n.path("start.sh"), []byte(startScript), 0o700); err != nil { //nolint:gosec // a script
+		return nil, errors.Join(err, n.remove())
 	}
 	return n, nil
 }
 
+// configure writes the node's manifests and further settings. A started host waits for them.
+func (n *node) configure(apps []string, settings string) error {
+	if err := os.WriteFile(n.path("apps.yaml"), []byte(strings.Join(apps, "")), 0o600); err != nil {
+		return err
+	}
+	return os.WriteFile(n.path("node.yaml"), []byte(baseSettings+settings), 0o600)
+}
+
+// proc returns a path in /proc of the host's first process.
+func (n *node) proc(name string) string { return fmt.Sprintf("/proc/%d/%s", n.cmd.Process.Pid, name) }
+
 func (n *node) path(name string) string { return filepath.Join(n.host.Dir, name) }
 
-// start starts a binary as the node, optionally with its root directory on an ext4 filesystem of its own.
+// start starts a binary as the node, optionally with one ext4 filesystem for its root directory and
+// another for its pods' logs.
 func (n *node) start(ctx context.Context, binary string, ownDisk bool) error {
 	log, err := os.Create(n.path("node.log"))
 	if err != nil {
@@ -89,14 +107,20 @@ func (n *node) start(ctx context.Context, binary string, ownDisk bool) error {
 	}
 	cmd.Stdout = log
 	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
+	started := make(chan error)
+	go func() {
+		defer close(n.exited)
+		// The host is killed when the thread that started it ends, as a thread does after it has entered
+		// a network namespace. The lock keeps other goroutines off this thread.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		started <- cmd.Start()
+		_ = cmd.Wait() // it ends by being killed
+	}()
+	if err := <-started; err != nil {
 		return err
 	}
 	n.cmd = cmd
-	go func() {
-		defer close(n.exited)
-		_ = cmd.Wait() // it ends by being killed
-	}()
 	return nil
 }
 
@@ -140,8 +164,8 @@ func (n *node) checkServes(ctx context.Context) error {
 	return nil
 }
 
-// awaitServing waits until checkServes succeeds.
-func (n *node) awaitServing(ctx context.Context) error {
+// await repeats check until it succeeds or the node exits.
+func (n *node) await(ctx context.Context, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	var lastErr error
@@ -151,7 +175,7 @@ func (n *node) awaitServing(ctx context.Context) error {
 			return fmt.Errorf("the node has exited: %s", n.lastLogLine())
 		default:
 		}
-		err := n.checkServes(ctx)
+		err := check(ctx)
 		if err == nil {
 			return nil
 		}
@@ -175,19 +199,20 @@ func (n *node) usage() (cgroupfs.Reading, error) {
 	return r, err
 }
 
-// manifests returns Deployments of small HTTP servers, each with a Service and a readiness probe.
-func manifests(pods int) string {
-	var b strings.Builder
-	for i := range pods / replicas {
-		var volumes, mounts string
+// applications returns the manifests of Deployments of small HTTP servers, each with a Service and a
+// readiness probe.
+func applications(pods int) []string {
+	apps := make([]string, pods/replicas)
+	for i := range apps {
+		var claim, volumes, mounts string
 		if i < claims {
-			fmt.Fprintf(&b, claimManifest, i)
+			claim = fmt.Sprintf(claimManifest, i)
 			volumes = fmt.Sprintf("{name: data, persistentVolumeClaim: {claimName: app%d}}", i)
 			mounts = "{name: data, mountPath: /data}"
 		}
-		fmt.Fprintf(&b, appManifest, i, replicas, volumes, mounts)
+		apps[i] = claim + fmt.Sprintf(appManifest, i, replicas, volumes, mounts)
 	}
-	return b.String()
+	return apps
 }
 
 const claimManifest = `---

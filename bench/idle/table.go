@@ -12,22 +12,39 @@ type row struct {
 	cell  func(idleCase) string
 }
 
-func (r results) costRow(label, format string, perSecond func(cost) float64) row {
+// cost returns the cost of a case, with hourly work counted once an hour.
+func (r results) cost(c idleCase) (cost, bool) {
+	i := slices.IndexFunc(r.costs, func(used cost) bool { return used.idleCase == c })
+	if i < 0 {
+		return cost{}, false
+	}
+	if !c.hourly {
+		return r.costs[i], true
+	}
+	c.hourly = false
+	without, ok := r.cost(c)
+	return r.costs[i].fillHour(without), ok
+}
+
+func (r results) costRow(label, format string, value func(cost) float64) row {
 	return row{label, func(c idleCase) string {
-		i := slices.IndexFunc(r.costs, func(used cost) bool { return used.idleCase == c })
-		if i < 0 {
+		used, ok := r.cost(c)
+		if !ok {
 			return ""
 		}
-		return fmt.Sprintf(format, perSecond(r.costs[i])/r.costs[i].period.Seconds())
+		return fmt.Sprintf(format, value(used))
 	}}
 }
 
-func (r results) cpuRow() row {
-	return r.costRow("idle CPU, of one core", "%.2f %%", func(c cost) float64 { return 100 * c.cpu.Seconds() })
-}
+// These factors convert from a quantity's unit per second.
+const (
+	percent   = 100
+	perHour   = 3600
+	mibPerDay = 86400.0 / (1 << 20)
+)
 
-func (r results) writesRow() row {
-	return r.costRow("written to the disk in a day", "%.1f MiB", func(c cost) float64 { return 86400 * float64(c.written) / (1 << 20) })
+func (r results) rateRow(label, format string, q quantity, factor float64) row {
+	return r.costRow(label, format, func(c cost) float64 { return factor * c.perSecond(q) })
 }
 
 func (r results) limitRow() row {
@@ -44,22 +61,35 @@ func (r results) limitRow() row {
 func (r results) table() string {
 	cases := []idleCase{{}, {pods: manyPods}}
 	for _, c := range r.costs {
-		if c.files > 0 {
+		if !slices.Contains(cases, c.idleCase) {
 			cases = append(cases, c.idleCase)
 		}
 	}
 	return format(cases,
 		r.limitRow(),
-		r.cpuRow(),
-		r.costRow("wake-ups a second", "%.0f", func(c cost) float64 { return float64(c.wakeups) }),
-		r.writesRow(),
-		r.costRow("flushes of the disk in an hour", "%.0f", func(c cost) float64 { return 3600 * float64(c.flushes) }),
+		r.costRow("anonymous memory", "%.0f MiB", func(c cost) float64 { return c.memory / (1 << 20) }),
+		r.rateRow("CPU, of one core", "%.2f %%", cpuSeconds, percent),
+		r.rateRow("wake-ups a second", "%.0f", wakeupCount, 1),
+		r.rateRow("the same with preemptions", "%.0f", switchCount, 1),
+		r.rateRow("the node's writes in a day", "%.1f MiB", writtenBytes, mibPerDay),
+		r.rateRow("the node's flushes in an hour", "%.0f", flushCount, perHour),
+		r.rateRow("pod logs: writes in a day", "%.1f MiB", logWrittenBytes, mibPerDay),
+		r.rateRow("pod logs: flushes in an hour", "%.0f", logFlushCount, perHour),
 	)
 }
 
-// headlines returns the README's table.
+// headlines returns the README's sentences about what was measured.
 func (r results) headlines() string {
-	return format([]idleCase{{}, {pods: manyPods}}, r.limitRow(), r.cpuRow(), r.writesRow())
+	var b strings.Builder
+	if c, ok := r.cost(inUseCase()); ok {
+		fmt.Fprintf(&b, "That node uses **%.0f MiB of anonymous memory and %.1f %% of one core, and writes %.0f MiB a day**, without its two daily snapshots.\n",
+			c.memory/(1<<20), percent*c.perSecond(cpuSeconds), mibPerDay*c.perSecond(writtenBytes))
+		fmt.Fprintf(&b, "The pods' logs add %.0f MiB a day at the block device.\n", mibPerDay*c.perSecond(logWrittenBytes))
+	}
+	if limit := r.limitRow().cell(idleCase{pods: manyPods}); limit != "" {
+		fmt.Fprintf(&b, "An idle node with %d pods works under a memory limit of %s, which includes the pods and the page cache.\n", manyPods, limit)
+	}
+	return b.String()
 }
 
 func format(cases []idleCase, rows ...row) string {

@@ -109,6 +109,8 @@ func burstCPURow(label string, bursts func(*result) []burst) row {
 	return burstRow(label, "ms", time.Millisecond, bursts, func(b burst) time.Duration { return b.HostCPU / burstSize })
 }
 
+func startCPURow() row { return burstCPURow("host CPU per pod started", defaultBursts) }
+
 // rows returns everything that a method measures.
 func (m method) rows() []row {
 	idle := slices.DeleteFunc(slices.Clone(m.Sizes), func(pods int) bool { return !slices.Contains(m.IdleAt, pods) })
@@ -133,7 +135,7 @@ func (m method) rows() []row {
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
 		burstTimeRow(),
-		burstCPURow("host CPU per pod started", defaultBursts),
+		startCPURow(),
 		burstCPURow("the same with crun", crunBursts),
 	})
 }
@@ -162,7 +164,7 @@ func (r *results) comparison() string {
 
 // headlines returns the README's chart and table.
 func (r *results) headlines() string {
-	rows := []row{memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow()}
+	rows := []row{memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow(), startCPURow()}
 	return fmt.Sprintf("![Memory of the node by number of pods](%s)\n\n%s", chartFile, r.table(rows, false))
 }
 

@@ -1,0 +1,50 @@
+//go:build full
+
+package main
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// TestIdleBudget bounds the wake-ups and flushes of a node with a few pods, while an operator renews its
+// Lease. Other load on the host adds preemptions, which are not counted.
+func TestIdleBudget(t *testing.T) {
+	const (
+		maxWakeups = 280 // a second; about 190 were measured
+		maxFlushes = 4   // in a period; renewals that reached the disk would cause at least 30
+
+		// The first periods may include the end of the start, and any period a compaction.
+		period, attempts = time.Minute, 4
+	)
+	binary := filepath.Join(testenv.RuntimeDir(t), "..", "holdfast")
+	testenv.Need(t, "root", "loop", "mkfs.ext4", "fsfreeze", "nsenter", "ip", "iptables", binary)
+	n, err := startIdle(t.Context(), binary, idleCase{pods: replicas})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.remove(); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := n.startOperator(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	for range attempts {
+		used, err := n.measure(t.Context(), period)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wakeups, flushes := used.perSecond(wakeupCount), used.counts[flushCount]
+		t.Logf("%.0f wake-ups a second, %.0f flushes", wakeups, flushes)
+		if wakeups > 0 && wakeups <= maxWakeups && flushes <= maxFlushes {
+			return
+		}
+	}
+	t.Errorf("no period was within %d wake-ups a second and %d flushes", maxWakeups, maxFlushes)
+}
