@@ -91,7 +91,7 @@ security: {encryptSecrets: true, sopsAgeKeyFile: DIR/age}
 		n.report() // evaluates the problems
 		return hook.hasReceived("ManifestInvalid")()
 	})
-	writeFile(t, n.flags[1], "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nsecurity: {encryptionKeyFile: hunter2}\n")
+	writeFile(t, n.flags[1], "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nsecurity: {encryptionKeyFile: "+strings.Repeat("hunter2", 7)+"}\n")
 	n.waitForFileProblem(health.SettingsInvalid, n.flags[1], "security.encryptionKeyFile")
 	published["status with a pasted key"], _ = n.try("status", "-o", "json")
 	writeFile(t, n.flags[1], "notifications:\n  urls: ntfy://a.test/hunter2\n")

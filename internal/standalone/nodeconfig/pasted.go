@@ -11,6 +11,9 @@ import (
 // redactedPath replaces a value that may be a credential in place of the path of its file.
 const redactedPath = "/[redacted]"
 
+// minKeyLength is the length of an encryption key in base64, without padding.
+const minKeyLength = 43
+
 // The description of a field that has redactedPath, and its remedy.
 const (
 	redactedMessage = "names no file, and is not shown because it may be the credential itself"
@@ -44,9 +47,12 @@ func (c *Config) credentialPaths() map[string]*string {
 		"manifestURL.bearerTokenFile":   &c.ManifestURL.BearerTokenFile,
 		"manifestURL.keyFile":           &c.ManifestURL.KeyFile,
 		"kubelet.tlsPrivateKeyFile":     &c.Kubelet.TLSPrivateKeyFile,
-		"security.encryptionKeyFile":    &c.Security.EncryptionKeyFile,
 		"images.dockerConfigFile":       &c.Images.DockerConfigFile,
 		"images.registriesFile":         &c.Images.RegistriesFile,
+	}
+	// The node creates this file, so any name is valid that is too short to be a key.
+	if len(c.Security.EncryptionKeyFile) >= minKeyLength || c.Security.EncryptionKeyFile == redactedPath {
+		paths["security.encryptionKeyFile"] = &c.Security.EncryptionKeyFile
 	}
 	if filepath.IsAbs(c.Backups.PasswordFile) { // Validation rejects any other value without quoting it.
 		paths["backups.passwordFile"] = &c.Backups.PasswordFile

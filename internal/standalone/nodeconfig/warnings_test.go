@@ -44,7 +44,6 @@ func TestCredentialInPlaceOfPath(t *testing.T) {
 
 func TestCredentialInPlaceOfRequiredPath(t *testing.T) {
 	for field, settings := range map[string]string{
-		"security.encryptionKeyFile":    "security: {encryptionKeyFile: %q}",
 		"backups.passwordFile":          "backups: {repository: /mnt/backups, passwordFile: %q}",
 		"manifestURL.certFile, keyFile": "manifestURL: {url: 'https://a.test/', certFile: /dev/null, keyFile: %q}",
 	} {
@@ -63,12 +62,13 @@ func TestPathsAreNotRedacted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"present":          dir + "/present",
-		"present/later":    dir + "/present/later",
-		"./later":          dir + "/later",
-		"later.key":        dir + "/later.key",
-		"/unmounted/token": "/unmounted/token",
-		testkit.Marker:     redactedPath,
+		"present":                     dir + "/present",
+		"present/later":               dir + "/present/later",
+		"./later":                     dir + "/later",
+		"later.key":                   dir + "/later.key",
+		"/unmounted/token":            "/unmounted/token",
+		"secrets":                     dir + "/secrets",
+		strings.Repeat("K", 43) + "=": redactedPath,
 	} {
 		cfg := Config{Security: Security{EncryptionKeyFile: path}}
 		cfg.Anchor(dir)
