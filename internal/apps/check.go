@@ -115,6 +115,12 @@ func (c *Controller) render(ctx context.Context, p *plan) *manifest.Problem {
 	if problem := c.refreshPins(ctx, p); problem != nil {
 		return problem
 	}
+	p.to.Adopted = nil
+	for _, d := range (rollout.Edit{Before: p.to.Documents, After: p.edit.After}).Added() {
+		if _, wasDocument := rollout.Find(p.from.Documents, d.Key); wasDocument || slices.Contains(p.from.Adopted, d.Key) {
+			p.to.Adopted = append(p.to.Adopted, d.Key)
+		}
+	}
 	p.to.Describe(p.edit.After)
 	p.rendered = true
 	return nil

@@ -80,6 +80,10 @@ func (a *application) retain(desired *applier.Desired, active map[manifest.Key]m
 		return
 	}
 
+	for _, key := range a.Active.Adopted {
+		retainObject(key)
+	}
+
 	needs := a.Active.Needs
 	if a.Fallback != nil {
 		needs = slices.Concat(needs, a.Fallback.Needs)
@@ -122,6 +126,7 @@ func desiredReleases(apps []*application) map[string]helmchart.Goal {
 				Digest:    digest,
 				Restore:   a.Active.Restored,
 				Replaced:  a.Active.Replaced,
+				Adopted:   a.Active.Adopted,
 				Frozen:    a.isFrozen() || immutable,
 				Immutable: immutable,
 				Watched:   a.Fallback != nil,

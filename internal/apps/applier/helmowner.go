@@ -3,6 +3,7 @@ package applier
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -121,4 +122,27 @@ func (s session) hasRevisions(ctx context.Context, release types.NamespacedName,
 		return false, err
 	}
 	return len(revisions.Items) > 0, nil
+}
+
+// GiveToRelease marks an object so that Helm accepts it as part of a release. If resourceVersion is set, the
+// object must be at that version. It is safe for concurrent use.
+func (a *Applier) GiveToRelease(ctx context.Context, key manifest.Key, resourceVersion string, release types.NamespacedName) error {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return err
+	}
+	patch, err := json.Marshal(metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{
+		ResourceVersion: resourceVersion,
+		Labels:          map[string]string{helmLabel: helmLabelValue},
+		Annotations:     map[string]string{releaseNameAnnotation: release.Name, releaseNamespaceAnnotation: release.Namespace},
+	}})
+	if err != nil {
+		return err
+	}
+
+	if _, err := s.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "helm"}); err != nil {
+		return fmt.Errorf("adopt %s: %w", key, err)
+	}
+	a.cfg.Log.Info("a release has adopted an object", "name", release.String(), "object", key.String())
+	return nil
 }

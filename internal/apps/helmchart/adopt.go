@@ -2,7 +2,6 @@ package helmchart
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -35,7 +34,7 @@ var retainedKinds = map[string]schema.GroupVersionResource{
 
 // helmAdopting runs a Helm command. If the chart has a claim that exists without an owner, such as a claim
 // that was created to import data, the release adopts the claim and the command runs again. The release
-// also adopts the objects that a removed release has left, as after a rename.
+// also adopts the objects that a removed release has left, as after a rename, and those of [Goal.Adopted].
 func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	adopted := map[health.Object]bool{}
 	for {
@@ -48,7 +47,7 @@ func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 			return cause
 		}
 		object := health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
-		if _, isRetained := retainedKinds[object.Kind]; !isRetained || adopted[object] {
+		if adopted[object] {
 			return cause
 		}
 		isAdopted, err := o.adopt(ctx, object)
@@ -64,8 +63,17 @@ func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 
 // adopt marks an object as part of the release, if that is allowed. It reports whether it has done so.
 func (o *operation) adopt(ctx context.Context, object health.Object) (bool, error) {
-	client := o.metadata.Resource(retainedKinds[object.Kind]).Namespace(object.Namespace)
-	obj, err := client.Get(ctx, object.Name, metav1.GetOptions{})
+	for _, key := range o.goal.Adopted {
+		if rollout.ObjectOf(key) == object {
+			return true, o.cfg.Applier.GiveToRelease(ctx, key, "", o.release)
+		}
+	}
+
+	resource, isRetained := retainedKinds[object.Kind]
+	if !isRetained {
+		return false, nil
+	}
+	obj, err := o.metadata.Resource(resource).Namespace(object.Namespace).Get(ctx, object.Name, metav1.GetOptions{})
 	if err != nil {
 		return false, fmt.Errorf("get %s: %w", object, err)
 	}
@@ -96,20 +104,8 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 		}
 	}
 
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
-		"resourceVersion": obj.ResourceVersion, // the patch fails if the object has changed since the check
-		"labels":          map[string]string{"app.kubernetes.io/managed-by": "Helm"},
-		"annotations":     map[string]string{"meta.helm.sh/release-name": o.release.Name, "meta.helm.sh/release-namespace": o.release.Namespace},
-	}})
-	if err != nil {
-		return false, err
-	}
-
-	if _, err := client.Patch(ctx, object.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "helm"}); err != nil {
-		return false, fmt.Errorf("adopt %s: %w", object, err)
-	}
-	o.cfg.Log.Info("a release has adopted an object", "name", o.release.String(), "object", object.String())
-	return true, nil
+	key := manifest.Key{Group: resource.Group, Kind: object.Kind, Namespace: object.Namespace, Name: object.Name}
+	return true, o.cfg.Applier.GiveToRelease(ctx, key, obj.ResourceVersion, o.release)
 }
 
 // ownerOf describes the owner of an object, or returns "". isDefined is whether a file has the object. A

@@ -19,6 +19,8 @@ type Goal struct {
 	Restore bool
 	// Replaced are objects that are deleted before the upgrade.
 	Replaced []manifest.Key
+	// Adopted are objects that the release takes over, if they exist.
+	Adopted []manifest.Key
 	// Frozen leaves the release and its objects as they are.
 	Frozen bool
 	// Immutable is set while an edit is held for an immutable field. The remedy is to remove the file for a

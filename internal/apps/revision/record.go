@@ -114,6 +114,7 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 
 // Accept makes the active revision the last good one.
 func (r *Record) Accept() {
+	r.Active.Adopted = nil
 	r.Trial = nil
 	r.Fallback = nil
 	if r.Rollback != nil && r.Rollback.Source == r.Active.Digest() {
@@ -167,7 +168,10 @@ func (r *Record) leave(restored *Revision, rollback *Rollback) {
 }
 
 // Finish records that a rollback has been applied.
-func (r *Record) Finish() { r.Phase = Good }
+func (r *Record) Finish() {
+	r.Active.Adopted = nil
+	r.Phase = Good
+}
 
 // Forget ends the hold of a rollback.
 func (r *Record) Forget() { r.Rollback = nil }

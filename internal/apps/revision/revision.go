@@ -33,6 +33,8 @@ type Revision struct {
 	Restored bool `json:"restored,omitempty"`
 	// Replaced are the objects of charts that are deleted before the revision is applied.
 	Replaced []manifest.Key `json:"replaced,omitempty"`
+	// Adopted are the objects that a chart takes over from the documents of the previous revision.
+	Adopted []manifest.Key `json:"adopted,omitempty"`
 	// Images and Needs describe the revision's pods, also those that charts render. See [Revision.Describe].
 	Images []string `json:"images,omitempty"`
 	Needs  []Need   `json:"needs,omitempty"`
