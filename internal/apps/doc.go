@@ -8,6 +8,9 @@
 //	applier, helmchart                   keep the API at the active revisions
 //	manifestdiff                         previews a change
 //
+// Only the state machine chooses a revision; the applier and Helm converge on it. The outcome of a change
+// depends on neither the layout of its files nor crashes of the agent.
+//
 // This package is the driver. In each round the [Controller] gathers the facts, takes the steps that package
 // revision chooses, saves the records, and only then publishes the active revisions. So the rule that protects
 // data also holds after a crash. An idle Controller sends no requests.

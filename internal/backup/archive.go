@@ -6,6 +6,11 @@
 // replace them. Volumes are restored before that. The functions that commands call lock the instance
 // where they need to; callers of the lower-level functions must hold that lock.
 //
+// A backup never replaces a file that may have the last copy of a claim's data, and an emptied store
+// rotates no snapshot away. A lost host is restored with every transaction that preceded its last backup.
+// A restored store is edited before it starts, so that no controller sees a reclaim policy that the
+// operator has since changed.
+//
 // The package never touches the data of a claim itself: that is the job of provisioner/claimdata.
 // A Snapshotter is the only part of it that runs in the agent.
 //

@@ -1,5 +1,6 @@
 // Package clusternode wires `holdfast kubelet`: a replacement for the upstream kubelet that joins a
-// Kubernetes cluster, or runs only static pods, and uses an existing container runtime.
+// Kubernetes cluster, or runs only static pods, and uses an existing container runtime. Holdfast's kubelet
+// and upstream's replace each other without restarting a container.
 //
 // It reads the static pod directory and URL, a kubeconfig and certificates. It writes under its
 // root directory and the log directories. An agent that exits leaves its pods running, and the next

@@ -25,12 +25,12 @@
 //
 // # Guarantees
 //
-// Acknowledged writes survive kill -9. Anonymous requests get status 401, even
-// for /healthz and /version. Requests are authorized by RBAC with upstream's
-// default roles; there is no node authorizer, so group system:nodes is bound to
-// role system:node. Controllers act under upstream's user names (componentauth.go).
-// A store that is locked, damaged or from a newer release gives an error that
-// names the remedy.
+// Acknowledged writes survive kill -9, except the renewals of Leases (package leasestore). Anonymous
+// requests get status 401, even for /healthz and /version. Requests are authorized by RBAC with upstream's
+// default roles; there is no node authorizer, so group system:nodes is bound to role system:node.
+// Controllers act under upstream's user names, but get their permissions from an in-process token
+// (componentauth.go). Only the node's own kubelet may create mirror pods that refer to API objects. A
+// store that is locked, damaged or from a newer release gives an error that names the remedy.
 //
 // # What is served
 //
@@ -47,4 +47,8 @@
 // OpenAPI documents are served from disk (package openapidoc), the schemas of
 // custom resources are loaded on demand (package crdserving), and no resource has
 // a watch cache (storages.go).
+//
+// Watch caches would cost memory and wake-ups for few clients. The garbage collector too watches a
+// resource only from its first object on. The node's heartbeats are skipped only while no other process
+// reads or watches them.
 package localapi

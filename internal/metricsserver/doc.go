@@ -3,6 +3,10 @@
 // and kubectl top. It also serves metrics.holdfast.dev: usage against requests and limits, volumes,
 // the history of both, and scrape status.
 //
+// It uses neither the generic API server nor informers. They build an object per item and hold whole
+// lists, which is most of upstream's CPU and memory. The price is its own content negotiation, discovery
+// and delegated authentication, which are tested against upstream's serializers and a real kube-apiserver.
+//
 // # Data flow
 //
 //	API server ─► apiwatch ─► inventory ───────────────┐

@@ -3,6 +3,9 @@
 // directory volumes on demand. Its central promise is that a claim never reads an earlier claim's
 // data, and that no data is wiped unless its claim has given it up.
 //
+// No wipe begins on the strength of the cache alone. A PersistentVolume that the provisioner's label
+// selector omits still prevents an offer and a wipe.
+//
 // This package only wires the components together:
 //
 //	    API ─► populator ──┐                              ┌─► ledger (records on disk)

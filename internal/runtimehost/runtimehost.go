@@ -18,6 +18,11 @@
 // process it probes health, reaps orphans and replaces hung shims, in goroutines that it waits for.
 // Other goroutines, which outlast each containerd, watch the host's network and repair the pod network.
 //
+// A damaged database of containerd is never replaced under running containers.
+//
+// The bundled OCI runtime is runc, although it is the largest part of a pod's start: crun cannot be built
+// from a Go module, and rejects some hybrid cgroup layouts. The host's crun can be the default handler.
+//
 // Run may be called once. Stop and Remove do not need Run and must not overlap with it. The other
 // methods may be called at any time.
 package runtimehost

@@ -1,6 +1,10 @@
 // Package standalone wires and runs a whole node, `holdfast up`: the private container runtime, the
 // embedded API, the manifest sources, the kubelet, the provisioner and the metrics server.
 //
+// The node's address is the gateway of the pod bridge, because that address exists offline, does not
+// change with the uplink, and is reachable from pods. An external runtime has no such bridge, so the node
+// then uses the uplink's address.
+//
 // An agent that exits leaves its pods, containerd, the DNS server and the rules of Services in
 // place, and adopts them at the next start. Only `holdfast down` stops pods.
 //

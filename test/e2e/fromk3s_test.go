@@ -148,7 +148,7 @@ func certificatePEM(der []byte) string {
 }
 
 // TestFromK3s runs the commands of docs/install/from-k3s.md on a tree as k3s leaves it. Scripts stand in
-// for k3s's programs, and a small chart for Traefik's.
+// for k3s's programs, and a small chart for Traefik's. Afterwards nothing may depend on k3s's directories.
 func TestFromK3s(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)

@@ -3,10 +3,10 @@
 // fields that a document sets, and prunes objects whose documents were removed,
 // including while the agent was stopped. It finds the served kinds by discovery.
 //
-// A managed object carries [Label] and has [Manager] among its field managers.
-// Both are required, because any client can copy a label. An object that existed
-// before its document is adopted: pruning releases its fields instead of
-// deleting it.
+// A managed object carries [Label] and has [Manager] among its field managers. Both are required, because
+// any client can copy a label. An object that existed before its document is adopted: pruning releases its
+// fields instead of deleting it. The applier detects drift by watching its own entry in an object's
+// managedFields.
 //
 // Files go missing by accident, so pruning can be undone. It never deletes a
 // claim that has a volume (guard.go, owners.go). It deletes at once what runs,

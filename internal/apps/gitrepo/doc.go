@@ -6,6 +6,9 @@
 //	poll ─► holdfast-git ─► checkout ─► check ─┬─► state file ─► Config.Publish
 //	                                           └─► rejected: nothing changes
 //
+// Nothing in a commit reaches the host's files, and a bad commit takes no node down. A damaged stored
+// revision removes no object.
+//
 // The checkout exists only during the check. A revision is stored before it is published, so that a
 // reboot never returns to an older one. An unchanged repository causes no write.
 //

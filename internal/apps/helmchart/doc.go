@@ -7,6 +7,14 @@
 // through a proxy that passes its deletions to the applier, which retains claims, whatever they
 // need, and the objects of other owners.
 //
+// The proxy exists because no option of Helm covers all that it deletes, adopts or replaces. With Helm's
+// SDK those rules would still need the applier, and "holdfast helm" would still need the program.
+//
+// A release's missing object is created again. A hook outlives the agent, and blocks no later upgrade. A
+// repeated installation retains its passwords, and a rollback retains what its upgrade has taken over. A
+// removed release is uninstalled but retains its history, so the return of its document is a rollback
+// without hooks.
+//
 // The package has no state file. What is installed, and what has failed, is recorded
 // in the metadata of the Secrets in which Helm stores each revision. So a restart runs
 // no Helm command, and the records in a restored store match the objects in that store.

@@ -4,6 +4,9 @@
 //	         Check               Begin             Observe
 //	an Edit ───────► Findings   ───────► a Trial ──────────► Pending, Succeeded or Failed; Trial.DataRisk
 //
+// A slow start, a slow pull or a problem of the node fails no edit. The clocks are not persisted, so a
+// crash only gives an edit more time. A rollback gets the checks of an edit, and deletes no claim.
+//
 // The decisions are pure:
 //
 //	edit.go, needs.go     what an edit changes, and the objects that its pods need

@@ -3,6 +3,9 @@
 // A document retains its ciphertext everywhere in the node. It is decrypted only to be checked and to be
 // sent to the API, so the plaintext is in no state file.
 //
+// The stages before the applier see placeholders, so ciphertext is never taken for a value, and a missing
+// key or binary prunes nothing.
+//
 // The values of each document are decrypted by themselves, because kustomize may have changed the rest. SOPS's
 // MAC covers the original file, and is verified separately when that file is read.
 package sops

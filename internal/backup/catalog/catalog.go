@@ -6,6 +6,10 @@
 // restored, so an interrupted run is invisible. Runs are ordered by number, because the clock may be
 // wrong. restic's copy, tag, rewrite and repair give snapshots new IDs, so a part is also known by its time.
 //
+// The state's snapshot commits the applications whose backups have finished, and carries the others over.
+// Retention removes nothing that a retained run needs, nor the last backup of a lost directory. A restore
+// never guesses between a node or a claim and its empty successor.
+//
 // Everything here is a value or a pure function.
 package catalog
 

@@ -1,6 +1,6 @@
 // Package freeze lets a command deny the pods of a running node access to a claim, for exactly as long as
 // its connection to the agent is open. The kernel closes the connection of a command that is killed, so no
-// pod stays frozen.
+// pod stays frozen. The command copies the data; the agent only freezes the pods.
 //
 // The protocol is JSON on a unix socket. The command sends a request, the agent grants it, the command
 // closes its sending side, and the agent confirms that no pod had access until then. The agent may send an

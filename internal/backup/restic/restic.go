@@ -1,5 +1,9 @@
 // Package restic runs the bundled restic on one repository, as short-lived processes.
 //
+// restic's test for a stale lock fails for two hosts of one name and for clocks that differ, and a prune
+// would then delete the data of a running backup. So restic gets a host name with the node's ID, and
+// another host's lock is aged by this node's clock (lock.go).
+//
 // Credentials reach restic only through its environment, and are removed from its messages. A Client is
 // safe for concurrent use. Each call starts its process from a thread of its own, which ends with the
 // call.

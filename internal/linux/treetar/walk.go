@@ -12,6 +12,9 @@
 //
 // The streams are PAX archives that GNU tar reads and writes. archive/tar alone cannot write holes.
 //
+// A read of a View returns the bytes of the capture, from a copy or an unchanged original, or fails. So a
+// backup has each file as of the freeze, whichever files the archiver skips.
+//
 // No type is safe for concurrent use.
 package treetar
 

@@ -12,6 +12,9 @@
 //     reserved space (reserve.go).
 //   - Space is reclaimed, and writes resume by themselves (maintenance.go).
 //
+// The guard enforces the quota because etcd's own alarm would also reject the updates with which a
+// deletion begins. An idle store writes nothing.
+//
 // Open starts etcd's goroutines and Close stops them. Run owns one more, for
 // maintenance.
 package etcdstore

@@ -1,6 +1,7 @@
-// Package history retains the last hour of the usage of nodes, pods, containers and volumes, in
-// one-minute buckets. That hour is in memory, and each object's share has a fixed size. A standalone
-// node also retains a week of the node, its workloads and its volumes on disk; see [Recorder.Persist].
+// Package history retains the last hour of the usage of nodes, pods, containers and volumes, in one-minute
+// buckets. That hour is in memory, and each object's share has a fixed size. A standalone node also
+// retains a week of the node, its workloads and its volumes on disk; see [Recorder.Persist]. An hour of
+// CPU and memory takes under 2 KB for each container.
 //
 // A CPU sample counts for the window of its rate. A sample of memory or disk counts for the time
 // since the previous one, but for at most a minute. Time without a sample is left out of every mean.

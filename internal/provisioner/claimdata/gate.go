@@ -1,6 +1,11 @@
 // Package claimdata is the only way to read, replace, rename or release the data of a standalone
 // node's claims, whether the node is running or stopped. The import test enforces that.
 //
+// A restore changes no claim unless it can change all. After a crash a claim has all of its old data or
+// all of its new, or is a partly written raw device, which no pod or backup can read. The users of a
+// directory are found by what containers have mounted, not by claim names, which also finds the pods of
+// other claims, nodes and clusters.
+//
 // Every operation passes the same checks:
 //
 //	locate.go     the record names the claim as its owner

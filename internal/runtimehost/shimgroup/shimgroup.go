@@ -1,5 +1,8 @@
 // Package shimgroup lets pods share containerd shims.
 //
+// Unshared shims are half of a node's memory. Groups of ten get nine tenths of the possible saving, and a
+// killed shim restarts only its own pods.
+//
 // A shim costs about 4 MiB, and each further pod in it a tenth of that. containerd runs sandboxes
 // that have the same value of Annotation in one shim, but does not synchronize them. Left alone, two
 // sandboxes that both find no shim can take over each other's socket, and a shim exits with its last

@@ -1,5 +1,6 @@
 // Package lastgood starts a node with the last settings that reached a ready node, when its present
-// settings are invalid or fail to start. It also warns of invalid settings while the node runs.
+// settings are invalid or fail to start. It also warns of invalid settings while the node runs. A node
+// that has fallen back prunes, erases and exposes nothing.
 //
 // The settings of the last start are the last good ones, except while new settings have yet to prove
 // themselves: state/last-good.json then stores their predecessors. A start with unchanged settings

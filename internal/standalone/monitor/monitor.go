@@ -2,6 +2,9 @@
 // and shares each result between the gauge, the record of past problems and its subscribers. Package
 // rules decides what is a problem.
 //
+// Each evaluation, including that of "holdfast status", lists the objects, because watches would cost an
+// idle node memory. Container exits are too short to sample, so they come from the kubelet's journal.
+//
 // Run starts no goroutines. A Monitor is safe for concurrent use.
 package monitor
 

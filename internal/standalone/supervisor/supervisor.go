@@ -1,6 +1,10 @@
 // Package supervisor starts, replaces and stops the agent of a standalone node from another process:
 // in the background, through the systemd unit that runs the node, or as the main process of a container.
 //
+// In a container the binary runs twice. The main process, or the process for which the entry script waits,
+// reaps orphans, restarts the agent and stops the pods at the end. The agent cannot reap, because it would
+// take the exit status of its own commands.
+//
 // The lock of the instance identifies its agent, and the control socket shows whether that agent is
 // ready. The only goroutine waits for a detached agent, and ends when that agent or this process exits.
 package supervisor

@@ -1,5 +1,9 @@
 // Package upgrade installs new programs so that the last good programs run again if the new programs fail.
 //
+// A shell script undoes upgrades, because the new binary may not run and the old binary may predate the
+// feature. The previous version may return until the new one has been ready after a reboot, so package
+// statefile raises no format version while /var/lib/holdfast-upgrade/trial exists.
+//
 // The script holdfast-guard retains the installed programs, counts the unit's failed starts and undoes
 // the upgrade. It makes those decisions without any Go code of the new version, and the packages call
 // it too. This package has the parts that need a working binary: the installation of the single file,

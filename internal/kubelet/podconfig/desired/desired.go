@@ -1,6 +1,7 @@
-// Package desired tracks the pods that this node should run. It merges the deliveries of all sources
-// and turns each into ordered updates: ADD, UPDATE, DELETE, REMOVE and RECONCILE. It corresponds to
-// upstream's PodConfig, including the older snapshot modes.
+// Package desired tracks the pods that this node should run. It merges the deliveries of all sources and
+// turns each into ordered updates: ADD, UPDATE, DELETE, REMOVE and RECONCILE. It corresponds to upstream's
+// PodConfig, including the older snapshot modes. A delta and the equivalent full set yield the same
+// updates.
 //
 // [Pods.Merge] is the entry point. merge.go works out which pods were added, retained or removed,
 // and compare.go classifies the changes to a retained pod.

@@ -1,5 +1,6 @@
-// Package manifestdir watches a directory of manifests and, on every change, publishes the full set
-// of active documents and problems.
+// Package manifestdir watches a directory of manifests and, on every change, publishes the full set of
+// active documents and problems. It is the one reader for pods and other objects, so both see the same
+// last valid version.
 //
 // No document leaves the set by accident: a file that becomes unreadable or invalid retains its
 // last valid documents, an unreadable directory retains everything, and a document must be missing

@@ -5,9 +5,9 @@
 //	Prepare:   verify the claim ─► record the pod ─► NodePrepareResources ─► record the devices
 //	Unprepare: NodeUnprepareResources, if no other pod is recorded ─► remove the record
 //
-// The records are stored in upstream's checkpoint file. A claim is recorded before a driver hears of
-// it and removed only after the driver has released it, and both calls are idempotent, so a crash at
-// any point leaks no device.
+// The records are stored in upstream's checkpoint file. A claim is recorded before a driver hears of it
+// and removed only after the driver has released it, and both calls are idempotent, so a crash at any
+// point leaks no device. A pod finishes terminating only after its claims are unprepared.
 //
 // Goroutines: Prepare and Unprepare work in their callers' goroutines. Run starts two goroutines for each
 // plugin (for its connection and its health reports), one for each absent driver whose ResourceSlices are to

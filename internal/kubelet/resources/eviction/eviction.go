@@ -13,6 +13,9 @@
 //
 // Without the last rule, a node that runs only static pods could never evict.
 //
+// A container's writable layer is rarely walked unless it has a limit. Such a layer delays no eviction,
+// and is not overlooked by one.
+//
 // Goroutines: Run observes and evicts on a timer, and starts no others. Conditions, Blocking and
 // Problems are safe for concurrent use.
 package eviction

@@ -1,6 +1,6 @@
-// Package observed stores the state that the container runtime reports: a summary of each pod
-// ([Pod]), the detailed inspection of one pod ([Status]), and the status cache, which stores the
-// last inspection of each pod ([Cache]).
+// Package observed stores the state that the container runtime reports: a summary of each pod ([Pod]), the
+// detailed inspection of one pod ([Status]), and the status cache, which stores the last inspection of
+// each pod ([Cache]). An older observation never overwrites a newer one.
 //
 // Values are immutable snapshots, so any goroutine may read them. Package pleg is the cache's only
 // writer. This package starts no goroutines.

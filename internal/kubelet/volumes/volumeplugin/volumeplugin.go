@@ -1,6 +1,10 @@
 // Package volumeplugin sets up, measures and tears down the built-in volume kinds on the host. Each
 // kind has its own file, next to the shared code for mounting, tree removal and subPaths.
 //
+// An emptyDir's hard quota is 8 MiB above its sizeLimit, because with equal limits the pod would never be
+// evicted, as it is upstream. Only pods with hostUsers: false get a limit. Other pods can move files to
+// another project, so their quota counters are checked hourly against a directory walk.
+//
 // It writes only below the kubelet's root directory, with three exceptions: it creates hostPaths of
 // the OrCreate types, applies fsGroup to local PersistentVolumes, and formats (if blank) or checks
 // their devices.

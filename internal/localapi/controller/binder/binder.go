@@ -1,4 +1,5 @@
-// Package binder binds unscheduled pods to the only node.
+// Package binder binds unscheduled pods to the only node. Upstream's code is not used because it would
+// link the whole scheduler.
 //
 // It takes the place of a cluster's scheduler and uses its event reasons and messages. With one
 // node there is nothing to rank, so it only filters: by node selector and affinity, taints,

@@ -1,9 +1,10 @@
 // Package rules derives the list of problems from API objects, usage, and what a node's components
 // report. A standalone node and the dashboard of a cluster use the same rules.
 //
-// One cause is one problem. A pod's problem is reported on its workload, once however many pods have
-// it, and a symptom is left out if its cause is in the list. The rules remember nothing between
-// evaluations, so a problem ends when its cause does. The few that need the past get it in [Input].
+// One cause is one problem. A pod's problem is reported on its workload, once however many pods have it,
+// and a symptom is left out if its cause is in the list. The rules remember nothing between evaluations,
+// so a problem ends when its cause does. The few that need the past get it in [Input]. Whatever would keep
+// a running pod down after a reboot is a warning while the pod runs.
 //
 // A message never quotes a container's output, because it may be sent off the host.
 //
