@@ -35,9 +35,8 @@
 // # What is served
 //
 // All stable groups of kube-apiserver, including custom resources, admission
-// webhooks and policies, and APIServices. The exceptions are kinds that no
-// component here would act on, such as flow control and dynamic resource
-// allocation; they return 404. Routing to Services and enforcing NetworkPolicies
+// webhooks and policies, and APIServices. docs/reference/api.md lists the
+// differences from a cluster. Routing to Services and enforcing NetworkPolicies
 // are not this package's work.
 //
 // # Cost
