@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // notableData is the size from which the files in an image's VOLUME are worth a warning.
@@ -33,6 +34,10 @@ func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod
 
 // hiddenData returns a pod's VolumeHidden problem, or nil.
 func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
+	// Only a container that an earlier release has started can hide a volume.
+	if s.env.in.Defaults >= instance.ApplicationDefaults || pod.Status.Phase != v1.PodRunning {
+		return nil
+	}
 	s.kubelet.MeasureFiles(ctx, pod) // Just after an upgrade, the pod has no measurement yet.
 	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
 		if p, _ := declaredVolumeProblem(pod, volume); p.Code == health.VolumeHidden {
