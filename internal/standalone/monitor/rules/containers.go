@@ -71,6 +71,8 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Code = health.ImagePullFailed
 		p.Message = cause + ": cannot pull image " + imageOf(pod, s)
 		p.Hint = hint
+	case w.Reason == reason.CreateContainerConfigError && strings.Contains(w.Message, "runAsNonRoot"):
+		p.Hint = "set securityContext.runAsUser to a number other than 0, or remove runAsNonRoot"
 	case w.Reason == reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
 	case w.Reason == reason.CreateContainerError:
