@@ -12,11 +12,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -240,7 +242,31 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 	if err := plan.Apply(ctx, f.source); err != nil {
 		return err
 	}
+	if a.running {
+		// The import has succeeded. Without the annotation, a warning with a remedy may appear.
+		_ = acceptContents(ctx, a, f.claims[0].name)
+	}
 	return markClaimsFinished(a.in.Root, plan)
+}
+
+// acceptContents tells the node that a claim did not start empty.
+func acceptContents(ctx context.Context, a access, claim string) error {
+	client, err := a.client()
+	if err != nil {
+		return err
+	}
+	namespace, name, _ := strings.Cut(claim, "/")
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "true"}}}`, lifecycle.AnnAcceptContents)
+	_, err = client.CoreV1().PersistentVolumeClaims(namespace).Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+func (a access) client() (kubernetes.Interface, error) {
+	config, err := a.in.AdminConfig()
+	if err != nil {
+		return nil, err
+	}
+	return kubernetes.NewForConfig(config)
 }
 
 // plan checks the claims that have a volume, and returns the claims that have none as unbound.
@@ -289,11 +315,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 
 // bind gives each of the claims a volume, and first creates the claims that the node lacks.
 func bind(ctx context.Context, a access, session *claimdata.Session, claims []fillingClaim) error {
-	config, err := a.in.AdminConfig()
-	if err != nil {
-		return err
-	}
-	client, err := kubernetes.NewForConfig(config)
+	client, err := a.client()
 	if err != nil {
 		return err
 	}

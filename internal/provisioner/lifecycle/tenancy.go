@@ -21,6 +21,8 @@ const (
 	// RecoverNone is the value of AnnRecover that requests an empty volume although data is retained
 	// for the claim's name.
 	RecoverNone = "none"
+	// AnnAcceptContents is "true" on a claim that has the data that the operator wants.
+	AnnAcceptContents = "holdfast.dev/accept-contents"
 )
 
 // A Node is the installation that the provisioner serves. The zero value is a node of a cluster.

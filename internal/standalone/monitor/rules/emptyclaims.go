@@ -16,11 +16,9 @@ import (
 )
 
 const (
-	// annAcceptContents on a claim says that the claim has the data that the operator wants.
-	annAcceptContents = "holdfast.dev/accept-contents"
-	annHelmRelease    = "meta.helm.sh/release-name"
-	labelApplication  = "app.kubernetes.io/name"
-	labelComponent    = "app.kubernetes.io/component"
+	annHelmRelease   = "meta.helm.sh/release-name"
+	labelApplication = "app.kubernetes.io/name"
+	labelComponent   = "app.kubernetes.io/component"
 
 	// newClaimPeriod is how long a claim counts as new. Only names and labels suggest that
 	// a claim replaces another claim, so the warning may be wrong and has to end by itself.
@@ -41,14 +39,14 @@ func (e *evaluation) emptyClaimProblems() []health.Problem {
 	var problems []health.Problem
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)
-		if !running.Has(object) || claim.Annotations[annAcceptContents] == "true" {
+		if !running.Has(object) || claim.Annotations[lifecycle.AnnAcceptContents] == "true" {
 			continue
 		}
 		message, remedy := e.whyEmpty(claim, unused)
 		if message == "" {
 			continue
 		}
-		accept := fmt.Sprintf(`"%s annotate pvc %s -n %s %s=true"`, e.Kubectl, claim.Name, claim.Namespace, annAcceptContents)
+		accept := fmt.Sprintf(`"%s annotate pvc %s -n %s %s=true"`, e.Kubectl, claim.Name, claim.Namespace, lifecycle.AnnAcceptContents)
 		problems = append(problems, health.Problem{
 			Code: health.ClaimStartedEmpty, Severity: health.Warning, Object: object, Message: message,
 			Hint: remedy + "; or, if the claim has the data that you want, run " + accept,
