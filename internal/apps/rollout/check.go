@@ -68,8 +68,8 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	for _, effect := range e.effects() {
-		if effect.replaces && s.leavesNode(effect.doc) {
-			f.hold(effect.doc, "", "its new pods could not start now: the node does not match their nodeSelector or affinity", "correct that, or label the node")
+		if cause, remedy := s.neverFits(effect.doc); effect.replaces && cause != "" {
+			f.hold(effect.doc, "", "its new pods could not start: "+cause, remedy)
 		}
 		if !s.wouldRun(effect.doc) {
 			continue

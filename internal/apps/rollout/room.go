@@ -46,10 +46,6 @@ func (s *Snapshot) lacksRoom(e Edit, d manifest.Document, shortage *health.Probl
 
 	pod, _ := d.Pod()
 	for _, node := range s.nodes {
-		if cause := exceeds(pod, node.Status.Allocatable); cause != "" {
-			return cause, "lower resources.requests; a limit without a request counts as one"
-		}
-
 		taints := node.Spec.Taints
 		if node.Spec.Unschedulable {
 			taints = append(slices.Clip(taints), v1.Taint{Key: v1.TaintNodeUnschedulable})
@@ -83,10 +79,25 @@ func exceeds(pod *v1.Pod, allocatable v1.ResourceList) string {
 	return ""
 }
 
-// leavesNode reports whether a workload that serves asks for pods that this node does not match.
-func (s *Snapshot) leavesNode(d manifest.Document) bool {
+// neverFits returns why the pods of a workload that has run on the node no longer could, or "". Its present pods
+// need not be ready, as after a reboot, because such an edit repairs nothing.
+func (s *Snapshot) neverFits(d manifest.Document) (cause, remedy string) {
 	w := s.workloads[ObjectOf(d.Key)]
-	return IsServer(d.Key) && replicasOf(d) > 0 && !s.wouldRun(d) && w != nil && countReady(w.current) > 0
+	placed := func(pod *v1.Pod) bool { return pod.Spec.NodeName != "" }
+	if !IsServer(d.Key) || replicasOf(d) == 0 || w == nil || !slices.ContainsFunc(w.pods(), placed) {
+		return "", ""
+	}
+	if !s.wouldRun(d) {
+		return "the node does not match their nodeSelector or affinity", "correct that, or label the node"
+	}
+
+	pod, _ := d.Pod()
+	for _, node := range s.nodes {
+		if cause := exceeds(pod, node.Status.Allocatable); cause != "" {
+			return cause, "lower resources.requests; a limit without a request counts as one"
+		}
+	}
+	return "", ""
 }
 
 // repels reports whether a taint for one of the node's conditions prevents a pod from being scheduled.

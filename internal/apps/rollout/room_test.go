@@ -13,7 +13,7 @@ import (
 func TestLacksRoom(t *testing.T) {
 	rolling := web("web:2", "", "")
 	recreate := strings.Replace(rolling, "spec: {", "spec: {strategy: {type: Recreate}, ", 1)
-	full := v1.Node{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourcePods: resource.MustParse("1"), v1.ResourceMemory: resource.MustParse("4Gi")}}}
+	full := v1.Node{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourcePods: resource.MustParse("1")}}}
 	pressed := v1.Node{Spec: v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeDiskPressure}}}}
 	placed, waiting := &v1.Pod{Spec: v1.PodSpec{NodeName: "node"}}, &v1.Pod{}
 	for name, tc := range map[string]struct {
@@ -23,16 +23,12 @@ func TestLacksRoom(t *testing.T) {
 		shortage     *health.Problem
 		want         string
 	}{
-		"room":                 {after: rolling, state: "ready"},
-		"a full store":         {after: recreate, state: "ready", shortage: &health.Problem{}, want: "the store accepts no new objects"},
-		"pressure":             {after: recreate, state: "ready", node: pressed, want: "the node has the taint node.kubernetes.io/disk-pressure"},
-		"tolerated pressure":   {after: web("web:2", "", "tolerations: [{operator: Exists}]"), state: "ready", node: pressed},
-		"nothing to lose":      {after: recreate, state: "crashing", node: pressed},
-		"no place for a surge": {after: rolling, state: "ready", node: full, want: "the node runs its limit of 1 pods"},
-		"a mistyped unit": {
-			after: web("web:2", "resources: {limits: {memory: 512Gi}}", ""), state: "ready", node: full,
-			want: "a pod requests 512Gi of memory, and the node has 4Gi",
-		},
+		"room":                  {after: rolling, state: "ready"},
+		"a full store":          {after: recreate, state: "ready", shortage: &health.Problem{}, want: "the store accepts no new objects"},
+		"pressure":              {after: recreate, state: "ready", node: pressed, want: "the node has the taint node.kubernetes.io/disk-pressure"},
+		"tolerated pressure":    {after: web("web:2", "", "tolerations: [{operator: Exists}]"), state: "ready", node: pressed},
+		"nothing to lose":       {after: recreate, state: "crashing", node: pressed},
+		"no place for a surge":  {after: rolling, state: "ready", node: full, want: "the node runs its limit of 1 pods"},
 		"the old pod's place":   {after: recreate, state: "ready", node: full},
 		"an extra replica":      {after: rolling, state: "ready", node: full, neighbour: []*v1.Pod{placed, placed, placed, waiting}},
 		"a neighbour that fits": {after: rolling, state: "ready", node: full, neighbour: []*v1.Pod{placed, placed, placed}, want: "the node runs its limit of 1 pods"},
@@ -49,19 +45,20 @@ func TestLacksRoom(t *testing.T) {
 	}
 }
 
-func TestLeavesNode(t *testing.T) {
-	for _, tc := range []struct {
-		pod, state string
-		want       bool
-	}{
-		{"", "ready", false},
-		{"nodeSelector: {zone: typo}", "ready", true},
-		{"nodeSelector: {zone: typo}", "crashing", false},
+func TestNeverFits(t *testing.T) {
+	const huge = "resources: {limits: {memory: 512Gi}}"
+	for name, tc := range map[string]struct{ container, pod, nodeName, want string }{
+		"it fits":             {"resources: {limits: {memory: 512Mi}}", "", "node", ""},
+		"a mistyped unit":     {huge, "", "node", "a pod requests 512Gi of memory, and the node has 4Gi"},
+		"a mistyped selector": {"", "nodeSelector: {zone: typo}", "node", "the node does not match their nodeSelector or affinity"},
+		"it never ran":        {huge, "", "", ""},
 	} {
-		s := snapshotOf(1, podIn(tc.state, "old", epoch), epoch)
-		s.nodes = []v1.Node{{}}
-		if got := s.leavesNode(parse(t, web("web:1", "", tc.pod))[0]); got != tc.want {
-			t.Errorf("%+v: got %t", tc, got)
+		pod := podIn("lost", "old", epoch)
+		pod.Spec.NodeName = tc.nodeName
+		s := snapshotOf(1, pod, epoch)
+		s.nodes = []v1.Node{{Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourceMemory: resource.MustParse("4Gi")}}}}
+		if got, _ := s.neverFits(parse(t, web("web:1", tc.container, tc.pod))[0]); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
 }
