@@ -82,6 +82,7 @@ func (r results) table() string {
 func (r results) headlines() string {
 	var b strings.Builder
 	if c, ok := r.cost(inUseCase()); ok {
+		b.WriteString("A [node in use](docs/performance.md#a-node-in-use) has 30 pods, git, a chart, an operator, and an hourly Job and backup.\n")
 		fmt.Fprintf(&b, "That node uses **%.0f MiB of anonymous memory and %.1f %% of one core, and writes %.0f MiB a day**, without its two daily snapshots.\n",
 			c.memory/(1<<20), percent*c.perSecond(cpuSeconds), mibPerDay*c.perSecond(writtenBytes))
 		fmt.Fprintf(&b, "The pods' logs add %.0f MiB a day at the block device.\n", mibPerDay*c.perSecond(logWrittenBytes))
