@@ -23,8 +23,9 @@ type Variable struct {
 var (
 	variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 	assignment   = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_]\w*)\s*=(.*)$`)
-	// quotedValue matches a value in quotes, with or without a comment. One of its groups is the value.
-	quotedValue = regexp.MustCompile(`^(?:"([^"]*)"\s+#.*|'([^']*)'\s+#.*|"(.*)"|'(.*)')$`)
+	// quotedValue matches a value in quotes, with or without a comment. One of its groups is the value. An
+	// unpaired quote at the end of the line ends the value, not a comment.
+	quotedValue = regexp.MustCompile(`^(?:"([^"]*"[^"]*)"|'([^']*'[^']*)'|"([^"]*)"\s+#.*|'([^']*)'\s+#.*|"(.*)"|'(.*)')$`)
 )
 
 // Read parses a file in any encoding. A line may begin with "export". A value may be in quotes, and only then
@@ -53,7 +54,7 @@ func Parse(file string, data []byte) ([]Variable, error) {
 		if parts == nil || strings.ContainsRune(line, 0) {
 			return nil, fmt.Errorf("%s: want NAME=VALUE on one line", place)
 		}
-		value := quotedValue.ReplaceAllString(strings.TrimSpace(parts[2]), "$1$2$3$4")
+		value := quotedValue.ReplaceAllString(strings.TrimSpace(parts[2]), "$1$2$3$4$5$6")
 		variables = append(variables, Variable{parts[1], value, place})
 	}
 	return variables, nil

@@ -16,6 +16,7 @@ func TestParse(t *testing.T) {
 		`export  A = "x y"`:   "x y",
 		`A="abc" # "a note"`:  "abc",
 		`A='a # b'	# it's ok`: "a # b",
+		`A="a" #b"`:           `a" #b`,
 		`A="a"b"`:             `a"b`,
 		`A="$B\n"`:            `$B\n`,
 		`A=a#b$C\`:            `a#b$C\`,

@@ -27,7 +27,7 @@ func (c Credential) check(at string) error {
 	case host == "":
 		errs = append(errs, fmt.Errorf("%s.registry: must not be empty", at))
 	case strings.Contains(c.Registry, "://"):
-		errs = append(errs, fmt.Errorf("%s.registry: %q: write it without a scheme, such as registry.example or registry.example/team", at, c.Registry))
+		errs = append(errs, fmt.Errorf("%s.registry: write it without a scheme or user name, such as registry.example or registry.example/team", at))
 	}
 	if c.Username == "" {
 		errs = append(errs, fmt.Errorf("%s.username: must not be empty", at))

@@ -131,13 +131,13 @@ func (c Config) Absolute() (Config, error) {
 }
 
 // Check validates c, but not the files that it names, and returns all errors. Each is prefixed with
-// its field path, starting with field, such as "images".
+// its field path, starting with field, such as "images". An invalid address is not quoted, because it may contain a password.
 func (c Config) Check(field string) error {
 	var errs []error
 	seen := map[string]bool{}
 	for i, m := range c.Mirrors {
 		at := fmt.Sprintf("%s.mirrors[%d]", field, i)
-		if seen[m.Registry] {
+		if seen[m.Registry] && !strings.Contains(m.Registry, "@") {
 			errs = append(errs, fmt.Errorf("%s.registry: %q is duplicated", at, m.Registry))
 		}
 		seen[m.Registry] = true
@@ -207,7 +207,7 @@ func checkRegistry(name string) error {
 	case name == "":
 		return errors.New("must not be empty")
 	case strings.Contains(name, "://") || err != nil || u.Host != name:
-		return fmt.Errorf("%q is not a host[:port] such as registry.example:5000", name)
+		return errors.New("not a host[:port] such as registry.example:5000")
 	case slices.Contains([]string{"index.docker.io", "registry-1.docker.io"}, name):
 		return fmt.Errorf("%q never appears in image names: write docker.io", name)
 	}
@@ -219,18 +219,16 @@ func (e Endpoint) problems() map[string]error {
 	errs := map[string]error{}
 	u, err := url.Parse(e.URL)
 	switch {
-	case err != nil:
-		errs["url"] = err
-	case !slices.Contains([]string{"https", "http"}, u.Scheme) || u.Host == "":
-		errs["url"] = fmt.Errorf("%q: want https://host[:port], or http:// for one without TLS", e.URL)
+	case err != nil || !slices.Contains([]string{"https", "http"}, u.Scheme) || u.Host == "":
+		errs["url"] = errors.New("want https://host[:port], or http:// for one without TLS")
 	case u.User != nil:
 		errs["url"] = errors.New("must not contain a user name: credentials go under images.credentials")
 	case u.RawQuery != "" || u.Fragment != "":
-		errs["url"] = fmt.Errorf("%q: must not contain a query or fragment", e.URL)
+		errs["url"] = errors.New("must not contain a query or fragment")
 	}
 
 	if e.OverridePath && err == nil && strings.Trim(u.Path, "/") == "" {
-		errs["overridePath"] = fmt.Errorf("the URL %q has no path", e.URL)
+		errs["overridePath"] = errors.New("the URL has no path")
 	}
 	for _, c := range e.Capabilities {
 		if c != "pull" && c != "resolve" {
@@ -288,7 +286,7 @@ func checkProxy(value string) error {
 		return errors.New("not a valid URL") // err would reveal the password
 	}
 	if !slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) || u.Host == "" {
-		return fmt.Errorf("%q: want http://host:port, or https:// or socks5:// likewise", u.Redacted())
+		return errors.New("want http://host:port, or https:// or socks5:// likewise")
 	}
 	return nil
 }

@@ -64,13 +64,13 @@ func TestCheck(t *testing.T) {
 	}{
 		"nothing":                      {},
 		"all of it":                    {config: Config{Mirrors: []Mirror{{"*", []Endpoint{{URL: validURL, CAFile: ca, Capabilities: []string{"pull"}}, {URL: "http://10.0.0.1:5000"}}}}, Credentials: []Credential{{"*.example/team", "ann", text}}, Proxy: Proxy{HTTPProxy: "http://u:p@proxy:3128"}}},
-		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: validURL}), want: `images.mirrors[0].registry: "reg.example/app" is not a host[:port]`},
+		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: validURL}), want: `images.mirrors[0].registry: not a host[:port]`},
 		"registry is a URL":            {config: mirror("https://reg.example", Endpoint{URL: validURL}), want: "images.mirrors[0].registry"},
 		"no registry":                  {config: mirror("", Endpoint{URL: validURL}), want: "images.mirrors[0].registry: must not be empty"},
 		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: validURL}), want: "write docker.io"},
 		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: validURL}}}, {"a", []Endpoint{{URL: validURL}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
 		"no endpoint":                  {config: Config{Mirrors: []Mirror{{Registry: "a"}}}, want: "images.mirrors[0].endpoints: at least one is required"},
-		"no URL":                       {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: "": want https://`},
+		"no URL":                       {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: want https://`},
 		"no scheme":                    {config: one(Endpoint{URL: "mirror.example"}), want: "images.mirrors[0].endpoints[0].url"},
 		"another scheme":               {config: one(Endpoint{URL: "ftp://mirror.example"}), want: "want https://"},
 		"no URL at all":                {config: one(Endpoint{URL: "https://%zz"}), want: "images.mirrors[0].endpoints[0].url"},
@@ -99,7 +99,7 @@ func TestCheck(t *testing.T) {
 		"docker, empty":                {config: docker("d6", `{"auths":{"a":{}}}`), want: `auths["a"] is empty`},
 		"docker, no base64":            {config: docker("d7", `{"auths":{"a":{"auth":"%"}}}`), want: `auths["a"].auth is not base64`},
 		"missing docker config":        {config: Config{DockerConfigFile: dir + "/none"}, want: "images.dockerConfigFile: open"},
-		"proxy without host":           {config: Config{Proxy: Proxy{HTTPSProxy: "proxy:3128"}}, want: `images.proxy.httpsProxy: "proxy:3128": want http://host:port`},
+		"proxy without host":           {config: Config{Proxy: Proxy{HTTPSProxy: "proxy:3128"}}, want: `images.proxy.httpsProxy: want http://host:port`},
 		"invalid proxy URL":            {config: Config{Proxy: Proxy{HTTPProxy: "http://u:p%zz@x"}}, want: "images.proxy.httpProxy: not a valid URL"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -96,3 +96,19 @@ func TestIgnoredPartsOfAuditPolicy(t *testing.T) {
 		}
 	}
 }
+
+func TestInvalidAddressesAreNotQuoted(t *testing.T) {
+	for _, settings := range []string{
+		"images: {credentials: [{registry: 'https://ann:%s@a.test', username: ann, passwordFile: /etc/p}]}",
+		"images: {mirrors: [{registry: 'ann:%s@a.test', endpoints: [{url: 'https://b.test'}]}]}",
+		"images: {mirrors: [{registry: a.test, endpoints: [{url: 'ann:%s@b.test', overridePath: true}]}]}",
+		"images: {mirrors: [{registry: a.test, endpoints: [{url: 'https://ann:%s/@b.test'}]}]}",
+		"images: {mirrors: [{registry: a.test, endpoints: [{url: 'https://b.test?token=%s'}]}]}",
+		"images: {proxy: {httpsProxy: 'ann:%s@proxy:3128'}}",
+		"manifestURL: {url: 'https://a.test/', headers: {Authorization:Bearer %s}}",
+	} {
+		if _, err := completeSettings(t, fmt.Sprintf(settings, testkit.Marker)); err == nil || strings.Contains(err.Error(), testkit.Marker) {
+			t.Errorf("%s: got %v", settings, err)
+		}
+	}
+}

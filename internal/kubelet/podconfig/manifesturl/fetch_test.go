@@ -262,7 +262,7 @@ func TestCheck(t *testing.T) {
 		"no host":                {Source{URL: "https:///x"}, "manifestURL.url: it has no host"},
 		"a fragment":             {Source{URL: "https://h/x#y"}, "manifestURL.url: a fragment (#)"},
 		"no socket":              {Source{URL: "unix://run/x.sock"}, "manifestURL.url: want unix:// with the whole path"},
-		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a b": invalid header name`},
+		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a": invalid header name`},
 		"a header's value":       {Source{URL: "https://h", Headers: map[string][]string{"a": {"b\r\nc: d"}}}, "a line break"},
 		"a reserved header":      {Source{URL: "https://h", Headers: map[string][]string{"if-none-match": {"x"}}}, "the client sets this header"},
 		"two authorizations":     {Source{URL: "https://h", BearerTokenFile: "/x", Headers: map[string][]string{"authorization": {"x"}}}, "remove one of the two"},

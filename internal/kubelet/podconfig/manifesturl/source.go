@@ -110,7 +110,9 @@ func (s Source) Check(field string) error {
 
 	for name := range s.Headers {
 		if why := badHeader(name, s.Headers[name]); why != "" {
-			report("headers", "%q: %s", name, why)
+			shown, _, _ := strings.Cut(name, ":") // without a space after the colon, YAML makes the value part of the name
+			shown, _, _ = strings.Cut(shown, " ")
+			report("headers", "%q: %s", shown, why)
 		}
 		if s.BearerTokenFile != "" && strings.EqualFold(name, "Authorization") {
 			report("headers", "%q: bearerTokenFile also sets it; remove one of the two", name)
