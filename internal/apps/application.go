@@ -41,8 +41,19 @@ type application struct {
 	// resumed is set from a start until the pending change has been checked. The API may be ahead of the record
 	// then, or the owner may have prepared data for the change, so the active revision is not applied.
 	resumed bool
-	// stopping is set while a command deletes the workloads.
-	stopping atomic.Bool
+	// stopping is set while a command deletes the workloads. modeBeforeStop is then the mode that it found.
+	stopping       atomic.Bool
+	modeBeforeStop revision.State
+}
+
+// durable returns the record that is to survive a crash.
+func (a *application) durable() *revision.Record {
+	if !a.stopping.Load() || a.Mode != revision.Paused {
+		return a.Record
+	}
+	record := *a.Record
+	record.Mode = a.modeBeforeStop
+	return &record
 }
 
 func newApplication(name string, record *revision.Record) *application {

@@ -75,10 +75,12 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 	return c.Applications(), err
 }
 
+var errStopping = errors.New("it is being stopped")
+
 // setMode changes the mode of an application durably.
 func (c *Controller) setMode(a *application, mode revision.State) error {
 	if a.stopping.Load() && mode != revision.Stopped {
-		return errors.New("it is being stopped")
+		return errStopping
 	}
 	before := a.Mode
 	a.Mode = mode
@@ -141,8 +143,8 @@ func (c *Controller) Start(ctx context.Context, name string) error {
 }
 
 // Stop deletes the workloads of an application, as pruning would. Scaling them down would not work for every
-// kind, and would erase the claims of some StatefulSets. The application is paused meanwhile, so its state is
-// true even if the command is interrupted.
+// kind, and would erase the claims of some StatefulSets. The application is paused meanwhile, and stays so if a
+// deletion fails. Until then that pause is not saved, so after a crash the application runs again.
 func (c *Controller) Stop(ctx context.Context, name string) error {
 	var app *application
 	var objects []manifest.Document
@@ -156,10 +158,15 @@ func (c *Controller) Stop(ctx context.Context, name string) error {
 		if a.Trial != nil {
 			a.Trial.Ran = a.Trial.DataRisk() // the pods that would show it are about to go
 		}
-		if err := c.setMode(a, cmp.Or(a.Mode, revision.Paused)); err != nil {
+		if a.stopping.Swap(true) {
+			return errStopping
+		}
+		a.modeBeforeStop = a.Mode
+		if err := c.save(); err != nil {
+			a.stopping.Store(false)
 			return err
 		}
-		a.stopping.Store(true)
+		a.Mode = cmp.Or(a.Mode, revision.Paused)
 		app = a
 		objects = slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
 		return nil

@@ -281,7 +281,7 @@ func (c *Controller) save() error {
 	records := map[string]*revision.Record{}
 	for name, a := range c.apps {
 		if a.Active != nil {
-			records[name] = a.Record
+			records[name] = a.durable()
 		}
 	}
 	if err := c.store.Save(records); err != nil {
