@@ -159,6 +159,7 @@ func makeMistake(m *model, arg string) []string {
 func makeMistakeAndReboot(m *model, arg string) []string {
 	commands := makeMistake(m, arg)
 	m.last.isBadEdit = false // the reboot would count as its downtime
+	m.last.interruptsTrial = true
 	seconds := []int{0, 3, 15}[m.edits%3]
 	return append(commands, fmt.Sprint("sleep ", seconds), cutPower)
 }

@@ -92,6 +92,9 @@ func newChecker(h *host, m *model, bin binaries) *checker {
 func (c *checker) check() *violation {
 	c.followModel()
 	deadline := time.Now().Add(recoveryTimeout)
+	if c.model.last.interruptsTrial {
+		deadline = deadline.Add(recoveryTimeout)
+	}
 	followed := map[string]bool{}
 	c.downtime = 0
 	lastObserved := time.Now()

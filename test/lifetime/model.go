@@ -78,6 +78,7 @@ type model struct {
 type effects struct {
 	keepsContainers bool           // no container may have restarted
 	isBadEdit       bool           // the downtime that follows is that of model.badEdit
+	interruptsTrial bool           // the node must recover from a reboot, and only then from a bad edit
 	losesAPI        bool           // the API is older than the disks, so claims may wait for a remedy
 	returnedClaims  map[string]int // claims whose data is legitimately back, as in model.claims
 	returnsAnyClaim bool           // by a snapshot of unknown age
