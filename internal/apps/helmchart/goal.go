@@ -26,7 +26,7 @@ type Goal struct {
 	// Immutable is set while an edit is held for an immutable field. The remedy is to remove the file for a
 	// moment, so the release is then installed afresh instead of restored.
 	Immutable bool
-	// Watched is set if the caller reports a failed upgrade.
+	// Watched is set if the goal is a change of a running application, whose failure the caller reports.
 	Watched bool
 }
 

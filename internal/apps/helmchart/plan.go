@@ -68,8 +68,9 @@ func (g goal) target(h history) int {
 	return 0
 }
 
-// isExhausted reports whether the goal has failed and is not attempted again. Without a limit, an installation
-// is always repeated. An upgrade disturbs running pods, so it is repeated only after a transient failure.
+// isExhausted reports whether the goal has failed and is not attempted again. Without a limit, the installation
+// of a new application is always repeated. Any other change disturbs running pods, so it is repeated only after
+// a transient failure.
 func (g goal) isExhausted(h history) bool {
 	f := h.last().failure
 	switch {
@@ -78,7 +79,7 @@ func (g goal) isExhausted(h history) bool {
 	case g.retries != noLimit && !g.Restore:
 		return f.Attempts > g.retries
 	default:
-		return h.wasDeployed() && !f.Passing
+		return (h.wasDeployed() || g.Watched) && !f.Passing
 	}
 }
 
@@ -145,7 +146,7 @@ func plan(g goal, h history, abandoned bool) step {
 	case len(h) == 0:
 		return stepInstall
 	case last.status == statusUninstalled:
-		return planReturn(last)
+		return planReturn(g, last)
 	case !abandoned && (last.isPending() || last.status == statusUninstalling):
 		return stepWait
 	case last.status == statusUninstalling:
@@ -175,12 +176,13 @@ func planUnfinishedInstallation(g goal, last revision) step {
 	}
 }
 
-// planReturn returns the step for an uninstalled release that has a document.
-func planReturn(last revision) step {
+// planReturn returns the step for an uninstalled release that has a document. A change on trial does not
+// pass through the removed version, which may be one that has failed.
+func planReturn(g goal, last revision) step {
 	switch {
 	case !last.removed:
 		return stepUninstall // the removal was interrupted, and is completed first
-	case last.restorable:
+	case last.restorable && (!g.Watched || last.digest == g.Digest):
 		return stepRestore
 	default:
 		return stepPurge

@@ -145,3 +145,17 @@ func TestPast(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanOfChangeOnTrial(t *testing.T) {
+	for text, want := range map[string]step{
+		"uninstalled:new.+": stepRestore,
+		"uninstalled:bad.+": stepPurge,
+		"failed:new!":       stepNone,
+		"failed:new!~":      stepInstall,
+	} {
+		g := goal{Goal: Goal{Digest: "new", Watched: true}, retries: noLimit}
+		if got := plan(g, parseHistory(text, originCreated), true); got != want {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}
