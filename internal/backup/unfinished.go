@@ -138,7 +138,7 @@ func claimRestoreProblems(root string) []health.Problem {
 		Since:    info.ModTime(),
 		Message:  "the restore of these claims has not finished, and backups replace no file meanwhile: " + strings.Join(unfinishedClaims(root), ", "),
 		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite; `+
-			"or accept the claims as they are, and remove %s", shellword.Quote(file)),
+			"or accept the claims as they are, and remove %s; then start any application that the restore has left Stopped", shellword.Quote(file)),
 	}}
 }
 

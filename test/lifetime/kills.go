@@ -44,6 +44,9 @@ func killImport(m *model, arg string) []string {
 	return m.replaceData(a, []string{exportCommand(a)}, killedAt(point, importCommand(a)), maybeRolledBack)
 }
 
+// startStopped starts the applications that a killed restore has left stopped.
+const startStopped = `for app in $(holdfast status | sed -n 's/^\([^ ][^ ]*\)  *Stopped .*/\1/p'); do holdfast start $app; done`
+
 func killRestoreClaim(m *model, arg string) []string {
 	name, point, _ := strings.Cut(arg, ":")
 	a := appNamed(name)
@@ -51,7 +54,7 @@ func killRestoreClaim(m *model, arg string) []string {
 	if m.schedulesBackups {
 		commands = append(commands, acceptUnfinishedRestore)
 	}
-	return commands
+	return append(commands, startStopped)
 }
 
 // killRestore starts the node after a restore that was killed, without repeating the restore.
