@@ -33,11 +33,12 @@ func TestHiddenDataHoldsChanges(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
 	forEachRelease(t, func(t *testing.T, released string) {
+		hostDir := t.TempDir() // removed only after the node, which would create it again
 		n := newIsolatedHost(t).newNode(t)
 		n.mustShell(released + " up --detach --node-name edge-1; " + released + " image load " + databaseImage(t))
 		in := n.openInstance()
 		n.instances[in.ID] = in
-		app := strings.Replace(fmt.Sprintf(vault, "edit: first", t.TempDir()), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
+		app := strings.Replace(fmt.Sprintf(vault, "edit: first", hostDir), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
 		n.write("vault.yaml", app)
 		n.eventually("the container writes", func() error {
 			_, err := n.try("kubectl", "exec", "deployment/vault", "--", "/demo", "write", "/data/tables/note", "precious")
