@@ -98,7 +98,10 @@ func run() error {
 		return fmt.Errorf("read the request: %w", err)
 	}
 	if req.CheckOnly {
-		return errors.Join(checkFiles(req), json.NewEncoder(os.Stdout).Encode(result{}))
+		if err := checkFiles(req); err != nil {
+			return err
+		}
+		return json.NewEncoder(os.Stdout).Encode(result{})
 	}
 	res, err := fetchInTime(context.Background(), req)
 	return errors.Join(err, json.NewEncoder(os.Stdout).Encode(res))
