@@ -30,8 +30,8 @@ func kill(m *model, process string) []string {
 	if process != "shim" {
 		return []string{signal("KILL", process)}
 	}
-	// Its containers serve until containerd has cleaned up after it, with a SIGKILL that may precede the sandbox's end.
-	return m.journaled("sandbox|signal", `if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; `+until(`! ps -p "$all" >/dev/null`)+"; fi")
+	// Its containers serve until containerd has cleaned up after it.
+	return m.journaled("sandbox", `if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; `+until(`! ps -p "$all" >/dev/null`)+"; fi")
 }
 
 func stop(_ *model, process string) []string {

@@ -21,6 +21,11 @@ const (
 	startAllowance = 10 * time.Second
 	// signalBase plus a signal's number is the exit code of a process that the signal has killed.
 	signalBase = 128
+	killedCode = signalBase + int32(syscall.SIGKILL)
+	// unknownCode is the exit code that containerd reports for a process whose shim is gone.
+	unknownCode = 255
+	// sandboxLag is how long a runtime may take to report the end of a sandbox after that of its containers.
+	sandboxLag = 30 * time.Second
 )
 
 // An ending is how a run has ended.
@@ -65,11 +70,17 @@ func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns bool
 		return ending{by: Sandbox}
 	case c.StartedAt.IsZero():
 		return ending{by: Runtime}
-	case c.ExitCode == signalBase+int32(syscall.SIGKILL):
+	case c.ExitCode == killedCode:
 		return ending{by: Signal}
 	default:
 		return ending{by: Itself}
 	}
+}
+
+// mayPrecedeSandbox reports whether an exit could be the first sign of a sandbox's death. The runtime then makes
+// up an exit code that a process could have too.
+func mayPrecedeSandbox(c *observed.ContainerStatus, end ending) bool {
+	return end.by == Signal || end.by == Itself && c.ExitCode == unknownCode
 }
 
 // deletedBefore reports whether a pod's deletion was requested before t.

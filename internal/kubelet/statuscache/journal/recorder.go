@@ -31,6 +31,8 @@ type run struct {
 	stop *stop
 	// settled means that the exit has been recorded, or needs no record.
 	settled bool
+	// openUntil is the time until which the death of the sandbox counts as the cause of the recorded exit.
+	openUntil time.Time
 }
 
 // NewRecorder returns a Recorder that writes to store.
@@ -77,9 +79,16 @@ func (r *Recorder) settle(pod *v1.Pod, status *observed.Status) []Exit {
 			}
 		case c.State == observed.Exited && !state.settled:
 			state.settled = true
-			if end := classify(pod, c, state, sandboxRuns); end != ordinary {
+			end := classify(pod, c, state, sandboxRuns)
+			if end != ordinary {
 				exits = append(exits, newExit(pod, c, end))
 			}
+			if mayPrecedeSandbox(c, end) {
+				state.openUntil = c.FinishedAt.Add(sandboxLag)
+			}
+		case !sandboxRuns && state.stop == nil && time.Now().Before(state.openUntil):
+			state.openUntil = time.Time{}
+			exits = append(exits, newExit(pod, c, ending{by: Sandbox}))
 		}
 	}
 	r.pods[pod.UID] = runs

@@ -59,13 +59,17 @@ func (s *Store) Exits() []Exit {
 }
 
 // Add records an exit with the end of the log at its Path, unless the journal has that run already.
+// Only the death of the sandbox, which may become known later, replaces the recorded cause.
 // After an error, the exit is still among Exits until the process ends.
 func (s *Store) Add(exit Exit) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	exits := s.Exits()
-	if slices.ContainsFunc(exits, exit.isSameRun) {
-		return nil
+	if i := slices.IndexFunc(exits, exit.isSameRun); i >= 0 {
+		if exit.EndedBy != Sandbox || exits[i].EndedBy == Sandbox {
+			return nil
+		}
+		exits = slices.Concat(exits[:i], exits[i+1:])
 	}
 
 	exit = exit.counted(exits)
