@@ -70,5 +70,11 @@ func TestRescan(t *testing.T) {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	}
+
+	write(t, filepath.Join(dir, "b.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: last-line")
+	must(t, d.Rescan(t.Context()))
+	if got := show(state{set: *published.Load()}); !strings.Contains(got, "@b.yaml") {
+		t.Errorf("got %s, want the file without a final newline too", got)
+	}
 	testkit.Until(t, "nothing is settling", func() bool { return len(published.Load().Settling) == 0 })
 }

@@ -226,8 +226,9 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// Rescan returns once a scan that began after the call has been published, or has found nothing new. It is
-// safe for concurrent use, but must not be called from [Config.Publish].
+// Rescan returns once a scan that began after the call has been published, or has found nothing new. It
+// waits for a file that may be half-written, as long as that is among [Set.Settling].
+// It is safe for concurrent use, but must not be called from [Config.Publish].
 func (d *Dir) Rescan(ctx context.Context) error {
 	done := make(chan struct{})
 	select {
@@ -325,7 +326,8 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		d.metrics.observe(next.set)
 		d.cfg.Publish(ctx, next.set)
 	}
-	if d.published {
+	unread := func(name string) bool { return r.files[name].unfinished }
+	if d.published && !slices.ContainsFunc(next.set.Settling, unread) {
 		for _, done := range d.waiters {
 			close(done)
 		}
