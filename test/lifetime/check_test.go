@@ -97,8 +97,9 @@ func (c *checker) check() *violation {
 	}
 	followed := map[string]bool{}
 	c.downtime = 0
-	lastObserved := time.Now()
-	for {
+	began := time.Now()
+	lastObserved, statusDue := began, began
+	for ; ; time.Sleep(time.Second) {
 		serving, pending, unsafe := c.observe()
 		if unsafe != nil {
 			return unsafe
@@ -107,7 +108,12 @@ func (c *checker) check() *violation {
 			c.downtime += time.Since(lastObserved)
 		}
 		lastObserved = time.Now()
+		if time.Now().Before(statusDue) {
+			continue
+		}
+
 		s := c.host.status()
+		statusDue = time.Now().Add(statusInterval(began))
 		var remedy []string
 		if s.code == exitProblems && c.waitsForRemedy(serving) {
 			remedy = s.remedy(followed)
@@ -133,8 +139,13 @@ func (c *checker) check() *violation {
 			}
 			return cmp.Or(c.checkStored(serving), pending)
 		}
-		time.Sleep(time.Second)
 	}
+}
+
+// statusInterval returns the time between two runs of "holdfast status" during a wait. It grows, because one run
+// a second would cost more CPU than the node itself.
+func statusInterval(began time.Time) time.Duration {
+	return min(time.Second+time.Since(began)/2, 8*time.Second)
 }
 
 // followModel applies the last step to the histories.

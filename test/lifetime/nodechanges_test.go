@@ -10,7 +10,8 @@ import (
 // awaitFallback waits until every application serves and status has an error that contains text. It
 // then writes a record to each application.
 func (c *checker) awaitFallback(text string) *violation {
-	deadline := time.Now().Add(recoveryTimeout)
+	began := time.Now()
+	deadline := began.Add(recoveryTimeout)
 	for {
 		s := c.host.status()
 		serving, pending, unsafe := c.observe()
@@ -27,6 +28,6 @@ func (c *checker) awaitFallback(text string) *violation {
 		if time.Now().After(deadline) {
 			return pending
 		}
-		time.Sleep(time.Second)
+		time.Sleep(statusInterval(began))
 	}
 }
