@@ -164,7 +164,7 @@ func TestCrashesAndFailedWrites(t *testing.T) {
 		if random.IntN(10) == 0 {
 			client = New(etcd, "/leases/").Client()
 		} else if acknowledged, _ := update(t, client, lease(holder, step)); acknowledged {
-			if got := *withoutRenewal(get(t, etcd).KV.Value).Spec.HolderIdentity; got != fmt.Sprint(holder) {
+			if got := *decode(get(t, etcd).KV.Value).Spec.HolderIdentity; got != fmt.Sprint(holder) {
 				t.Fatalf("step %d: holder %d was acknowledged, and etcd has %s", step, holder, got)
 			}
 		}
@@ -175,5 +175,27 @@ func TestCrashesAndFailedWrites(t *testing.T) {
 			t.Fatalf("step %d: %v follows %v", step, now, last)
 		}
 		last = now
+	}
+}
+
+func TestIsRenewal(t *testing.T) {
+	const early, late = `"renewTime": "2026-01-01T00:00:00.000000Z"`, `"renewTime": "2026-01-01T00:00:02.000000Z"`
+	stored := func(manager, spec string) []byte {
+		return fmt.Appendf(nil, `{"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"managedFields": [{"manager": %q}]}, "spec": {%s}}`, manager, spec)
+	}
+	for name, tc := range map[string]struct {
+		old, updated []byte
+		want         bool
+	}{
+		"a later time":                 {stored("a", early), stored("a", late), true},
+		"the first, by another client": {stored("a", ""), stored("b", late), true},
+		"only another manager":         {stored("a", early), stored("b", early), false},
+		"the time is removed":          {stored("a", early), stored("a", ""), false},
+		"a new holder":                 {stored("a", early), stored("a", late+`, "holderIdentity": "b"`), false},
+		"no Lease":                     {[]byte("x"), stored("a", late), false},
+	} {
+		if got := isRenewal(tc.old, tc.updated); got != tc.want {
+			t.Errorf("%s: got %v, want %v", name, got, tc.want)
+		}
 	}
 }

@@ -6,23 +6,25 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// isRenewal reports whether two stored Leases differ only in the time of their last renewal.
+// isRenewal reports whether two stored Leases differ only in the time of their last renewal, and in the record of
+// who has written them.
 func isRenewal(old, updated []byte) bool {
-	before, after := withoutRenewal(old), withoutRenewal(updated)
-	return before != nil && equality.Semantic.DeepEqual(before, after)
+	before, after := decode(old), decode(updated)
+	if before == nil || after == nil || after.Spec.RenewTime == nil || after.Spec.RenewTime.Equal(before.Spec.RenewTime) {
+		return false
+	}
+
+	before.Spec.RenewTime = after.Spec.RenewTime
+	before.ManagedFields = after.ManagedFields
+	return equality.Semantic.DeepEqual(before, after)
 }
 
-// withoutRenewal returns nil unless data is a Lease that has been renewed.
-func withoutRenewal(data []byte) *coordinationv1.Lease {
+// decode returns nil unless data is a Lease.
+func decode(data []byte) *coordinationv1.Lease {
 	object, _, err := scheme.Codecs.UniversalDeserializer().Decode(data, nil, nil)
-	lease, ok := object.(*coordinationv1.Lease)
-	if err != nil || !ok || lease.Spec.RenewTime == nil {
+	if err != nil {
 		return nil
 	}
-
-	lease.Spec.RenewTime = nil
-	for i := range lease.ManagedFields {
-		lease.ManagedFields[i].Time = nil
-	}
+	lease, _ := object.(*coordinationv1.Lease)
 	return lease
 }
