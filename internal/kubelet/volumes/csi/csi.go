@@ -88,7 +88,7 @@ type Host struct {
 		drivers map[string]*driver  // by name
 		staged  map[string][]string // staging paths that this process has staged, and the driver's mount points in each
 		grown   map[volume]int64    // size in bytes to which this process expanded a volume
-		done    map[string]bool     // target paths that this process has published or verified
+		done    map[string]bool     // target paths that this process has published or verified, and whether each was a mount point
 		attach  map[string]bool     // last known attachRequired, by driver
 		locks   map[volume]*lock
 	}

@@ -10,6 +10,7 @@ import (
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -81,10 +82,10 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 // since it survives a reboot and the mount does not.
 func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	h.mu.Lock()
-	known := h.mu.done[target]
+	_, known := h.mu.done[target]
 	h.mu.Unlock()
 	if known {
-		return true, nil
+		return !h.Unmounted(v.PodUID, v.ID), nil
 	}
 	_, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID))
 	if isNotExist(err) {
@@ -97,20 +98,36 @@ func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	if err != nil && !isNotExist(err) {
 		return false, err
 	}
-	if isMount {
-		h.setDone(target, true)
+	if !isMount {
+		return false, nil
 	}
-	return isMount, nil
+	// A damaged record would block the teardown of other volumes, which it might describe.
+	if err := h.recordUser(v); err != nil {
+		h.cfg.Log.Warn("cannot repair the record of a CSI volume", "podUID", v.PodUID, "volume", v.Name, "err", err)
+	}
+	h.setDone(target, isMount)
+	return true, nil
 }
 
-func (h *Host) setDone(target string, done bool) {
+func (h *Host) setDone(target string, isMount bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if done {
-		h.mu.done[target] = true
-	} else {
-		delete(h.mu.done, target)
+	h.mu.done[target] = isMount
+}
+
+// Unmounted reports whether a pod's published volume has lost its mount, so that a new container would
+// get a directory of the node's disk. SetUp publishes such a volume again. A mount that returns errors
+// still counts as mounted.
+func (h *Host) Unmounted(uid types.UID, id podvolumes.ID) bool {
+	target := h.layout.target(uid, id)
+	h.mu.Lock()
+	wasMount := h.mu.done[target]
+	h.mu.Unlock()
+	if !wasMount {
+		return false
 	}
+	isMount, err := mounted(target)
+	return isNotExist(err) || err == nil && !isMount
 }
 
 // publishContext returns the publish context from the driver's controller, for a volume that requires
@@ -165,7 +182,7 @@ type job struct {
 // and writes the ready marker.
 func (j *job) run(ctx context.Context, vol volume) error {
 	firstAttempt := !exists(j.h.layout.Volume(j.v.PodUID, j.v.ID))
-	if err := j.recordUser(vol); err != nil {
+	if err := j.h.recordUser(j.v); err != nil {
 		return err
 	}
 	staging := ""
@@ -181,6 +198,9 @@ func (j *job) run(ctx context.Context, vol volume) error {
 		}
 		return err
 	}
+	if j.h.Unmounted(j.v.PodUID, j.v.ID) {
+		return fmt.Errorf("the mount at %s has disappeared, and driver %s has not restored it: delete the pod", j.target, vol.driver)
+	}
 	if j.republishing {
 		return nil
 	}
@@ -192,30 +212,31 @@ func (j *job) run(ctx context.Context, vol volume) error {
 	return j.markReady()
 }
 
-// recordUser persists that the pod is about to use the volume.
-func (j *job) recordUser(vol volume) error {
-	dir := j.h.layout.record(j.v.PodUID, j.v.ID)
+// recordUser persists that a pod uses a volume.
+func (h *Host) recordUser(v *podvolumes.Volume) error {
+	vol := volume{v.CSI.Driver, v.CSI.Handle}
+	dir := h.layout.record(v.PodUID, v.ID)
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
 	r := record{
-		Spec: j.v.Dir, Handle: vol.handle, Driver: vol.driver, Node: j.h.cfg.Node,
-		Attachment: podvolumes.CSIAttachment(vol.handle, vol.driver, j.h.cfg.Node),
+		Spec: v.Dir, Handle: vol.handle, Driver: vol.driver, Node: h.cfg.Node,
+		Attachment: podvolumes.CSIAttachment(vol.handle, vol.driver, h.cfg.Node),
 	}
 	switch {
-	case j.v.CSI.Ephemeral:
+	case v.CSI.Ephemeral:
 		r.Mode = string(storagev1.VolumeLifecycleEphemeral)
-	case !j.v.Block: // upstream records no mode for block volumes
+	case !v.Block: // upstream records no mode for block volumes
 		r.Mode = string(storagev1.VolumeLifecyclePersistent)
-		j.h.users.add(dir, vol)
+		h.users.add(dir, vol)
 	}
 	if err := r.write(dir); err != nil {
 		return err
 	}
-	if !j.v.Block {
+	if !v.Block {
 		return nil
 	}
-	return link(j.target, j.h.layout.Volume(j.v.PodUID, j.v.ID))
+	return link(h.layout.target(v.PodUID, v.ID), h.layout.Volume(v.PodUID, v.ID))
 }
 
 // link creates a symlink to target at path, unless it exists.
@@ -257,7 +278,8 @@ func (j *job) markReady() error {
 	if err := atomicfile.Write(path, []byte(marker), 0o600); err != nil {
 		return err
 	}
-	j.h.setDone(j.target, true)
+	isMount, _ := mounted(j.target) // A driver need not mount anything.
+	j.h.setDone(j.target, isMount)
 	return nil
 }
 

@@ -137,6 +137,46 @@ func TestStagingMountVanishes(t *testing.T) {
 	}
 }
 
+func TestPublishedMountVanishes(t *testing.T) {
+	testenv.Need(t, "root")
+	w := start(t, mounting)
+	v := persistent("a", "pv")
+	defer w.tearDown(v)
+	target := w.setUp(v)
+	if err := os.WriteFile(filepath.Join(target, "table"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Unmount(target, 0); err != nil {
+		t.Fatal(err)
+	}
+
+	w.driver.Fail(publishCall, 1, errTrouble)
+	wantErr(t, w.lifecycle(v), "trouble")
+	w.driver.Fail(publishCall, 1, nil) // success without effect
+	wantErr(t, w.lifecycle(v), "has not restored it")
+	if !w.host.Unmounted(v.PodUID, v.ID) {
+		t.Error("the volume counts as mounted")
+	}
+	if _, err := os.Stat(filepath.Join(w.setUp(v), "table")); err != nil {
+		t.Errorf("the next container lacks the data: %v", err)
+	}
+}
+
+func TestRunningPodRepairsRecord(t *testing.T) {
+	testenv.Need(t, "root")
+	w := start(t, mounting)
+	running, other := persistent("a", "pv"), persistent("b", "pv2")
+	w.setUp(other)
+	if err := os.Truncate(filepath.Join(filepath.Dir(w.setUp(running)), "vol_data.json"), 0); err != nil {
+		t.Fatal(err)
+	}
+	w.restart()
+	w.setUp(running)
+	w.tearDown(other)
+	w.tearDown(running)
+	w.wantNothing()
+}
+
 // The rejection of a retry says nothing about the call that timed out before it.
 func TestRejectionAfterTimeout(t *testing.T) {
 	w := start(t, nil)

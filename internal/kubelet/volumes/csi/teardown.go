@@ -29,7 +29,9 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 
 func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	target := h.layout.target(uid, id)
-	h.setDone(target, false)
+	h.mu.Lock()
+	delete(h.mu.done, target)
+	h.mu.Unlock()
 	ready := h.layout.Ready(uid, id)
 	if err := remove(ready, filepath.Dir(ready)); err != nil {
 		return err

@@ -36,8 +36,8 @@ const (
 //	                   nothing left ▼
 //	                              gone (the UID may return as a new pod)
 //
-// A change of the spec's volumes leads from mounted back to mounting, and Unmount also leads from
-// mounting to unmounting. A failed attempt leaves the phase unchanged and is retried. If the
+// A change of the spec's volumes, or a lost mount, leads from mounted back to mounting. Unmount also
+// leads from mounting to unmounting. A failed attempt leaves the phase unchanged and is retried. If the
 // desired state changes during an attempt, that attempt finishes first and the next starts
 // immediately. Stopping the Manager changes no phase.
 type podState struct {

@@ -10,6 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 const csiDriver = "disks.example.com"
@@ -38,6 +41,23 @@ func TestPodReturnsAfterFailedTearDown(t *testing.T) {
 		w.disk.steps()
 		w.mount(pod)
 		w.wantSteps("setUp a disk")
+	})
+}
+
+func TestPodWaitsForLostMount(t *testing.T) {
+	run(t, newDisk(), func(t *testing.T, w *world) {
+		w.api.driver = csiDriver
+		pod := podOf("a", claim("disk"))
+		w.mount(pod)
+		w.disk.setFail("setUp disk", errDriver)
+		w.mount(pod) // An intact mount needs no driver.
+
+		w.cfg.Unmounted = func(types.UID, podvolumes.ID) bool { return true }
+		if err := w.mountWithin(pod, time.Second); !errors.Is(err, errDriver) {
+			t.Errorf("got %v, want the driver's error", err)
+		}
+		w.disk.setFail("setUp disk", nil)
+		w.mount(pod)
 	})
 }
 

@@ -71,6 +71,9 @@ type Config struct {
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
+	// Unmounted reports whether a CSI volume that was set up has lost its mount. Nil means none has.
+	Unmounted func(uid types.UID, id podvolumes.ID) bool
+
 	// StoresLabels reports whether the filesystem at path stores SELinux labels. Nil means none does.
 	StoresLabels func(path string) (bool, error)
 
@@ -99,6 +102,9 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Host == nil {
 		c.Host = func() podvolumes.Host { return podvolumes.Host{} }
+	}
+	if c.Unmounted == nil {
+		c.Unmounted = func(types.UID, podvolumes.ID) bool { return false }
 	}
 	if c.Reported == nil {
 		c.Reported = func(v1.UniqueVolumeName) bool { return true }

@@ -45,7 +45,35 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 		}
 		m.mu.Unlock()
 	}
+	m.checkMounts(st)
 	return m.wait(ctx, st, func() bool { return st.phase() == phaseMounted })
+}
+
+// checkMounts returns a mounted pod to phaseMounting if one of its CSI volumes has lost its mount.
+// Drivers unmount a volume whose server has failed, and may then fail to mount it again.
+func (m *Manager) checkMounts(st *podState) {
+	var ids []podvolumes.ID
+	m.mu.Lock()
+	for id := range st.volumes {
+		if id.Kind == podvolumes.CSI && st.phase() == phaseMounted {
+			ids = append(ids, id)
+		}
+	}
+	m.mu.Unlock()
+
+	for _, id := range ids {
+		if !m.cfg.Unmounted(st.uid, id) {
+			continue
+		}
+		m.mu.Lock()
+		if v, ok := st.volumes[id]; ok {
+			v.complete = false
+			st.volumes[id] = v
+			m.requestLocked(st)
+			st.mustReach = st.generation
+		}
+		m.mu.Unlock()
+	}
 }
 
 // Unmount removes a pod from the desired state and waits until its volumes are torn down. If ctx is
