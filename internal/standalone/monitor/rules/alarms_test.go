@@ -55,6 +55,25 @@ func TestCronJobWithoutItsJobs(t *testing.T) {
 	}
 }
 
+func TestCronJobRunsOnceAMinuteAtMost(t *testing.T) {
+	for name, tc := range map[string]struct {
+		status string
+		failed bool
+	}{
+		"all runs hang":            {status: "active: [{name: h}, {name: i}, {name: j}]"},
+		"hangs after a success":    {status: "active: [{name: j}], lastSuccessfulTime: " + at("11:58:04")},
+		"succeeded in this minute": {status: "lastSuccessfulTime: " + at("11:59:04")},
+		"runs after a failure":     {status: "active: [{name: j}], lastSuccessfulTime: " + at("11:57:30"), failed: true},
+		"has failed":               {status: "lastSuccessfulTime: " + at("11:58:04"), failed: true},
+	} {
+		got := Evaluate(input(t, object("batch/v1", "CronJob", "often", "creationTimestamp: "+at("11:57:22"),
+			`spec: {schedule: "@every 5s"}, status: {lastScheduleTime: `+at("11:59:07")+", "+tc.status+"}")))
+		if health.Has(got, health.JobFailed) != tc.failed {
+			t.Errorf("%s: got %v, want JobFailed = %t", name, got, tc.failed)
+		}
+	}
+}
+
 func TestJobDeletedByItsTTL(t *testing.T) {
 	event := func(reason, clock string) string {
 		return object("v1", "Event", "e", "", "type: Warning, reason: "+reason+", lastTimestamp: "+at(clock)+

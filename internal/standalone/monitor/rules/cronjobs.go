@@ -37,12 +37,14 @@ func (e *evaluation) unsuccessfulRuns(causes []health.Problem) []health.Problem 
 }
 
 // lastRunFailed reports whether a run has ended without success since the CronJob last succeeded or was
-// edited.
+// edited. The controller names a Job after the minute for which it is scheduled, so all the times that a
+// schedule has in one minute are one run.
 func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
-	scheduled := c.Status.LastScheduleTime
-	if scheduled == nil || ptr.Deref(c.Spec.Suspend, false) {
+	if c.Status.LastScheduleTime == nil || ptr.Deref(c.Spec.Suspend, false) {
 		return false
 	}
+	scheduled := c.Status.LastScheduleTime.Truncate(time.Minute)
+
 	// Only the runs that were scheduled after baseline count.
 	baseline := lastEdit(c)
 	if success := c.Status.LastSuccessfulTime; success != nil && success.After(baseline) {
@@ -54,7 +56,7 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 
 	// The controller may not have noticed the latest Job yet, or its success.
 	hasLatestJob := slices.ContainsFunc(e.Jobs, func(j *batchv1.Job) bool {
-		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Before(scheduled)
+		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Time.Before(scheduled)
 	})
 	if len(c.Status.Active) == 0 {
 		return !hasLatestJob
@@ -69,12 +71,16 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 	// The active runs may still succeed. If more runs were due since baseline than are active, one has failed.
 	due := baseline
 	for range c.Status.Active {
+		nextMinute := due.Truncate(time.Minute).Add(time.Minute)
 		due = workloads.RunAfter(c, due)
 		if due.IsZero() {
 			return false
 		}
+		if due.Before(nextMinute) {
+			due = nextMinute
+		}
 	}
-	return due.Before(scheduled.Time)
+	return due.Before(scheduled)
 }
 
 // lastEdit returns when anything but a CronJob's status was last written.
