@@ -22,6 +22,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 const (
@@ -50,6 +52,7 @@ type Result struct {
 // visited. It must not block.
 func Set(ctx context.Context, path string, gid int64, slow func(files int64)) (Result, error) {
 	s := &setter{gid: uint32(gid), slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), maxWorkers))} //nolint:gosec // the API allows 31 bits
+	s.advanced = func() { podvolumes.ReportProgress(ctx) }
 	stopWatching := context.AfterFunc(ctx, func() { s.fail(context.Cause(ctx)) })
 	defer stopWatching()
 	stopReporting := s.reportProgress(slow)
@@ -84,6 +87,8 @@ type setter struct {
 	gid   uint32
 	slots chan struct{} // semaphore with one token per working goroutine
 	files atomic.Int64
+	// advanced is called after each batch of entries.
+	advanced func()
 	// stopped is set once an error or a cancellation has stopped the walk.
 	stopped atomic.Bool
 	links   sync.Mutex // locked while changing a file that has several hard links

@@ -135,6 +135,7 @@ func (w *walker) changeEntries(batch listing) {
 		}
 	}
 	w.files.Add(seen)
+	w.advanced()
 }
 
 // An outcome is the result for one entry.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 	"testing/synctest"
 
 	"go.uber.org/goleak"
@@ -38,6 +39,7 @@ type disk struct {
 	hang    map[string]chan struct{} // keyed like fail; the operation blocks until the channel is closed
 	working map[types.UID]int        // operations in flight
 	peak    int                      // maximum of working
+	files   int                      // in each volume; a teardown removes one a second
 }
 
 func newDisk() *disk {
@@ -92,7 +94,11 @@ func (d *disk) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	return p, nil
 }
 
-func (d *disk) TearDown(_ context.Context, uid types.UID, id podvolumes.ID) error {
+func (d *disk) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
+	for range d.files {
+		time.Sleep(time.Second)
+		podvolumes.ReportProgress(ctx)
+	}
 	end, err := d.begin("tearDown", uid, id.Dir)
 	defer end()
 	if err == nil {

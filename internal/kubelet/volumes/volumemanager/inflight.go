@@ -8,17 +8,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// stuckAfter is how long an operation runs before it is reported as a problem. Most operations that take
-// longer are blocked on an unresponsive disk or server.
+// stuckAfter is how long an operation runs without progress before it is reported as a problem. Most such
+// operations are blocked on an unresponsive disk or server.
 const stuckAfter = 10 * time.Second
 
 // operation describes an operation in flight. The zero value means none.
 type operation struct {
-	what  string // such as `set up volume "data"`
-	since time.Time
+	what  string    // such as `set up volume "data"`
+	since time.Time // its start, or its last progress
 }
 
-// A stuckError reports an operation that has been in flight for too long.
+// A stuckError reports an operation that has made no progress for too long.
 type stuckError struct{ operation }
 
 func (e *stuckError) Error() string {
@@ -60,6 +60,13 @@ func (m *Manager) setOperation(st *podState, what string) {
 	if what == "" {
 		st.operation = operation{}
 	}
+}
+
+// recordProgress records that the pod's current operation has advanced.
+func (m *Manager) recordProgress(st *podState) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	st.operation.since = time.Now()
 }
 
 // inFlightLocked returns the operations in flight for a pod.

@@ -116,8 +116,8 @@ func (m *Manager) unblockLocked() {
 
 // object names the pod in messages.
 func (st *podState) object() health.Object {
-	if st.pod != nil {
-		return health.Pod(st.pod.Namespace, st.pod.Name)
+	if st.name.Name != "" {
+		return health.Pod(st.name.Namespace, st.name.Name)
 	}
 	return health.Object{Kind: "Pod", Name: "with UID " + string(st.uid)}
 }

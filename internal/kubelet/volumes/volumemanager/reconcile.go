@@ -230,6 +230,7 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	m.setOperation(st, s.String())
 	defer m.setOperation(st, "")
+	ctx = podvolumes.WithProgress(ctx, func() { m.recordProgress(st) })
 	switch s.op {
 	case setUp:
 		// A setup that fails may have taken effect. The volume must then be torn down, and stay
@@ -378,8 +379,8 @@ func (m *Manager) nextRefresh(st *podState) time.Time {
 // logLocked logs a new or changed error for a pod, and its recovery.
 func (m *Manager) logLocked(st *podState, err error) {
 	log := m.cfg.Log.With("podUID", st.uid)
-	if st.pod != nil {
-		log = log.With("pod", st.pod.Namespace+"/"+st.pod.Name)
+	if st.name.Name != "" {
+		log = log.With("pod", st.name.String())
 	}
 	switch {
 	case err == nil && st.err != nil:

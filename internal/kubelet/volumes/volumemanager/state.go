@@ -41,7 +41,8 @@ const (
 // desired state changes during an attempt, that attempt finishes first and the next starts
 // immediately. Stopping the Manager changes no phase.
 type podState struct {
-	uid types.UID
+	uid  types.UID
+	name types.NamespacedName // empty for a pod that was only found on disk
 
 	// Desired.
 	intent     intent

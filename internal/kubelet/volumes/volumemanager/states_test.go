@@ -326,6 +326,28 @@ func TestLongOperations(t *testing.T) {
 	})
 }
 
+func TestTeardownFailsOnlyWithoutProgress(t *testing.T) {
+	d := newDisk()
+	d.files = 60
+	run(t, d, func(t *testing.T, w *world) {
+		hang := make(chan struct{})
+		defer close(hang)
+		d.hang["tearDown v"] = hang
+		pod := podOf("a", emptyDir("v"))
+		w.mount(pod)
+		w.request(pod, intentUnmount)
+
+		time.Sleep(time.Minute)
+		if got := w.Problems(); len(got) != 0 {
+			t.Errorf("while files are removed: got %+v", got)
+		}
+		time.Sleep(stuckAfter)
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod ns/pod-a" {
+			t.Errorf("got %+v, want a problem that names the pod", got)
+		}
+	})
+}
+
 // On shutdown, the manager reports hung operations and rolls nothing back.
 func TestStopsWhileSomethingHangs(t *testing.T) {
 	d := newDisk()

@@ -25,6 +25,7 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	before := st.pod
 	firstRequest := before == nil || st.intent != intentMount
 	st.pod = pod
+	st.name = types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 	st.intent = intentMount
 	st.sweep = false
 	changed := firstRequest || !sameContent(before, pod)

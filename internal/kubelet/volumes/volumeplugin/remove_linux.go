@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // maxOpenDirs limits the open directories during one removal. A pod can nest directories far deeper
@@ -50,6 +52,7 @@ type remover struct {
 
 // remove removes name from the directory open as parent.
 func (r *remover) remove(ctx context.Context, parent int, name, path string, depth int) error {
+	podvolumes.ReportProgress(ctx)
 	err := unix.Unlinkat(parent, name, 0)
 	switch {
 	case err == nil, errors.Is(err, unix.ENOENT):

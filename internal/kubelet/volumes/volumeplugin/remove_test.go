@@ -8,11 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
 
 // A pod can nest directories beyond the limits on paths and open files. The test uses tmpfs because
@@ -134,4 +136,21 @@ func setFlag(t *testing.T, path string, flag int) (free func()) {
 	})
 	t.Cleanup(free)
 	return free
+}
+
+func TestTreeOperationsReportProgress(t *testing.T) {
+	tree := filepath.Join(t.TempDir(), "tree")
+	must(t, os.MkdirAll(filepath.Join(tree, "a/b/c"), 0o700))
+	var reports atomic.Int64
+	ctx := podvolumes.WithProgress(t.Context(), func() { reports.Add(1) })
+
+	_, err := fsgroup.Set(ctx, tree, int64(os.Getgid()), nil)
+	must(t, err)
+	if got := reports.Swap(0); got < 3 {
+		t.Errorf("fsGroup: got %d reports, want at least 3", got)
+	}
+	must(t, removeTree(ctx, tree))
+	if got := reports.Load(); got < 3 {
+		t.Errorf("removal: got %d reports, want at least 3", got)
+	}
 }
