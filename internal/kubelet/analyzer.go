@@ -37,15 +37,16 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 	scheduler := new(walks.Scheduler)
 	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, ScheduleWalk: scheduler.Volume, Log: e.logger("volumeplugin")})
 	volumeStats := volumestats.New(volumestats.Config{
-		Pods:      pods.loop.Specs,
-		Paths:     volumePaths{volumes.manager},
-		Measurer:  volumehost.New(inTree, volumes.csi),
-		ClaimSize: objects.provisionedSize,
-		Period:    e.VolumeStatsPeriod,
-		File:      filepath.Join(e.Dir, "volume-stats.json"),
-		Events:    e.events,
-		Metrics:   e.Metrics,
-		Log:       e.logger("volumestats"),
+		Pods:        pods.loop.Specs,
+		Paths:       volumePaths{volumes.manager},
+		Measurer:    volumehost.New(inTree, volumes.csi),
+		ExpireWalks: scheduler.Expire,
+		ClaimSize:   objects.provisionedSize,
+		Period:      e.VolumeStatsPeriod,
+		File:        filepath.Join(e.Dir, "volume-stats.json"),
+		Events:      e.events,
+		Metrics:     e.Metrics,
+		Log:         e.logger("volumestats"),
 	})
 	pods.changed.subscribe(volumeStats.Trigger)
 

@@ -13,7 +13,7 @@
 //
 // Goroutines: Run owns the schedule and is woken by Trigger, Refresh and timers. It starts one
 // goroutine per measurement, which outlives Run if it hangs. All other methods are safe for
-// concurrent use, and only Refresh blocks.
+// concurrent use, and only the Refresh methods block.
 package volumestats
 
 import (
@@ -58,6 +58,8 @@ type Config struct {
 	Pods     func() []*v1.Pod
 	Paths    paths
 	Measurer measurer
+	// ExpireWalks stops Measurer from reusing the walks that began before a time. It must not block. Optional.
+	ExpireWalks func(time.Time)
 	// ClaimSize returns the size of a claim's volume, or 0 if its filesystem's size applies. It must
 	// not block. Optional.
 	ClaimSize func(namespace, claim string) int64

@@ -24,60 +24,83 @@ const (
 
 // A result is the outcome of a walk, and the state in which the walk began.
 type result struct {
-	usage      diskusage.Usage
-	ended      time.Time
-	filesystem diskusage.Usage
-	changed    unix.Timespec // the root's ctime, which also tells a directory from an earlier one with its inode
+	usage        diskusage.Usage
+	began, ended time.Time
+	filesystem   diskusage.Usage
+	changed      unix.Timespec // the root's ctime, which also tells a directory from an earlier one with its inode
 }
 
-// validFor reports whether r can stand for a walk that would begin in the state of now.
-func (r result) validFor(now result) bool {
+// validFor reports whether r can stand for a walk that would begin in the state of now. expired is the
+// argument of [Scheduler.Expire].
+func (r result) validFor(now result, expired time.Time) bool {
+	if r.asOf(now).Before(expired) {
+		return false
+	}
 	distance := func(a, b uint64) uint64 { return max(a, b) - min(a, b) }
 	busy := distance(r.filesystem.Bytes, now.filesystem.Bytes) > unchangedBytes ||
 		distance(r.filesystem.Inodes, now.filesystem.Inodes) > unchangedInodes
 	return r.changed == now.changed && time.Since(r.ended) < Rest(r.usage.Inodes, busy)
 }
 
-// Volume returns the usage of the volume at path, which walk measures.
+// asOf returns the time up to which r includes every write. No directory has grown on a filesystem whose usage
+// is the same.
+func (r result) asOf(now result) time.Time {
+	if r.filesystem == now.filesystem {
+		return now.began
+	}
+	return r.began
+}
+
+// Expire ends the rest of the directories whose results may miss a write before t.
+func (s *Scheduler) Expire(t time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.expired = t
+}
+
+// Volume returns the usage of the volume at path, which walk measures, and the time that the usage describes.
 //
 // Eviction counts an emptyDir, so an emptyDir is always walked. Any other directory is walked once for all
 // paths that lead to it, and then rests. On a remote filesystem it is not walked, and the result is nil.
-func (s *Scheduler) Volume(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (*diskusage.Usage, error) {
+func (s *Scheduler) Volume(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (*diskusage.Usage, time.Time, error) {
 	var root unix.Stat_t
 	if err := unix.Stat(path, &root); err != nil {
-		return nil, &fs.PathError{Op: "stat", Path: path, Err: err}
+		return nil, time.Time{}, &fs.PathError{Op: "stat", Path: path, Err: err}
 	}
-	now := result{changed: root.Ctim}
+	now := result{began: time.Now(), changed: root.Ctim}
 	measure := func() (err error) {
+		now.began = time.Now()
 		now.usage, err = walk()
 		now.ended = time.Now()
 		return err
 	}
 	if filepath.Base(filepath.Dir(path)) == string(podvolumes.EmptyDir) {
-		return &now.usage, s.Do(ctx, Queue{Device: root.Dev, Urgent: true}, measure)
+		err := s.Do(ctx, Queue{Device: root.Dev, Urgent: true}, measure)
+		return &now.usage, now.began, err
 	}
 
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
-		return nil, &fs.PathError{Op: "statfs", Path: path, Err: err}
+		return nil, time.Time{}, &fs.PathError{Op: "statfs", Path: path, Err: err}
 	}
 	if remote(uint32(disk.Type), root.Dev) {
-		return nil, nil
+		return nil, time.Time{}, nil
 	}
 	now.filesystem = diskusage.Usage{Bytes: (disk.Blocks - disk.Bfree) * uint64(disk.Frsize), Inodes: disk.Files - disk.Ffree}
 
 	key := fmt.Sprint(root.Dev, ":", root.Ino)
-	usage, err, _ := s.shared.Do(key, func() (any, error) {
-		if last := s.load(key); last.validFor(now) {
-			return last.usage, nil
+	shared, err, _ := s.shared.Do(key, func() (any, error) {
+		if last, expired := s.load(key); last.validFor(now, expired) {
+			return last, nil
 		}
 		err := s.Do(ctx, Queue{Device: root.Dev}, measure)
 		if err == nil {
 			s.store(key, now)
 		}
-		return now.usage, err
+		return now, err
 	})
-	return new(usage.(diskusage.Usage)), err
+	r := shared.(result)
+	return &r.usage, r.asOf(now), err
 }
 
 // Ephemeral calls walk for a directory that counts toward a pod's storage limit, and so never rests.
@@ -89,10 +112,10 @@ func (s *Scheduler) Ephemeral(ctx context.Context, path string, walk func() erro
 	return s.Do(ctx, Queue{Device: root.Dev, Urgent: true}, walk)
 }
 
-func (s *Scheduler) load(key string) result {
+func (s *Scheduler) load(key string) (last result, expired time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.results[key]
+	return s.results[key], s.expired
 }
 
 func (s *Scheduler) store(key string, r result) {

@@ -36,6 +36,7 @@ type Scheduler struct {
 	mu      sync.Mutex              // guards the fields below
 	queues  map[Queue]chan struct{} // full during a turn
 	results map[string]result       // by device and inode
+	expired time.Time               // see Expire
 }
 
 // Do waits for a turn in a queue, and calls walk.

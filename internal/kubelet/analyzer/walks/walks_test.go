@@ -46,7 +46,7 @@ func TestDirectoryIsWalkedOnce(t *testing.T) {
 			t.Helper()
 			got := 0
 			for _, path := range paths {
-				usage, err := s.Volume(t.Context(), path, func() (diskusage.Usage, error) { got++; return diskusage.Usage{Inodes: 100_000}, nil })
+				usage, _, err := s.Volume(t.Context(), path, func() (diskusage.Usage, error) { got++; return diskusage.Usage{Inodes: 100_000}, nil })
 				if err != nil || usage.Inodes != 100_000 {
 					t.Fatalf("got %v, %v", usage, err)
 				}
@@ -65,9 +65,25 @@ func TestDirectoryIsWalkedOnce(t *testing.T) {
 func TestChangeEndsTheRest(t *testing.T) {
 	last := result{usage: diskusage.Usage{Inodes: 100_000}, ended: time.Now().Add(-time.Minute)}
 	for change, want := range map[diskusage.Usage]bool{{Bytes: 1 << 20, Inodes: 10}: true, {Bytes: 20 << 20}: false, {Inodes: 2000}: false} {
-		if got := last.validFor(result{filesystem: change}); got != want {
+		if got := last.validFor(result{filesystem: change}, time.Time{}); got != want {
 			t.Errorf("after a change of %+v: valid = %t, want %t", change, got, want)
 		}
+	}
+}
+
+func TestExpiryEndsTheRestOnAChangedFilesystem(t *testing.T) {
+	walked := time.Now().Add(-time.Second)
+	last := result{usage: diskusage.Usage{Inodes: 100_000}, began: walked, ended: walked}
+	same := result{began: time.Now()}
+	changed := result{began: same.began, filesystem: diskusage.Usage{Bytes: 4096}}
+	if !last.validFor(changed, walked) || !last.asOf(changed).Equal(walked) {
+		t.Error("a result that has not expired must be reused, with the time of its walk")
+	}
+	if last.validFor(changed, same.began) {
+		t.Error("an expired result is reused")
+	}
+	if !last.validFor(same, same.began) {
+		t.Error("an unchanged filesystem is walked again")
 	}
 }
 
@@ -79,7 +95,7 @@ func TestRemoteFilesystemIsNotWalked(t *testing.T) {
 
 		var s Scheduler
 		walked := false
-		usage, err := s.Volume(t.Context(), dir, func() (diskusage.Usage, error) { walked = true; return diskusage.Usage{}, nil })
+		usage, _, err := s.Volume(t.Context(), dir, func() (diskusage.Usage, error) { walked = true; return diskusage.Usage{}, nil })
 		if err != nil || walked != want || (usage != nil) != want {
 			t.Errorf("%s: got %v, %v, and walked = %t; want walked = %t", fsType, usage, err, walked, want)
 		}

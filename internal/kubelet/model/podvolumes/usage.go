@@ -32,6 +32,9 @@ type Usage struct {
 	InodesFree     *uint64 `json:"inodesFree,omitempty"`
 	InodesUsed     *uint64 `json:"inodesUsed,omitempty"`
 
+	// Walked is the time that a walk's result describes. A walk takes time, and its result may be reused.
+	Walked time.Time `json:"-"`
+
 	// Abnormal is the volume condition that the driver reports; empty if healthy.
 	Abnormal *string `json:"abnormal,omitempty"`
 }
@@ -67,4 +70,12 @@ type Measurement struct {
 	// own data on the node's disk.
 	Ephemeral bool
 	Source    string // field name of the volume's source, such as emptyDir or configMap
+}
+
+// AsOf returns the time up to which the measurement includes every write.
+func (m *Measurement) AsOf() time.Time {
+	if m.Walked.IsZero() {
+		return m.Time
+	}
+	return m.Walked
 }

@@ -75,6 +75,10 @@ type analyzer interface {
 	// Refresh measures those emptyDirs of pods whose stats are older than age, and waits for the
 	// results until ctx is done.
 	Refresh(ctx context.Context, age time.Duration, pods ...*v1.Pod)
+	// RefreshSince does the same for the emptyDirs whose stats predate t, even if they are slow to measure.
+	RefreshSince(ctx context.Context, t time.Time, pods ...*v1.Pod)
+	// RefreshPersistent does the same for the claims and hostPath volumes whose stats predate t.
+	RefreshPersistent(ctx context.Context, t time.Time, pods ...*v1.Pod)
 	// Volumes returns the cached stats of a pod's volumes. It does not block.
 	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
@@ -160,7 +164,9 @@ type Manager struct {
 
 	// Owned by Run, without a lock.
 	history    history
-	lastSeen   observations      // the previous round's readings
+	lastSeen   observations // the previous round's readings
+	loss       diskLoss
+	crossingAt time.Time         // when a filling disk is expected to cross a threshold; zero if not soon
 	mountsAt   time.Time         // when the runtime last reported mounts
 	mounts     mounts            // the runtime's last report
 	lastErrors map[string]string // last error of each failing source

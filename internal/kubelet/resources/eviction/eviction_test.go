@@ -208,6 +208,10 @@ func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 	}
 }
 
+// Refresh leaves no stats that are outdated.
+func (*host) RefreshSince(context.Context, time.Time, ...*v1.Pod)      {}
+func (*host) RefreshPersistent(context.Context, time.Time, ...*v1.Pod) {}
+
 func (h *host) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
 // startupTimeout is how long the first baselines wait for the pods and their volumes. Data that is found
@@ -35,7 +34,7 @@ func (m *Manager) updateBaselines(ctx context.Context, seen observations, l layo
 			continue
 		}
 		if order, ok := m.candidates(ctx, t.signal, l); ok {
-			m.renewBaseline(ctx, t, order)
+			m.renewBaseline(ctx, t, order, s.available)
 		}
 	}
 }
@@ -50,16 +49,17 @@ func (h history) crosses(p *Policy, s Signal) bool {
 	return false
 }
 
-// renewBaseline replaces an outdated baseline by the usage in order. It reads the signal again, because a pod may
-// have consumed the rest while it was measured.
-func (m *Manager) renewBaseline(ctx context.Context, t threshold, order []candidate) {
+// renewBaseline replaces an outdated baseline by the usage in order. available is the reading from before that
+// measurement, so that a loss which the measurement has missed remains to be explained. The signal is read again,
+// because a pod may have consumed the rest meanwhile.
+func (m *Manager) renewBaseline(ctx context.Context, t threshold, order []candidate, available int64) {
 	before := m.baselines[t.signal]
 	if before == nil && time.Since(m.started) < startupTimeout && !m.knowsAllData() {
 		return
 	}
 	seen, _ := m.observe(ctx)
-	if o, known := seen[t.signal]; known && before.outdated(t.shortage(seen, m.cfg.SingleNode)) {
-		m.baselines[t.signal] = &baseline{available: o.available, used: usageByWorkload(order)}
+	if _, known := seen[t.signal]; known && before.outdated(t.shortage(seen, m.cfg.SingleNode)) {
+		m.baselines[t.signal] = &baseline{available: available, used: usageByWorkload(order)}
 	}
 }
 
@@ -89,28 +89,36 @@ type volumeTrend struct {
 	used      int64
 	measured  time.Time
 	available int64   // on the disk, when the measurement was first seen
-	rate      float64 // bytes a second, between the last two measurements
+	rate      float64 // bytes or inodes a second, between the last two measurements
 }
 
 // next returns the trend after a measurement. Growth counts only if the disk has lost space too, because the
 // volume may be on another disk.
-func (t volumeTrend) next(v *podvolumes.Measurement, available int64) volumeTrend {
-	if !v.Time.After(t.measured) {
+func (t volumeTrend) next(v *podvolumes.Measurement, s shortage) volumeTrend {
+	if !v.AsOf().After(t.measured) {
 		return t
 	}
-	next := volumeTrend{used: value(v.UsedBytes), measured: v.Time, available: available}
-	if grown := next.used - t.used; !t.measured.IsZero() && t.available-available >= grown/10 {
-		next.rate = float64(grown) / v.Time.Sub(t.measured).Seconds()
+	next := volumeTrend{used: value(v.UsedBytes), measured: v.AsOf(), available: s.available}
+	if s.signal.resource() == inodes {
+		next.used = value(v.InodesUsed)
+	}
+	if grown := next.used - t.used; !t.measured.IsZero() && t.available-s.available >= grown/10 {
+		next.rate = float64(grown) / next.measured.Sub(t.measured).Seconds()
 	}
 	return next
 }
 
+// persistentTimeout is how long a round waits for the measurement of claims and hostPath volumes. If a measurement
+// takes longer, a later round uses its result.
+const persistentTimeout = time.Second
+
 // growingVolume describes the claim or hostPath volume that fills the disk fastest, or returns "". No eviction
 // would free its data.
-func (m *Manager) growingVolume(s shortage) string {
-	if s.signal.resource() != v1.ResourceEphemeralStorage {
-		return ""
-	}
+func (m *Manager) growingVolume(ctx context.Context, s shortage) string {
+	ctx, cancel := context.WithTimeout(ctx, persistentTimeout)
+	defer cancel()
+	m.cfg.Volumes.RefreshPersistent(ctx, m.loss.at, m.running()...)
+
 	trends := map[string]volumeTrend{}
 	var fastest string
 	for _, pod := range m.running() {
@@ -119,7 +127,7 @@ func (m *Manager) growingVolume(s shortage) string {
 			if _, shared := trends[name]; shared || name == "" {
 				continue
 			}
-			trends[name] = m.trends[s.signal][name].next(&v, s.available)
+			trends[name] = m.trends[s.signal][name].next(&v, s)
 			if trends[name].rate > trends[fastest].rate {
 				fastest = name
 			}
@@ -134,7 +142,7 @@ func (m *Manager) growingVolume(s shortage) string {
 	}
 	left := time.Duration(float64(s.available)/rate) * time.Second
 	return fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
-		fastest, units.Size(trends[fastest].used), units.Size(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
+		fastest, s.signal.format(trends[fastest].used), s.signal.format(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
 }
 
 // persistentName names a directory whose data outlives the pod. It returns "" for any other volume.

@@ -2,7 +2,6 @@ package eviction
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -10,14 +9,9 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-const (
-	// limitLayerTimeout is how long a round waits for the measurement of the writable layers of pods that
-	// have a storage limit. If a measurement takes longer, a later round uses its result.
-	limitLayerTimeout = time.Second
-	// lookaheadRounds is how far ahead a filling disk is extrapolated. If the disk would cross a threshold
-	// within that many rounds, all layers are measured, so that the pods can be ranked as soon as it does.
-	lookaheadRounds = 6
-)
+// limitLayerTimeout is how long a round waits for the measurement of the writable layers of pods that
+// have a storage limit. If a measurement takes longer, a later round uses its result.
+const limitLayerTimeout = time.Second
 
 // layers measures writable layers on request, for a runtime that does not do so by itself.
 type layers interface {
@@ -27,24 +21,6 @@ type layers interface {
 	Layer(container string) (stats.FsStats, bool)
 	// MeasuringSince returns when a running measurement began, or the zero time. It does not block.
 	MeasuringSince(container string) time.Time
-}
-
-// nearsDiskThreshold reports whether a disk will cross a threshold within lookaheadRounds. It assumes
-// that each round consumes as much as was consumed between before and now.
-func (p *Policy) nearsDiskThreshold(before, now observations) bool {
-	expected := maps.Clone(now)
-	for signal, o := range now {
-		consumed := before[signal].available - o.available
-		if consumed <= 0 {
-			delete(expected, signal)
-			continue
-		}
-		o.available -= lookaheadRounds * consumed
-		expected[signal] = o
-	}
-	return slices.ContainsFunc(p.thresholds, func(t threshold) bool {
-		return t.signal.isDisk() && t.crossed(expected, false)
-	})
 }
 
 // refreshLayers measures the writable layers of pods, if Config.Layers is set, and waits for at most

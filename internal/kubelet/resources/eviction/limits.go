@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -37,7 +38,7 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 	m.refreshLayers(ctx, layerLimited, limitLayerTimeout)
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
-	m.refresh(ctx, limited)
+	m.refresh(ctx, limited, time.Time{})
 
 	var victims []evicted
 	for _, pod := range limited {

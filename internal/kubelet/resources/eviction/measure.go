@@ -47,7 +47,7 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 		return nil // the usage of writable layers is unknown
 	}
 	if s.isDisk() {
-		m.refresh(ctx, pods)
+		m.refresh(ctx, pods, m.loss.at)
 	}
 
 	for _, pod := range pods {
@@ -86,13 +86,16 @@ func (m *Manager) measureCgroup(pod *v1.Pod, containers []container) (usage podU
 	return usage, nil
 }
 
-// refresh measures the pods' volumes whose stats predate the last round, and then their other files. The order
+// refresh measures the pods' volumes whose stats predate the last round or since, and then their other files. The order
 // matters, and the layers must have been measured before. A deleted file then counts only if it was open while
 // the layers and volumes were measured, so it is never added to the data that has replaced it.
-func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod) {
+func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod, since time.Time) {
 	volumesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	m.cfg.Volumes.Refresh(volumesCtx, m.cfg.Period/2, pods...)
+	if !since.IsZero() {
+		m.cfg.Volumes.RefreshSince(volumesCtx, since, pods...)
+	}
 
 	filesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

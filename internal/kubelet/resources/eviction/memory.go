@@ -50,13 +50,16 @@ func (m *Manager) yieldOwnWork(s shortage) string {
 }
 
 // awaitRound waits for the next round. With Settings.WatchMemory, or during memory pressure, it returns as
-// soon as memory has fallen further below a threshold.
+// soon as memory has fallen further below a threshold. It also returns when a disk is expected to cross one.
 //
 // The kernel's own notifications do not serve: cgroup v2 has no usage thresholds, and those of v1 count the
 // page cache. Instead, memory is read again by the time that the fastest leak could reach the threshold.
 func (m *Manager) awaitRound(ctx context.Context) {
 	policy := &m.cfg.Policy
 	next := time.Now().Add(notify.UntilTick(m.cfg.Period))
+	if !m.crossingAt.IsZero() && m.crossingAt.Before(next) {
+		next = m.crossingAt
+	}
 	watch := policy.watchMemory || m.cfg.SingleNode && m.history.crosses(policy, MemoryAvailable)
 
 	for seen := m.lastSeen; watch && ctx.Err() == nil; seen = m.observeMachine() {

@@ -13,12 +13,14 @@ import (
 
 // A crossing describes a signal that is below one of its thresholds.
 type crossing struct {
-	signal Signal
-	text   string
-	hint   string
+	signal    Signal
+	canonical Signal // see layout.canonical
+	required  int64
+	text      string
+	hint      string
 }
 
-// Problems returns a problem, without an object, for each signal that is below a threshold. It is a
+// Problems returns a problem, without an object, for each resource that is below a threshold. It is a
 // warning while the pressure blocks no pod.
 func (m *Manager) Problems() []health.Problem {
 	m.mu.Lock()
@@ -29,7 +31,7 @@ func (m *Manager) Problems() []health.Problem {
 		if slices.Contains(m.mu.blocking, c.signal.condition()) {
 			p.Severity = health.Error
 		}
-		if why := m.mu.unrelieved[c.signal]; why != "" {
+		if why := m.mu.unrelieved[c.canonical]; why != "" {
 			p.Message += ": " + why
 		}
 		problems = append(problems, p)
@@ -37,15 +39,24 @@ func (m *Manager) Problems() []health.Problem {
 	return problems
 }
 
-// crossings describes the crossed thresholds, most urgent first and one for each signal.
-func (m *Manager) crossings(seen observations) []crossing {
+// crossings describes the crossed thresholds, most urgent first. Of the thresholds for one amount, such as those of
+// nodefs and imagefs on one disk, it describes the highest, which is crossed first and cleared last.
+func (m *Manager) crossings(seen observations, l layout) []crossing {
 	var all []crossing
 	for i, t := range m.cfg.Policy.thresholds {
-		if _, crossed := m.history.crossedSince[i]; crossed {
-			all = append(all, crossing{t.signal, describeCrossed(t, seen), m.remedy(t.signal)})
+		if _, crossed := m.history.crossedSince[i]; !crossed {
+			continue
+		}
+		canonical := l.canonical(t.signal)
+		c := crossing{t.signal, canonical, t.value.of(seen[t.signal].capacity), describeCrossed(t, seen), m.remedy(canonical)}
+		switch same := slices.IndexFunc(all, func(other crossing) bool { return other.canonical == canonical }); {
+		case same < 0:
+			all = append(all, c)
+		case c.required > all[same].required:
+			all[same] = c
 		}
 	}
-	return slices.CompactFunc(all, func(a, b crossing) bool { return a.signal == b.signal })
+	return all
 }
 
 func (m *Manager) remedy(s Signal) string {

@@ -1,7 +1,6 @@
 package eviction
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -32,7 +31,8 @@ func (m *Manager) round(ctx context.Context) []evicted {
 		return nil
 	}
 
-	if m.cfg.Policy.nearsDiskThreshold(m.lastSeen, seen) {
+	m.crossingAt = m.cfg.Policy.nextCrossing(m.lastSeen, seen)
+	if !m.crossingAt.IsZero() {
 		m.refreshLayers(ctx, m.running(), 0) // start measuring, but do not wait
 	}
 	m.lastSeen = seen
@@ -63,7 +63,8 @@ func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l
 	}
 	var v verdict
 	m.history, v = m.cfg.Policy.decide(m.history, seen, time.Now())
-	m.publish(v.conditions, seen)
+	m.loss.update(&m.cfg.Policy, m.history, seen)
+	m.publish(v.conditions, seen, l)
 	return v.act, seen, l
 }
 
@@ -96,8 +97,8 @@ func (m *Manager) relievePressure(ctx context.Context, act []int, seen observati
 			m.setUnrelieved(nil)
 			return e
 		}
-		if why != "" {
-			unrelieved[t.signal] = why
+		if signal := l.canonical(t.signal); why != "" {
+			unrelieved[signal] = why
 		}
 	}
 
@@ -149,12 +150,18 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 	}
 
 	before := m.baselines[t.signal]
-	first, why := chooseVictim(s, order, before)
+	first := chooseVictim(s, order, before)
 	if first == nil {
 		if before.outdated(s) {
-			m.renewBaseline(ctx, t, order)
+			m.renewBaseline(ctx, t, order, s.available)
 		}
-		return nil, cmp.Or(m.growingVolume(s), why)
+		if !t.signal.isDisk() {
+			return nil, s.explain(order, before, false)
+		}
+		if why := m.growingVolume(ctx, s); why != "" {
+			return nil, why
+		}
+		return nil, s.explain(order, before, m.predatesLoss(t.signal, l))
 	}
 	before.forget(first)
 
@@ -211,7 +218,7 @@ func (m *Manager) running() []*v1.Pod {
 }
 
 // waitForCleanup waits until the evicted pods are cleaned up, so that the next round sees the freed
-// resources.
+// resources. It keeps the conditions and problems current meanwhile.
 func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 	var grace int64
 	for _, e := range victims {
@@ -236,6 +243,7 @@ func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 			if len(victims) == 0 {
 				return
 			}
+			m.evaluate(ctx)
 		}
 	}
 }
@@ -248,8 +256,8 @@ func (m *Manager) isGone(uid types.UID) bool {
 }
 
 // publish stores the node's conditions and reports any change.
-func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations) {
-	crossings := m.crossings(seen)
+func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations, l layout) {
+	crossings := m.crossings(seen, l)
 	var why []string
 	for _, c := range crossings {
 		why = append(why, c.text)

@@ -97,6 +97,24 @@ func (l layout) contains(s Signal) (local, layers bool) {
 	}
 }
 
+// canonical returns the most urgent signal that measures the same amount as s.
+func (l layout) canonical(s Signal) Signal {
+	if !s.isDisk() {
+		return s
+	}
+	node, images := NodeFSAvailable, ImageFSAvailable
+	if s.resource() == inodes {
+		node, images = NodeFSInodesFree, ImageFSInodesFree
+	}
+	if local, _ := l.contains(s); local {
+		return node
+	}
+	if l.containsImages(s) {
+		return images
+	}
+	return s
+}
+
 // containsImages reports whether images are on the filesystem of a signal.
 func (l layout) containsImages(s Signal) bool {
 	switch s {

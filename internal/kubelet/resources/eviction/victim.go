@@ -91,16 +91,12 @@ func usageByWorkload(pods []candidate) map[workload.Key]int64 {
 	return used
 }
 
-// chooseVictim returns the pod to evict, or else the reason to evict none. order is the result of rank, and
-// before may be nil.
+// chooseVictim returns the pod to evict, or nil. order is the result of rank, and before may be nil.
 //
 // A pod is evicted only if its workload causes the growth, or holds a real share of the shortage. In a
 // cluster, the first such pod in upstream's order is chosen. On a single node an evicted pod has nowhere
 // to go, so a workload that merely holds a share is the last resort.
-func chooseVictim(s shortage, order []candidate, before *baseline) (victim *candidate, why string) {
-	if len(order) == 0 {
-		return nil, "no evictable pod uses this resource"
-	}
+func chooseVictim(s shortage, order []candidate, before *baseline) *candidate {
 	used := usageByWorkload(order)
 	growth := s.growth(used, before)
 	holders := s.holders(used)
@@ -109,10 +105,10 @@ func chooseVictim(s shortage, order []candidate, before *baseline) (victim *cand
 		c := &order[i]
 		key := workload.Of(c.pod)
 		if growth[key] > 0 && s.worthEvicting(used[key]) && c.overRequest(s.signal.resource()) > 0 {
-			return c, ""
+			return c
 		}
 		if holders[key] && !s.singleNode {
-			return c, ""
+			return c
 		}
 	}
 
@@ -121,11 +117,11 @@ func chooseVictim(s shortage, order []candidate, before *baseline) (victim *cand
 	if s.severe() && (!s.signal.isDisk() || before == nil) {
 		for i := range order {
 			if holders[workload.Of(order[i].pod)] {
-				return &order[i], ""
+				return &order[i]
 			}
 		}
 	}
-	return nil, s.explain(order, used, growth)
+	return nil
 }
 
 // growth returns the growth of the workloads that cause the consumption since before. Together they account
@@ -192,10 +188,14 @@ func (s shortage) holders(used map[workload.Key]int64) map[workload.Key]bool {
 	return holders
 }
 
-// explain says why no pod is evicted. order must not be empty.
-func (s shortage) explain(order []candidate, used, growth map[workload.Key]int64) string {
+// explain says why chooseVictim has chosen no pod. If late is set, some measurements are older than the loss that
+// they would have to explain. Such measurements can show growth, but not its absence.
+func (s shortage) explain(order []candidate, before *baseline, late bool) string {
+	used := usageByWorkload(order)
+	growth := s.growth(used, before)
+
 	var total int64
-	largest := workload.Of(order[0].pod)
+	var largest workload.Key
 	for i := range order {
 		key := workload.Of(order[i].pod)
 		if growth[key] > 0 {
@@ -207,8 +207,14 @@ func (s shortage) explain(order []candidate, used, growth map[workload.Key]int64
 		total += order[i].used
 	}
 
-	if s.signal.isDisk() && len(s.holders(used)) == 0 {
-		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it", s.signal.format(total))
+	switch {
+	case late:
+		return "still measuring the pods and their volumes"
+	case len(order) == 0:
+		return "no evictable pod uses this resource"
+	case s.signal.isDisk() && len(s.holders(used)) == 0:
+		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; claims, images or host files use the rest", s.signal.format(total))
+	default:
+		return fmt.Sprintf("no pod's growth explains it so far; %s uses the most, %s", largest, s.signal.format(used[largest]))
 	}
-	return fmt.Sprintf("no pod is growing; %s uses the most, %s", largest, s.signal.format(used[largest]))
 }

@@ -35,7 +35,7 @@ func (n *simulation) round() string {
 	s := n.threshold.shortage(seen, n.singleNode)
 	crossed := n.threshold.crossed(seen, false)
 	if crossed {
-		if victim, _ := chooseVictim(s, order, n.before); victim != nil {
+		if victim := chooseVictim(s, order, n.before); victim != nil {
 			n.before.forget(victim)
 			n.available += n.pods[victim.pod.Name]
 			delete(n.pods, victim.pod.Name)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 	"unsafe"
 
 	"github.com/moby/sys/mountinfo"
@@ -68,7 +69,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		}
 	}
 
-	counted, err := h.scheduledWalk(ctx, path)
+	counted, asOf, err := h.scheduledWalk(ctx, path)
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
@@ -78,19 +79,20 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		return usage, nil
 	}
 	usage.Method = podvolumes.ByWalk
+	usage.Walked = asOf
 	usage.UsedBytes = &counted.Bytes
 	usage.InodesUsed = &counted.Inodes
 	return usage, nil
 }
 
 // A WalkScheduler calls walk, or returns an earlier result for the directory at path. A nil result means
-// that the directory must not be walked.
-type WalkScheduler func(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (*diskusage.Usage, error)
+// that the directory must not be walked. The result includes every write before asOf.
+type WalkScheduler func(ctx context.Context, path string, walk func() (diskusage.Usage, error)) (usage *diskusage.Usage, asOf time.Time, err error)
 
-func (h *Host) scheduledWalk(ctx context.Context, path string) (*diskusage.Usage, error) {
+func (h *Host) scheduledWalk(ctx context.Context, path string) (*diskusage.Usage, time.Time, error) {
 	if h.schedule == nil {
 		counted, err := walk(ctx, path)
-		return &counted, err
+		return &counted, time.Time{}, err
 	}
 	return h.schedule(ctx, path, func() (diskusage.Usage, error) { return walk(ctx, path) })
 }

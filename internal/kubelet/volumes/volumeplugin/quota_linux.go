@@ -111,7 +111,7 @@ func (h *Host) quotaUsage(ctx context.Context, path string) (used projectquota.U
 		return used, true
 	}
 
-	counted, err := h.scheduledWalk(ctx, path)
+	counted, _, err := h.scheduledWalk(ctx, path)
 	if err != nil || counted == nil {
 		return used, true // verify at the next measurement
 	}
