@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Free space thresholds. The store preallocates 64 MiB for its log, and images need the rest.
@@ -19,16 +21,19 @@ const (
 )
 
 func storage(h Host) Finding {
-	const allowDevices = "mount -o remount,dev,suid, or --root-dir with another directory"
 	d := h.Disk
+	remount := func(options string) string {
+		return fmt.Sprintf(`run "mount -o remount,%s %s" and correct /etc/fstab; or use --root-dir with another directory`, options, shellword.Quote(d.MountPoint))
+	}
+	allowDevices := remount("dev,suid")
 	found := fmt.Sprintf("%s: %s, %d MiB free", d.Path, orUnknown(d.Type), d.Free>>20)
 	switch {
 	case d.Err != nil:
 		return Finding{"disk", Error, fmt.Sprintf("%s: %v", d.Path, d.Err), "all of the node's state is stored there", "--root-dir with another directory"}
 	case d.ReadOnly:
-		return Finding{"disk", Error, d.Path + " is mounted read-only", "all of the node's state is stored there", h.diskRemedy("mount -o remount,rw, or --root-dir with another directory")}
+		return Finding{"disk", Error, d.Path + " is mounted read-only", "all of the node's state is stored there", h.diskRemedy(remount("rw"))}
 	case d.NoExec:
-		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", h.diskRemedy("mount -o remount,exec, or --root-dir with another directory")}
+		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", h.diskRemedy(remount("exec"))}
 	case d.NoDev || d.NoSUID:
 		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.byEnvironment(allowDevices, "add the options to the volume: -v holdfast:"+h.Root+":dev,suid", allowDevices)}
 	case d.Free < minDisk:
@@ -127,7 +132,8 @@ func inotify(h Host) Finding {
 	case h.InotifyWatches < minWatches || h.InotifyInstances < minInstances:
 		return Finding{
 			"inotify", Warning, fmt.Sprintf("%d watches, %d instances", h.InotifyWatches, h.InotifyInstances),
-			"they are shared by everything that root runs, in pods too", fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", 8*minWatches, 8*minInstances),
+			"they are shared by everything that root runs, in pods too",
+			fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", max(h.InotifyWatches, 8*minWatches), max(h.InotifyInstances, 8*minInstances)),
 		}
 	}
 	return ok("inotify", "%d watches, %d instances", h.InotifyWatches, h.InotifyInstances)

@@ -277,6 +277,22 @@ func TestDisk(t *testing.T) {
 	}
 }
 
+func TestMountPointOf(t *testing.T) {
+	const table = "3 2 8:3 / /none/data rw - ext4 c rw\n2 1 8:2 / /none rw - ext4 b rw\n"
+	for path, want := range map[string]string{"/none/data": "/none/data", "/none/data/node": "/none/data", "/none/database": "/none", "/other": "/"} {
+		if got := mountPointOf(table, path); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+}
+
+func TestInotifyRemedyLowersNoLimit(t *testing.T) {
+	got := inotify(Host{InotifyWatches: 500000, InotifyInstances: 8}).Remedy
+	if want := "sysctl fs.inotify.max_user_watches=500000 fs.inotify.max_user_instances=1024"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // FuzzParsers checks that no procfs content causes a panic.
 func FuzzParsers(f *testing.F) {
 	f.Add("31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")

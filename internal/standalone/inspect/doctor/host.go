@@ -86,6 +86,7 @@ type Cgroups struct {
 // A Disk describes the filesystem of the root directory.
 type Disk struct {
 	Path       string // the root directory, or its nearest existing ancestor
+	MountPoint string
 	Type       string
 	Free       int64 // bytes, for the superuser
 	FreeFiles  int64 // inodes; -1 if the filesystem has no limit
@@ -147,13 +148,15 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	}
 	h.Container = container.Detect()
 	h.Limits = container.ReadLimits()
-	h.SharedRoot = isRootShared(readText("/proc/self/mountinfo"))
+	mountTable := readText("/proc/self/mountinfo")
+	h.SharedRoot = isRootShared(mountTable)
 	h.Kernel = probeKernel()
-	h.Cgroups = cgroups(readText("/proc/self/mountinfo"), readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
+	h.Cgroups = cgroups(mountTable, readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
 	h.Hybrid = strings.TrimSpace(readText("/sys/fs/cgroup/unified/cgroup.controllers"))
 	h.Memory, h.Swap = memory(readText("/proc/meminfo"))
 	h.Unsynced = unsynced()
 	h.Disk = disk(cfg.Root)
+	h.Disk.MountPoint = mountPointOf(mountTable, h.Disk.Path)
 	h.ImageFS = disk(filepath.Join(cfg.Root, "containerd")).Type
 	h.Forwarding = strings.TrimSpace(readText("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables = findIptables()

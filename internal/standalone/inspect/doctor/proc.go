@@ -102,6 +102,21 @@ func isRootShared(mountTable string) bool {
 	return shared
 }
 
+// mountPointOf returns the innermost mount point that contains a path.
+func mountPointOf(mountTable, path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
+	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), nil) // empty on error
+	point := "/"
+	for _, m := range mounts {
+		if len(m.Mountpoint) > len(point) && strings.HasPrefix(path+"/", m.Mountpoint+"/") {
+			point = m.Mountpoint
+		}
+	}
+	return point
+}
+
 const appArmorDir = "/sys/kernel/security/apparmor"
 
 // containerdUsesAppArmor reports whether containerd's conditions for AppArmor are met, apart from the
