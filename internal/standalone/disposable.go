@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
@@ -67,7 +68,9 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 			Object:   p.object,
 			Field:    p.path,
 			Message:  p.description + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
-			Hint:     fmt.Sprintf(`stop the container, copy %[1]s out with "docker cp -a", and create a new container with -v COPY:%[1]s`, p.mount),
+			// "docker cp" would lose the owners of the files.
+			Hint: fmt.Sprintf(`stop the container, run "docker export CONTAINER | tar -x --numeric-owner -C DIR %s" as root, `+
+				"and create a new container with -v DIR%[2]s:%[2]s", shellword.Quote(strings.TrimPrefix(p.mount, "/")), shellword.Quote(p.mount)),
 		})
 	}
 	return warnings

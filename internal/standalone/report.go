@@ -117,7 +117,7 @@ func (e *environment) rebootProblems() []health.Problem {
 		Severity: health.Warning,
 		Object:   health.Node(e.cfg.NodeName),
 		Message:  "the host has restarted without stopping the agent first, as after a power cut or a crash of the kernel",
-		Hint:     `"journalctl --boot=-1 --lines=50" shows the host's last messages; this warning ends after ten minutes`,
+		Hint:     `"journalctl --boot=-1 --lines=50" shows the host's last messages, if its journal is persistent; this warning ends after ten minutes`,
 		Since:    e.started,
 	}}
 }

@@ -96,7 +96,7 @@ func TestContainer(t *testing.T) {
 
 	t.Log("data that would be erased with the container")
 	writeFile(t, manifests+"/disposable.yaml", disposableApp)
-	inside("holdfast status", "DataInContainer", "-v COPY:/srv/claim", "-v COPY:/srv/pod")
+	inside("holdfast status", "DataInContainer", "-v DIR/srv/claim:/srv/claim", "-v DIR/srv/pod:/srv/pod")
 	inside("holdfast backup /node.tar.zst 2>&1", "erased with this container")
 	if err := os.Remove(manifests + "/disposable.yaml"); err != nil {
 		t.Fatal(err)

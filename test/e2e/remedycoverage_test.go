@@ -11,27 +11,18 @@ import (
 
 // remedyNotRun has the codes whose remedy has a command that no test here runs, and the obstacle.
 var remedyNotRun = map[string]string{
-	"BackupIncomplete":       "it shares the commands of BackupFailed",
 	"BackupOverdue":          "it needs two missed backups",
-	"DataInContainer":        "it needs Docker",
 	"HelmReleaseBusy":        "it needs a Helm command of the owner that is killed in mid-release",
-	"HostUnfit":              "its commands change the host's kernel",
 	"ManifestInvalid":        "its commands of sops and kustomize have placeholders, and some open an editor",
-	"NoBackup":               "it needs data that is a day old",
-	"NodeDiskFilling":        "it needs a root directory on a nearly full disk; its commands only show usage",
 	"PersistentVolumeFailed": "only a cluster has it",
 	"PodNetworkBlocked":      "its remedy needs a new pod range, or firewalld",
-	"RestoreUnfinished":      "the lifetime test runs a copy of its remedy",
 	"SecretModified":         "its command opens an editor",
-	"SnapshotOverdue":        "it needs read errors of the store",
-	"UnplannedReboot":        "it needs systemd's journal of an earlier boot",
-	"VolumeFailed":           "its commands need the name of a backup, or repeat an earlier command",
 	"VolumeHidden":           "it needs a container that an earlier release has started",
 }
 
 // withoutCommand has the codes whose remedy is only advice. The helpers that wait for a problem verify that.
 var withoutCommand = strings.Fields(`
-	AuditLogFailing BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
+	AuditLogFailing BackupIncomplete BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
 	ClaimFrozen ClaimNotExpanded ContainerLimitIgnored DNSDown DNSForwardingFailing DRACheckpointDamaged DataInImageVolume
 	DependencyNotReady DeviceCheckpointDamaged EncryptionIncomplete ExportRecordDamaged FieldContested GracefulShutdownUnavailable
 	HelmObjectMissing HelmReleaseFailed HelmRemovalPending HistoryNotSaved HostPathNotBackedUp ImageArchiveInvalid ImageCleanupFailed
@@ -46,7 +37,7 @@ var withoutCommand = strings.Fields(`
 
 // TestEveryRemedyIsRun checks that each problem code has a test that runs its remedy, or is listed above.
 func TestEveryRemedyIsRun(t *testing.T) {
-	run := namesIn(t, "*_test.go", `\.(?:followRemedy|repair|repairAfter|awaitEnd)\(health\.(\w+)`)
+	run := namesIn(t, "*_test.go", `\.(?:followRemedy|repair|repairAfter|awaitEnd|remedyOf)\(health\.(\w+)`)
 	for _, code := range namesIn(t, "../../internal/lib/health/known.go", `\t(\w+),`) {
 		listed := remedyNotRun[code] != "" || slices.Contains(withoutCommand, code)
 		switch tested := slices.Contains(run, code); {

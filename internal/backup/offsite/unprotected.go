@@ -90,7 +90,7 @@ func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetr
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
 		Message:  "these claims have had no backup for a week: " + strings.Join(names, ", "),
-		Hint: `set backups.repository in the node's configuration, or run "holdfast backup --volumes"; to end this warning, annotate a claim with ` +
-			wellknown.Backup + "=" + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
+		Hint: `set backups.repository in the node's configuration, or run "holdfast backup --volumes DIR" with a directory on another disk; ` +
+			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
 	}}
 }

@@ -82,6 +82,14 @@ func (e *Engine) Try(stdin string, args ...string) (string, error) {
 	return string(out), nil
 }
 
+// Shell runs a script in which "docker" is this engine, and returns its output. It fails the test on an error.
+func (e *Engine) Shell(script string) string {
+	e.t.Helper()
+	shell := *e
+	shell.argv = []string{"bash", "-eo", "pipefail", "-c"}
+	return shell.Run("docker() { " + strings.Join(e.argv, " ") + ` "$@"; }; ` + script)
+}
+
 // Run is like Try, but trims the output, and fails the test on an error.
 func (e *Engine) Run(args ...string) string {
 	e.t.Helper()
