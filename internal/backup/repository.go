@@ -271,7 +271,7 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	command := in.Command()
 	switch {
 	case errors.Is(err, errRepositoryGone):
-		f.Hint = fmt.Sprintf(`mount its disk, or check its address; if it is lost, "%s restic init" creates an empty one`, command)
+		f.Hint = fmt.Sprintf(`mount its disk, or check its address; if it is lost, "%[1]s restic init" creates an empty one, and "%[1]s backup --now" fills it`, command)
 	case errors.Is(err, errOwnDisk):
 		f.Hint = fmt.Sprintf(`mount its disk; or, to create it there, run "%s backup --now"`, command)
 	case errors.Is(err, restic.ErrPassword):

@@ -50,10 +50,11 @@ func TestHiddenDataHoldsChanges(t *testing.T) {
 
 		n.awaitState("vault", "Held", "would erase /data/tables")
 		n.fails("holdfast stop vault", "would erase /data/tables")
-		n.mustShell(strings.Split(n.awaitCode(health.VolumeHidden).Hint, `"`)[1])
+		n.followRemedy(health.VolumeHidden, "")
 		n.holdfast("restart", "vault")
 		n.eventually("the edit is applied", func() error { return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "edit: second") })
 		n.mustShell("grep precious " + n.disk("default/vault", lifecycle.StateBound).Path + "/tables/note")
+		n.awaitEnd(health.VolumeHidden, "")
 	}, "v0.4.0")
 }
 

@@ -54,8 +54,7 @@ func (n *node) wantOutput(out string, texts ...string) {
 
 // backupProblems returns the codes of the node's problems with backups.
 func (n *node) backupProblems() (codes []health.Code) {
-	r := n.report()
-	for _, p := range slices.Concat(r.Problems, r.Warnings) {
+	for _, p := range n.problems() {
 		if strings.HasPrefix(string(p.Code), "Backup") {
 			codes = append(codes, p.Code)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -346,8 +347,18 @@ func TestRemediesOfBackups(t *testing.T) {
 
 	n.mustShell("rm -r " + repo.dir)
 	n.fails("holdfast backup --now", "is not created again")
-	n.followRemedy(health.BackupFailed, "")
-	n.holdfast("backup", "--now")
+	n.repair(health.BackupFailed, "")
+
+	n.mustShell("rm -r " + repo.dir)
+	n.fails("holdfast backup --now", "is not created again")
+	n.stopAgent()
+	status := offsite.LoadStatus(n.openInstance(), repo.dir)
+	status.Succeeded = status.Succeeded.AddDate(-3, 0, 0) // the schedule is yearly
+	if err := status.Save(n.openInstance()); err != nil {
+		t.Fatal(err)
+	}
+	n.up()
+	n.repair(health.BackupOverdue, "")
 	n.wantBackupProblems()
 }
 

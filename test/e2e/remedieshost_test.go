@@ -130,3 +130,16 @@ func TestRemedyOfDataInContainer(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// TestRemedyOfOverlappingRoute routes a part of the pod subnet elsewhere, as a VPN may.
+func TestRemedyOfOverlappingRoute(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	n.kubectlIn(hostPortPod, "apply", "-f", "-")
+	w.host.run(t, "ip route add "+n.running("web").Status.PodIP+" via "+lanAddress)
+	n.followRemedy(health.PodNetworkBlocked, "")
+	n.up()
+	n.eventually("the pod serves", w.lan.serves(hostAddress+":8000", "from web"))
+	n.awaitEnd(health.PodNetworkBlocked, "")
+}

@@ -9,17 +9,6 @@ import (
 	"testing"
 )
 
-// remedyNotRun has the codes whose remedy has a command that no test here runs, and the obstacle.
-var remedyNotRun = map[string]string{
-	"BackupOverdue":          "it needs two missed backups",
-	"HelmReleaseBusy":        "it needs a Helm command of the owner that is killed in mid-release",
-	"ManifestInvalid":        "its commands of sops and kustomize have placeholders, and some open an editor",
-	"PersistentVolumeFailed": "only a cluster has it",
-	"PodNetworkBlocked":      "its remedy needs a new pod range, or firewalld",
-	"SecretModified":         "its command opens an editor",
-	"VolumeHidden":           "it needs a container that an earlier release has started",
-}
-
 // withoutCommand has the codes whose remedy is only advice. The helpers that wait for a problem verify that.
 var withoutCommand = strings.Fields(`
 	AuditLogFailing BackupIncomplete BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
@@ -37,14 +26,14 @@ var withoutCommand = strings.Fields(`
 
 // TestEveryRemedyIsRun checks that each problem code has a test that runs its remedy, or is listed above.
 func TestEveryRemedyIsRun(t *testing.T) {
-	run := namesIn(t, "*_test.go", `\.(?:followRemedy|repair|repairAfter|awaitEnd|remedyOf)\(health\.(\w+)`)
+	run := namesIn(t, "*_test.go", `\.(?:followRemedy|repair|repairAfter|awaitEnd|remedyOf|dashboardRemedyOf)\(health\.(\w+)`)
 	for _, code := range namesIn(t, "../../internal/lib/health/known.go", `\t(\w+),`) {
-		listed := remedyNotRun[code] != "" || slices.Contains(withoutCommand, code)
+		listed := slices.Contains(withoutCommand, code)
 		switch tested := slices.Contains(run, code); {
 		case tested && listed:
 			t.Errorf("a test runs the remedy of %s: remove the code from this file", code)
 		case !tested && !listed:
-			t.Errorf("no test runs the remedy of %s: call repair or followRemedy, or list the code in this file", code)
+			t.Errorf("no test runs the remedy of %s: call repair or followRemedy, or list the code in this file if it has no command", code)
 		}
 	}
 }

@@ -183,6 +183,19 @@ func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 	}
 }
 
+func TestRemedyOfConfigError(t *testing.T) {
+	for message, want := range map[string]string{
+		"container has runAsNonRoot and image will run as root":           "set securityContext.runAsUser to a number",
+		"container has runAsNonRoot and image has non-numeric user (app)": "set securityContext.runAsUser to a number",
+		"secret db not found": "create the ConfigMap or Secret",
+	} {
+		in := input(t, pod("p", "", container("state: {waiting: {reason: CreateContainerConfigError, message: "+message+"}}")))
+		if got := Evaluate(in)[0].Hint; !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q, want %q", message, got, want)
+		}
+	}
+}
+
 func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 	const prefix = `Back-off pulling image "x": ErrImagePull: rpc error: code = Unknown desc = failed to pull and unpack image "x": failed to resolve reference "x": `
 	for message, want := range map[string]string{
