@@ -145,5 +145,5 @@ func TestAlarms(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("messages (-want +got):\n%s", diff)
 	}
-	n.waitForStatus("Silenced: ")
+	n.waitForStatus("Silenced:", "Service default/silenced")
 }

@@ -88,6 +88,7 @@ func testKilledHelm(n *node) {
 
 	n.write("shop.yaml", n.inlineChart("shop", configMap("shop", "version: two")))
 	n.repair(health.HelmReleaseBusy, "")
+	n.kubectl("delete", "job", "slow") // The node lets a hook end first.
 	n.awaitOutput("kubectl get configmap shop -o yaml", "version: two")
 	n.awaitRelease("shop", "deployed")
 }
