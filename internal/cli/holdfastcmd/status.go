@@ -54,7 +54,7 @@ or has errors, and 3 if it is not running.`,
 				return err
 			}
 			if len(args) > 0 {
-				return showApplication(cmd, report, args[0], format)
+				return showApplication(cmd, in, report, args[0], format)
 			}
 			if ready {
 				return checkReadiness(report)
@@ -67,13 +67,8 @@ or has errors, and 3 if it is not running.`,
 			if err := nodeview.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
 				return err
 			}
+			noteRootDir(cmd, in, format, slices.Concat(report.Problems, report.Warnings))
 
-			isTabular := format == cli.Table || format == cli.Wide
-			flag := in.RootDirFlag()
-			needsFlag := flag != "" && cmd.Flags().Changed("root-dir")
-			if isTabular && needsFlag && omitsRootDir(report) {
-				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
-			}
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}
@@ -92,7 +87,7 @@ or has errors, and 3 if it is not running.`,
 	return cmd
 }
 
-func showApplication(cmd *cobra.Command, r *control.Report, name string, format cli.Format) error {
+func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Report, name string, format cli.Format) error {
 	app, err := findApplication(r.Applications, name)
 	if err != nil {
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
@@ -101,6 +96,8 @@ func showApplication(cmd *cobra.Command, r *control.Report, name string, format 
 	if err := nodeview.PrintApplication(cmd.OutOrStdout(), details, format, time.Now()); err != nil {
 		return err
 	}
+	noteRootDir(cmd, in, format, slices.Concat(details.Problems, details.Warnings))
+
 	if len(details.Problems) > 0 {
 		return &exitError{code: exitProblems}
 	}
@@ -118,9 +115,19 @@ func checkReadiness(r *control.Report) error {
 	}
 }
 
+// noteRootDir says how to direct the remedies at a node that the command line has selected.
+func noteRootDir(cmd *cobra.Command, in *instance.Instance, format cli.Format, problems []health.Problem) {
+	if format != cli.Table && format != cli.Wide {
+		return
+	}
+	if flag := in.RootDirFlag(); flag != "" && cmd.Flags().Changed("root-dir") && omitsRootDir(problems) {
+		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
+	}
+}
+
 // omitsRootDir reports whether a remedy has a command that would act on the default root directory.
-func omitsRootDir(r *control.Report) bool {
-	return slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), func(p health.Problem) bool {
+func omitsRootDir(problems []health.Problem) bool {
+	return slices.ContainsFunc(problems, func(p health.Problem) bool {
 		commands := strings.Count(p.Hint, `"holdfast `)
 		commandsWithRootDir := strings.Count(p.Hint, " --root-dir ")
 		return commands > commandsWithRootDir

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 func TestOmitsRootDir(t *testing.T) {
@@ -14,7 +13,7 @@ func TestOmitsRootDir(t *testing.T) {
 		`run "holdfast down --root-dir /srv/a"`:                   false,
 		`run "holdfast down --root-dir /srv/a" and "holdfast up"`: true,
 	} {
-		if got := omitsRootDir(&control.Report{Warnings: []health.Problem{{Hint: hint}}}); got != want {
+		if got := omitsRootDir([]health.Problem{{Hint: hint}}); got != want {
 			t.Errorf("%s: got %t, want %t", hint, got, want)
 		}
 	}
