@@ -127,6 +127,7 @@ func desiredReleases(apps []*application) map[string]helmchart.Goal {
 				Restore:   a.Active.Restored,
 				Replaced:  a.Active.Replaced,
 				Adopted:   a.Active.Adopted,
+				Rejected:  a.Rejected(release),
 				Frozen:    a.isFrozen() || immutable,
 				Immutable: immutable,
 				Watched:   a.Fallback != nil,

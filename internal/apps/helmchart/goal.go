@@ -21,6 +21,8 @@ type Goal struct {
 	Replaced []manifest.Key
 	// Adopted are objects that the release takes over, if they exist.
 	Adopted []manifest.Key
+	// Rejected are the digests of versions that must not run on the way to this one.
+	Rejected []string
 	// Frozen leaves the release and its objects as they are.
 	Frozen bool
 	// Immutable is set while an edit is held for an immutable field. The remedy is to remove the file for a

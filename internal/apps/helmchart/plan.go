@@ -176,13 +176,13 @@ func planUnfinishedInstallation(g goal, last revision) step {
 	}
 }
 
-// planReturn returns the step for an uninstalled release that has a document. A change on trial does not
-// pass through the removed version, which may be one that has failed.
+// planReturn returns the step for an uninstalled release that has a document. Restoring the removed version
+// retains its generated passwords, also if an upgrade follows.
 func planReturn(g goal, last revision) step {
 	switch {
 	case !last.removed:
 		return stepUninstall // the removal was interrupted, and is completed first
-	case last.restorable && (!g.Watched || last.digest == g.Digest):
+	case last.restorable && (last.digest == g.Digest || !slices.Contains(g.Rejected, last.digest)):
 		return stepRestore
 	default:
 		return stepPurge

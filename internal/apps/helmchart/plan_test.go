@@ -149,11 +149,12 @@ func TestPast(t *testing.T) {
 func TestPlanOfChangeOnTrial(t *testing.T) {
 	for text, want := range map[string]step{
 		"uninstalled:new.+": stepRestore,
+		"uninstalled:old.+": stepRestore,
 		"uninstalled:bad.+": stepPurge,
 		"failed:new!":       stepNone,
 		"failed:new!~":      stepInstall,
 	} {
-		g := goal{Goal: Goal{Digest: "new", Watched: true}, retries: noLimit}
+		g := goal{Goal: Goal{Digest: "new", Rejected: []string{"bad", "new"}, Watched: true}, retries: noLimit}
 		if got := plan(g, parseHistory(text, originCreated), true); got != want {
 			t.Errorf("%s: got %q, want %q", text, got, want)
 		}

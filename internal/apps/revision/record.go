@@ -211,6 +211,20 @@ func (r *Record) Numbered(number int) *Revision {
 	return nil
 }
 
+// Rejected returns the digests of a release that were rolled back, and were in no good revision.
+func (r *Record) Rejected(release string) []string {
+	var rolledBack, good []string
+	for _, entry := range r.History {
+		switch digest, ok := entry.Charts[release]; {
+		case ok && entry.Outcome == RolledBack:
+			rolledBack = append(rolledBack, digest)
+		case ok && entry.Outcome == Good:
+			good = append(good, digest)
+		}
+	}
+	return slices.DeleteFunc(rolledBack, func(digest string) bool { return slices.Contains(good, digest) })
+}
+
 // Target returns the revision to which the owner returns by naming a number, or 0 for the last good revision.
 func (r *Record) Target(number int) (*Revision, error) {
 	if r.Fallback != nil && (number == 0 || number == r.Fallback.Number) {
