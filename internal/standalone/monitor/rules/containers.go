@@ -46,7 +46,7 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
 	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
 		problems = append(problems, health.Problem{
-			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: moreMemory, Since: lastSeen(kill),
+			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: memoryRemedy(pod), Since: lastSeen(kill),
 		})
 	}
 	return problems
@@ -116,7 +116,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	switch record, failed := e.recorded(exit); {
 	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
 		p.Code = health.OutOfMemory
-		p.Hint = moreMemory
+		p.Hint = memoryRemedy(pod)
 		p.Since = exit.FinishedAt.Time
 		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			p.Severity = cmp.Or(p.Severity, health.Warning)
@@ -124,6 +124,9 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	case diagnosis.NeverStarted(exit):
 		p.Code = health.ContainerCannotStart
 		p.Hint = "check its command, working directory and mounts against the image"
+		if strings.Contains(exit.Message, "OOM-killed") { // runc's words
+			p.Hint = memoryRemedy(pod)
+		}
 	case failed && record.EndedBy != journal.Itself && record.EndedBy != journal.Signal:
 		p.Message = "container " + s.Name + " " + record.Cause
 		p.Hint = e.describePod(pod)
@@ -185,6 +188,16 @@ func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated
 		isLivenessFailure := event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness")
 		return isLivenessFailure && !lastSeen(event).Before(run.StartedAt.Time)
 	})
+}
+
+// memoryRemedy returns the remedy for a pod that has reached a memory limit.
+func memoryRemedy(pod *v1.Pod) string {
+	for _, v := range pod.Spec.Volumes {
+		if v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumMemory {
+			return moreMemory + "; the files in volume " + v.Name + " count too, until the pod is deleted, so give it a sizeLimit below the limit"
+		}
+	}
+	return moreMemory
 }
 
 func describeExit(container string, exit *v1.ContainerStateTerminated) string {

@@ -183,6 +183,19 @@ func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 	}
 }
 
+func TestMemoryRemedyNamesVolume(t *testing.T) {
+	for _, exit := range []string{
+		"reason: OOMKilled, exitCode: 137",
+		`reason: StartError, exitCode: 128, message: "container init was OOM-killed (memory limit too low?)"`,
+	} {
+		status := container("restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {" + exit + "}}")
+		text := strings.Replace(pod("p", "", status), "spec: {", "spec: {volumes: [{name: shm, emptyDir: {medium: Memory}}], ", 1)
+		if got := Evaluate(input(t, text))[0].Hint; !strings.Contains(got, "volume shm") {
+			t.Errorf("%s: got %q, want the volume", exit, got)
+		}
+	}
+}
+
 func TestRemedyOfConfigError(t *testing.T) {
 	for message, want := range map[string]string{
 		"container has runAsNonRoot and image will run as root":           "set securityContext.runAsUser to a number",
