@@ -48,11 +48,15 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Log:         e.logger("logrotate"),
 	})
 
+	// On a single node, a pod that reads large files would otherwise be evicted and hold up all others.
+	machine := e.host()
+	machine.OmitSpareCache = e.PressureTaints
+
 	evictionConfig := eviction.Config{
 		Policy:            e.Eviction,
 		SingleNode:        e.PressureTaints,
 		Dir:               e.Dir,
-		Machine:           e.host(),
+		Machine:           machine,
 		Runtime:           e.runtime.client,
 		Cgroups:           resources.cgroups,
 		PodMemory:         resources.cgroups.AllocatableMemory(),

@@ -29,6 +29,9 @@ import (
 
 // A Host reads the stats of the local host.
 type Host struct {
+	// OmitSpareCache makes Free count [cgroupfs.SpareCache] as available, unlike upstream.
+	OmitSpareCache bool
+
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
 
@@ -95,7 +98,7 @@ func (h *Host) Free() (stats.NodeStats, error) {
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
-	memory, err := h.limitMemory(memoryOf(meminfo))
+	memory, err := h.limitMemory(h.memoryOf(meminfo))
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
@@ -112,10 +115,13 @@ func (h *Host) Free() (stats.NodeStats, error) {
 // memoryOf computes what upstream reads from the root cgroup, which a host may lack. Usage is
 // anonymous memory plus the page cache, so kernel caches do not count as used. The working set is
 // the usage without inactive file pages. All other memory is available, except for reserved huge pages.
-func memoryOf(meminfo map[string]int64) *stats.MemoryStats {
+func (h *Host) memoryOf(meminfo map[string]int64) *stats.MemoryStats {
 	anon := meminfo["AnonPages"]
 	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
 	workingSet := max(usage-meminfo["Inactive(file)"], 0)
+	if h.OmitSpareCache {
+		workingSet -= int64(cgroupfs.SpareCache(uint64(workingSet), uint64(meminfo["Active(file)"]), uint64(meminfo["Mapped"])))
+	}
 	available := max(meminfo["MemTotal"]-meminfo["Hugetlb"]-workingSet, 0)
 	return &stats.MemoryStats{
 		UsageBytes: new(uint64(usage)), WorkingSetBytes: new(uint64(workingSet)), RSSBytes: new(uint64(anon)), AvailableBytes: new(uint64(available)),

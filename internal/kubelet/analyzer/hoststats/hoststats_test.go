@@ -99,8 +99,18 @@ func TestAvailableMemory(t *testing.T) {
 		"huge pages":       {map[string]int64{"MemTotal": 1000, "AnonPages": 100, "Hugetlb": 600}, 300},
 		"exhausted":        {map[string]int64{"MemTotal": 1000, "AnonPages": 500, "Hugetlb": 600}, 0},
 	} {
-		if got := *memoryOf(test.meminfo).AvailableBytes; got != test.want {
+		if got := *new(Host).memoryOf(test.meminfo).AvailableBytes; got != test.want {
 			t.Errorf("%s: %d bytes available, want %d", name, got, test.want)
+		}
+	}
+}
+
+func TestSpareCacheIsAvailable(t *testing.T) {
+	meminfo := map[string]int64{"MemTotal": 700, "AnonPages": 110, "Cached": 550, "Active(file)": 530, "Inactive(file)": 20, "Mapped": 100}
+	for omit, want := range map[bool]uint64{false: 60, true: 490} {
+		h := Host{OmitSpareCache: omit}
+		if got := *h.memoryOf(meminfo).AvailableBytes; got != want {
+			t.Errorf("OmitSpareCache %v: %d bytes available, want %d", omit, got, want)
 		}
 	}
 }

@@ -78,6 +78,8 @@ type Config struct {
 	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
 	// v2.
 	NoSwap bool
+	// OmitSpareCache leaves the cache of files that no process has mapped out of working sets.
+	OmitSpareCache bool
 	// Metrics receives the duration of operations. Optional.
 	Metrics prometheus.Registerer
 	// Log reports the cleanup of orphaned cgroups and processes. Optional.

@@ -10,6 +10,8 @@ import (
 	"strconv"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
 // Usage returns the working set of a pod's cgroup in bytes and its number of processes and threads.
@@ -19,7 +21,7 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 		return 0, 0, err
 	}
 	for _, group := range m.layout.Load().candidates(uid) {
-		workingSet, err = m.tree.workingSet(group)
+		workingSet, err = m.workingSet(group)
 		if err != nil {
 			continue
 		}
@@ -31,7 +33,7 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 
 // WorkingSet returns the working set of all pods in bytes, or 0 before the first pod is created.
 func (m *Manager) WorkingSet() (uint64, error) {
-	n, err := m.tree.workingSet(m.AllPods())
+	n, err := m.workingSet(m.AllPods())
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -39,13 +41,14 @@ func (m *Manager) WorkingSet() (uint64, error) {
 }
 
 // workingSet returns a cgroup's memory usage minus its inactive file pages, as cAdvisor computes
-// it.
-func (t tree) workingSet(group string) (uint64, error) {
+// it. It applies [Config.OmitSpareCache].
+func (m *Manager) workingSet(group string) (uint64, error) {
+	t := m.tree
 	usageFile := "memory.usage_in_bytes"
-	inactiveKey := "total_inactive_file"
+	inactiveKey, activeKey, mappedKey := "total_inactive_file", "total_active_file", "total_mapped_file"
 	if t.unified {
 		usageFile = "memory.current"
-		inactiveKey = "inactive_file"
+		inactiveKey, activeKey, mappedKey = "inactive_file", "active_file", "file_mapped"
 	}
 
 	usage, err := t.number("memory", group, usageFile)
@@ -65,7 +68,13 @@ func (t tree) workingSet(group string) (uint64, error) {
 	if !ok {
 		return 0, fmt.Errorf("%s has no %s", file, inactiveKey)
 	}
-	return usage - min(inactive, usage), nil
+	workingSet := usage - min(inactive, usage)
+	if m.cfg.OmitSpareCache {
+		active, _ := statValue(content, activeKey)
+		mapped, _ := statValue(content, mappedKey)
+		workingSet -= cgroupfs.SpareCache(workingSet, active, mapped)
+	}
+	return workingSet, nil
 }
 
 // statValue returns one value from a file of "name value" lines.

@@ -29,10 +29,10 @@ func TestUsage(t *testing.T) {
 	const group = "hf/kubepods/besteffort/podu1"
 	v2, v1Memory, v1Pids := t.TempDir(), t.TempDir(), t.TempDir()
 	withUsage(t, filepath.Join(v2, group), map[string]string{
-		"memory.current": "1000", "memory.stat": "anon 5\ninactive_file 300\ninactive_file_x 7", "pids.current": "12",
+		"memory.current": "1000", "memory.stat": "anon 5\ninactive_file 300\ninactive_file_x 7\nactive_file 500\nfile_mapped 100", "pids.current": "12",
 	})
 	withUsage(t, filepath.Join(v1Memory, group), map[string]string{
-		"memory.usage_in_bytes": "1000", "memory.stat": "inactive_file 1\ntotal_inactive_file 300",
+		"memory.usage_in_bytes": "1000", "memory.stat": "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 500\ntotal_mapped_file 100",
 	})
 	withUsage(t, filepath.Join(v1Pids, group), map[string]string{"pids.current": "12"})
 	for name, tree := range map[string]tree{
@@ -47,6 +47,10 @@ func TestUsage(t *testing.T) {
 			memory, processes, err := m.Usage("u1")
 			if err != nil || memory != 700 || processes != 12 {
 				t.Errorf("memory %d, processes %d, %v; want 700, 12", memory, processes, err)
+			}
+			m.cfg.OmitSpareCache = true
+			if memory, _, err := m.Usage("u1"); err != nil || memory != 300 {
+				t.Errorf("without spare cache: memory %d, %v; want 300", memory, err)
 			}
 			if _, _, err := m.Usage("u2"); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("a pod without a group: %v", err)
