@@ -91,7 +91,6 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 				Confine:     e.ConfineHostPath,
 			}
 		},
-		Unmounted:    csiHost.Unmounted,
 		StoresLabels: volumeplugin.StoresLabels,
 		Reported:     e.nodeInfo.VolumeInUse,
 		InUseChanged: e.nodeState.Trigger,

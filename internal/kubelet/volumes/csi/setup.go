@@ -85,7 +85,7 @@ func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	_, known := h.mu.done[target]
 	h.mu.Unlock()
 	if known {
-		return !h.Unmounted(v.PodUID, v.ID), nil
+		return !h.lostMount(v), nil
 	}
 	_, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID))
 	if isNotExist(err) {
@@ -115,19 +115,18 @@ func (h *Host) setDone(target string, isMount bool) {
 	h.mu.done[target] = isMount
 }
 
-// Unmounted reports whether a pod's published volume has lost its mount, so that a new container would
-// get a directory of the node's disk. SetUp publishes such a volume again. A mount that returns errors
-// still counts as mounted.
-func (h *Host) Unmounted(uid types.UID, id podvolumes.ID) bool {
-	target := h.layout.target(uid, id)
+// Mounted reports whether a pod's volume is a mount point. A mount that returns errors counts.
+func (h *Host) Mounted(uid types.UID, id podvolumes.ID) bool {
+	isMount, err := mounted(h.layout.target(uid, id))
+	return isMount || err != nil && !isNotExist(err)
+}
+
+// lostMount reports whether the driver has mounted a volume for its pod, and that mount is gone.
+func (h *Host) lostMount(v *podvolumes.Volume) bool {
 	h.mu.Lock()
-	wasMount := h.mu.done[target]
+	wasMount := h.mu.done[h.layout.target(v.PodUID, v.ID)]
 	h.mu.Unlock()
-	if !wasMount {
-		return false
-	}
-	isMount, err := mounted(target)
-	return isNotExist(err) || err == nil && !isMount
+	return wasMount && !h.Mounted(v.PodUID, v.ID)
 }
 
 // publishContext returns the publish context from the driver's controller, for a volume that requires
@@ -198,7 +197,7 @@ func (j *job) run(ctx context.Context, vol volume) error {
 		}
 		return err
 	}
-	if j.h.Unmounted(j.v.PodUID, j.v.ID) {
+	if j.h.lostMount(j.v) {
 		return fmt.Errorf("the mount at %s has disappeared, and driver %s has not restored it: delete the pod", j.target, vol.driver)
 	}
 	if j.republishing {

@@ -154,7 +154,7 @@ func TestPublishedMountVanishes(t *testing.T) {
 	wantErr(t, w.lifecycle(v), "trouble")
 	w.driver.Fail(publishCall, 1, nil) // success without effect
 	wantErr(t, w.lifecycle(v), "has not restored it")
-	if !w.host.Unmounted(v.PodUID, v.ID) {
+	if w.host.Mounted(v.PodUID, v.ID) {
 		t.Error("the volume counts as mounted")
 	}
 	if _, err := os.Stat(filepath.Join(w.setUp(v), "table")); err != nil {

@@ -33,6 +33,14 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	return h.Host.SetUp(ctx, v)
 }
 
+// Mounted reports whether a pod's volume is a mount point.
+func (h *Host) Mounted(uid types.UID, id podvolumes.ID) bool {
+	if id.Kind == podvolumes.CSI {
+		return h.csi.Mounted(uid, id)
+	}
+	return h.Host.Mounted(uid, id)
+}
+
 // TearDown removes a volume from a pod.
 func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	if id.Kind == podvolumes.CSI {

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 	"testing/synctest"
+	"time"
 
 	"go.uber.org/goleak"
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -106,6 +106,8 @@ func (d *disk) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	}
 	return err
 }
+
+func (*disk) Mounted(types.UID, podvolumes.ID) bool { return true }
 
 func (d *disk) Grow(_ context.Context, v *podvolumes.Volume) error {
 	end, err := d.begin("grow", v.PodUID, v.Name)

@@ -217,6 +217,49 @@ func fourVolumes(uid types.UID) *v1.Pod {
 	}
 }
 
+func TestLostMountsAreRestored(t *testing.T) {
+	n := newNode(t)
+	source := t.TempDir()
+	if err := os.WriteFile(filepath.Join(source, "table"), []byte("rows"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.putClaim("data", source)
+	n.put("settings", "1")
+	pod := fourVolumes("a")
+	pod.Spec.Volumes = append(pod.Spec.Volumes, claimed("a", "data").Spec.Volumes...)
+	n.mount(pod)
+	loseMounts := func() {
+		t.Helper()
+		points := n.mounts()
+		if len(points) != 3 {
+			t.Fatalf("mounts: %v, want those of memory, secret and data", points)
+		}
+		for _, point := range points {
+			if err := unix.Unmount(point, unix.MNT_DETACH); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	loseMounts()
+	n.mount(pod)
+	for volume, file := range map[string]string{"data": "table", "secret": "key"} {
+		if _, err := os.Stat(filepath.Join(n.Paths("a")[volume], file)); err != nil {
+			t.Errorf("the next container lacks its data: %v", err)
+		}
+	}
+
+	// A mount that was only found after a restart is checked too. Without its claim, the pod must wait.
+	n.stop()
+	if err := n.api.CoreV1().PersistentVolumeClaims("ns").Delete(t.Context(), "data", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	n.start()
+	n.mount(pod)
+	loseMounts()
+	n.cannotMount(pod, podvolumes.ErrWaiting)
+}
+
 func TestRealHost(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")

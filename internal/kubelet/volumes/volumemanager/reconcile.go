@@ -90,7 +90,10 @@ func (m *Manager) reconstruct(ctx context.Context) {
 	defer m.mu.Unlock()
 	for _, f := range found {
 		st := m.stateLocked(f.PodUID)
-		st.volumes[f.ID] = volumeState{path: f.Path, readOnly: f.ReadOnly, complete: f.Complete, pv: f.PV, inUse: f.InUse, plugin: pluginName(f.Kind, f.Driver)}
+		st.volumes[f.ID] = volumeState{
+			path: f.Path, readOnly: f.ReadOnly, complete: f.Complete, mounted: m.cfg.Mounts.Mounted(f.PodUID, f.ID),
+			pv: f.PV, inUse: f.InUse, plugin: pluginName(f.Kind, f.Driver),
+		}
 		if f.Name != "" {
 			st.names[f.Name] = f.ID
 		}
@@ -240,12 +243,14 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		if err != nil {
 			return err
 		}
+		mounted := m.cfg.Mounts.Mounted(st.uid, s.id)
 		m.update(st, s.id, func(before volumeState) volumeState {
 			now := initialState(s.volume)
 			now.path = path
 			now.readOnly = s.volume.ReadOnly
 			now.complete = s.id.Kind.UsableOffline()
 			now.verified = true
+			now.mounted = mounted || before.mounted
 			now.size = cmp.Or(before.size, now.size)
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath

@@ -78,6 +78,7 @@ type volumeState struct {
 	source   string              // see podvolumes.SubPath.Source
 	complete bool                // usable as is, without its API objects
 	verified bool                // set up by this process, not merely found on disk
+	mounted  bool                // a mount point when it was set up or found; see checkMounts
 	size     int64               // bytes: its claim's size when this process first set it up, or that of the last expansion
 	plugin   string              // see pluginName
 	pv       string              // name of its PersistentVolume, if any

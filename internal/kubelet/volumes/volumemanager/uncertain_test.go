@@ -44,6 +44,11 @@ func TestPodReturnsAfterFailedTearDown(t *testing.T) {
 	})
 }
 
+// lostMounts is a host on which another process has unmounted every volume.
+type lostMounts struct{ mounter }
+
+func (lostMounts) Mounted(types.UID, podvolumes.ID) bool { return false }
+
 func TestPodWaitsForLostMount(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		w.api.driver = csiDriver
@@ -52,7 +57,7 @@ func TestPodWaitsForLostMount(t *testing.T) {
 		w.disk.setFail("setUp disk", errDriver)
 		w.mount(pod) // An intact mount needs no driver.
 
-		w.cfg.Unmounted = func(types.UID, podvolumes.ID) bool { return true }
+		w.cfg.Mounts = lostMounts{w.disk}
 		if err := w.mountWithin(pod, time.Second); !errors.Is(err, errDriver) {
 			t.Errorf("got %v, want the driver's error", err)
 		}

@@ -29,10 +29,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// mounter sets up and tears down volumes on the host. Both methods are idempotent.
+// mounter sets up and tears down volumes on the host. Its methods are idempotent.
 type mounter interface {
 	SetUp(ctx context.Context, v *podvolumes.Volume) (path string, err error)
 	TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error
+	// Mounted reports whether a volume is a mount point. It must not wait for a device or a server.
+	Mounted(uid types.UID, id podvolumes.ID) bool
 }
 
 // grower expands a mounted volume to v.GrowTo and updates its claim. It is idempotent.
@@ -71,9 +73,6 @@ type Config struct {
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
-	// Unmounted reports whether a CSI volume that was set up has lost its mount. Nil means none has.
-	Unmounted func(uid types.UID, id podvolumes.ID) bool
-
 	// StoresLabels reports whether the filesystem at path stores SELinux labels. Nil means none does.
 	StoresLabels func(path string) (bool, error)
 
@@ -102,9 +101,6 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Host == nil {
 		c.Host = func() podvolumes.Host { return podvolumes.Host{} }
-	}
-	if c.Unmounted == nil {
-		c.Unmounted = func(types.UID, podvolumes.ID) bool { return false }
 	}
 	if c.Reported == nil {
 		c.Reported = func(v1.UniqueVolumeName) bool { return true }

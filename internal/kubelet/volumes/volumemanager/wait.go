@@ -46,28 +46,37 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 		}
 		m.mu.Unlock()
 	}
+
+	mounted := func() bool { return st.phase() == phaseMounted }
+	if err := m.wait(ctx, st, mounted); err != nil {
+		return err
+	}
+	// The check follows the wait, since a mount can be lost while the pod waits for another volume.
 	m.checkMounts(st)
-	return m.wait(ctx, st, func() bool { return st.phase() == phaseMounted })
+	return m.wait(ctx, st, mounted)
 }
 
-// checkMounts returns a mounted pod to phaseMounting if one of its CSI volumes has lost its mount.
-// Drivers unmount a volume whose server has failed, and may then fail to mount it again.
+// checkMounts returns a pod to phaseMounting if a volume that was a mount point no longer is one. A new
+// container would otherwise get an empty directory of the node's disk.
 func (m *Manager) checkMounts(st *podState) {
 	var ids []podvolumes.ID
 	m.mu.Lock()
-	for id := range st.volumes {
-		if id.Kind == podvolumes.CSI && st.phase() == phaseMounted {
+	for id, v := range st.volumes {
+		if v.mounted {
 			ids = append(ids, id)
 		}
 	}
 	m.mu.Unlock()
 
 	for _, id := range ids {
-		if !m.cfg.Unmounted(st.uid, id) {
+		if m.cfg.Mounts.Mounted(st.uid, id) {
 			continue
 		}
+		m.cfg.Log.Warn("volume is no longer mounted; setting it up again", "podUID", st.uid, "volume", id.Dir)
 		m.mu.Lock()
 		if v, ok := st.volumes[id]; ok {
+			v.mounted = false
+			v.verified = false
 			v.complete = false
 			st.volumes[id] = v
 			m.requestLocked(st)

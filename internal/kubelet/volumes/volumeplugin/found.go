@@ -93,6 +93,13 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 	return found, nil
 }
 
+// Mounted reports whether a volume is a mount point in its pod's directory. It does not access the
+// mounted filesystem, and an error of the check is no proof that the mount is gone.
+func (h *Host) Mounted(uid types.UID, id podvolumes.ID) bool {
+	isMount, err := mounted(h.layout.Volume(uid, id))
+	return isMount || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
 // isComplete reports whether a pod can use a volume without its API objects: a content volume must
 // contain published content, and a PersistentVolume must be mounted or linked.
 func (h *Host) isComplete(uid types.UID, id podvolumes.ID) bool {
