@@ -174,7 +174,7 @@ func TestRepositoryLifecycle(t *testing.T) {
 	n.eventually("the conflict ends", n.hasErrors())
 	isUndisturbed()
 	n.wantResult("diff", 0)
-	n.wantResult("rollback git:web.yaml", 1, "revert the commit")
+	n.wantResult("rollback git:web.yaml", 1, "name its application")
 
 	empty := s.Commit("remove all", commitFiles{"web.yaml": "", "static.yaml": "", "other.yaml": ""})
 	n.wantResult("diff --repository "+s.Work, 1, "Deployment default/web")
