@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -258,6 +259,25 @@ func TestLostMountsAreRestored(t *testing.T) {
 	n.mount(pod)
 	loseMounts()
 	n.cannotMount(pod, podvolumes.ErrWaiting)
+}
+
+func TestLostDeviceMountsAreRestored(t *testing.T) {
+	device := disktest.Loop(t, 16<<20)
+	n := newNode(t)
+	n.putClaim("data", device.Path)
+	pod := claimed("a", "data")
+	n.mount(pod)
+	table := filepath.Join(n.Paths("a")["data"], "table")
+	if err := os.WriteFile(table, []byte("rows"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, point := range n.mounts() { // the pod's mount and the global mount
+		disktest.Unmount(t, point)
+	}
+	n.mount(pod)
+	n.wantFile(table, "rows")
+	n.unmount("a")
 }
 
 func TestRealHost(t *testing.T) {
