@@ -247,8 +247,8 @@ func TestRollback(t *testing.T) {
 		},
 		{
 			"huge", deployment("huge", "serve", ""), deployment("huge", "serve", "resources: {requests: {memory: 1Pi}}"),
-			health.RolledBack,
-			[]string{"cannot be scheduled", "memory"},
+			health.ManifestNotApplied,
+			[]string{"could not start", "1Pi of memory"},
 		},
 		{"config", configured("8080"), configured("eighty"), health.RolledBack, []string{"keeps exiting"}},
 		{"rename", deployment("rename", "serve", ""), renamed, health.RolledBack, []string{"Deployment default/renamed"}},
@@ -289,7 +289,7 @@ func TestRollback(t *testing.T) {
 			if !p.IsError() {
 				t.Errorf("only a warning: %v", p)
 			}
-			if edit.code == health.RolledBack {
+			if edit.code != health.RolloutFailed {
 				n.waitForApp(edit.app, "Args:[serve]")
 			}
 			t.Logf("%s: %s after %v", edit.app, edit.code, p.Since.Sub(edited).Round(time.Second))
