@@ -66,7 +66,7 @@ func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns bool
 			return unfinished
 		}
 		return ordinary
-	case !sandboxRuns && r.stop == nil:
+	case !sandboxRuns && (r.stop == nil || r.stop.by == Sandbox):
 		return ending{by: Sandbox}
 	case c.StartedAt.IsZero():
 		return ending{by: Runtime}

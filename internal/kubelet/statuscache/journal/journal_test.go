@@ -64,6 +64,8 @@ func (w *world) do(t *testing.T, step string) {
 		c := &w.status.Containers[0]
 		c.State, c.FinishedAt = observed.Exited, time.Now()
 		_, _ = fmt.Sscanf(arg, "%d,%s", &c.ExitCode, &c.Reason) // The reason is optional.
+	case "backdate":
+		w.status.Containers[0].FinishedAt = w.status.Containers[0].StartedAt.Add(time.Millisecond)
 	case "stop":
 		w.recorder.Stopping(w.pod.UID, w.status.Containers[0].ID, Ender(arg))
 	case "terminate":
@@ -106,6 +108,7 @@ func TestCauses(t *testing.T) {
 		"reboot":                        {"kubelet exit:255,Unknown sandbox-ends", ""},
 		"crash, and then a reboot":      {"exit:1 sync start kubelet exit:255,Unknown sandbox-ends", crashed},
 		"the shim dies":                 {"kubelet sync exit:137 sandbox-ends", "sandbox: ended because its pod's sandbox died"},
+		"the exit is seen late":         {"sandbox-ends sync stop:request exit:255 backdate", "sandbox: ended because its pod's sandbox died"},
 		"the shim's death is seen late": {"exit:255 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
 		"so is its cleanup":             {"exit:137 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
 		"255 long before a shim dies":   {"exit:255 sync wait sandbox-ends", "itself: exited with code 255"},
