@@ -76,9 +76,9 @@ func (n *node) backdateClaim(name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer store.Close()
+	defer func() { _ = store.Close() }()
 	client := store.Client()
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 
 	key := etcdstore.KeyPrefix + "/persistentvolumeclaims/" + name
 	stored, err := client.Get(t.Context(), key)
