@@ -46,7 +46,7 @@ replace() {
 # build CGO TAGS LDFLAGS NAME PACKAGE
 build() {
 	echo "build $4"
-	CGO_ENABLED=$1 go build -C "$here" -trimpath -tags "$2" -ldflags "-s -w $3" -o "$out/$4.new" "$5"
+	CGO_ENABLED=$1 go build -C "$here" -trimpath -buildvcs=false -tags "$2" -ldflags "-s -w $3" -o "$out/$4.new" "$5"
 	replace "$4"
 }
 
@@ -59,7 +59,8 @@ stamp="-X $containerd/version.Version=$(version $containerd)"
 trim="no_aufs no_btrfs no_devmapper no_zfs no_erofs no_tracing urfave_cli_no_docs"
 
 build 0 "$trim" "$stamp" containerd "$containerd/cmd/containerd"
-build 0 "$trim no_grpc" "$stamp" containerd-shim-runc-v2 "$containerd/cmd/containerd-shim-runc-v2"
+# Without a build ID, the shim changes only with its code; see the end of this file.
+build 0 "$trim no_grpc" "-buildid= $stamp" containerd-shim-runc-v2 ./shim
 build 0 "$trim" "$stamp" ctr "$containerd/cmd/ctr"
 
 build 1 "seccomp netgo osusergo urfave_cli_no_docs" \
