@@ -18,21 +18,12 @@ func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	if ipv6 {
 		family = netlink.FAMILY_V6
 	}
-	links, err := interfaces()
-	if err != nil {
-		return nil, nil, fmt.Errorf("list interfaces: %w", err)
-	}
-
 	uplinks, err := uplinks(family)
+	if err == nil && len(uplinks) == 0 {
+		uplinks, err = activeInterfaces()
+	}
 	if err != nil {
 		return nil, nil, err
-	}
-	if len(uplinks) == 0 {
-		for _, link := range links {
-			if link.Type() != "bridge" && link.Attrs().Flags&net.FlagUp != 0 {
-				uplinks = append(uplinks, link.Attrs().Index)
-			}
-		}
 	}
 
 	addrs, err := addresses(nil, family)
@@ -51,6 +42,22 @@ func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	slices.SortFunc(all, netip.Addr.Compare)
 	slices.SortFunc(external, netip.Addr.Compare)
 	return slices.Compact(all), slices.Compact(external), nil
+}
+
+// activeInterfaces returns the indexes of the interfaces that are up and not a bridge. Its cost grows
+// with the pods, each of which has an interface.
+func activeInterfaces() ([]int, error) {
+	links, err := interfaces()
+	if err != nil {
+		return nil, fmt.Errorf("list interfaces: %w", err)
+	}
+	var indexes []int
+	for _, link := range links {
+		if link.Type() != "bridge" && link.Attrs().Flags&net.FlagUp != 0 {
+			indexes = append(indexes, link.Attrs().Index)
+		}
+	}
+	return indexes, nil
 }
 
 // Uplink returns the name of an interface that has an IPv4 default route, or "".
