@@ -33,6 +33,8 @@ import (
 type Config struct {
 	// DataDir is the directory of the store. Required.
 	DataDir string
+	// HasServed is set if clients may know resource versions from an earlier run, even if DataDir is empty.
+	HasServed bool
 	// PKIDir is the directory of the certificates and keys. Required.
 	PKIDir string
 	// RunDir is the directory of the store's socket, whose path is limited to 107 bytes. Required.
@@ -219,7 +221,7 @@ func (s *Server) Ready() <-chan struct{} { return s.ready }
 // Run serves until ctx is done. It returns after everything that it started has stopped and the
 // store is closed. It may be called once.
 func (s *Server) Run(ctx context.Context) error {
-	store, err := etcdstore.Open(ctx, etcdstore.Config{Dir: s.cfg.DataDir, RunDir: s.cfg.RunDir, Log: s.log})
+	store, err := etcdstore.Open(ctx, etcdstore.Config{Dir: s.cfg.DataDir, RunDir: s.cfg.RunDir, HasServed: s.cfg.HasServed, Log: s.log})
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}

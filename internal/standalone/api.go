@@ -45,6 +45,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	cfg := localapi.Config{
 		NodeName:         env.cfg.NodeName,
 		DataDir:          env.in.Path("etcd"),
+		HasServed:        env.last.NodeName != "",
 		PKIDir:           env.in.Path("pki"),
 		OpenAPIDir:       env.in.Path("openapi-cache"),
 		RunDir:           env.in.Run(),

@@ -76,13 +76,16 @@ func etcdQuota(quota int64) int64 { return 2 * quota }
 // of etcd.
 var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
 
-// Config configures a Store. All exported fields are required.
+// Config configures a Store. Dir, RunDir and Log are required.
 type Config struct {
 	Dir    string // contains the data
 	RunDir string // contains the socket; created with mode 0700
 	quota  int64  // maximum size of the database in bytes; default: storeQuota
 	Log    *slog.Logger
 	elect  time.Duration // default: electInterval
+	// HasServed is set if clients may know revisions of a store in Dir. If that store is missing, its
+	// replacement begins above them.
+	HasServed bool
 }
 
 // startEtcd starts etcd in a locked directory and waits until it accepts writes.

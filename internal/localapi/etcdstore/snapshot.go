@@ -1,9 +1,7 @@
 package etcdstore
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +18,7 @@ import (
 )
 
 const (
-	// revisionsAhead is added to the revision of a restored store. Otherwise a client that saw
-	// revisions after the snapshot would silently wait for them to be reused.
-	revisionsAhead = 1_000_000_000
-	// RestoredKey is written at the raised revision. Its value is the time of the restore.
+	// RestoredKey is written at the first revision of a restored store. Its value is the time of the restore.
 	RestoredKey = "/holdfast.dev/restored"
 	// copyBatch is the number of keys copied per transaction.
 	copyBatch = 1000
@@ -86,27 +81,36 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 	if err != nil {
 		return err
 	}
-	err = withStore(ctx, dir, log, func(*Store) error { return nil }) // creates the files of an empty store
-	if err == nil {
-		err = importKeys(DatabaseFile(dir), snapshot, now)
-	}
-	if err == nil {
-		err = writeFormat(dir)
-	}
+	err = create(ctx, dir, log, func(db *bolt.DB) error { return importKeys(db, snapshot, now) })
 	return errors.Join(err, lock.Close())
 }
 
-// importKeys copies the keys and leases of the database at from into the empty database at to. The target
+// create creates a store in a locked directory, and lets fill write to its database.
+func create(ctx context.Context, dir string, log *slog.Logger, fill func(*bolt.DB) error) error {
+	if err := withStore(ctx, dir, log, func(*Store) error { return nil }); err != nil { // creates the files
+		return err
+	}
+
+	db, err := bolt.Open(DatabaseFile(dir), 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, Timeout: lockTimeout})
+	if err != nil {
+		return fmt.Errorf("open the new store: %w", err)
+	}
+	err = fill(db)
+	if err == nil {
+		err = db.Sync()
+	}
+	if err := errors.Join(err, db.Close()); err != nil {
+		return err
+	}
+	return writeFormat(dir)
+}
+
+// importKeys copies the keys and leases of the database at from into an empty database. The target
 // retains its other buckets, such as its position in the log.
-func importKeys(to, from string, now time.Time) error {
+func importKeys(target *bolt.DB, from string, now time.Time) error {
 	source, err := bolt.Open(from, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", from, err)
-	}
-
-	target, err := bolt.Open(to, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, Timeout: lockTimeout})
-	if err != nil {
-		return errors.Join(fmt.Errorf("open %s: %w", to, err), source.Close())
 	}
 
 	err = source.View(func(tx *bolt.Tx) error {
@@ -118,13 +122,9 @@ func importKeys(to, from string, now time.Time) error {
 		return nil
 	})
 	if err == nil {
-		err = target.Update(func(tx *bolt.Tx) error { return raiseRevision(tx, now) })
+		err = target.Update(func(tx *bolt.Tx) error { return markRestored(tx, now) })
 	}
-
-	if err == nil {
-		err = target.Sync()
-	}
-	return errors.Join(err, target.Close(), source.Close())
+	return errors.Join(err, source.Close())
 }
 
 func copyBucket(target *bolt.DB, from *bolt.Bucket, name []byte) error {
@@ -154,17 +154,9 @@ func copyBucket(target *bolt.DB, from *bolt.Bucket, name []byte) error {
 	return nil
 }
 
-// raiseRevision writes one key at a revision far above the last and schedules a compaction up to
-// it, so that older watches fail and their clients list again.
-func raiseRevision(tx *bolt.Tx, now time.Time) error {
-	keys := tx.Bucket(schema.Key.Name())
-	last, _ := keys.Cursor().Last()
-	revision := int64(revisionsAhead)
-	// A key begins with its main revision; see revisionKey.
-	if len(last) >= 8 {
-		revision += int64(binary.BigEndian.Uint64(last))
-	}
-
+// markRestored writes RestoredKey, at the first revision of the restored store.
+func markRestored(tx *bolt.Tx, now time.Time) error {
+	revision := firstRevision(lastRevision(tx), now)
 	value, err := proto.Marshal(&mvccpb.KeyValue{
 		Key: []byte(RestoredKey), Value: []byte(now.UTC().Format(time.RFC3339)),
 		CreateRevision: revision, ModRevision: revision, Version: 1,
@@ -172,17 +164,8 @@ func raiseRevision(tx *bolt.Tx, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := keys.Put(revisionKey(revision), value); err != nil {
+	if err := tx.Bucket(schema.Key.Name()).Put(revisionKey(revision), value); err != nil {
 		return err
 	}
-	return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, revisionKey(revision))
-}
-
-// revisionKey encodes a revision as etcd does: main, "_", sub.
-func revisionKey(main int64) []byte {
-	var b bytes.Buffer
-	_ = binary.Write(&b, binary.BigEndian, main) // writing to a Buffer cannot fail
-	b.WriteByte('_')
-	b.Write(make([]byte, 8))
-	return b.Bytes()
+	return beginAt(tx, revision)
 }

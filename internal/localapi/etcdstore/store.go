@@ -38,6 +38,11 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cfg.HasServed {
+		if err := replaceIfMissing(ctx, cfg); err != nil {
+			return nil, errors.Join(err, lock.Close())
+		}
+	}
 	s, err := startEtcd(ctx, cfg)
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
