@@ -3,10 +3,15 @@
 package scale
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/test/harness/apimeter"
@@ -75,13 +80,13 @@ func TestHundredNodes(t *testing.T) {
 	}
 }
 
-// TestNodeCleanupMemory measures the one program that watches every volume of a cluster. The volumes
-// are not of its classes.
+// TestNodeCleanupMemory measures the one program that watches every volume of a cluster. All volumes
+// are bound and of its class, which is when it caches the most.
 func TestNodeCleanupMemory(t *testing.T) {
 	const pvs, limit = 15000, 40 << 20
 	c := startCluster(t)
 	c.Stop(controlplane.ControllerManager, controlplane.Scheduler)
-	c.addForeignPVs(0, pvs)
+	c.addBoundPVs(pvs)
 	meter := apimeter.New()
 	pids := map[string]int{"node cleanup": c.startNodeCleanup(meter)}
 	check := func(when string) {
@@ -97,6 +102,32 @@ func TestNodeCleanupMemory(t *testing.T) {
 	meter.Inject(apimeter.Expire())
 	c.await("the end of the watches", meter.EndWatches)
 	check("after a second list")
+}
+
+// addBoundPVs creates bound volumes of node cleanup's class, and a Node for every 30 of them.
+func (c *cluster) addBoundPVs(count int) {
+	c.t.Helper()
+	const perNode = 30
+	c.each(0, count/perNode, func(ctx context.Context, i int) error {
+		name := fmt.Sprint("node-", i)
+		node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}}
+		_, err := c.admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
+		return err
+	})
+
+	volumes := c.admin.CoreV1().PersistentVolumes()
+	c.each(0, count, func(ctx context.Context, i int) error {
+		pv := localPV(fmt.Sprint("local-pv-", i), fmt.Sprint("node-", i/perNode), fmt.Sprint("/mnt/disks/", i))
+		pv.Spec.StorageClassName = class
+		pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: "default", Name: fmt.Sprint("data-database-", i), UID: uuid.NewUUID()}
+		pv, err := volumes.Create(ctx, pv, metav1.CreateOptions{})
+		if err != nil {
+			return err
+		}
+		pv.Status.Phase = v1.VolumeBound
+		_, err = volumes.UpdateStatus(ctx, pv, metav1.UpdateOptions{})
+		return err
+	})
 }
 
 // logMemory logs and returns the anonymous memory of processes, in bytes.
