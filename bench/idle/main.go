@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
+	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -40,6 +41,8 @@ type options struct {
 type results struct {
 	costs  []cost
 	limits []limit
+	// busy is the mean number of the host's cores that were busy during the idle period.
+	busy float64
 }
 
 func main() {
@@ -79,11 +82,15 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(os.Stdout, head+r.table())
+	text := head + r.table()
+	if len(r.costs) > 0 {
+		text += fmt.Sprintf("\nDuring the period the whole host, with these nodes, used %.2f cores.\n", r.busy)
+	}
+	fmt.Fprint(os.Stdout, text)
 	if !o.docs {
 		return nil
 	}
-	if err := page.Replace("docs/performance.md", "idle", head+r.table()); err != nil {
+	if err := page.Replace("docs/performance.md", "idle", text); err != nil {
 		return err
 	}
 	return page.Replace("README.md", "idle", r.headlines())
@@ -119,6 +126,8 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	}
 
 	say("idle until %s", time.Now().Add(o.idle).Format(time.TimeOnly))
+	began := time.Now()
+	before, errBefore := procfs.HostCPU()
 	r.costs = make([]cost, len(nodes))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
@@ -127,7 +136,10 @@ func measure(ctx context.Context, o options) (r results, err error) {
 			return err
 		})
 	}
-	return r, group.Wait()
+	err = group.Wait()
+	after, errAfter := procfs.HostCPU()
+	r.busy = (after - before).Seconds() / time.Since(began).Seconds()
+	return r, errors.Join(err, errBefore, errAfter)
 }
 
 func (o options) cases() []idleCase {
