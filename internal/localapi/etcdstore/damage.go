@@ -13,8 +13,11 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 const (
@@ -66,6 +69,30 @@ func checkFreeSpace(dir string) error {
 		return openError(dir, fmt.Errorf("%w: %d MiB are free, %d MiB are needed", unix.ENOSPC, free>>20, required>>20))
 	}
 	return nil
+}
+
+// discardUnusedLog removes the log of a store whose creation was interrupted before its first commit.
+// That commit makes this etcd a member, so etcd would wait for an election for ever. It has
+// acknowledged nothing, and creates the log again.
+func discardUnusedLog(dir string) error {
+	if _, err := os.Stat(formatFile(dir)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !isUncommitted(walDir(dir)) {
+		return nil
+	}
+	return filetree.Remove(walDir(dir))
+}
+
+// isUncommitted reports whether dir has a readable log without a committed entry.
+func isUncommitted(dir string) bool {
+	log, err := wal.OpenForRead(zap.NewNop(), dir, &walpb.Snapshot{})
+	if err != nil {
+		return false
+	}
+	defer func() { _ = log.Close() }() // it was only read
+	_, state, _, err := log.ReadAll()
+	return err == nil && state.GetCommit() == 0
 }
 
 // checkFiles checks the store's files before etcd opens them. etcd would treat an incomplete store

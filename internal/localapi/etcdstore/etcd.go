@@ -99,6 +99,9 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	if len(socket) > maxSocketPath {
 		return nil, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter run directory", socket, maxSocketPath)
 	}
+	if err := discardUnusedLog(cfg.Dir); err != nil {
+		return nil, openError(cfg.Dir, err)
+	}
 	if err := checkFreeSpace(cfg.Dir); err != nil {
 		return nil, err
 	}
