@@ -7,8 +7,10 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
@@ -115,11 +117,18 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			ResourceVersion: resourceVersion, Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"},
 		}}))
 	}
+	// Changes are not retained, so a client that ended the watch itself would lose those in flight.
+	var timeout <-chan time.Time
+	if seconds, err := strconv.Atoi(r.FormValue("timeoutSeconds")); err == nil {
+		timeout = time.After(time.Duration(seconds) * time.Second)
+	}
 	selector, err := fields.ParseSelector(r.FormValue("fieldSelector"))
 	for err == nil && out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
 		select {
 		case change := <-c.changes:
 			c.send(out, change, selector)
+		case <-timeout:
+			return
 		case <-r.Context().Done():
 			return
 		}
