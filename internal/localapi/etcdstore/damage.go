@@ -109,10 +109,10 @@ func checkFiles(dir string) error {
 	}
 
 	_, err = os.Stat(formatFile(dir))
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) && !hasKeys(DatabaseFile(dir)) {
 		return nil // the store never served: etcd creates what is missing
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if errDB != nil {
@@ -127,6 +127,23 @@ func checkFiles(dir string) error {
 	errLog := checkLog(walDir(dir))
 	errDatabase := checkDatabase(DatabaseFile(dir))
 	return errors.Join(errLog, errDatabase)
+}
+
+// hasKeys reports whether file is an intact database with at least one key.
+func hasKeys(file string) (found bool) {
+	if checkDatabase(file) != nil {
+		return false
+	}
+	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if err != nil {
+		return false
+	}
+	defer func() { _ = db.Close() }() // it was only read
+	err = db.View(func(tx *bolt.Tx) error {
+		found = lastRevision(tx) > 0
+		return nil
+	})
+	return err == nil && found
 }
 
 // checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write

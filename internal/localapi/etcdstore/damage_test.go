@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"errors"
 	"os"
 	"testing"
 
@@ -8,6 +9,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // etcd creates its log before it commits its own membership.
@@ -31,7 +34,9 @@ func TestKillDuringCreation(t *testing.T) {
 	}
 }
 
-func TestLostFormatFileCostsNoData(t *testing.T) {
+// withoutFormatFile returns the configuration of a closed store that has one key, and has lost its format file.
+func withoutFormatFile(t *testing.T) Config {
+	t.Helper()
 	cfg := Config{Dir: t.TempDir(), RunDir: t.TempDir(), HasServed: true, Log: testLog}
 	first, err := Open(t.Context(), cfg)
 	if err != nil {
@@ -48,11 +53,24 @@ func TestLostFormatFileCostsNoData(t *testing.T) {
 	if err := os.Remove(formatFile(cfg.Dir)); err != nil {
 		t.Fatal(err)
 	}
+	return cfg
+}
 
-	client = open(t, cfg).Client()
+func TestLostFormatFileCostsNoData(t *testing.T) {
+	client := open(t, withoutFormatFile(t)).Client()
 	defer func() { _ = client.Close() }()
 	got, err := client.Get(t.Context(), "key")
 	if err != nil || len(got.Kvs) != 1 {
 		t.Errorf("got %v, %v; want the key", got, err)
+	}
+}
+
+func TestDatabaseAloneIsDamage(t *testing.T) {
+	cfg := withoutFormatFile(t)
+	if err := filetree.Remove(walDir(cfg.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v, want ErrDamaged", err)
 	}
 }

@@ -44,7 +44,11 @@ func replaceIfMissing(ctx context.Context, cfg Config) error {
 
 // lastRevision returns the revision of a database's last write, or 0.
 func lastRevision(tx *bolt.Tx) int64 {
-	key, _ := tx.Bucket(schema.Key.Name()).Cursor().Last()
+	keys := tx.Bucket(schema.Key.Name())
+	if keys == nil {
+		return 0
+	}
+	key, _ := keys.Cursor().Last()
 	if len(key) < 8 {
 		return 0
 	}

@@ -134,7 +134,7 @@ func checkFormat(dir string) error {
 }
 
 // writeFormat records the format version once the store has served. A store that has this file and
-// lacks etcd's files is damaged. A store without this file is new.
+// lacks etcd's files is damaged. A store without this file and without keys is new.
 func writeFormat(dir string) error {
 	text := strconv.Itoa(Format) + "\n"
 	if current, err := os.ReadFile(formatFile(dir)); err == nil && string(current) == text {
