@@ -122,8 +122,8 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops $(RELEASES) ## unit, integration, end-to-end and lifetime tests, then the guest (root)
-	@./test/runner/run unit integration e2e lifetime guest
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops $(RELEASES) ## unit, integration, lifetime, guest and end-to-end tests: over two hours on two cores (root)
+	@./test/runner/run unit integration+lifetime+guest e2e
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds

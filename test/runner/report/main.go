@@ -198,12 +198,17 @@ func (t *tally) show(k key) {
 }
 
 // end records that a test has finished, and its duration, which excludes time spent waiting for
-// parallel tests.
+// parallel tests. It prints the long tests, to show progress.
 func (t *tally) end(e event) {
+	const long = 10 // seconds
 	k := key{e.Package, e.Test}
 	t.running = slices.DeleteFunc(t.running, func(b key) bool { return b == k })
-	if e.Test != "" && !strings.Contains(e.Test, "/") {
-		t.took = append(t.took, took{k, e.Elapsed})
+	if e.Test == "" || strings.Contains(e.Test, "/") {
+		return
+	}
+	t.took = append(t.took, took{k, e.Elapsed})
+	if e.Elapsed >= long {
+		fmt.Fprintf(t.w, "%s %s (%.0f s)\n", e.Action, k, e.Elapsed)
 	}
 }
 

@@ -54,6 +54,7 @@ func TestRun(t *testing.T) {
 		"does not end":                    {in: hangs, failed: "p TestE: did not end\n", want: "panic: test timed out after 1s\n"},
 		"fails outside of tests":          {in: pass + exits, failed: "p: failed outside of its tests\n", want: "goleak: found unexpected goroutines\n"},
 		"the slowest":                     {in: slow + pass, want: "  70.1 s  q TestG\n   2.5 s  p TestF\n4 passed"},
+		"progress":                        {in: slow + pass, want: "pass q TestG (70 s)\n  70.1 s"},
 		"left to the guest":               {in: skipped("quota"), want: "left to the guest, for want of quota: p TestB"},
 		"not run anywhere":                {in: skipped("nfs"), want: "not run, for want of nfs: too far: p TestB"},
 		"another kind of host":            {in: skipped("nfs"), host: "guest", failed: "p TestB: skipped\n", want: "SKIPPED"},
