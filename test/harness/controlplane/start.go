@@ -3,7 +3,6 @@ package controlplane
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"log/slog"
 	"os"
 	"testing"
@@ -201,14 +200,18 @@ func (c *Test) Eventually(what string, ok func(context.Context) (bool, error)) {
 	defer cancel()
 	ticker := time.NewTicker(healthInterval)
 	defer ticker.Stop()
+	var last error
 	for {
 		done, err := ok(ctx)
 		if done {
 			return
 		}
+		if ctx.Err() == nil || last == nil { // an attempt that the timeout interrupts explains nothing
+			last = err
+		}
 		select {
 		case <-ctx.Done():
-			c.t.Fatal(fmt.Errorf("%s: not after %v; last error: %w", what, waitTimeout, err))
+			c.t.Fatalf("%s: not after %v; last error: %v", what, waitTimeout, last)
 		case <-ticker.C:
 		}
 	}
