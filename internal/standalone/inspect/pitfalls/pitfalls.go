@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -34,6 +35,10 @@ func Find(docs []manifest.Document) []health.Problem {
 			warnings = append(warnings, in.unpublished(d, obj)...)
 		case *corev1.PersistentVolumeClaim:
 			warnings = append(warnings, defaultSize(d, obj)...)
+		case *appsv1.Deployment:
+			warnings = append(warnings, readyAtOnce(d, obj)...)
+		case *corev1.Pod:
+			warnings = append(warnings, barePod(d)...)
 		}
 	}
 	for _, c := range in.containers {
@@ -88,6 +93,32 @@ func defaultSize(d manifest.Document, claim *corev1.PersistentVolumeClaim) []hea
 	}
 	return warn(d, "spec.resources.requests.storage",
 		komposeClaimSize+" is kompose's default, and a hard limit on a filesystem with quotas", "request the size that the data may reach")
+}
+
+// readyAtOnce warns of a converted server whose rolling update takes any container that starts for a
+// working one. kompose turns a health check into a liveness probe only.
+func readyAtOnce(d manifest.Document, deployment *appsv1.Deployment) []health.Problem {
+	spec := deployment.Spec
+	if !fromKompose(d) || spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || spec.MinReadySeconds > 0 {
+		return nil
+	}
+	for i, c := range spec.Template.Spec.Containers {
+		if len(c.Ports) > 0 && c.Ports[0].Protocol == corev1.ProtocolTCP && c.ReadinessProbe == nil && c.StartupProbe == nil {
+			return warn(d, fmt.Sprintf("spec.template.spec.containers[%d]", i),
+				"an update removes the old pod as soon as the new container starts, even if it then crashes",
+				fmt.Sprintf(`add "readinessProbe: {tcpSocket: {port: %d}}", or one with httpGet`, c.Ports[0].ContainerPort))
+		}
+	}
+	return nil
+}
+
+// barePod warns of what kompose writes for a service with the restart policy "no" or "on-failure".
+func barePod(d manifest.Document) []health.Problem {
+	if !fromKompose(d) {
+		return nil
+	}
+	return warn(d, "kind", "a Pod is a static pod, which is neither checked nor rolled back with its application",
+		"make it a Job if it runs once, or else a Deployment")
 }
 
 func shellProbes(c container) []health.Problem {

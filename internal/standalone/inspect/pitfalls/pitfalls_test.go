@@ -37,6 +37,9 @@ func TestFind(t *testing.T) {
 	envFile := object("v1", "ConfigMap", "env", "data: {DB_HOST: db}")
 	ingress := object("networking.k8s.io/v1", "Ingress", "web",
 		"spec: {rules: [{host: a.test}, {http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}")
+	const port, ready = "ports: [{containerPort: 80}]", "readinessProbe: {tcpSocket: {port: 80}}"
+	with := func(field string) string { return strings.Replace(web(port), "{selector:", "{"+field+", selector:", 1) }
+	pod := object("v1", "Pod", "migrate", "spec: {restartPolicy: Never, containers: [{name: c, image: i}]}")
 	const missing, unpublished = `names the host "db"`, "not published"
 
 	parser := apikinds.NewParser()
@@ -60,7 +63,7 @@ func TestFind(t *testing.T) {
 		"internal on purpose": {service("web", "type: ClusterIP"), ""},
 		"published":           {service("web", "type: LoadBalancer, loadBalancerIP: 192.0.2.1"), ""},
 		"behind an Ingress":   {service("web", "") + ingress, ""},
-		"host port":           {web("ports: [{containerPort: 80, hostPort: 80}]") + service("web", ""), ""},
+		"host port":           {web("ports: [{containerPort: 80, hostPort: 80}], "+ready) + service("web", ""), ""},
 		"loopback":            {service("web", "type: LoadBalancer, loadBalancerIP: 127.0.0.1"), "loopback"},
 
 		"injected port":     {service("db", "") + web(dbHost), "DB_PORT"},
@@ -75,10 +78,19 @@ func TestFind(t *testing.T) {
 		"with a shell":    {web("startupProbe: {exec: {command: [sh, -c, check -q]}}"), ""},
 		"one word":        {web("startupProbe: {exec: {command: [check]}}"), ""},
 
+		"ready at once":      {web(port), "removes the old pod"},
+		"readiness probe":    {web(port + ", " + ready), ""},
+		"ready after a time": {with("minReadySeconds: 10"), ""},
+		"no rolling update":  {with("strategy: {type: Recreate}"), ""},
+		"no TCP port":        {web("ports: [{containerPort: 53, protocol: UDP}]"), ""},
+
+		"one-shot service":       {pod, "static pod"},
+		"handwritten static pod": {handwritten(pod), ""},
+
 		"default size":      {claim("100Mi"), "kompose's default"},
 		"chosen size":       {claim("1Gi"), ""},
 		"default namespace": {inDefault(db + web("")), "share their names"},
-		"ordinary":          {handwritten(inDefault(db + service("db", "") + web(dbHost) + service("web", "") + claim("100Mi"))), ""},
+		"ordinary":          {handwritten(inDefault(db + service("db", "") + web(dbHost+", "+port) + service("web", "") + claim("100Mi"))), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			parsed := parser.Parse("a.yaml", []byte(tc.text))
