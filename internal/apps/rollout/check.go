@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -221,16 +222,16 @@ func (c *Cluster) checkClaims(ctx context.Context, e Edit, f *Findings) error {
 		return fmt.Errorf("list claims: %w", err)
 	}
 
-	var left manifest.Key
+	var left []manifest.Key
 	empty := after.Difference(before)
 	for _, claim := range claims.Items {
 		key := manifest.Key{Kind: kindClaim, Namespace: claim.Namespace, Name: claim.Name}
 		empty.Delete(key)
 		if claim.Status.Phase == v1.ClaimBound && before.Has(key) && !after.Has(key) {
-			left = key
+			left = append(left, key)
 		}
 	}
-	if left.Name == "" {
+	if len(left) == 0 {
 		return nil
 	}
 
@@ -241,10 +242,67 @@ func (c *Cluster) checkClaims(ctx context.Context, e Edit, f *Findings) error {
 		}
 	}
 	for _, d := range e.After {
-		for key := range ClaimsOf([]manifest.Document{d}).Intersection(empty) {
-			f.hold(d, "", fmt.Sprintf("it would start on the empty claim %s/%s, while the data is in %s/%s", key.Namespace, key.Name, left.Namespace, left.Name),
+		keys := ClaimsOf([]manifest.Document{d}).Intersection(empty).UnsortedList()
+		slices.SortFunc(keys, func(a, b manifest.Key) int { return strings.Compare(a.Name, b.Name) })
+		for _, key := range keys {
+			f.hold(d, "", fmt.Sprintf("it would start on the empty claim %s, while %s", claimNames(key), e.locateData(d, key, left)),
 				"undo the edit; or stop the application, create the new claim, copy the data with holdfast volume export and import, and start it; to start empty, "+skipChecks)
 		}
 	}
 	return nil
+}
+
+// locateData says which of the claims that the edit leaves has the data for a new claim of d: the claim that
+// the workload mounted at the same path, or else the claim of the same name. The owner copies data on the
+// strength of this message, so without a single match it only lists the candidates.
+func (e Edit) locateData(d manifest.Document, claim manifest.Key, left []manifest.Key) string {
+	paths := mountPaths(d, claim)
+	sameMount := func(key manifest.Key) bool {
+		return slices.ContainsFunc(e.Before, func(old manifest.Document) bool {
+			return old.Key.Name == d.Key.Name && mountPaths(old, key).Intersection(paths).Len() > 0
+		})
+	}
+	sameName := func(key manifest.Key) bool { return key.Name == claim.Name }
+
+	for _, matches := range []func(manifest.Key) bool{sameMount, sameName} {
+		found := slices.DeleteFunc(slices.Clone(left), func(key manifest.Key) bool { return !matches(key) })
+		if len(found) == 1 {
+			return "the data is in " + claimNames(found...)
+		}
+	}
+	return "the edit leaves data behind in " + claimNames(left...)
+}
+
+// mountPaths returns the paths at which the pods of a document mount a claim that their volumes name.
+func mountPaths(d manifest.Document, claim manifest.Key) sets.Set[string] {
+	pod, _ := d.Pod()
+	if pod == nil || d.Key.Namespace != claim.Namespace {
+		return nil
+	}
+
+	volumes := sets.New[string]()
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name && !hasClaimTemplate(d, v.Name) {
+			volumes.Insert(v.Name)
+		}
+	}
+
+	paths := sets.New[string]()
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if volumes.Has(m.Name) {
+				paths.Insert(m.MountPath)
+			}
+		}
+	}
+	return paths
+}
+
+func claimNames(keys ...manifest.Key) string {
+	var names []string
+	for _, key := range keys {
+		names = append(names, key.Namespace+"/"+key.Name)
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
 }
