@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -159,12 +160,23 @@ func (a *application) rolledBackProblem() health.Problem {
 // failureProblem returns an error for a failure, which is nil for a rollback that the owner has requested.
 func (a *application) failureProblem(code health.Code, what string, f *rollout.Failure) health.Problem {
 	f = cmp.Or(f, &rollout.Failure{Message: "the operator has requested it"})
-	p := a.placeOf(f.Object).Problem("", "", what+": "+f.Message, "")
+	at := a.placeOf(f.Object)
+	p := at.Problem("", "", what+": "+f.Message, "")
 	p.Code = code
 	p.Severity = health.Error
 	p.Object = cmp.Or(f.Object, p.Object)
 	p.Pod = f.Pod
 	p.Log = f.Log
+
+	// An edit that only removes objects or moves tags has no document. A chart also stands for its values.
+	if f.Object == (health.Object{}) && len(a.editedDocuments()) == 0 && !helmchart.IsChart(at) {
+		p.Object = control.ApplicationObject(a.name)
+		p.Line, p.Column = 0, 0
+		if filesOf(a.allDocuments()).Len() > 1 {
+			p.File = ""
+		}
+		return p
+	}
 	return a.attribute(p)
 }
 
@@ -181,9 +193,16 @@ func (a *application) attribute(p health.Problem) health.Problem {
 }
 
 // placeOf returns the document at which a problem of an object is reported: its own, or else the one
-// that stands for the application: a chart, a workload or the first.
+// that stands for the application: a chart, a workload or the first. A problem without an object concerns
+// the edit, so the choice is then among the edited documents.
 func (a *application) placeOf(object health.Object) manifest.Document {
 	docs := a.allDocuments()
+	if object == (health.Object{}) {
+		if edited := a.editedDocuments(); len(edited) > 0 {
+			docs = edited
+		}
+	}
+
 	i := slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	if i < 0 {
 		i = slices.IndexFunc(docs, helmchart.IsChart)
@@ -192,6 +211,17 @@ func (a *application) placeOf(object health.Object) manifest.Document {
 		i = slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.IsServer(d.Key) })
 	}
 	return docs[max(i, 0)]
+}
+
+// editedDocuments returns the documents that were added or changed since the last good revision.
+func (a *application) editedDocuments() []manifest.Document {
+	good := cmp.Or(a.Fallback, a.Active)
+	if good == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(a.allDocuments()), func(d manifest.Document) bool {
+		return slices.ContainsFunc(good.Documents, func(old manifest.Document) bool { return bytes.Equal(old.Written, d.Written) })
+	})
 }
 
 // allDocuments returns the documents of the source, or else those of the active revision.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -41,6 +42,22 @@ type Application struct {
 	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
 
 	History []Revision `json:"history,omitempty"` // the oldest first
+}
+
+// ImagesInUse returns the images of each application's applied revision, and of the last good revision before it.
+func ImagesInUse(apps []Application) (images []string) {
+	for _, app := range apps {
+		var lastGood []string
+		for _, r := range app.History {
+			switch {
+			case r.Number == app.Revision:
+				images = slices.Concat(images, r.Images, lastGood)
+			case r.Outcome == "Good":
+				lastGood = r.Images
+			}
+		}
+	}
+	return images
 }
 
 // A Revision is a version of an application that has been applied.
@@ -187,4 +204,9 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 	default:
 		return nil, fmt.Errorf("unknown request %q", verb)
 	}
+}
+
+// ApplicationObject returns how problems name an application as a whole.
+func ApplicationObject(name string) health.Object {
+	return health.Object{Kind: "Application", Name: name}
 }

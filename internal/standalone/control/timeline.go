@@ -30,7 +30,7 @@ func Timeline(past []PastProblem, applications []Application, now time.Time) []P
 	for _, app := range applications {
 		for _, r := range slices.Backward(app.History) {
 			if now.Sub(r.Time) <= timelineSpan {
-				problem := health.Problem{Object: health.Object{Kind: "Application", Name: app.Name}, Message: r.summary(), Since: r.Time}
+				problem := health.Problem{Object: ApplicationObject(app.Name), Message: r.summary(), Since: r.Time}
 				timeline = append(timeline, PastProblem{Problem: problem, Until: r.Time})
 			}
 		}

@@ -44,9 +44,9 @@ func Of(r *control.Report, app control.Application) Details {
 	return d
 }
 
-// objectsOf returns the objects that an application lists, and those that its files define.
+// objectsOf returns the application itself, the objects that it lists, and those that its files define.
 func objectsOf(r *control.Report, app control.Application) map[health.Object]bool {
-	objects := map[health.Object]bool{}
+	objects := map[health.Object]bool{control.ApplicationObject(app.Name): true}
 	for _, o := range Objects(app) {
 		objects[o] = true
 	}

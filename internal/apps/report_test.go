@@ -1,0 +1,33 @@
+package apps
+
+import (
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+)
+
+func TestPlaceOfARequestedRollback(t *testing.T) {
+	const db, web, settings = "notes/db=Deployment/db@v1 ", "notes/web=Deployment/web@v1 ", "notes/settings=ConfigMap/settings@v1 "
+	for name, tc := range map[string]struct{ before, after, want string }{
+		"a changed workload":  {db + web, db + "notes/web=Deployment/web@v2", "notes/web.yaml:1: Deployment default/web"},
+		"an added workload":   {db, db + web, "notes/web.yaml:1: Deployment default/web"},
+		"a changed ConfigMap": {db + settings, db + "notes/settings=ConfigMap/settings@v2", "notes/settings.yaml:1: ConfigMap default/settings"},
+		"a removed file":      {db + settings + web, db + settings, "Application notes"},
+		"a removed document":  {"notes=Deployment/db@v1 notes=Deployment/web@v1", "notes=Deployment/db@v1", "notes.yaml: Application notes"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := running(t, tc.before)
+			follow(c, inputOf(t, tc.after), "notes")
+			a := c.apps["notes"]
+			a.Revert(a.Fallback, a.desired.Digest())
+
+			problems := a.rolloutProblems(c.facts(a))
+			got := appstatus.Of(&control.Report{Problems: problems}, a.view(c.facts(a))).Problems
+			want := tc.want + ": the edit was rolled back: the operator has requested it"
+			if len(got) != 1 || got[0].Summary() != want {
+				t.Errorf("got %v, want %s", got, want)
+			}
+		})
+	}
+}
