@@ -32,9 +32,9 @@ func TestCheck(t *testing.T) {
 	}{
 		"good":                {args: []string{"good.yaml"}, want: "1 document in 1 file is valid\n"},
 		"a directory":         {args: []string{"."}, code: 1, want: "bad.yaml:4: Pod default/bad: spec.containerz: unknown field; did you mean \"containers\"?\nnote.txt: ignored: not a manifest: the name must end in .yaml, .yml or .json\n1 document in 2 files is valid, 1 problem\n"},
-		"standard input":      {stdin: goodPod + "---\n" + goodPod, args: []string{"-"}, code: 1, want: "-:10: Pod default/web: metadata.name: duplicate Pod name: -:1 already defines it; rename or delete one of the two\n1 document in 1 file is valid, 1 problem\n"},
+		"standard input":      {stdin: goodPod + "---\n" + goodPod, args: []string{"-"}, code: 1, want: "-:10: Pod default/web: metadata.name: duplicate Pod name: -:1 already defines it; rename or delete one of the two, or give each its own namespace\n1 document in 1 file is valid, 1 problem\n"},
 		"nothing on it":       {args: []string{"-"}, code: 1, want: "-:1: the file is empty; delete the file to remove its objects\n0 documents in 1 file are valid, 1 problem\n"},
-		"both":                {stdin: goodPod, args: []string{"-", "good.yaml"}, code: 1, want: "good.yaml:3: Pod default/web: metadata.name: duplicate Pod name: -:1 already defines it; rename or delete one of the two\n1 document in 2 files is valid, 1 problem\n"},
+		"both":                {stdin: goodPod, args: []string{"-", "good.yaml"}, code: 1, want: "good.yaml:3: Pod default/web: metadata.name: duplicate Pod name: -:1 already defines it; rename or delete one of the two, or give each its own namespace\n1 document in 2 files is valid, 1 problem\n"},
 		"a name for no node":  {args: []string{"good.yaml", "--node-name", "A_B"}, code: 2},
 		"no such file":        {args: []string{"none.yaml"}, code: 2},
 		"nothing given":       {args: []string{}, code: 2},

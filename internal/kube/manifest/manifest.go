@@ -93,8 +93,12 @@ func (d Document) Problem(reason Reason, fieldPath, message, hint string) Proble
 
 // Duplicate returns the problem of d defining the same object as first.
 func (d Document) Duplicate(first Document) Problem {
+	hint := "rename or delete one of the two"
+	if d.Key.Namespace != "" && d.Key.Namespace == first.Key.Namespace {
+		hint += ", or give each its own namespace"
+	}
 	return d.Problem(ReasonDuplicate, "metadata.name",
-		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, first.File, first.Line), "rename or delete one of the two")
+		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, first.File, first.Line), hint)
 }
 
 // A Result contains the documents and problems of one file.

@@ -302,3 +302,21 @@ func TestNameGenerator(t *testing.T) {
 		t.Errorf("the object's name is %q", got)
 	}
 }
+
+func TestDuplicateRemedy(t *testing.T) {
+	const rename = "rename or delete one of the two"
+	db := Key{Kind: "Service", Namespace: "default", Name: "db"}
+	class := Key{Kind: "StorageClass", Name: "fast"}
+	for name, tc := range map[string]struct {
+		first, second Key
+		want          string
+	}{
+		"namespaced":                {db, db, rename + ", or give each its own namespace"},
+		"cluster-scoped":            {class, class, rename},
+		"two charts of one release": {Key{Kind: "HelmChart", Namespace: "a", Name: "db"}, Key{Kind: "HelmChart", Namespace: "b", Name: "db"}, rename},
+	} {
+		if got := (Document{Key: tc.second}).Duplicate(Document{Key: tc.first}).Hint; got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}

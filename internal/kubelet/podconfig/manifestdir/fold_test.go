@@ -220,7 +220,7 @@ func TestFoldSinceAndWait(t *testing.T) {
 // The problem names both files.
 func TestFoldDuplicateText(t *testing.T) {
 	s, _ := fold(state{}, read(t, map[string]string{"a.yaml": "x=1", "b.yaml": "w=1 x=2"}), time.Unix(0, 0), time.Second)
-	want := "b.yaml:9: ConfigMap default/x: metadata.name: duplicate ConfigMap name: a.yaml:1 already defines it; rename or delete one of the two"
+	want := "b.yaml:9: ConfigMap default/x: metadata.name: duplicate ConfigMap name: a.yaml:1 already defines it; rename or delete one of the two, or give each its own namespace"
 	if got := s.set.Problems[0].String(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
