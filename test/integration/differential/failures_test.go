@@ -33,6 +33,8 @@ var (
 	attemptSeries = re(`^prober_probe_total$|^kubelet_(started_\w+|\w+_errors_total|image_manager_\w+|(image_pull|run_podsandbox)_duration_seconds_count)$`)
 	// differentSeries differ for reasons that docs/reference/metrics.md gives.
 	differentSeries = re(`operation_type="exec_sync"|container_state="(created|unknown)"`)
+	// racySeries rise on either kubelet if it removes a dead container between listing it and asking for its status.
+	racySeries = re(`_errors_total\{operation_type="container_status"`)
 )
 
 // A failure is a pod that does not work.
@@ -181,7 +183,7 @@ func failureSeries(ctx context.Context, n *joined.Node, unbounded *regexp.Regexp
 			}
 			delete(s.Metric, "pod_uid")
 			key := strings.ReplaceAll(s.Metric.String(), "-"+n.Name, "")
-			if differentSeries.MatchString(key) {
+			if differentSeries.MatchString(key) || racySeries.MatchString(key) {
 				continue
 			}
 			values[key] = float64(s.Value)
