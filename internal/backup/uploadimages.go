@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -36,7 +37,7 @@ func (u *upload) storeImages(ctx context.Context) ([]outcome, error) {
 	return []outcome{o}, nil
 }
 
-// storePresentImages completes part with the runtime's pinned images. It reuses an earlier snapshot of the
+// storePresentImages completes part with the runtime's loaded images. It reuses an earlier snapshot of the
 // same images, unless that may be damaged or repaired.
 func (u *upload) storePresentImages(ctx context.Context, part *Part) (err error) {
 	cfg := nodeconfig.RuntimeHost(u.in, slog.New(slog.DiscardHandler), nil)
@@ -51,20 +52,21 @@ func (u *upload) storePresentImages(ctx context.Context, part *Part) (err error)
 	if err != nil {
 		return err
 	}
+	if len(runtimehost.LoadedImages(images, nil)) == 0 {
+		return nil
+	}
+	apps, err := listApplications(ctx, u.in)
+	if err != nil {
+		return fmt.Errorf("list the applications: %w", err)
+	}
 
 	var names []string
 	var size int64
 	digest := sha256.New()
-	for _, image := range images {
-		isBuiltIn := image.Name == runtimehost.PauseImage || image.Name == runtimehost.DemoImage
-		if image.Pinned && image.Name != "" && !isBuiltIn {
-			names = append(names, image.Name)
-			size += int64(image.Size)
-			fmt.Fprintln(digest, image.Name, image.ID)
-		}
-	}
-	if len(names) == 0 {
-		return nil
+	for _, image := range runtimehost.LoadedImages(images, control.ImagesInUse(apps)) {
+		names = append(names, image.Name)
+		size += int64(image.Size)
+		fmt.Fprintln(digest, image.Name, image.ID)
 	}
 
 	part.Identity = fmt.Sprintf("%.8x", digest.Sum(nil))

@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/distribution/reference"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -37,6 +38,41 @@ func PinnedReferences(images []StoredImage) []string {
 		}
 	}
 	return refs
+}
+
+// LoadedImages returns the images that may be in no registry, each under the name by which to save it. They are
+// the images that are exempt from garbage collection and not built in, and the other versions of their tags
+// that pins name, as TAG@DIGEST. Such a version has lost its tag, and has only a digest or its ID.
+func LoadedImages(images []StoredImage, pins []string) []StoredImage {
+	var loaded []StoredImage
+	for _, image := range images {
+		if image.Pinned && image.Name != "" && image.Name != PauseImage && image.Name != DemoImage {
+			loaded = append(loaded, image)
+		}
+	}
+
+	for _, pin := range pins {
+		written, digest, _ := strings.Cut(pin, "@")
+		tag, err := reference.ParseDockerRef(written)
+		if err != nil || !slices.ContainsFunc(loaded, func(image StoredImage) bool { return image.Name == tag.String() }) {
+			continue
+		}
+
+		byDigest := tag.Name() + "@" + digest
+		isVersion := func(image StoredImage) bool { return image.ID == digest || slices.Contains(image.Digests, byDigest) }
+		i := slices.IndexFunc(images, isVersion)
+		if i < 0 || slices.ContainsFunc(loaded, isVersion) {
+			continue
+		}
+
+		version := images[i]
+		version.Name = byDigest
+		if version.ID == digest {
+			version.Name = digest
+		}
+		loaded = append(loaded, version)
+	}
+	return loaded
 }
 
 // ListImages returns the runtime's images, sorted by name.

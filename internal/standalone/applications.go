@@ -57,10 +57,13 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 	}), nil
 }
 
-// onImagesImported repeats the pulls for which pods and edits wait.
-func (s *sources) onImagesImported(refs []string) {
+// onImagesImported repeats the pulls for which pods and edits wait. Only an update makes a revision of a moved
+// tag: a tag that a restore brings back may name an image that was rolled back.
+func (s *sources) onImagesImported(refs []string, isUpdate bool) {
 	s.kubelet.OnImagesImported(refs)
-	s.apps.OnImagesImported(refs)
+	if isUpdate {
+		s.apps.OnImagesImported(refs)
+	}
 	if s.charts != nil {
 		s.charts.OnImagesImported()
 	}

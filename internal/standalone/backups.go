@@ -8,7 +8,9 @@ import (
 	"os"
 	"time"
 
+	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
@@ -55,6 +57,9 @@ func (n *node) loadRestoredImages(ctx context.Context) error {
 	file := n.in.Path(instance.RestoredImages)
 	for attempt := 1; ; attempt++ {
 		err := n.loadImages(ctx, file)
+		if attempt == 1 {
+			close(n.runtime.imagesRestored)
+		}
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			n.status.SetProblems(reporter, nil)
 			return idle(ctx)
@@ -68,6 +73,19 @@ func (n *node) loadRestoredImages(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// awaitRestoredImages is a [grpc.UnaryClientInterceptor] that delays the kubelet's use of images. A pod that
+// missed its pinned image during the load would run its tag instead.
+func (r *privateRuntime) awaitRestoredImages(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if _, ok := req.(*runtimeapi.ImageStatusRequest); ok {
+		select {
+		case <-r.imagesRestored:
+		case <-ctx.Done():
+			return fmt.Errorf("the images of the restored backup are still being loaded: %w", ctx.Err())
+		}
+	}
+	return invoke(ctx, method, req, reply, conn, opts...)
 }
 
 // loadImages imports an archive of images. It then removes the archive, which is as large as the images
@@ -87,6 +105,6 @@ func (n *node) loadImages(ctx context.Context, file string) error {
 		refs = append(refs, image.Ref)
 		refs = append(refs, image.DigestRefs()...)
 	}
-	n.sources.onImagesImported(refs)
+	n.sources.onImagesImported(refs, false)
 	return os.Remove(file)
 }

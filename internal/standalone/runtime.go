@@ -33,11 +33,13 @@ type privateRuntime struct {
 	*runtimehost.Host
 	// imageGate delays the use of an image while its archive has changed and is not imported yet.
 	imageGate *imagedir.Gate
+	// imagesRestored is closed after the first attempt to load the images that a restore may have left.
+	imagesRestored chan struct{}
 }
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd.
 func (r *privateRuntime) Interceptors() []grpc.UnaryClientInterceptor {
-	return append(r.Host.Interceptors(), r.imageGate.Intercept)
+	return append(r.Host.Interceptors(), r.awaitRestoredImages, r.imageGate.Intercept)
 }
 
 // newRuntime configures the private containerd. ports are the node's ports that pods may connect to.
@@ -63,7 +65,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	cfg.PodsPerShim = ptr.Deref(env.cfg.PodsPerShim, 0)
 	cfg.ReportProblem = env.reportRuntime
 	cfg.ReportNetwork = env.status.Reporter("pod network", health.Node(env.cfg.NodeName))
-	return &privateRuntime{Host: runtimehost.New(cfg), imageGate: imagedir.NewGate()}, nil
+	return &privateRuntime{Host: runtimehost.New(cfg), imageGate: imagedir.NewGate(), imagesRestored: make(chan struct{})}, nil
 }
 
 // reportRuntime records a problem of the private containerd; "" clears it.
@@ -234,6 +236,6 @@ func newImageLists(env *environment, runtime *privateRuntime, s *sources) *image
 // imagesLoaded starts the pods that wait for images that "holdfast image load" has imported.
 func (a *agent) imagesLoaded(refs []string) {
 	if n := a.node.Load(); n != nil {
-		n.sources.onImagesImported(refs)
+		n.sources.onImagesImported(refs, true)
 	}
 }

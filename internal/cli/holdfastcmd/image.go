@@ -98,12 +98,10 @@ func importedImages(cmd *cobra.Command, g *global) []string {
 	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 	defer cancel()
 	images, _ := s.ListImages(ctx)
+	apps, _ := s.node.Applications(ctx)
 	var names []string
-	for _, image := range images {
-		isBuiltIn := image.Name == runtimehost.PauseImage || image.Name == runtimehost.DemoImage
-		if image.Pinned && !isBuiltIn {
-			names = append(names, image.Name)
-		}
+	for _, image := range runtimehost.LoadedImages(images, control.ImagesInUse(apps)) {
+		names = append(names, image.Name)
 	}
 	return names
 }

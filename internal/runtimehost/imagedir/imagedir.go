@@ -71,8 +71,9 @@ type Config struct {
 	Unused Unused
 	// Report receives the complete list of problems whenever it changes.
 	Report func(problems []manifest.Problem)
-	// Imported receives the fully qualified names of newly imported images.
-	Imported func(refs []string)
+	// Imported receives the fully qualified names of newly imported images. isUpdate is false for an archive
+	// that is older than the state file. A restore drops that file, so the node may have imported the archive before.
+	Imported func(refs []string, isUpdate bool)
 	// Gate, if not nil, is updated after each scan and import.
 	Gate *Gate
 	// Lists, if not nil, receives the text files of the directory.
@@ -153,6 +154,9 @@ func (d *Dir) Run(ctx context.Context) error {
 	defer d.cfg.Gate.set(nil)
 	if err := d.restore(); err != nil {
 		return err
+	}
+	if d.saved == "" && d.cfg.Runtime != nil {
+		d.inherit()
 	}
 	tick := notify.NewTicker(d.period)
 	defer tick.Stop()

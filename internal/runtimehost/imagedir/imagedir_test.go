@@ -84,6 +84,7 @@ type world struct {
 	mu       sync.Mutex
 	problems []string
 	imported []string
+	updates  []bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -107,9 +108,10 @@ func (w *world) run() {
 				w.problems = append(w.problems, f.String())
 			}
 		},
-		Imported: func(refs []string) {
+		Imported: func(refs []string, isUpdate bool) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
+			w.updates = append(w.updates, isUpdate)
 			w.imported = append(w.imported, slices.DeleteFunc(refs, func(ref string) bool { return strings.Contains(ref, "@") })...)
 		},
 	}
@@ -252,6 +254,25 @@ func TestDir(t *testing.T) {
 					w.t.Errorf("images are gone: %v", w.runtime.ids)
 				}
 			})
+		},
+		"an archive that a restore has left is no update": func(w *world) {
+			w.run()
+			w.stop()
+			w.put("a.tar", w.archive("1", a))
+			w.run()
+			w.advance(soon)
+			w.stop()
+
+			if err := os.Remove(w.state); err != nil {
+				w.t.Fatal(err)
+			}
+			w.run()
+			w.advance(soon)
+			w.put("a.tar", w.archive("2", a))
+			w.advance(soon)
+			if diff := cmp.Diff(w.updates, []bool{true, false, true}); diff != "" {
+				w.t.Errorf("updates: got -, want +:\n%s", diff)
+			}
 		},
 		"removed while stopped": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
@@ -451,7 +472,7 @@ func TestEvents(t *testing.T) {
 	imported := make(chan []string, 1)
 	d := New(Config{
 		Dir: w.dir, StateFile: w.state, Runtime: w.runtime, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Report: func([]manifest.Problem) {}, Imported: func(refs []string) { imported <- refs },
+		Report: func([]manifest.Problem) {}, Imported: func(refs []string, _ bool) { imported <- refs },
 	})
 	d.period = time.Hour // so that only an event can trigger the import
 	// A file moved here with an old modification time is imported immediately.

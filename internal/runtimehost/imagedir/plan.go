@@ -21,6 +21,8 @@ type fileState struct {
 	stamp
 	since    time.Time // when this stamp was first seen
 	unusable bool      // the file can never be imported
+	// inherited is set if this version of the file is older than the state file.
+	inherited bool
 	// failures counts the consecutive failed imports of this version.
 	failures int
 	// retryAt is when a failed import is retried. If it is zero, the file must change first.

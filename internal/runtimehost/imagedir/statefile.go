@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
@@ -42,6 +43,19 @@ func (d *Dir) restore() error {
 	maps.Copy(d.records, s.Archives)
 	d.saved = string(data)
 	return nil
+}
+
+// inherit marks the archives that precede the state file. Without archives it creates that file, so that an
+// archive that arrives while the node is stopped is an update.
+func (d *Dir) inherit() {
+	d.scan(time.Now())
+	for name, s := range d.files {
+		s.inherited = true
+		d.files[name] = s
+	}
+	if len(d.files) == 0 {
+		d.save()
+	}
 }
 
 // save writes the state file if it changed. A failure is logged, and the next step retries.

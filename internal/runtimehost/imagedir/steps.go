@@ -121,7 +121,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, current s
 	if archive.Unnamed > 0 {
 		d.log.Warn("an archive holds images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
 	}
-	d.cfg.Imported(append(refs, digests...))
+	d.cfg.Imported(append(refs, digests...), !d.files[file].inherited)
 	return nil
 }
 

@@ -35,7 +35,7 @@ type Archive struct {
 
 // A Named is an image under one of its names.
 type Named struct {
-	// Ref is the fully qualified name, with registry host and tag.
+	// Ref is the fully qualified name, with registry host and tag. It is the ID of an image that was saved by its ID.
 	Ref string
 	// IDs are the digests of the image's configurations for the requested architecture; one of them
 	// becomes the image ID. There are several only if the image has architecture variants.
@@ -56,6 +56,9 @@ func (n Named) DigestRefs() []string {
 }
 
 func (n Named) digestRef(target v1.Descriptor) string {
+	if slices.Contains(n.IDs, n.Ref) {
+		return n.Ref // an ID has no repository
+	}
 	repository, _, hasDigest := strings.Cut(n.Ref, "@")
 	if !hasDigest {
 		repository = n.Ref[:strings.LastIndexByte(n.Ref, ':')]
@@ -256,6 +259,9 @@ func archiveOf(tags []tagged) (Archive, error) {
 		switch {
 		case t.name == "":
 			a.Unnamed++
+			continue
+		case slices.Contains(t.ids, t.name):
+			byRef[t.name] = Named{Ref: t.name, IDs: t.ids, Targets: t.targets}
 			continue
 		case !strings.ContainsAny(t.name, "/:@"):
 			a.Unnamed++
