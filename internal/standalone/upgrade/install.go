@@ -24,6 +24,7 @@ const (
 	InstalledProgram = "/usr/local/bin/holdfast"
 	installedGuard   = "/usr/local/bin/holdfast-guard"
 	installedUnits   = "/usr/local/lib/systemd/system"
+	installedShare   = "/usr/local/share/holdfast"
 )
 
 // TryCommand is the hidden command that calls Try.
@@ -67,6 +68,11 @@ func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions,
 
 	if err := installFiles(ctx, carried, unit, out); err != nil {
 		return err
+	}
+	if err := installExamples(carried); err != nil {
+		fmt.Fprintf(out, "Warning: cannot install the examples: %v\n", err) // the node does not need them
+	} else {
+		fmt.Fprintf(out, "Installed the examples in %s/examples\n", installedShare)
 	}
 	if options.Environment != "" {
 		if err := options.Environment.write(); err != nil {
@@ -131,6 +137,20 @@ func installFiles(ctx context.Context, carried payload.Payload, unit systemdunit
 	}
 	fmt.Fprintf(out, "Installed %s and %s\n", InstalledProgram, unitFile)
 	return nil
+}
+
+// installExamples copies the examples that the manual uses.
+func installExamples(carried fs.FS) error {
+	return fs.WalkDir(carried, "examples", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(carried, name)
+		if err != nil {
+			return err
+		}
+		return putFile(filepath.Join(installedShare, name), content, 0o644)
+	})
 }
 
 // tryWithRuntime calls Try in a process that uses the runtime in dir.

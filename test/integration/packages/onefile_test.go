@@ -16,9 +16,9 @@ import (
 )
 
 // TestOneFile installs the single-file release on a host that has nothing of Holdfast, with a manifest
-// repository. It attempts an upgrade that fails its check, upgrades it, and reboots.
+// repository. It attempts an upgrade that fails its check, upgrades it, reboots, and runs the example.
 func TestOneFile(t *testing.T) {
-	testenv.Need(t, "root", systemdhost.Systemd)
+	testenv.Need(t, "root", "curl", systemdhost.Systemd)
 	older, newer := release.Package(t, "1.0.0", "bin"), release.Package(t, "1.0.1", "bin")
 	h := &systemdhost.Host{Dir: t.TempDir()}
 	run := func(script string) string {
@@ -101,4 +101,10 @@ func TestOneFile(t *testing.T) {
 	boot()
 	run("rm -r /var/lib/holdfast-runtime; systemctl daemon-reload; systemctl start holdfast")
 	running()
+
+	run("cd /; cp /usr/local/share/holdfast/examples/hello.yaml /var/lib/holdfast/manifests")
+	testkit.Eventually(t, "the example responds", func() error {
+		_, err := h.Run(t.Context(), "curl", "--fail", "--max-time", "10", "--noproxy", "*", "localhost:8000")
+		return err
+	})
 }
