@@ -157,7 +157,10 @@ func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Pr
 	width := cli.Width(w)
 	w = cli.Escape(w)
 	for _, app := range apps {
-		if slices.ContainsFunc(problems, func(p health.Problem) bool { return slices.Contains(app.Files, p.File) }) {
+		isOwn := func(p health.Problem) bool {
+			return slices.Contains(app.Files, p.File) || p.Object == control.ApplicationObject(app.Name)
+		}
+		if slices.ContainsFunc(problems, isOwn) {
 			app.Message = "" // The problem repeats it.
 		}
 		fmt.Fprintln(w, cli.Wrap(outcomeLine(app), "  ", width))
