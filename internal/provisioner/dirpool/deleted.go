@@ -33,6 +33,11 @@ func (p Pool) Delete(name, as string, period time.Duration) error {
 	return p.remove(name, p.deleted(as))
 }
 
+// Displace is Delete under a new name, so every volume in the trash retains the name that it has.
+func (p Pool) Displace(name string, period time.Duration) error {
+	return p.Delete(name, p.replacedName(name), period)
+}
+
 // vacateDeleted renames the deleted volume of that name, if there is one. That is the case when a
 // volume was deleted and then restored from a backup. The earlier volume gets another [VolumeName],
 // so that commands can tell the two apart and the PersistentVolume's name means its latest data.

@@ -277,10 +277,9 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 // displace moves the current directory of a claim's volume to the trash, to make way for undeleted
 // data. The directory gets a name of its own there, because the volume may be deleted again.
 func (p *Provisioner) displace(v *volume) error {
-	name := fmt.Sprintf("%s-replaced-%d", v.name, time.Now().Unix())
 	period := max(p.trashPeriod(v), DefaultTrashPeriod)
 	if v.dir.Empty {
 		period = 0
 	}
-	return v.pool.Pool().Delete(v.dirName, name, period)
+	return v.pool.Pool().Displace(v.dirName, period)
 }
