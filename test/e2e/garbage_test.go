@@ -103,9 +103,9 @@ func TestLogsAreRotated(t *testing.T) {
 	n := newNode(t)
 	n.upWith("  containerLogMaxSize: 64Ki\n  containerLogMaxFiles: 3\n  containerLogMonitorInterval: 3s\n")
 	n.importBusybox()
-	// The writer pauses before, between and after two halves that each exceed the file size limit,
-	// because only the logs of running containers are rotated.
-	const lines, half = 8000, 4000
+	// The writer pauses around each batch, because only the logs of running containers are rotated. A batch
+	// just exceeds the size of a file. Larger files would reach the limit of all files, and fewer would remain.
+	const batch, lines = 1400, 3 * 1400
 	gates := t.TempDir()
 	pass := func(line int) {
 		t.Helper()
@@ -125,7 +125,7 @@ spec:
       while [ $i -lt %d ]; do i=$((i+1)); echo line $i; [ $((i %% 100)) -ne 0 ] || sleep 0.2; [ $((i %% %d)) -ne 0 ] || gate; done']
     volumeMounts: [{name: gates, mountPath: /gates}]
   volumes: [{name: gates, hostPath: {path: %q}}]
-`, busyboxImage, lines, half, gates))
+`, busyboxImage, lines, batch, gates))
 	n.running("writer-edge-1")
 
 	followed := filepath.Join(t.TempDir(), "followed")
@@ -147,9 +147,9 @@ spec:
 		return string(text)
 	}
 	n.eventually("the log is followed", func() error { return containsAll(got(), "begin\n") })
-	pass(0)
 	current := filepath.Join(n.root, "logs", "pods", "default_writer-edge-1_*", "main", "0.log")
-	for _, line := range []int{half, lines} {
+	for line := batch; line <= lines; line += batch {
+		pass(line - batch)
 		n.eventually(fmt.Sprintf("line %d is followed, and no rotation is due", line), func() error {
 			if text := got(); !strings.HasSuffix(text, fmt.Sprintf("line %d\n", line)) {
 				return fmt.Errorf("followed %d lines", strings.Count(text, "\n"))
@@ -164,8 +164,15 @@ spec:
 			}
 			return err
 		})
-		pass(line)
 	}
+	n.eventually("the oldest file is removed, and the next is compressed", func() error {
+		if files := glob(t, current+"*"); len(files) != 3 || !strings.HasSuffix(files[1], ".gz") {
+			return fmt.Errorf("files %q, want the current one, one that is compressed and the newest that was rotated", files)
+		}
+		return nil
+	})
+
+	pass(lines)
 	if err := follow.Wait(); err != nil {
 		t.Errorf("kubectl logs -f: %v", err)
 	}
@@ -176,14 +183,6 @@ spec:
 	}
 	if text := got(); text != want.String() {
 		t.Errorf("followed %d lines, want %d; the first difference is at %s", strings.Count(text, "\n"), lines+1, firstDifference(text, want.String()))
-	}
-
-	files, err := filepath.Glob(current + "*")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(files) != 3 || !strings.HasSuffix(files[1], ".gz") {
-		t.Errorf("files %q, want the current one, one that is compressed and the newest that was rotated", files)
 	}
 }
 
