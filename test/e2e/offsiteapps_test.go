@@ -69,9 +69,12 @@ func TestApplicationData(t *testing.T) {
 		if out, err := n.try("restore", "--latest", "--claim", "vault", "--overwrite"); err == nil || strings.Contains(out, "stopping") || !strings.Contains(out, "--partial") {
 			n.t.Errorf("got %v, want a failure that stops nothing:\n%s", err, out)
 		}
-		n.fails("holdfast restore --latest --claim vault --overwrite --partial", `default/vault: "/photo"`)
+		out, err := n.try("restore", "--latest", "--claim", "vault", "--overwrite", "--partial")
+		if err == nil || !strings.Contains(out, `default/vault: "/photo"`) || strings.Contains(out, `"/note"`) {
+			n.t.Errorf("got %v, want a failure that names the photo and not the note:\n%s", err, out)
+		}
+		n.mustShell("cd " + data + "; ls -l; grep good note; test ! -e photo; test ! -e twin")
 		n.readsNote("deployment/vault", "good")
-		n.mustShell("cd " + data + "; test ! -e photo; test ! -e twin")
 	})
 	if otherID() != other {
 		t.Error("the other application was restarted")
