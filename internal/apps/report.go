@@ -154,6 +154,9 @@ func (a *application) rolledBackProblem() health.Problem {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
 		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s"; or edit the application`, shellword.Quote(a.name))
 	}
+	if a.Phase == revision.OnTrial {
+		p.Hint = fmt.Sprintf(`revision %d has been applied since, and is on trial; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
+	}
 	return p
 }
 

@@ -1,7 +1,9 @@
 package apps
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
@@ -30,4 +32,24 @@ func TestPlaceOfARequestedRollback(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A rollback is reported until a later revision has passed its trial. Meanwhile the last good version does not run.
+func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	wantHint := func(want string) {
+		t.Helper()
+		if got := a.rolloutProblems(c.facts(a)); len(got) != 1 || !strings.Contains(got[0].Hint, want) {
+			t.Errorf("got %+v, want one problem with the remedy %q", got, want)
+		}
+	}
+
+	follow(c, c.input, "web") // The same documents stand for an update of their images.
+	a.RollBack(a.Fallback, time.Time{})
+	a.Finish()
+	wantHint("the last good images run instead")
+
+	follow(c, c.input, "web")
+	wantHint("revision 3 has been applied since, and is on trial")
 }
