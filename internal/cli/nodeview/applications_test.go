@@ -101,3 +101,23 @@ shop is RolledBack at revision 1: web crashes
 		}
 	}
 }
+
+func TestOutcomeStatesACauseOnce(t *testing.T) {
+	t.Setenv("COLUMNS", "")
+	const cause = "web crashes"
+	apps := []control.Application{{Name: "shop", State: "RolledBack", Message: cause, Files: []string{"web.yaml"}}}
+	for name, problems := range map[string][]health.Problem{
+		"no problem":                   nil,
+		"a problem of its file":        {{File: "web.yaml", Message: cause}},
+		"a problem of the application": {{Object: control.ApplicationObject("shop"), Message: cause}},
+		"a problem of another":         {{Object: control.ApplicationObject("blog"), Message: "db crashes"}},
+	} {
+		var out strings.Builder
+		if err := nodeview.PrintOutcomes(&out, apps, problems, cli.Table, now); err != nil {
+			t.Fatal(err)
+		}
+		if strings.Count(out.String(), cause) != 1 {
+			t.Errorf("%s: want the cause once:\n%s", name, &out)
+		}
+	}
+}

@@ -37,3 +37,32 @@ func TestDeleteRetainsEarlierVolumesOfTheSameName(t *testing.T) {
 		t.Errorf("got %v; want a name for each volume, and %s for the third", contentByVolume, name)
 	}
 }
+
+// An undo displaces a claim's data, and then undeletes an entry that may be only an instant old.
+func TestDisplaceRenamesNothingInTheTrash(t *testing.T) {
+	p := Pool(t.TempDir())
+	dir := DirName(name, "default", "data")
+	contents := map[string]string{} // by entry
+	for _, content := range []string{"first", "second", "third"} {
+		_, err := p.Create(dir, "default/data", mib, QuotaNever)
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(p.Path(dir), "file"), []byte(content), 0o600))
+		must(t, p.Displace(dir, time.Hour))
+
+		for entry := range read(t, p).Deleted {
+			if _, ok := contents[entry]; !ok {
+				contents[entry] = content
+			}
+		}
+	}
+
+	if len(contents) != 3 {
+		t.Errorf("the trash has had the entries %v, want three", contents)
+	}
+	for entry, want := range contents {
+		got, err := os.ReadFile(filepath.Join(p.DeletedPath(entry), "file"))
+		if err != nil || string(got) != want {
+			t.Errorf("%s has %q, %v; want %q", entry, got, err, want)
+		}
+	}
+}
