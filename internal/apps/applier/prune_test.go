@@ -2,12 +2,14 @@ package applier_test
 
 import (
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 )
@@ -257,6 +259,23 @@ func TestSharedFields(t *testing.T) {
 			c.patch(webhook, "{webhooks: [{name: v.example.com, clientConfig: {caBundle: bXktY2E=}}]}")
 			r.awaitIdle(t)
 			c.want(webhook, "{.webhooks[0].clientConfig.caBundle}", "bXktY2E=")
+		}
+	})
+
+	// If each return counted as a revert, the last would wait for hours.
+	t.Run("an object that was deleted while frozen returns without a backoff", func(t *testing.T) {
+		c, r := newCluster(t, cfg), startWith(t, cfg, applier.Config{MaxRetry: 24 * time.Hour})
+		const stopped = "{apiVersion: v1, kind: ConfigMap, metadata: {name: stopped}}\n"
+		for i := range 20 {
+			round := "round-" + strconv.Itoa(i)
+			documents := docs(t, stopped+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: rounds}, data: {last: "+round+"}}\n")
+			r.Update(applier.Desired{Documents: documents, Frozen: sets.New(documents[0].Key)})
+			c.await("configmaps/rounds", "{.data.last}", round)
+			if i > 0 {
+				c.delete("configmaps/stopped")
+			}
+			r.update(documents)
+			c.awaitPresent("configmaps/stopped")
 		}
 	})
 

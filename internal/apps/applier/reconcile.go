@@ -70,7 +70,10 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 	}
 
 	for key := range desired.Frozen {
-		r.frozen.Insert(r.key(manifest.Document{Key: key}))
+		key = r.key(manifest.Document{Key: key})
+		r.frozen.Insert(key)
+		// A frozen object may be changed or deleted, so its next apply is no revert, and has no backoff.
+		delete(a.applied, key)
 	}
 	keys := r.plan(desired.Documents)
 	if len(keys) > 0 {
