@@ -100,7 +100,7 @@ func undoReplacement(n *node, claim, backup, note string) {
 	wantNote("dry run", "friday")
 	out := n.holdfast("restore", "--claim", claim, "--overwrite", backup)
 	wantNote("restore", "monday")
-	undo := regexp.MustCompile(`to get it back, run "(.*)"`).FindStringSubmatch(out)
+	undo := regexp.MustCompile(`to get it back, .* run "(.*)"`).FindStringSubmatch(out)
 	if undo == nil {
 		n.t.Fatalf("the restore names no undo:\n%s", out)
 	}

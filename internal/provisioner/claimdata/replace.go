@@ -619,5 +619,5 @@ func (g *Gate) undoHint(v *Volume, pool dirpool.Pool, name string) string {
 		command = fmt.Sprintf("tar --acls --xattrs --sparse -cC %s . | %s volume import --overwrite %s",
 			shellword.Quote(pool.DeletedPath(name)), g.cfg.Command, v.Claim)
 	}
-	return fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "%s"`, v.Claim, command)
+	return fmt.Sprintf(`%s: its former data is in the trash; to get it back, stop the claim's application and run "%s"`, v.Claim, command)
 }

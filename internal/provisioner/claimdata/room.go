@@ -337,7 +337,7 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	case pool == "" && c.Volume.Kind == Directory:
 		c.notef(erased + "once the new data is complete, because the volume cannot be replaced as a whole")
 	case pool == "":
-		c.notef(erased + "once the new data is complete, because no pool is on its filesystem")
+		c.notef(erased + "once the new data is complete, because no pool is on the same mount")
 	default:
 		c.trash = pool
 		reserve, _ := s.trashReserve(d)
