@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.5.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.6.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
 	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
@@ -17,14 +17,14 @@ KUBENUMBER   = $(subst ., ,$(KUBERNETES:v%=%))
 KUBEFLAGS    = $(foreach of,k8s.io/component-base/version k8s.io/client-go/pkg/version,-X $(of).gitVersion=$(KUBERNETES) \
 	-X $(of).gitMajor=$(word 1,$(KUBENUMBER)) -X $(of).gitMinor=$(word 2,$(KUBENUMBER)))
 LDFLAGS      = -s -w -X github.com/holdfast-dev/holdfast/internal/version.Version=$(VERSION) $(KUBEFLAGS)
-# The flags are those of "go test" too, so that both share one build cache.
+export GOFLAGS := $(shell ./hack/goflags)
 GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: in the smoke set, and in the full tier.
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0)
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -97,7 +97,7 @@ packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubele
 
 # A release is reproducible, and its images are tagged with its version.
 dist: TAG := $(VERSION)
-dist: export GOFLAGS += -trimpath -buildvcs=false
+dist: export GOFLAGS += -buildvcs=false
 dist: deps-dist $(NFPM) ## build a release in dist/: packages, images, charts, checksums (ARCHES=, REGISTRY=, MAINTAINER=)
 	@rm -rf $(DIST)
 	@for arch in $(sort $(ARCHES) $(HOST_ARCH)); do $(MAKE) --no-print-directory VERSION='$(VERSION)' build-linux-$$arch || exit; done
@@ -292,9 +292,12 @@ $(BIN)/tools/v0.3.0:
 $(BIN)/tools/v0.4.0:
 	@$(call from-history,v0.4.0,9cc9fd2c)
 
+$(BIN)/tools/v0.5.0:
+	@$(call from-history,v0.5.0,484c324f)
+
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.4.0
+$(BIN)/tools/released: $(BIN)/tools/v0.5.0
 $(BIN)/tools/first-release $(BIN)/tools/released:
 	@rm -rf $@ && ln -s $(<F) $@
 

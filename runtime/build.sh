@@ -10,8 +10,9 @@
 #
 # Usage: runtime/build.sh OUTDIR
 #
-# go build is incremental, so a second run takes seconds. pause and runc need
-# C; runc enters namespaces before the Go runtime starts. They are linked
+# A program is linked only if its inputs have changed; OUTDIR.inputs has their hashes.
+#
+# pause and runc need C; runc enters namespaces before the Go runtime starts. They are linked
 # statically so that all of these run on any distribution; libseccomp's headers
 # and its static library (Debian: libseccomp-dev) must be installed.
 #
@@ -26,6 +27,9 @@ fi
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
+mkdir -p "$out/cni" "$out.inputs/cni"
+GOFLAGS="$("$here/../hack/goflags") -buildvcs=false"
+export GOFLAGS CGO_ENABLED=0
 
 if [ -n "${SYSROOT:-}" ]; then
 	triplet=$("$CC" -dumpmachine)
@@ -43,70 +47,67 @@ replace() {
 	if cmp -s "$out/$1.new" "$out/$1"; then rm -f "$out/$1.new"; else mv -f "$out/$1.new" "$out/$1"; fi
 }
 
-# build CGO TAGS LDFLAGS NAME PACKAGE
+# build NAME MODULE PACKAGE [LDFLAGS [TAGS]] builds a package of the module in that directory.
+# Go cannot tell by itself that a binary without a build ID is up to date.
 build() {
-	echo "build $4"
-	CGO_ENABLED=$1 go build -C "$here" -trimpath -buildvcs=false -tags "$2" -ldflags "-s -w $3" -o "$out/$4.new" "$5"
-	replace "$4"
+	name=$1 module=$here/$2 package=$3 ldflags="-s -w ${4:-}" tags=${5:-}
+	[ -e "$out/$name" ] || echo "Building $name"
+
+	packages=$(go list -C "$module" -tags "$tags" -deps -export -f '{{.BuildID}} {{.Module}}' "$package")
+	inputs=$(echo "$packages $ldflags $GOFLAGS" | cat - "$out/runc.libraries" | sha256sum)
+	if [ -e "$out/$name" ] && [ "$inputs" = "$(cat "$out.inputs/$name" 2>/dev/null)" ]; then
+		return
+	fi
+
+	rm -f "$out.inputs/$name"
+	go build -C "$module" -tags "$tags" -ldflags "$ldflags" -o "$out/$name.new" "$package"
+	replace "$name"
+	echo "$inputs" >"$out.inputs/$name"
 }
 
-# version MODULE prints the pinned version, stamped into the binaries.
-version() { go list -C "$here" -m -f '{{.Version}}' "$1"; }
+# version MODULE DEPENDENCY prints the pinned version, which is stamped into the binaries.
+version() { go list -C "$here/$1" -m -f '{{.Version}}' "$2"; }
 
-containerd=github.com/containerd/containerd/v2
-stamp="-X $containerd/version.Version=$(version $containerd)"
-# Snapshotters and tracing that a node on overlayfs never loads.
-trim="no_aufs no_btrfs no_devmapper no_zfs no_erofs no_tracing urfave_cli_no_docs"
-
-build 0 "$trim" "$stamp" containerd "$containerd/cmd/containerd"
-# Without a build ID, the shim changes only with its code; see the end of this file.
-build 0 "$trim no_grpc" "-buildid= $stamp" containerd-shim-runc-v2 ./shim
-build 0 "$trim" "$stamp" ctr "$containerd/cmd/ctr"
-
-build 1 "seccomp netgo osusergo urfave_cli_no_docs" \
-	"-buildid= -extldflags -static -X main.version=$(version github.com/opencontainers/runc)" \
-	runc github.com/opencontainers/runc
-
-echo "build pause"
 ${CC:-cc} -Os -Wall -Wextra -static -s -o "$out/pause.new" "$here/pause/pause.c"
 replace pause
 
 # For the bill of materials: Go's build information omits C libraries.
 echo 'glibc __GLIBC__ __GLIBC_MINOR__' | ${CC:-cc} -E -P -include features.h - |
-	sed -n 's/^\(glibc [0-9]*\) /\1./p' >"$out/pause.libraries"
-echo "libseccomp $seccomp" | cat - "$out/pause.libraries" >"$out/runc.libraries"
+	sed -n 's/^\(glibc [0-9]*\) /\1./p' >"$out/pause.libraries.new"
+replace pause.libraries
+echo "libseccomp $seccomp" | cat - "$out/pause.libraries" >"$out/runc.libraries.new"
+replace runc.libraries
 
-mkdir -p "$out/cni"
+# A program with "-buildid=" changes only with its code, so an upgrade replaces a running one only when it must.
+containerd=github.com/containerd/containerd/v2
+stamp="-X $containerd/version.Version=$(version . $containerd)"
+# Snapshotters and tracing that a node on overlayfs never loads.
+trim="no_aufs no_btrfs no_devmapper no_zfs no_erofs no_tracing urfave_cli_no_docs"
+build containerd . $containerd/cmd/containerd "$stamp" "$trim"
+build containerd-shim-runc-v2 . ./shim "-buildid= $stamp" "$trim no_grpc"
+build ctr . $containerd/cmd/ctr "$stamp" "$trim"
+
+runc=github.com/opencontainers/runc
+(
+	CGO_ENABLED=1
+	build runc . $runc "-buildid= -extldflags -static -X main.version=$(version . $runc)" "seccomp netgo osusergo urfave_cli_no_docs"
+)
+
 plugins=github.com/containernetworking/plugins
-about="-X $plugins/pkg/utils/buildversion.BuildVersion=$(version $plugins)"
-build 0 "" "$about" cni/bridge "$plugins/plugins/main/bridge"
-build 0 "" "$about" cni/loopback "$plugins/plugins/main/loopback"
-build 0 "" "$about" cni/host-local "$plugins/plugins/ipam/host-local"
-build 0 "" "$about" cni/portmap "$plugins/plugins/meta/portmap"
-
-for name in notify git; do
-	echo "build holdfast-$name"
-	CGO_ENABLED=0 go build -C "$here/$name" -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/holdfast-$name.new" .
-	replace "holdfast-$name"
+stamp="-X $plugins/pkg/utils/buildversion.BuildVersion=$(version . $plugins)"
+for plugin in main/bridge main/loopback ipam/host-local meta/portmap; do
+	build "cni/${plugin#*/}" . $plugins/plugins/$plugin "$stamp"
 done
 
 # In a module of its own, because it needs Holdfast's version of the Kubernetes libraries, not containerd's.
-echo "build helm"
 helm=helm.sh/helm/v4
-stamp="-X $helm/internal/version.version=$(go list -C "$here/helm" -m -f '{{.Version}}' $helm)"
-CGO_ENABLED=0 go build -C "$here/helm" -trimpath -ldflags "-s -w $stamp" -o "$out/helm.new" $helm/cmd/helm
-replace helm
+build helm helm $helm/cmd/helm "-X $helm/internal/version.version=$(version helm $helm)"
 
 # In a module of its own, so that its cloud libraries raise none of containerd's dependencies.
-echo "build restic"
-CGO_ENABLED=0 go build -C "$here/restic" -trimpath -ldflags "-s -w" -o "$out/restic.new" github.com/restic/restic/cmd/restic
-replace restic
+# The tag is that of restic's releases. It leaves out a gRPC transport that restic does not use.
+build restic restic github.com/restic/restic/cmd/restic "" disable_grpc_modules
 
-# Holdfast's own. Without build IDs and VCS stamps they change only with their code,
-# so an upgrade replaces a running one only when it must.
-for name in demo holdfast-dns; do
-	[ -d "$here/../cmd/$name" ] || continue
-	echo "build $name"
-	CGO_ENABLED=0 go build -C "$here/.." -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/$name.new" "./cmd/$name"
-	replace "$name"
-done
+build holdfast-notify notify . -buildid=
+build holdfast-git git . -buildid=
+build holdfast-dns .. ./cmd/holdfast-dns -buildid=
+build demo .. ./cmd/demo -buildid=
