@@ -19,15 +19,15 @@ var layers = [][]string{
 	{"cli"},
 	{"standalone", "clusternode"},
 	{"apps", "backup", "network"},
+	{"nodemodel"},
 	{"kubelet", "provisioner", "metricsserver", "localapi", "runtimehost"},
 	{"kube"},
 	{"linux"},
 	{"lib", "version"},
 }
 
-// nodeModel lists the packages that describe a standalone node: its root directory, its settings
-// and its status. The layer below standalone consists of that node's parts, and may import them.
-var nodeModel = []string{"standalone/instance", "standalone/nodeconfig", "standalone/control"}
+// upward lists the packages whose types are part of the settings or the status.
+var upward = []string{"apps/gitrepo", "apps/manifestdiff", "network/clusterdns", "network/serviceproxy", "standalone/monitor/notifier"}
 
 // kubeletImports lists what a group of internal/kubelet may import besides
 // itself and model.
@@ -45,7 +45,7 @@ var gated = map[string][]string{
 	"linux/treetar":        {"provisioner/claimdata"},
 	"provisioner/ondemand": {"provisioner"},
 	// The node's configuration has the settings of pools, and hands them to the gate.
-	"provisioner/dirpool": {"provisioner", "standalone/nodeconfig"},
+	"provisioner/dirpool": {"provisioner", "nodemodel/nodeconfig"},
 }
 
 // checkGate returns an error if the import bypasses the gate to the data of claims.
@@ -69,7 +69,7 @@ func checkImport(from, to string) error {
 	}
 	fromDir, fromRest, _ := strings.Cut(from, "/")
 	toDir, toRest, _ := strings.Cut(to, "/")
-	if layer(fromDir) == layer("standalone")+1 && slices.Contains(nodeModel, to) {
+	if fromDir == "nodemodel" && slices.Contains(upward, to) {
 		return nil
 	}
 	if fromDir != toDir {
@@ -118,10 +118,10 @@ func TestImportRule(t *testing.T) {
 		{"standalone", "kubelet/cri", true},
 		{"standalone", "clusternode", false},
 		{"apps/applier", "provisioner/dirpool", false},
-		{"backup", "standalone/instance", true},
+		{"backup", "nodemodel/instance", true},
 		{"backup", "standalone/monitor", false},
 		{"backup", "apps/applier", false},
-		{"kubelet", "standalone/instance", false},
+		{"kubelet", "nodemodel/instance", false},
 		{"backup", "provisioner/claimdata", true},
 		{"backup", "provisioner/dirpool", false},
 		{"cli/provisionercmd", "linux/treetar", false},

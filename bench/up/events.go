@@ -21,7 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // deaths are the latencies until an API watch reported that a container had terminated.

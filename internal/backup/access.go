@@ -12,10 +12,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // An access is how a command reaches a node: through the agent of a running node, or directly, under the

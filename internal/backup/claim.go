@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // ClaimConfig says how a command treats claims of a node, which may be running or stopped.

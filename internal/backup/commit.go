@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // An outcome is the result of the attempt to store one part.

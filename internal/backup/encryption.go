@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring/sealedfile"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // seal calls write with a writer that leads to w. That writer encrypts if the node encrypts its Secrets,

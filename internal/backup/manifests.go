@@ -10,7 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // stageManifests prepares the replacement of the default manifest directory. What the operator has

@@ -17,9 +17,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // RestoreConfig says which backup to restore, and where.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // snapshot writes a snapshot of the node, and returns it as a source.

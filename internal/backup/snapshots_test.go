@@ -16,8 +16,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // The bounds of how long a stored part waits for others, with which it can share a commit.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	corev1ac "k8s.io/client-go/applyconfigurations/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -282,7 +283,7 @@ func testService(t *testing.T, s *Server) {
 		t.Fatal(err)
 	}
 	ip, err := netip.ParseAddr(made.Spec.ClusterIP)
-	if err != nil || !netip.MustParsePrefix(DefaultServiceCIDR).Contains(ip) {
+	if err != nil || !netip.MustParsePrefix(wellknown.DefaultServiceCIDR).Contains(ip) {
 		t.Errorf("cluster IP %q", made.Spec.ClusterIP)
 	}
 	if p := int(made.Spec.Ports[0].NodePort); !nodePorts.Contains(p) {

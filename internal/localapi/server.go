@@ -20,6 +20,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
@@ -69,7 +70,7 @@ type Config struct {
 	// mirror pods that refer to other objects. Required.
 	NodeName string
 	// ServiceCIDR is the range of cluster IPs. It cannot be changed once the store exists. Default:
-	// DefaultServiceCIDR.
+	// wellknown.DefaultServiceCIDR.
 	ServiceCIDR string
 	// ServiceCIDRIPv6 is the secondary range of cluster IPs. It can be added to an existing store,
 	// but not changed or removed. Default: none.
@@ -93,9 +94,6 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// DefaultServiceCIDR is the default range of cluster IPs.
-const DefaultServiceCIDR = "10.96.0.0/16"
-
 // featureGates are the gates to enable beyond upstream's defaults. Without them the registries silently
 // drop fields that this node's kubelet implements.
 const featureGates = "ContainerStopSignals=true"
@@ -113,7 +111,7 @@ func (c Config) withDefaults() Config {
 		c.Listen = []string{defaultListen}
 	}
 	if c.ServiceCIDR == "" {
-		c.ServiceCIDR = DefaultServiceCIDR
+		c.ServiceCIDR = wellknown.DefaultServiceCIDR
 	}
 	return c
 }

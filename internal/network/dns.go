@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 const hostResolvConf = "/etc/resolv.conf"

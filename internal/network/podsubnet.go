@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // settleSubnets moves an existing instance to other subnets if that is necessary and possible.

@@ -9,8 +9,8 @@ import (
 	"net/netip"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // FirstSubnet chooses the IPv4 pod subnet of a new instance.

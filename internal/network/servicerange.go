@@ -6,11 +6,11 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // settleServiceRange gives a new instance its Service range, and checks the configuration against
@@ -95,7 +95,7 @@ func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 		}
 		used = slices.Concat(used, onHost, claimedRanges(others))
 	} else if !configured.IsValid() {
-		configured = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
+		configured = netip.MustParsePrefix(wellknown.DefaultServiceCIDR)
 	}
 
 	if !configured.IsValid() {

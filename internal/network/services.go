@@ -20,9 +20,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // ServicesConfig configures Services. All fields are required.

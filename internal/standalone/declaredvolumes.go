@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // notableData is the size from which the files in an image's VOLUME are worth a warning.

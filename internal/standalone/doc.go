@@ -11,15 +11,13 @@
 // Start with node.go, which creates the node's groups of components and lists them in start order.
 // Each group has a file and is complete when its constructor returns. agent.go is the process
 // around the node. Applications, backups and networking are in internal/apps, internal/backup and
-// internal/network. The directories here are:
+// internal/network, and the root directory, the settings and the status report in internal/nodemodel.
+// The directories here are:
 //
-//	instance       the root directory, its identity, its lock and how its last agent ended
-//	nodeconfig     the configuration
 //	lastgood       the fallback to the last good settings
 //	upgrade        holdfast install, and the fallback to the last good programs
 //	supervisor     starting, replacing and stopping the agent from another process
 //	serving        the listeners and TLS of the API and the kubelet
-//	control        the control socket and the status report
 //	monitor        the list of problems, its history and notifications
 //	inspect        reports that need no running node: check, diff, doctor
 //	clusterexport  holdfast export

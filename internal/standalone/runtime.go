@@ -18,11 +18,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/network"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // imagesDir is the directory of image archives, relative to the root directory.

@@ -30,9 +30,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/network"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // sources reads the manifest directory, repository and URL, and passes their pods to the kubelet

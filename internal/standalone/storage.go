@@ -13,10 +13,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
 // storage combines the provisioner, the installer of its StorageClasses, and the [claimdata.Gate], which

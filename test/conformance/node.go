@@ -13,8 +13,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // NodeName is the name of the node under test.

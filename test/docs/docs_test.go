@@ -269,7 +269,7 @@ func sources(t *testing.T) string {
 func TestConfigurationIsComplete(t *testing.T) {
 	all := pages(t)
 	page := all["docs/reference/configuration.md"]
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "internal/standalone/nodeconfig/config.go"), nil, parser.SkipObjectResolution)
+	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "internal/nodemodel/nodeconfig/config.go"), nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}

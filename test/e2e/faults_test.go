@@ -24,7 +24,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"

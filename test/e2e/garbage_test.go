@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // upWith starts the node with the given kubelet settings.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // servePod returns the manifest of a pod that serves HTTP. ports holds the lines of its "ports"

@@ -21,8 +21,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/registry"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 const movingTag = "moving.example/app:latest"

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // grantTimeout exceeds the time that the agent takes to freeze pods or give up.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 // catchUpTime is how long a run may take, or a node that has just started may wait, before a backup is overdue.

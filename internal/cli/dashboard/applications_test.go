@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 

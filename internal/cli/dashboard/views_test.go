@@ -12,9 +12,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 

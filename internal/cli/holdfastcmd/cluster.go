@@ -14,7 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // clusterFlags select the API that a command queries.

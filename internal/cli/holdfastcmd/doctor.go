@@ -5,9 +5,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
 func newDoctor(g *global) *cobra.Command {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/encryption"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // An encryptionStatus is the output of "holdfast encryption status".

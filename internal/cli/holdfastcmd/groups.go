@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // addCommands adds every command to root, in the group in which --help lists it.

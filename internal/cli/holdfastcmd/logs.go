@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // maxLogLine bounds the memory for a container that writes no line breaks.

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // maxEarlierPods is how many other failed pods the logs command names.

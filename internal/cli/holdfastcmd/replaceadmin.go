@@ -7,8 +7,8 @@ import (
 	"io"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // replaceAdmin carries out "holdfast kubeconfig --replace-admin", whether or not the node is running.

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // Exit codes.

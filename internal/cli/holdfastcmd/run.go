@@ -26,7 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"

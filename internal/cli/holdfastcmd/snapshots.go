@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // A snapshotRow is one snapshot in the output of "holdfast snapshots".

@@ -19,12 +19,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 

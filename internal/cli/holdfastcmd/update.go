@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
 
 func newUpdate(g *global) *cobra.Command {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // LastFailure returns the last exits of the pod that failed last. exits and pods are those of one workload,

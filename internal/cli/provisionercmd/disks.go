@@ -13,10 +13,10 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)

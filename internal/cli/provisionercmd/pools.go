@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newTakeover(name string, client *controlsocket.Client) *cobra.Command {

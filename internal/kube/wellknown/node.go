@@ -9,3 +9,6 @@ const (
 	// ConfiguredClass is the label of a StorageClass that comes from the node's configuration.
 	ConfiguredClass = "holdfast.dev/configured"
 )
+
+// DefaultServiceCIDR is the default range of cluster IPs.
+const DefaultServiceCIDR = "10.96.0.0/16"

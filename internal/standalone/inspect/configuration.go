@@ -21,9 +21,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // configurationKind finds the kind in a file that does not parse.

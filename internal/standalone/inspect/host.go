@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // Host checks whether this host can run the node described by cfg, which must be complete. The node

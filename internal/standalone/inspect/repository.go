@@ -5,7 +5,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // CheckRevision reads a commit, and finds the problems that "holdfast check --skip-unknown-kinds" would.

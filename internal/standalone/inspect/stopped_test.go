@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
 )
 
 func TestDescribeEnd(t *testing.T) {

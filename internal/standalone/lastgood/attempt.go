@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // startTimeout is how long a start must have lasted for a signal to count as its failure. The signal alone

@@ -13,10 +13,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // kubeletTLS provides the serving certificate and client CAs of the kubelet API.

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
 )
 
 // unitOf returns the systemd service of the instance, or "" if there is none. That is the service that

@@ -18,10 +18,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // StopRuntime stops the pods of the node's own containerd by calling stop. It then stops containerd and

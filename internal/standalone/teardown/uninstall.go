@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 

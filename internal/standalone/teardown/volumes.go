@@ -2,8 +2,8 @@ package teardown
 
 import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // unmountVolumes unmounts the disks and directories of claims, whose pods must have stopped, so that

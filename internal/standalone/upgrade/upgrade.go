@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // DefaultState is the guard's directory on a host.

@@ -16,8 +16,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // runtimeEnv holds a runtimeConfig. When set, the test binary runs as a machine's runtime.

@@ -22,8 +22,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // Options are the agent settings that a test can choose. They are passed to the agent process as

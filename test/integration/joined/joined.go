@@ -24,8 +24,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // Firewall describes the host's firewall rules that block pods and that a node's own rules do not override.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // A certificate is a warning in the last fifth of its life, but for at most expiryNotice. Automatic renewals

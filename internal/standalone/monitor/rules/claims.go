@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 // claimProblems reports failed volumes and claims without a volume. It omits a claim that already has a

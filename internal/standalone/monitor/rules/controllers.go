@@ -17,7 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // jobProblems reports failed Jobs. Of a CronJob's Jobs, only the last finished Job counts.

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 const (

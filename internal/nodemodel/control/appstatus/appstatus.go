@@ -1,0 +1,154 @@
+// Package appstatus divides a node's report among its applications, for the commands and the dashboard.
+//
+// Everything here is a pure function.
+package appstatus
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+// Details is an application with its share of a report. Its JSON keys are a public interface.
+type Details struct {
+	Application control.Application    `json:"application"`
+	Workloads   []control.Workload     `json:"workloads"`
+	Services    []control.Service      `json:"services"`
+	Pods        []control.Pod          `json:"pods"`
+	Backups     []control.VolumeBackup `json:"backups,omitempty"`
+	Problems    []health.Problem       `json:"faults"`
+	Warnings    []health.Problem       `json:"warnings,omitempty"`
+	Silenced    []health.Problem       `json:"silenced,omitempty"`
+}
+
+// Of returns what a report says about an application.
+func Of(r *control.Report, app control.Application) Details {
+	objects := objectsOf(r, app)
+	concerns := func(p health.Problem) bool { return objects[p.Object] || slices.Contains(app.Files, p.File) }
+	d := Details{
+		Application: app,
+		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[workloadRef(w)] }),
+		Services:    filter(r.Services, func(s control.Service) bool { return objects[serviceRef(s)] }),
+		Pods:        filter(r.Pods, func(p control.Pod) bool { return objects[p.Workload] }),
+		Problems:    filter(r.Problems, concerns),
+		Warnings:    filter(r.Warnings, concerns),
+		Silenced:    filter(r.Silenced, concerns),
+	}
+	if r.Backups != nil {
+		d.Backups = filter(r.Backups.Volumes, func(b control.VolumeBackup) bool {
+			return slices.ContainsFunc(volumesOf(app), func(volume string) bool { return covers(b, volume) })
+		})
+	}
+	return d
+}
+
+// objectsOf returns the application itself, the objects that it lists, and those that its files define.
+func objectsOf(r *control.Report, app control.Application) map[health.Object]bool {
+	objects := map[health.Object]bool{control.ApplicationObject(app.Name): true}
+	for _, o := range Objects(app) {
+		objects[o] = true
+	}
+	for _, source := range r.Sources {
+		for _, o := range source.Objects {
+			if slices.ContainsFunc(app.Files, func(file string) bool { return strings.HasPrefix(o.Place, file+":") }) {
+				objects[health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] = true
+			}
+		}
+	}
+
+	// Applications may share a file, such as a kustomization at the top of a source.
+	for _, other := range r.Applications {
+		if other.Name != app.Name {
+			for _, o := range slices.Concat(other.Workloads, other.Services) {
+				delete(objects, o)
+			}
+		}
+	}
+	return objects
+}
+
+// Objects returns the workloads, Services and claims of an application.
+func Objects(app control.Application) []health.Object {
+	objects := slices.Concat(app.Workloads, app.Services)
+	for _, claim := range app.Claims {
+		objects = append(objects, health.ParseObject("PersistentVolumeClaim "+claim))
+	}
+	return objects
+}
+
+// Unowned returns the workloads and Services that belong to no application, and the pods that belong to
+// none of the report's workloads.
+func Unowned(r *control.Report) ([]control.Workload, []control.Service, []control.Pod) {
+	owned := map[health.Object]bool{}
+	for _, app := range r.Applications {
+		for _, o := range Objects(app) {
+			owned[o] = true
+		}
+	}
+	listed := map[health.Object]bool{}
+	for _, w := range r.Workloads {
+		listed[workloadRef(w)] = true
+	}
+
+	return filter(r.Workloads, func(w control.Workload) bool { return !owned[workloadRef(w)] }),
+		filter(r.Services, func(s control.Service) bool { return !owned[serviceRef(s)] }),
+		filter(r.Pods, func(p control.Pod) bool { return !listed[p.Workload] })
+}
+
+// InSource returns the applications that have a file in the named source.
+func InSource(apps []control.Application, source string) []control.Application {
+	return filter(apps, func(app control.Application) bool {
+		return slices.ContainsFunc(app.Files, func(file string) bool { return sourceOf(file) == source })
+	})
+}
+
+func sourceOf(file string) string {
+	if strings.HasPrefix(file, control.SourceGit+":") {
+		return control.SourceGit
+	}
+	return "file"
+}
+
+// ChangeFailed reports whether the latest change of an application is known not to run as it is written.
+func ChangeFailed(app control.Application) bool {
+	if app.State == Held {
+		return !app.Pending
+	}
+	return app.State == Failed || app.State == RollingBack || app.State == RolledBack
+}
+
+// Suspended reports whether the owner has stopped or paused an application.
+func Suspended(app control.Application) bool { return app.Stopped || app.State == Paused }
+
+// Unready returns the Deployments, StatefulSets and DaemonSets that are missing, lack ready pods, or still
+// replace their pods.
+func (d Details) Unready() []health.Object {
+	return filter(d.Application.Workloads, func(o health.Object) bool {
+		return !isBatch(o.Kind) && !slices.ContainsFunc(d.Workloads, func(w control.Workload) bool {
+			return workloadRef(w) == o && (w.State == control.WorkloadReady || w.State == control.WorkloadPaused)
+		})
+	})
+}
+
+func isBatch(kind string) bool { return kind == "Job" || kind == "CronJob" }
+
+func workloadRef(w control.Workload) health.Object {
+	return health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name}
+}
+
+func serviceRef(s control.Service) health.Object {
+	return health.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name}
+}
+
+// filter never returns nil, so that an empty result is a list in JSON.
+func filter[T any](all []T, keep func(T) bool) []T {
+	kept := []T{}
+	for _, v := range all {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}

@@ -1,0 +1,77 @@
+package appstatus
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+func TestSummary(t *testing.T) {
+	monday := time.Date(2026, 5, 4, 3, 0, 0, 0, time.UTC)
+	web, job := health.ParseObject("Deployment a/web"), health.ParseObject("Job a/migrate")
+	for name, edit := range map[string]func(r *control.Report, app *control.Application, want *Summary){
+		"healthy": func(*control.Report, *control.Application, *Summary) {},
+		"host names come first": func(_ *control.Report, app *control.Application, want *Summary) {
+			app.Hosts = []string{"shop.example.com"}
+			want.Addresses = app.Hosts
+		},
+		"only a cluster IP": func(r *control.Report, _ *control.Application, want *Summary) {
+			r.Services = r.Services[:1]
+			want.Addresses = []string{"10.96.0.2:5432"}
+		},
+		"an error of an object in its files": func(r *control.Report, _ *control.Application, want *Summary) {
+			r.Problems = []health.Problem{{Object: health.ParseObject("Certificate a/web")}}
+			want.State = Degraded
+		},
+		"a silenced error": func(r *control.Report, _ *control.Application, want *Summary) {
+			r.Silenced = []health.Problem{{Object: web}}
+			want.State = Degraded
+		},
+		"errors of others": func(r *control.Report, _ *control.Application, _ *Summary) {
+			r.Problems = []health.Problem{{Object: health.ParseObject("Deployment b/web")}, {File: "wiki.yaml"}, {Message: "of the node"}}
+		},
+		"the oldest backup counts": func(_ *control.Report, app *control.Application, want *Summary) {
+			app.Claims, app.HostPaths = []string{"a/db", "a/cache"}, []string{"/srv/shop/uploads"}
+			want.Backup = Backup{Oldest: monday}
+		},
+		"a volume has no backup": func(_ *control.Report, app *control.Application, want *Summary) {
+			app.HostPaths = []string{"/srv/shop", "/srv/shop2"}
+			want.Backup = Backup{Oldest: monday, Incomplete: true}
+		},
+		"backups are not scheduled": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Backups, app.Claims = nil, []string{"a/db"}
+			want.Backup = Backup{Incomplete: true}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			app := control.Application{
+				Name: "shop", State: Good, Files: []string{"shop.yaml"}, Workloads: []health.Object{web, job},
+				Services: []health.Object{health.ParseObject("Service a/db"), health.ParseObject("Service a/web")},
+			}
+			r := &control.Report{
+				Sources: []control.Source{{Objects: []control.SourceObject{{Kind: "Certificate", Namespace: "a", Name: "web", Place: "shop.yaml:9"}}}},
+				Workloads: []control.Workload{
+					{Kind: "Deployment", Namespace: "a", Name: "web", Ready: 3, Desired: 2},
+					{Kind: "Deployment", Namespace: "b", Name: "web", Desired: 1},
+					{Kind: "Job", Namespace: "a", Name: "migrate", Desired: 1},
+				},
+				Services: []control.Service{
+					{Namespace: "a", Name: "db", Type: "ClusterIP", Addresses: []string{"10.96.0.2:5432"}},
+					{Namespace: "a", Name: "web", Type: "LoadBalancer", Addresses: []string{"192.0.2.1:80", "10.96.0.3:80"}},
+				},
+				Backups: &control.Backups{Volumes: []control.VolumeBackup{
+					{Name: "a/db", Last: monday.AddDate(0, 0, 1)}, {Name: "a/cache", Mode: "exclude"}, {Name: "/srv/shop", Last: monday},
+				}},
+			}
+			want := Summary{Name: "shop", State: Good, Workloads: app.Workloads, Ready: 2, Desired: 2, Addresses: []string{"192.0.2.1:80"}}
+			edit(r, &app, &want)
+			if diff := cmp.Diff(want, Of(r, app).Summary()); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}

@@ -1,0 +1,124 @@
+package appstatus
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+// The values of [control.Application.State].
+const (
+	Good        = "Good"
+	Checking    = "Checking"
+	Held        = "Held"
+	OnTrial     = "OnTrial"
+	Failed      = "Failed"
+	RollingBack = "RollingBack"
+	RolledBack  = "RolledBack"
+	Paused      = "Paused"
+	Stopped     = "Stopped"
+)
+
+// Degraded replaces Good in a Summary while the application has an error. Good only says that its
+// revision has once worked.
+const Degraded = "Degraded"
+
+// A Summary is an application's row in "holdfast status" and in the dashboard.
+type Summary struct {
+	Name      string          `json:"name"`
+	State     string          `json:"state"`
+	Revision  int             `json:"revision,omitempty"`
+	Workloads []health.Object `json:"workloads,omitempty"`
+	// Ready and Desired count pods, apart from those of Jobs.
+	Ready   int32 `json:"ready"`
+	Desired int32 `json:"desired"`
+	// Addresses are the host names, or else the first address of each Service that other hosts reach, or
+	// else those of the other Services.
+	Addresses []string `json:"addresses,omitempty"`
+	Backup    Backup   `json:"backup,omitzero"`
+}
+
+// Backup describes the scheduled backups of an application's claims and host directories.
+type Backup struct {
+	// Oldest is the earliest of the volumes' last good backups. It is zero if no volume has a backup.
+	Oldest time.Time `json:"oldest,omitzero"`
+	// Incomplete is set if a volume has no backup, and is not excluded from backups.
+	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// Summarize returns a row for each application of a report.
+func Summarize(r *control.Report) []Summary {
+	var rows []Summary
+	for _, app := range r.Applications {
+		rows = append(rows, Of(r, app).Summary())
+	}
+	return rows
+}
+
+// Summary returns the application's row.
+func (d Details) Summary() Summary {
+	app := d.Application
+	s := Summary{Name: app.Name, State: app.State, Revision: app.Revision, Workloads: app.Workloads, Addresses: d.addresses(), Backup: d.backup()}
+	if app.State == Good && slices.ContainsFunc(slices.Concat(d.Problems, d.Silenced), health.Problem.IsError) {
+		s.State = Degraded
+	}
+
+	for _, w := range d.Workloads {
+		if !isBatch(w.Kind) {
+			s.Ready += min(w.Ready, w.Desired) // The surge of one workload must not hide the outage of another.
+			s.Desired += w.Desired
+		}
+	}
+	return s
+}
+
+func (d Details) addresses() []string {
+	if len(d.Application.Hosts) > 0 {
+		return d.Application.Hosts
+	}
+
+	var external, internal []string
+	for _, s := range d.Services {
+		switch {
+		case len(s.Addresses) == 0, s.Type == "ExternalName":
+		case s.Type == "ClusterIP":
+			internal = append(internal, s.Addresses[0])
+		default:
+			external = append(external, s.Addresses[0])
+		}
+	}
+	if len(external) > 0 {
+		return external
+	}
+	return internal
+}
+
+func (d Details) backup() Backup {
+	var result Backup
+	for _, volume := range volumesOf(d.Application) {
+		var b control.VolumeBackup
+		if i := slices.IndexFunc(d.Backups, func(b control.VolumeBackup) bool { return covers(b, volume) }); i >= 0 {
+			b = d.Backups[i]
+		}
+		switch {
+		case b.Mode == wellknown.BackupExclude:
+		case b.Last.IsZero():
+			result.Incomplete = true
+		case result.Oldest.IsZero() || b.Last.Before(result.Oldest):
+			result.Oldest = b.Last
+		}
+	}
+	return result
+}
+
+// volumesOf returns an application's claims and host directories, named as in backups.
+func volumesOf(app control.Application) []string { return slices.Concat(app.Claims, app.HostPaths) }
+
+// covers reports whether a backup is that of a volume, or of a directory above it.
+func covers(b control.VolumeBackup, volume string) bool {
+	return strings.HasPrefix(volume+"/", b.Name+"/")
+}

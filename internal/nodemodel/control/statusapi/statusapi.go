@@ -1,0 +1,79 @@
+// Package statusapi serves, through the embedded API, the state of a standalone node that no API
+// object has: its problems, sources and disks. Unlike the control socket, it is read-only and
+// subject to RBAC, so the dashboard needs only a kubeconfig.
+package statusapi
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+// Path is the non-resource URL of the Status.
+const Path = "/holdfast/status"
+
+// Status is the response at Path.
+type Status struct {
+	Node     string                `json:"node"`
+	Ready    bool                  `json:"ready"`
+	Problems []health.Problem      `json:"problems"`
+	Warnings []health.Problem      `json:"warnings"`
+	Silenced []health.Problem      `json:"silenced,omitempty"`
+	Past     []control.PastProblem `json:"past,omitempty"`
+	Sources  []control.Source      `json:"sources"`
+	Disks    []lifecycle.Status    `json:"disks"`
+	Backups  *control.Backups      `json:"backups,omitempty"`
+
+	Applications []control.Application `json:"applications,omitempty"`
+	Summaries    []appstatus.Summary   `json:"summaries,omitempty"`
+}
+
+// New builds a Status, in which each problem has the manifest line that it refers to. read returns
+// the text of a manifest, given the manifest directory and a problem's file; see [ReadFile].
+func New(r control.Report, disks []lifecycle.Status, read func(dir, file string) string) Status {
+	texts := map[string]string{}
+	withLines := func(problems []health.Problem) []health.Problem {
+		problems = slices.Clone(problems)
+		for i, p := range problems {
+			// The place of a failed rollout is the start of its document, which explains nothing.
+			if p.Line == 0 || p.Code == health.RolledBack || p.Code == health.RolloutFailed {
+				continue
+			}
+			if _, ok := texts[p.File]; !ok {
+				texts[p.File] = read(r.ManifestDir, p.File)
+			}
+			problems[i].Text, problems[i].Withheld = excerpt(texts[p.File], p.Line)
+		}
+		return problems
+	}
+	return Status{
+		Node:     r.Node,
+		Ready:    r.Ready,
+		Problems: withLines(r.Problems),
+		Warnings: withLines(r.Warnings),
+		Silenced: r.Silenced,
+		Past:     r.Past,
+		Sources:  r.Sources,
+		Disks:    disks,
+		Backups:  r.Backups,
+
+		Applications: r.Applications,
+		Summaries:    appstatus.Summarize(&r),
+	}
+}
+
+// Handler serves the Status that get returns.
+func Handler(get func(context.Context) Status) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+Path, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(get(r.Context())) // fails only if the client has disconnected
+	})
+	return mux
+}
