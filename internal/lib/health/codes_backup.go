@@ -14,6 +14,8 @@ const (
 	BackupCheckFailed Code = "BackupCheckFailed"
 	// BackupRetentionFailed means that expired backups cannot be removed, so the repository keeps growing.
 	BackupRetentionFailed Code = "BackupRetentionFailed"
+	// BackupNotIncremental means that each scheduled backup freezes a large volume's pods while it reads all of the volume, because the filesystem does not show which files have changed.
+	BackupNotIncremental Code = "BackupNotIncremental"
 	// NoBackup means that claims have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
 	// HostPathNotBackedUp means that a pod can write to a directory of the host that scheduled backups omit.

@@ -11,6 +11,7 @@ var knownCodes = []Code{
 	BackupCheckFailed,
 	BackupFailed,
 	BackupIncomplete,
+	BackupNotIncremental,
 	BackupOverdue,
 	BackupRetentionFailed,
 	BindAddressMissing,
