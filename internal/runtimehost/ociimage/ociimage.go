@@ -42,6 +42,8 @@ type Image struct {
 	User                 string
 	// Volumes and Ports ("6443/tcp") are declared for a container engine.
 	Volumes, Ports []string
+	// StopSignal ("SIGINT") stops the container. It defaults to SIGTERM.
+	StopSignal string
 	// Healthcheck may be nil. It is an extension of Docker's.
 	Healthcheck *v1.HealthConfig
 	// Arch is a GOARCH value. It defaults to the running architecture.
@@ -108,6 +110,7 @@ func assemble(img Image) (v1.Image, error) {
 	cfg.Config = v1.Config{Entrypoint: img.Entrypoint, Cmd: img.Cmd, Env: img.Env, User: img.User, WorkingDir: "/"}
 	cfg.Config.Volumes = setOf(img.Volumes)
 	cfg.Config.ExposedPorts = setOf(img.Ports)
+	cfg.Config.StopSignal = img.StopSignal
 	cfg.Config.Healthcheck = img.Healthcheck
 	return mutate.ConfigFile(built, cfg)
 }
