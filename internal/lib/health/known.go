@@ -111,6 +111,7 @@ var knownCodes = []Code{
 	RevisionRejected,
 	RolledBack,
 	RolloutFailed,
+	RolloutSharesData,
 	RolloutStuck,
 	RunningFromCheckpoint,
 	RunsOverlap,

@@ -40,8 +40,18 @@ type Application struct {
 	HostPaths []string `json:"hostPaths,omitempty"`
 	// HostVolumes are those of HostPaths that can store data, with their backup annotations.
 	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
+	// Outdated are the containers that were left running when the application changed their configuration.
+	Outdated []OutdatedConfig `json:"-"`
 
 	History []Revision `json:"history,omitempty"` // the oldest first
+}
+
+// An OutdatedConfig is a change of ConfigMaps or Secrets that has not run while one of some containers still does.
+type OutdatedConfig struct {
+	// Objects are the changed objects, such as "ConfigMap site".
+	Objects []string
+	// Containers are IDs as in the status of a pod.
+	Containers []string
 }
 
 // ImagesInUse returns the images of each application's applied revision, and of the last good revision before it.

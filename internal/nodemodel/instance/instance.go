@@ -52,8 +52,10 @@ const (
 	StrictDefaults = 1
 	// CautiousDefaults is the generation of 0.4.0.
 	CautiousDefaults = 2
-	// ApplicationDefaults is the generation since 0.5.0.
+	// ApplicationDefaults is the generation of 0.5.0.
 	ApplicationDefaults = 3
+	// RestartDefaults is the generation since 0.6.0.
+	RestartDefaults = 4
 )
 
 // HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
@@ -115,7 +117,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: ApplicationDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: RestartDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

@@ -145,6 +145,10 @@ type Config struct {
 	// rollout. Default: true, but false on a node that was created before 0.5.0.
 	PinImages *bool `json:"pinImages,omitempty"`
 
+	// RestartOnChange is whether an edit of a ConfigMap or Secret in the sources replaces the pods that use it.
+	// The default is true for a node that 0.6.0 or later has created.
+	RestartOnChange *bool `json:"restartOnChange,omitempty"`
+
 	// FollowContainerLimits is whether a node in a container offers only the container's memory and CPU.
 	// Default: true, but false on a node that was created before 0.4.0.
 	FollowContainerLimits *bool `json:"followContainerLimits,omitempty"`

@@ -1,0 +1,64 @@
+package poddata
+
+import (
+	"encoding/json"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// RunsAlone reports whether a Deployment has at most one replica, beside which a second pod could not
+// safely run, because both would write the same data or need the same port.
+func RunsAlone(d *appsv1.Deployment) bool {
+	spec := &d.Spec.Template.Spec
+	return ptr.Deref(d.Spec.Replicas, 1) <= 1 && (len(Written(d.Namespace, spec)) > 0 || usesHostPorts(spec))
+}
+
+// usesHostPorts is true for every pod on the host's network, which need not declare its ports.
+func usesHostPorts(spec *corev1.PodSpec) bool {
+	return spec.HostNetwork || slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
+		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
+	})
+}
+
+// DefaultsToRecreate reports whether an object is a Deployment that [RunsAlone] and names no strategy.
+// written is the object as JSON, without the API's defaults.
+func DefaultsToRecreate(written []byte) bool {
+	var d appsv1.Deployment
+	if json.Unmarshal(written, &d) != nil || d.GroupVersionKind() != appsv1.SchemeGroupVersion.WithKind("Deployment") {
+		return false
+	}
+	return d.Spec.Strategy == appsv1.DeploymentStrategy{} && RunsAlone(&d)
+}
+
+// Surges reports whether a rollout creates a new pod before it deletes an old one. d has the API's defaults.
+func Surges(d *appsv1.Deployment) bool {
+	rolling := d.Spec.Strategy.RollingUpdate
+	if rolling == nil {
+		return false
+	}
+	surge, err := intstr.GetScaledValueFromIntOrPercent(rolling.MaxSurge, int(ptr.Deref(d.Spec.Replicas, 1)), true)
+	return err == nil && surge > 0
+}
+
+// CheckRollout returns a warning, without its object, if a rollout would give the data of a Deployment's one
+// replica a second writer. Otherwise it returns nil. d has the API's defaults.
+func CheckRollout(d *appsv1.Deployment) *health.Problem {
+	data := Written(d.Namespace, &d.Spec.Template.Spec)
+	if ptr.Deref(d.Spec.Replicas, 1) != 1 || !Surges(d) || len(data) == 0 {
+		return nil
+	}
+	return &health.Problem{
+		Code:     health.RolloutSharesData,
+		Severity: health.Warning,
+		Field:    "spec.strategy",
+		Message:  "a rolling update starts the new pod while the old pod still writes " + string(data[0]) + ", which can destroy a database",
+		Hint: `set "strategy: {type: Recreate}"; if the program can share its files, add the annotation "` +
+			health.SilenceAnnotation + ": " + string(health.RolloutSharesData) + `"`,
+	}
+}
