@@ -26,9 +26,6 @@ var layers = [][]string{
 	{"lib", "version"},
 }
 
-// upward lists the packages whose types are part of the settings or the status.
-var upward = []string{"apps/gitrepo", "apps/manifestdiff", "network/clusterdns", "network/serviceproxy", "standalone/monitor/notifier"}
-
 // kubeletImports lists what a group of internal/kubelet may import besides
 // itself and model.
 var kubeletImports = map[string][]string{
@@ -69,9 +66,6 @@ func checkImport(from, to string) error {
 	}
 	fromDir, fromRest, _ := strings.Cut(from, "/")
 	toDir, toRest, _ := strings.Cut(to, "/")
-	if fromDir == "nodemodel" && slices.Contains(upward, to) {
-		return nil
-	}
 	if fromDir != toDir {
 		if layer(toDir) <= layer(fromDir) {
 			return fmt.Errorf("%s is not in a lower layer than %s", toDir, fromDir)
@@ -120,6 +114,7 @@ func TestImportRule(t *testing.T) {
 		{"apps/applier", "provisioner/dirpool", false},
 		{"backup", "nodemodel/instance", true},
 		{"backup", "standalone/monitor", false},
+		{"nodemodel/nodeconfig", "apps/gitrepo", false},
 		{"backup", "apps/applier", false},
 		{"kubelet", "nodemodel/instance", false},
 		{"backup", "provisioner/claimdata", true},

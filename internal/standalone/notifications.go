@@ -40,7 +40,7 @@ func newNotifier(env *environment, m *monitor.Monitor) *notifier.Notifier {
 // newHeartbeat creates the heartbeat and subscribes it to the monitor. It returns nil if none is
 // configured.
 func (n *node) newHeartbeat() *notifier.Heartbeat {
-	settings := n.cfg.Notifications.Monitor()
+	settings := notifier.NewMonitor(n.cfg.Notifications)
 	if settings.URL == "" {
 		return nil
 	}

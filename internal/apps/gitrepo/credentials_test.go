@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -21,7 +22,7 @@ func TestCredentialsAsSaved(t *testing.T) {
 	commit := s.Commit("first", files{"a.yaml": configMap("a")})
 	for form := range testkit.Pasted("") {
 		t.Run(form, func(t *testing.T) {
-			for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+			for _, settings := range []gitconfig.Settings{overHTTPS(s), overSSH(s)} {
 				for _, path := range settings.Files() {
 					if *path == "" {
 						continue
@@ -59,9 +60,9 @@ func TestAllowedSignersAsSaved(t *testing.T) {
 	}
 }
 
-func checkKeys(t *testing.T, s gitrepo.Settings) error {
+func checkKeys(t *testing.T, s gitconfig.Settings) error {
 	t.Helper()
-	return s.CheckKeys(t.Context(), filepath.Join(testenv.RuntimeDir(t), gitrepo.BinaryName))
+	return gitrepo.CheckKeys(t.Context(), filepath.Join(testenv.RuntimeDir(t), gitrepo.BinaryName), s)
 }
 
 func TestCheckKeys(t *testing.T) {
@@ -70,7 +71,7 @@ func TestCheckKeys(t *testing.T) {
 	hosts, signers := overSSH(s), overHTTPS(s)
 	hosts.KnownHostsFile, signers.AllowedSignersFile = file, file
 	for _, tt := range []struct {
-		settings      gitrepo.Settings
+		settings      gitconfig.Settings
 		content, want string
 	}{
 		{hosts, "", "has no key of"},

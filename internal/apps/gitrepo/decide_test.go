@@ -9,7 +9,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
+
+const pollInterval = 5 * time.Minute
 
 func TestKnownCommits(t *testing.T) {
 	start := time.Unix(1e9, 0)
@@ -25,11 +28,11 @@ func TestKnownCommits(t *testing.T) {
 		{"the operator requests a fetch", manifest.ReasonSyntax, "s", true, 0, []string{"good"}},
 		{"the settings have changed", manifest.ReasonSyntax, "other", false, 0, nil},
 		{"a key is missing", manifest.ReasonDecryption, "s", false, time.Minute, []string{"good", "bad"}},
-		{"a key may have been installed", manifest.ReasonDecryption, "s", false, defaultInterval, []string{"good"}},
+		{"a key may have been installed", manifest.ReasonDecryption, "s", false, pollInterval, []string{"good"}},
 	} {
 		s := state{applied: &revision{origin: origin{Commit: "good", Selection: "s"}}}
 		s.reject(rejection{commit: "bad", selection: "s", problems: []manifest.Problem{{Reason: test.reason}}}, start)
-		s.recordCheck("bad", defaultInterval, start)
+		s.recordCheck("bad", pollInterval, start)
 		if diff := cmp.Diff(s.knownCommits(test.selection, test.recheck, start.Add(test.elapsed)), test.want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", test.name, diff)
 		}
@@ -55,7 +58,7 @@ func TestPollDelay(t *testing.T) {
 	} {
 		seen := map[time.Duration]bool{}
 		for range 100 {
-			delay := state{failures: test.failures}.pollDelay(defaultInterval)
+			delay := state{failures: test.failures}.pollDelay(pollInterval)
 			seen[delay] = true
 			if delay < test.least || delay > test.most {
 				t.Fatalf("after %d failures: got %v, want %v to %v", test.failures, delay, test.least, test.most)
@@ -82,7 +85,7 @@ func TestStaysUnreachable(t *testing.T) {
 		{17 * time.Minute, errors.New("away"), false},
 	} {
 		s.recordPoll(step.err, start.Add(step.at))
-		if got := s.staysUnreachable(defaultInterval, start.Add(step.at)); got != step.want {
+		if got := s.staysUnreachable(pollInterval, start.Add(step.at)); got != step.want {
 			t.Errorf("at %v: got %t, want %t", step.at, got, step.want)
 		}
 	}
@@ -91,7 +94,7 @@ func TestStaysUnreachable(t *testing.T) {
 func TestRejectionOfTheAppliedCommit(t *testing.T) {
 	s := state{applied: &revision{origin: origin{Commit: "abc"}}}
 	s.reject(rejection{commit: "abc", problems: []manifest.Problem{{Message: "the commit is not signed"}}}, time.Now())
-	got := s.problems(Settings{URL: "https://git.example.com/fleet.git"}, time.Now())[0].Message
+	got := s.problems(gitconfig.Settings{URL: "https://git.example.com/fleet.git"}, time.Now())[0].Message
 	if want := "commit abc is rejected with the present settings: the commit is not signed"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
 // BinaryName is the program that fetches, in the runtime directory.
@@ -52,14 +53,14 @@ type (
 )
 
 // newRequest returns a request with the address and the credentials of the settings.
-func newRequest(s Settings) (request, error) {
-	e, err := parseURL(s.URL)
+func newRequest(s gitconfig.Settings) (request, error) {
+	e, err := gitconfig.ParseURL(s.URL)
 	if err != nil {
 		return request{}, fmt.Errorf("manifestRepository.url: %w", err)
 	}
-	files, err := s.readFiles()
+	files, err := s.ReadFiles()
 	return request{
-		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
+		Scheme: e.Scheme, User: e.User, Host: e.Host, Path: e.Path, Ref: s.RefOrDefault(),
 		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
 		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
 		Files: files, TokenSuspicion: credentialfile.Suspicion(string(files[s.TokenFile])),
@@ -68,13 +69,13 @@ func newRequest(s Settings) (request, error) {
 
 // fetch resolves the ref, and writes the files that paths need to dir unless the commit is among the known
 // ones.
-func fetch(ctx context.Context, binary string, s Settings, paths, known []string, dir string) (result, error) {
+func fetch(ctx context.Context, binary string, s gitconfig.Settings, paths, known []string, dir string) (result, error) {
 	req, err := newRequest(s)
 	if err != nil {
 		return result{}, errors.New(oneLine(err.Error(), maxMessage))
 	}
 	req.Known, req.Paths, req.Dir = known, paths, dir
-	req.MaxBytes, req.Timeout = s.maxBytes(), s.timeout()
+	req.MaxBytes, req.Timeout = s.MaxBytesOrDefault(), s.TimeoutOrDefault()
 	// A configured timeout may allow for a server that is slow to begin, so it is the only limit.
 	if s.Timeout == nil {
 		req.StallTimeout = remote.StallTimeout
@@ -130,4 +131,19 @@ func oneLine(text string, limit int) string {
 		return string(runes[:limit]) + "…"
 	}
 	return string(runes)
+}
+
+// CheckKeys is like [gitconfig.Settings.CheckFiles], but also runs holdfast-git to parse the SSH key, the known hosts and
+// the allowed signers as a fetch does. It does not contact the server.
+func CheckKeys(ctx context.Context, binary string, s gitconfig.Settings) error {
+	if s.SSHKeyFile == "" && s.AllowedSignersFile == "" {
+		return s.CheckFiles()
+	}
+	req, err := newRequest(s)
+	if err != nil {
+		return err
+	}
+	req.CheckOnly = true
+	_, err = req.run(ctx, binary)
+	return err
 }

@@ -15,11 +15,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
 // Config configures a Repository. Only Settings may be zero.
 type Config struct {
-	Settings Settings
+	Settings gitconfig.Settings
 	Node     string
 
 	// FindBinary returns the path of holdfast-git.
@@ -79,7 +80,7 @@ func (r *Repository) share() { r.shared.Store(new(r.state)) }
 
 // Run polls until ctx is done, and then returns nil.
 func (r *Repository) Run(ctx context.Context) error {
-	interval := r.cfg.Settings.interval()
+	interval := r.cfg.Settings.IntervalOrDefault()
 	delay := r.state.startDelay(interval)
 	for {
 		var due <-chan time.Time
@@ -199,7 +200,7 @@ func (r *Repository) update(ctx context.Context, options pollOptions) (err error
 	r.state.lastContact = time.Now()
 
 	if !slices.Contains(known, fetched.Commit) {
-		r.state.recordCheck(fetched.Commit, r.cfg.Settings.interval(), time.Now())
+		r.state.recordCheck(fetched.Commit, r.cfg.Settings.IntervalOrDefault(), time.Now())
 		return r.consider(fetched, selection, options)
 	}
 	if r.state.isApplied(fetched.Commit, selection) {
@@ -217,7 +218,7 @@ const readerVersion = 2
 func (r *Repository) selection() string {
 	s := r.cfg.Settings
 	signers, _ := os.ReadFile(s.AllowedSignersFile) // the fetch reports an error
-	text := fmt.Appendf(nil, "%d %q %q %q %q", readerVersion, s.Address(), s.ref(), s.PathsOf(r.cfg.Node), signers)
+	text := fmt.Appendf(nil, "%d %q %q %q %q", readerVersion, s.Address(), s.RefOrDefault(), s.PathsOf(r.cfg.Node), signers)
 	return fmt.Sprintf("%x", sha256.Sum256(text))[:16]
 }
 
@@ -254,7 +255,7 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 
 	return r.accept(&revision{
 		origin: origin{
-			Address: settings.Address(), Ref: settings.ref(), Paths: checkout.Paths, Selection: selection,
+			Address: settings.Address(), Ref: settings.RefOrDefault(), Paths: checkout.Paths, Selection: selection,
 			Commit: fetched.Commit, Subject: fetched.Subject, Accepted: time.Now().UTC().Truncate(time.Second), Ignored: set.Ignored,
 			Problems: set.Problems, Invalid: set.Invalid, Bases: set.Bases,
 		},

@@ -29,6 +29,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -47,12 +48,12 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func overHTTPS(s *gitserver.Server) gitrepo.Settings {
-	return gitrepo.Settings{URL: s.URL, TokenFile: s.TokenFile, CAFile: s.CAFile}
+func overHTTPS(s *gitserver.Server) gitconfig.Settings {
+	return gitconfig.Settings{URL: s.URL, TokenFile: s.TokenFile, CAFile: s.CAFile}
 }
 
-func overSSH(s *gitserver.Server) gitrepo.Settings {
-	return gitrepo.Settings{URL: s.SSHURL, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile}
+func overSSH(s *gitserver.Server) gitconfig.Settings {
+	return gitconfig.Settings{URL: s.SSHURL, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile}
 }
 
 // A follower is a Repository with the real holdfast-git.
@@ -64,7 +65,7 @@ type follower struct {
 	stop      func()
 }
 
-func follow(t *testing.T, settings gitrepo.Settings) *follower {
+func follow(t *testing.T, settings gitconfig.Settings) *follower {
 	t.Helper()
 	f := &follower{t: t, dir: t.TempDir(), stop: func() {}}
 	f.restart(settings)
@@ -73,7 +74,7 @@ func follow(t *testing.T, settings gitrepo.Settings) *follower {
 
 func (f *follower) stateFile() string { return filepath.Join(f.dir, "state.json") }
 
-func (f *follower) restart(settings gitrepo.Settings) {
+func (f *follower) restart(settings gitconfig.Settings) {
 	f.t.Helper()
 	f.stop()
 	must(f.t, settings.Validate())
@@ -154,7 +155,7 @@ func (f *follower) fails(cause string) {
 func TestRefs(t *testing.T) {
 	for _, test := range []struct {
 		name     string
-		access   func(*gitserver.Server) gitrepo.Settings
+		access   func(*gitserver.Server) gitconfig.Settings
 		version0 bool
 	}{
 		{"https", overHTTPS, false},
@@ -226,22 +227,22 @@ func TestAccess(t *testing.T) {
 
 	for _, test := range []struct {
 		name   string
-		access func(*gitserver.Server) gitrepo.Settings
-		change func(*gitrepo.Settings)
+		access func(*gitserver.Server) gitconfig.Settings
+		change func(*gitconfig.Settings)
 		want   string
 	}{
-		{"no token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = "" }, "set manifestRepository.tokenFile"},
-		{"wrong token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = write("old-s3cr3t") }, "has not expired"},
-		{"quoted token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile = write(`"old-s3cr3t"`) }, "the quotes count"},
-		{"missing token", overHTTPS, func(s *gitrepo.Settings) { s.TokenFile += ".none" }, "no such file"},
-		{"unknown CA", overHTTPS, func(s *gitrepo.Settings) { s.CAFile = "" }, "set manifestRepository.caFile"},
-		{"wrong path", overHTTPS, func(s *gitrepo.Settings) { s.URL += "x" }, "404"},
-		{"login page", overHTTPS, func(s *gitrepo.Settings) { *s = gitrepo.Settings{URL: webPage.URL} }, "not from a git server"},
-		{"redirect", overHTTPS, func(s *gitrepo.Settings) { *s = gitrepo.Settings{URL: moved.URL} }, "without TLS"},
-		{"wrong key", overSSH, func(s *gitrepo.Settings) { s.SSHKeyFile = other.SSHKeyFile }, "rejects the key"},
-		{"unknown host", overSSH, func(s *gitrepo.Settings) { s.KnownHostsFile = other.KnownHostsFile }, "has no key of"},
-		{"changed host key", overSSH, func(s *gitrepo.Settings) { s.KnownHostsFile = write(host + " " + otherKey) }, "differs from the key"},
-		{"wrong path over SSH", overSSH, func(s *gitrepo.Settings) { s.URL += "x" }, "does not appear to be a git repository"},
+		{"no token", overHTTPS, func(s *gitconfig.Settings) { s.TokenFile = "" }, "set manifestRepository.tokenFile"},
+		{"wrong token", overHTTPS, func(s *gitconfig.Settings) { s.TokenFile = write("old-s3cr3t") }, "has not expired"},
+		{"quoted token", overHTTPS, func(s *gitconfig.Settings) { s.TokenFile = write(`"old-s3cr3t"`) }, "the quotes count"},
+		{"missing token", overHTTPS, func(s *gitconfig.Settings) { s.TokenFile += ".none" }, "no such file"},
+		{"unknown CA", overHTTPS, func(s *gitconfig.Settings) { s.CAFile = "" }, "set manifestRepository.caFile"},
+		{"wrong path", overHTTPS, func(s *gitconfig.Settings) { s.URL += "x" }, "404"},
+		{"login page", overHTTPS, func(s *gitconfig.Settings) { *s = gitconfig.Settings{URL: webPage.URL} }, "not from a git server"},
+		{"redirect", overHTTPS, func(s *gitconfig.Settings) { *s = gitconfig.Settings{URL: moved.URL} }, "without TLS"},
+		{"wrong key", overSSH, func(s *gitconfig.Settings) { s.SSHKeyFile = other.SSHKeyFile }, "rejects the key"},
+		{"unknown host", overSSH, func(s *gitconfig.Settings) { s.KnownHostsFile = other.KnownHostsFile }, "has no key of"},
+		{"changed host key", overSSH, func(s *gitconfig.Settings) { s.KnownHostsFile = write(host + " " + otherKey) }, "differs from the key"},
+		{"wrong path over SSH", overSSH, func(s *gitconfig.Settings) { s.URL += "x" }, "does not appear to be a git repository"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			settings := test.access(s)
@@ -283,7 +284,7 @@ func TestProxy(t *testing.T) {
 	}))
 	defer proxy.Close()
 
-	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+	for _, settings := range []gitconfig.Settings{overHTTPS(s), overSSH(s)} {
 		settings.Proxy = strings.Replace(proxy.URL, "//", "//u:wrong-s3cr3t@", 1)
 		f := follow(t, settings)
 		f.fails("Proxy Authentication Required")
@@ -410,7 +411,7 @@ func TestLimitsCountOnlyThePaths(t *testing.T) {
 	must(t, os.Symlink("apps", filepath.Join(s.Work, "link")))
 	commit := s.Commit("first", content)
 
-	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+	for _, settings := range []gitconfig.Settings{overHTTPS(s), overSSH(s)} {
 		settings.MaxBytes = new(resource.MustParse("1Mi"))
 		settings.Paths = []string{"nodes/one"}
 		f := follow(t, settings)
@@ -507,7 +508,7 @@ func TestStoredRevision(t *testing.T) {
 	f.restart(settings)
 	f.accepts(commit, "b")
 
-	f.restart(gitrepo.Settings{})
+	f.restart(gitconfig.Settings{})
 	f.provides("b")
 	if status, _ := f.Status(); !health.Has(status.Problems, health.RepositoryDetached) {
 		t.Errorf("got %v, want RepositoryDetached", status.Problems)
@@ -568,7 +569,7 @@ func TestTraffic(t *testing.T) {
 	}
 	s.Git(push...)
 
-	for _, settings := range []gitrepo.Settings{overHTTPS(s), overSSH(s)} {
+	for _, settings := range []gitconfig.Settings{overHTTPS(s), overSSH(s)} {
 		settings.Ref = "main"
 		f := follow(t, settings)
 		f.accepts(commit, "a")

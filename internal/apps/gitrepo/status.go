@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
 // A Status describes a repository at one moment.
@@ -51,12 +52,12 @@ func (r *Repository) Status() (Status, bool) {
 }
 
 // Saved returns the status of a stopped node, and false if the node has no repository.
-func Saved(stateFile string, parser *manifest.Parser, settings Settings, node string) (Status, bool) {
+func Saved(stateFile string, parser *manifest.Parser, settings gitconfig.Settings, node string) (Status, bool) {
 	applied, err := load(stateFile, parser)
 	return state{applied: applied, damage: err}.status(settings, node, time.Now())
 }
 
-func (s state) status(settings Settings, node string, now time.Time) (Status, bool) {
+func (s state) status(settings gitconfig.Settings, node string, now time.Time) (Status, bool) {
 	status := Status{
 		Detached:     !settings.IsSet(),
 		Revision:     s.revision(settings.IsSet()),
@@ -76,7 +77,7 @@ func (s state) status(settings Settings, node string, now time.Time) (Status, bo
 	}
 	if settings.IsSet() {
 		status.Address = settings.Address()
-		status.Ref = settings.ref()
+		status.Ref = settings.RefOrDefault()
 		status.Paths = settings.PathsOf(node)
 	}
 	if r := s.rejected; r != nil {
@@ -94,7 +95,7 @@ func (s state) status(settings Settings, node string, now time.Time) (Status, bo
 // Object is what the problems of a repository refer to.
 var Object = health.Object{Kind: "Repository"}
 
-func (s state) problems(settings Settings, now time.Time) []health.Problem {
+func (s state) problems(settings gitconfig.Settings, now time.Time) []health.Problem {
 	if !settings.IsSet() {
 		return []health.Problem{{
 			Code: health.RepositoryDetached, Severity: health.Warning, Object: Object,
@@ -115,7 +116,7 @@ func (s state) problems(settings Settings, now time.Time) []health.Problem {
 			Hint:    s.rejected.remedy() + "; " + s.whatRuns(),
 		})
 	}
-	if s.staysUnreachable(settings.interval(), now) {
+	if s.staysUnreachable(settings.IntervalOrDefault(), now) {
 		problems = append(problems, health.Problem{
 			Code: health.RepositoryUnreachable, Severity: health.Warning, Object: Object, Since: s.failingSince,
 			Message: fmt.Sprintf("cannot fetch %s: %v", settings.Address(), s.failure),

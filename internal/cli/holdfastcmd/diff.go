@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
@@ -55,7 +55,7 @@ would be rejected, and 2 if the comparison failed.`,
 			if err != nil {
 				return &exitError{exitCannotRun, err}
 			}
-			var found control.Difference
+			var found manifestdiff.Difference
 			if workTree != "" {
 				found, err = inspect.DiffRepository(cmd.Context(), in, workTree, *report)
 			} else {

@@ -89,7 +89,7 @@ func testNotifications(ctx context.Context, out io.Writer, cfg nodeconfig.Config
 	}
 	if settings.HeartbeatURL != "" {
 		state := notifier.State{Node: cfg.NodeName, Version: version.Version, Test: true}
-		attempt(notifier.HeartbeatName, func() error { return settings.Monitor().Beat(ctx, state) })
+		attempt(notifier.HeartbeatName, func() error { return notifier.NewMonitor(settings).Beat(ctx, state) })
 	}
 	return failure
 }

@@ -8,12 +8,11 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // PrintDiff writes each changed object with its fields, then the documents that would be rejected.
 // The wide format includes unchanged objects.
-func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
+func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error {
 	if done, err := format.Data(w, d); done {
 		return err
 	}

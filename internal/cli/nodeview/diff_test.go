@@ -14,7 +14,7 @@ import (
 )
 
 func TestPrintDiff(t *testing.T) {
-	d := control.Difference{
+	d := manifestdiff.Difference{
 		Node: "edge-1", Running: true,
 		Changes: []manifestdiff.Change{
 			{Action: manifestdiff.Update, Object: "ConfigMap default/conf", Place: "web.yaml:9", Fields: []manifestdiff.Field{

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -54,7 +55,7 @@ func TestNoFieldReachesTheTerminalRaw(t *testing.T) {
 		"history": func(w io.Writer) error { return nodeview.PrintHistory(w, colored[control.Application](), cli.Wide) },
 		"update":  func(w io.Writer) error { return nodeview.PrintUpdates(w, colored[[]nodeview.Update](), cli.Wide) },
 		"check":   func(w io.Writer) error { return nodeview.PrintCheck(w, colored[control.Check](), cli.Wide) },
-		"diff":    func(w io.Writer) error { return nodeview.PrintDiff(w, colored[control.Difference](), cli.Wide) },
+		"diff":    func(w io.Writer) error { return nodeview.PrintDiff(w, colored[manifestdiff.Difference](), cli.Wide) },
 		"doctor":  func(w io.Writer) error { return nodeview.PrintFindings(w, colored[[]doctor.Finding](), cli.Wide) },
 	} {
 		var out strings.Builder

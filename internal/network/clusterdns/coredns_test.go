@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/nameserver"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/dnsconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -293,7 +294,7 @@ func startHoldfast(t *testing.T, client kubernetes.Interface, upstream string) s
 	publisher, err := NewPublisher(PublisherConfig{
 		Dir:            dir,
 		Server:         netip.MustParseAddr("127.0.0.1"),
-		Settings:       Settings{ForwardZones: map[string]Addresses{".": {upstream}}},
+		Settings:       dnsconfig.Settings{ForwardZones: map[string]dnsconfig.Addresses{".": {upstream}}},
 		Namespaces:     factory.Core().V1().Namespaces(),
 		Services:       factory.Core().V1().Services(),
 		EndpointSlices: factory.Discovery().V1().EndpointSlices(),

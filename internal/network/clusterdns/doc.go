@@ -15,7 +15,7 @@
 // resolver that is bound to 0.0.0.0:53.
 package clusterdns
 
-import "github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+import "github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 
 // Domain is the cluster domain.
 const Domain = zonefile.Domain

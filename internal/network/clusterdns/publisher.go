@@ -19,7 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/dnsconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 // minPublishInterval batches a burst of changes, since each write costs both
@@ -33,7 +34,7 @@ type PublisherConfig struct {
 	// Server is the resolver address that pods use.
 	Server netip.Addr
 	// Settings may be empty.
-	Settings Settings
+	Settings dnsconfig.Settings
 	// The informers are started by the caller, after NewPublisher.
 	Namespaces     coreinformers.NamespaceInformer
 	Services       coreinformers.ServiceInformer
@@ -54,7 +55,7 @@ type Publisher struct {
 
 // NewPublisher registers the Publisher's event handlers.
 func NewPublisher(cfg PublisherConfig) (*Publisher, error) {
-	settings, err := cfg.Settings.zone()
+	settings, err := cfg.Settings.Zone()
 	if err != nil {
 		return nil, err
 	}

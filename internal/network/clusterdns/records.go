@@ -2,7 +2,6 @@ package clusterdns
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -12,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 // kubeDNS is the Service by whose name charts refer to the cluster's resolver, for
@@ -35,7 +34,7 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 		if key == kubeDNS {
 			hasKubeDNS = true
 		}
-		name := serviceName(key)
+		name := zonefile.ServiceName(key.Namespace, key.Name)
 		if service.Spec.Type == v1.ServiceTypeExternalName {
 			set.addAlias(name, service.Spec.ExternalName)
 			continue
@@ -47,7 +46,7 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 	}
 
 	if !hasKubeDNS {
-		set.add(addressRecord(serviceName(kubeDNS), server))
+		set.add(zonefile.AddressRecord(zonefile.ServiceName(kubeDNS.Namespace, kubeDNS.Name), server))
 	}
 	slices.SortFunc(set, func(a, b zonefile.Record) int {
 		if a.Name != b.Name {
@@ -60,10 +59,6 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 
 func sliceService(slice *discoveryv1.EndpointSlice) types.NamespacedName {
 	return types.NamespacedName{Namespace: slice.Namespace, Name: slice.Labels[discoveryv1.LabelServiceName]}
-}
-
-func serviceName(service types.NamespacedName) string {
-	return service.Name + "." + service.Namespace + ".svc." + Domain + "."
 }
 
 // A recordSet collects records. It may contain duplicates.
@@ -92,7 +87,7 @@ func (s *recordSet) addClusterIPs(name string, service *v1.Service) {
 	}
 	for _, ip := range append([]string{service.Spec.ClusterIP}, service.Spec.ClusterIPs...) {
 		if addr, err := netip.ParseAddr(ip); err == nil {
-			s.add(pointerRecord(addr, name))
+			s.add(zonefile.PointerRecord(addr, name))
 			s.addBackend(name, name, addr, ports)
 			s.addNamedPorts(name, name, addr, ports)
 		}
@@ -118,7 +113,7 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 			}
 			hostname := ptr.Deref(endpoint.Hostname, "")
 			host := cmp.Or(hostname, addressLabel(addr.String())) + "." + service
-			s.add(pointerRecord(addr, host))
+			s.add(zonefile.PointerRecord(addr, host))
 			s.addBackend(host, host, addr, ports)
 			if !headless {
 				continue
@@ -127,7 +122,7 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 			s.addNamedPorts(service, host, addr, ports)
 			if hostname == "" && addr.Is6() {
 				// Clients may still use the longer name that 0.2.0 gave the endpoint.
-				s.add(addressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
+				s.add(zonefile.AddressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
 			}
 		}
 	}
@@ -135,7 +130,7 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 
 // addBackend adds an address record for name, and for each port an SRV record that leads from name to host.
 func (s *recordSet) addBackend(name, host string, addr netip.Addr, ports []port) {
-	s.add(addressRecord(name, addr))
+	s.add(zonefile.AddressRecord(name, addr))
 	for _, p := range ports {
 		if p.number != 0 {
 			s.add(zonefile.Record{Name: name, Type: zonefile.SRV, Value: host, Port: uint16(p.number)})
@@ -161,26 +156,3 @@ func addressLabel(address string) string {
 }
 
 var dashes = strings.NewReplacer(".", "-", ":", "-")
-
-func addressRecord(name string, addr netip.Addr) zonefile.Record {
-	if addr.Is4() {
-		return zonefile.Record{Name: name, Type: zonefile.A, Value: addr.String()}
-	}
-	return zonefile.Record{Name: name, Type: zonefile.AAAA, Value: addr.String()}
-}
-
-func pointerRecord(addr netip.Addr, target string) zonefile.Record {
-	var name []byte
-	for _, b := range slices.Backward(addr.AsSlice()) {
-		if addr.Is4() {
-			name = fmt.Appendf(name, "%d.", b)
-		} else {
-			name = fmt.Appendf(name, "%x.%x.", b&0xf, b>>4)
-		}
-	}
-	suffix := "ip6.arpa."
-	if addr.Is4() {
-		suffix = "in-addr.arpa."
-	}
-	return zonefile.Record{Name: string(name) + suffix, Type: zonefile.PTR, Value: target}
-}

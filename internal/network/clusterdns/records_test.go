@@ -10,6 +10,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 func TestRecords(t *testing.T) {
@@ -76,7 +78,7 @@ func TestRecords(t *testing.T) {
 
 func TestPointerRecordOfIPv6(t *testing.T) {
 	want := "b.a." + strings.Repeat("0.", 22) + "8.b.d.0.1.0.0.2.ip6.arpa."
-	if got := pointerRecord(netip.MustParseAddr("2001:db8::ab"), "").Name; got != want {
+	if got := zonefile.PointerRecord(netip.MustParseAddr("2001:db8::ab"), "").Name; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

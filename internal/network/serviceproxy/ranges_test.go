@@ -18,20 +18,12 @@ func TestFreeRange(t *testing.T) {
 		{"198.19.0.0/20", "198.18.0.0/15"},
 	} {
 		got, err := FreeRange(used)
-		if err != nil || got.String() != step.want || CheckRange(got) != nil {
+		if err != nil || got.String() != step.want || podnet.CheckServiceRange(got) != nil {
 			t.Errorf("beside %v: got %v, %v; want %s", used, got, err, step.want)
 		}
 		used = append(used, podnet.Used{Prefix: netip.MustParsePrefix(step.thenUsed)})
 	}
 	if _, err := FreeRange(used); !errors.Is(err, ErrNoRange) {
 		t.Errorf("got %v, want ErrNoRange", err)
-	}
-}
-
-func TestCheckRangeRejects(t *testing.T) {
-	for _, text := range []string{"", "fd00::/112", "10.96.0.1/16", "10.0.0.0/8", "10.96.0.0/29", "127.0.0.0/16", "169.254.0.0/16", "224.0.0.0/16", "0.16.0.0/16"} {
-		if r, _ := netip.ParsePrefix(text); CheckRange(r) == nil {
-			t.Errorf("%q was accepted", text)
-		}
 	}
 }

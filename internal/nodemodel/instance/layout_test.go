@@ -85,7 +85,7 @@ func TestReplacedDirsAreOfOneNode(t *testing.T) {
 // TestLayoutIsComplete fails if the source code names an entry of the root directory that the table lacks.
 func TestLayoutIsComplete(t *testing.T) {
 	fset := token.NewFileSet()
-	files := parseSources(t, fset, "..", "../../cli/holdfastcmd", "../../runtimehost")
+	files := parseSources(t, fset, "..", "../../standalone", "../../apps", "../../backup", "../../network", "../../cli/holdfastcmd", "../../runtimehost")
 	constants := stringConstants(files)
 
 	found := 0

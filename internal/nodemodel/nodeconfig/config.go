@@ -15,12 +15,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/diskconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/dnsconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
@@ -46,7 +46,7 @@ type Config struct {
 
 	// ManifestRepository is a git repository whose manifests are applied beside those of ManifestDir.
 	// Default: none.
-	ManifestRepository gitrepo.Settings `json:"manifestRepository,omitzero"`
+	ManifestRepository gitconfig.Settings `json:"manifestRepository,omitzero"`
 
 	// NodeName is the name of the Node object. Default: the name of the last start, and at the
 	// first start the host name in lower case. An invalid or changed name fails the start.
@@ -116,7 +116,7 @@ type Config struct {
 	Backups Backups `json:"backups,omitzero"`
 
 	// DNS adds names and forward zones to the DNS server. It cannot be set with an external runtime.
-	DNS clusterdns.Settings `json:"dns,omitzero"`
+	DNS dnsconfig.Settings `json:"dns,omitzero"`
 
 	// Security contains optional restrictions, and the profile that turns them all on.
 	Security Security `json:"security,omitzero"`

@@ -5,8 +5,8 @@ import (
 
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 // EffectiveKubelet returns the kubelet's configuration in upstream's type, as /configz shows it:
@@ -30,7 +30,7 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 	}
 	if cfg.ContainerRuntimeEndpoint == "" {
 		c.ClusterDNS = []string{in.Gateway().String()}
-		c.ClusterDomain = clusterdns.Domain
+		c.ClusterDomain = zonefile.Domain
 	}
 	c.TLSMinVersion = cfg.Security.TLSMinVersion
 	c.TLSCipherSuites = cfg.Security.TLSCipherSuites

@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 )
 
 // Notifications configures how the node notifies its owner of problems. By default it sends nothing.
@@ -30,7 +29,7 @@ type Notifications struct {
 	HeartbeatState bool `json:"heartbeatState,omitempty"`
 	// HeartbeatFailures is the form in which the heartbeat reports that the node has errors: healthchecks
 	// or uptime-kuma. Default: it does not.
-	HeartbeatFailures notifier.FailureForm `json:"heartbeatFailures,omitempty"`
+	HeartbeatFailures FailureForm `json:"heartbeatFailures,omitempty"`
 }
 
 const (
@@ -38,13 +37,21 @@ const (
 	minHeartbeatInterval     = 10 * time.Second
 )
 
-// Monitor returns the receiver of the heartbeat.
-func (n Notifications) Monitor() notifier.Monitor {
-	m := notifier.Monitor{URL: n.HeartbeatURL, Interval: defaultHeartbeatInterval, WantsState: n.HeartbeatState, Failures: n.HeartbeatFailures}
-	if n.HeartbeatInterval != nil {
-		m.Interval = n.HeartbeatInterval.Duration
+// A FailureForm is the kind of request with which a service is notified that the node has failed.
+type FailureForm string
+
+// The forms.
+const (
+	Healthchecks FailureForm = "healthchecks" // the path ends with /fail
+	UptimeKuma   FailureForm = "uptime-kuma"  // the query has status=down
+)
+
+// HeartbeatIntervalOrDefault returns the longest time between two heartbeats.
+func (n Notifications) HeartbeatIntervalOrDefault() time.Duration {
+	if n.HeartbeatInterval == nil {
+		return defaultHeartbeatInterval
 	}
-	return m
+	return n.HeartbeatInterval.Duration
 }
 
 // WithoutHeartbeat returns only the settings of messages.
@@ -88,13 +95,13 @@ func (n Notifications) validateHeartbeat() []error {
 	if !isHeartbeatURL(n.HeartbeatURL) {
 		errs = append(errs, errors.New("notifications.heartbeatURL: want an http:// or https:// URL"))
 	}
-	if interval := n.Monitor().Interval; interval < minHeartbeatInterval {
+	if interval := n.HeartbeatIntervalOrDefault(); interval < minHeartbeatInterval {
 		errs = append(errs, fmt.Errorf("notifications.heartbeatInterval: %v is too short: at least %v", interval, minHeartbeatInterval))
 	}
 	switch n.HeartbeatFailures {
-	case "", notifier.Healthchecks, notifier.UptimeKuma:
+	case "", Healthchecks, UptimeKuma:
 	default:
-		errs = append(errs, fmt.Errorf("notifications.heartbeatFailures %q: want %s or %s", n.HeartbeatFailures, notifier.Healthchecks, notifier.UptimeKuma))
+		errs = append(errs, fmt.Errorf("notifications.heartbeatFailures %q: want %s or %s", n.HeartbeatFailures, Healthchecks, UptimeKuma))
 	}
 	return errs
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -20,7 +19,7 @@ func (c Config) ServiceRanges() (CIDRs, error) {
 	if c.ServiceCIDR == "" {
 		return CIDRs{}, nil
 	}
-	ranges, err := parseCIDRs(c.ServiceCIDR, wellknown.DefaultServiceCIDR, serviceproxy.CheckRange)
+	ranges, err := parseCIDRs(c.ServiceCIDR, wellknown.DefaultServiceCIDR, podnet.CheckServiceRange)
 	if err != nil {
 		return CIDRs{}, fmt.Errorf("serviceCIDR %q: %w", c.ServiceCIDR, err)
 	}
@@ -57,7 +56,7 @@ func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 		return CIDRs{}, err
 	}
 
-	err = serviceproxy.CheckRange(f.Range)
+	err = podnet.CheckServiceRange(f.Range)
 	if err == nil && f.IPv6.IsValid() {
 		err = podnet.CheckIPv6(f.IPv6)
 	}

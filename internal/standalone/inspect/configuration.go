@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 )
@@ -68,7 +69,7 @@ func contentError(field string, err error) error {
 }
 
 // checkRepositoryFiles checks a repository's files, as far as the installed binaries allow.
-func checkRepositoryFiles(ctx context.Context, s gitrepo.Settings) error {
+func checkRepositoryFiles(ctx context.Context, s gitconfig.Settings) error {
 	if !s.IsSet() {
 		return nil
 	}
@@ -76,7 +77,7 @@ func checkRepositoryFiles(ctx context.Context, s gitrepo.Settings) error {
 	if err != nil {
 		return s.CheckFiles()
 	}
-	return s.CheckKeys(ctx, filepath.Join(runtimeDir, gitrepo.BinaryName))
+	return gitrepo.CheckKeys(ctx, filepath.Join(runtimeDir, gitrepo.BinaryName), s)
 }
 
 // checkReferences checks the files and services that a valid configuration names.

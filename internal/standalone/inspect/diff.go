@@ -35,20 +35,20 @@ import (
 //
 // The applied state is read from disk, so the node need not be running. If the node runs, report
 // supplies the effects that depend on the node's state, and the node's API shows which edits would be held.
-func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
+func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (manifestdiff.Difference, error) {
 	return diff(ctx, in, paths, "", report)
 }
 
 // DiffRepository is like Diff, for a work tree that would replace the applied commit of the manifest
 // repository.
-func DiffRepository(ctx context.Context, in *instance.Instance, workTree string, report control.Report) (control.Difference, error) {
+func DiffRepository(ctx context.Context, in *instance.Instance, workTree string, report control.Report) (manifestdiff.Difference, error) {
 	return diff(ctx, in, nil, workTree, report)
 }
 
-func diff(ctx context.Context, in *instance.Instance, paths []string, workTree string, report control.Report) (control.Difference, error) {
+func diff(ctx context.Context, in *instance.Instance, paths []string, workTree string, report control.Report) (manifestdiff.Difference, error) {
 	settings, err := nodeconfig.LoadSaved(in)
 	if err != nil {
-		return control.Difference{}, err
+		return manifestdiff.Difference{}, err
 	}
 	parser := apikinds.NewParser()
 	active, applied, err := loadApplied(in, parser)
@@ -56,7 +56,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		err = fmt.Errorf("%w (the applied state contains Secrets and is readable only by root: use sudo)", err)
 	}
 	if err != nil {
-		return control.Difference{}, fmt.Errorf("read the applied state: %w", err)
+		return manifestdiff.Difference{}, fmt.Errorf("read the applied state: %w", err)
 	}
 
 	if len(paths) == 0 {
@@ -64,7 +64,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	}
 	complete, err := nodeconfig.Config{NodeName: settings.NodeName}.Complete()
 	if err != nil {
-		return control.Difference{}, err
+		return manifestdiff.Difference{}, err
 	}
 	cfg := manifestdir.ReadConfig{
 		Recursive: true,
@@ -74,7 +74,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	}
 	wholeDir, err := isSingleDir(paths)
 	if err != nil {
-		return control.Difference{}, err
+		return manifestdiff.Difference{}, err
 	}
 	var rejected []manifest.Problem
 	if wholeDir {
@@ -83,14 +83,14 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		cfg.StateFile = in.ManifestState()
 		cfg.Revision, rejected, err = desiredRevision(in, settings, workTree, cfg)
 		if err != nil {
-			return control.Difference{}, err
+			return manifestdiff.Difference{}, err
 		}
 	} else {
 		cfg.Paths = paths
 	}
 	set, _, err := manifestdir.Read(cfg)
 	if err != nil {
-		return control.Difference{}, err
+		return manifestdiff.Difference{}, err
 	}
 
 	// With single files, the objects that the files do not define are not compared.
@@ -116,14 +116,14 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	if report.Ready {
 		predictions, err := predict(ctx, in, applied, set.Documents, others)
 		if err != nil {
-			return control.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
+			return manifestdiff.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
 		}
 		for _, prediction := range predictions {
 			noteHeld(changes, prediction.Blocked)
 			problems = append(problems, prediction.Problems...)
 		}
 	}
-	return control.Difference{
+	return manifestdiff.Difference{
 		Node:     complete.NodeName,
 		Running:  running,
 		Changes:  changes,

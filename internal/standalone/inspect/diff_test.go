@@ -52,7 +52,7 @@ func appliedInstance(t *testing.T, files map[string]string) (*instance.Instance,
 }
 
 // summary abbreviates a difference for comparison.
-func summary(d control.Difference) []string {
+func summary(d manifestdiff.Difference) []string {
 	var all []string
 	for _, c := range d.Changes {
 		line := string(c.Action) + " " + c.Object + " " + c.Place

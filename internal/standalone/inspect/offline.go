@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
 // Offline builds the report of a stopped instance from its saved state. The report's only problem
@@ -58,7 +59,7 @@ func offlineURL(in *instance.Instance, url manifesturl.Source, node string) []co
 }
 
 // offlineSources describes the manifest directory and repository of a stopped node from its saved state.
-func offlineSources(in *instance.Instance, dir, node string, settings gitrepo.Settings) []control.Source {
+func offlineSources(in *instance.Instance, dir, node string, settings gitconfig.Settings) []control.Source {
 	parser := apikinds.NewParser()
 	var repository *gitrepo.Status
 	if saved, exists := gitrepo.Saved(in.RepositoryState(), parser, settings, node); exists {

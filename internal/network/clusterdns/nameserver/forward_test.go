@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 // A testUpstream is a resolver at which every name has one address, and no other record exists.

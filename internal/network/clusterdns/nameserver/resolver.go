@@ -11,7 +11,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 // maxAliases bounds a chain of ExternalName Services, which may be a cycle.

@@ -14,7 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 var podAddress = netip.MustParseAddr("10.77.0.5")

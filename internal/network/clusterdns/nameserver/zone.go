@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
 // Flags are the flags of one start. Call Bind or BindSettings before any other method.
@@ -40,7 +40,7 @@ type Flags struct {
 	configPath      string
 	manifestDir     string
 	manifestURL     string
-	repository      gitrepo.Settings
+	repository      gitconfig.Settings
 	nodeName        string
 	apiPort         int
 	bindAddress     []string
@@ -158,7 +158,7 @@ func (f *Flags) Settings() (nodeconfig.Config, error) {
 	return cfg, nil
 }
 
-func (f *Flags) overrideRepository(s *gitrepo.Settings) {
+func (f *Flags) overrideRepository(s *gitconfig.Settings) {
 	given := f.set.Changed
 	if given("manifest-repository") {
 		s.URL = f.repository.URL

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // A Monitor is the outside service that receives the heartbeat.
@@ -23,17 +24,13 @@ type Monitor struct {
 	WantsState bool
 	// Failures is how the service is notified that the node has errors. If it is empty, errors do not
 	// change the URL.
-	Failures FailureForm
+	Failures nodeconfig.FailureForm
 }
 
-// A FailureForm is the kind of request with which a service is notified that the node has failed.
-type FailureForm string
-
-// The forms.
-const (
-	Healthchecks FailureForm = "healthchecks" // the path ends with /fail
-	UptimeKuma   FailureForm = "uptime-kuma"  // the query has status=down
-)
+// NewMonitor returns the receiver of the heartbeat that the settings name.
+func NewMonitor(n nodeconfig.Notifications) Monitor {
+	return Monitor{URL: n.HeartbeatURL, Interval: n.HeartbeatIntervalOrDefault(), WantsState: n.HeartbeatState, Failures: n.HeartbeatFailures}
+}
 
 // A State is what a heartbeat says about its node. Its JSON keys are a public interface. It has no
 // names of objects and no messages.
@@ -119,7 +116,7 @@ func (m Monitor) newRequest(ctx context.Context, state State) (*http.Request, er
 		return nil, err
 	}
 	if state.isFailing() {
-		u = m.Failures.urlOfFailure(u, state.Errors)
+		u = urlOfFailure(m.Failures, u, state.Errors)
 	}
 	if !m.WantsState {
 		return http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
@@ -140,11 +137,11 @@ func (m Monitor) newRequest(ctx context.Context, state State) (*http.Request, er
 	return request, nil
 }
 
-func (f FailureForm) urlOfFailure(u *url.URL, codes []health.Code) *url.URL {
+func urlOfFailure(f nodeconfig.FailureForm, u *url.URL, codes []health.Code) *url.URL {
 	switch f {
-	case Healthchecks:
+	case nodeconfig.Healthchecks:
 		return u.JoinPath("fail")
-	case UptimeKuma:
+	case nodeconfig.UptimeKuma:
 		var names []string
 		for _, code := range codes {
 			names = append(names, string(code))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -145,9 +146,9 @@ func TestBeat(t *testing.T) {
 		want    string
 	}{
 		{Monitor{URL: "/ping"}, failing, "GET /ping"},
-		{Monitor{URL: "/ping", Failures: Healthchecks}, healthy, "GET /ping"},
-		{Monitor{URL: "/ping/?create=1", Failures: Healthchecks}, failing, "GET /ping/fail?create=1"},
-		{Monitor{URL: "/push?status=up&msg=OK", Failures: UptimeKuma}, failing, "GET /push?msg=CrashLoop%2C+JobFailed&status=down"},
+		{Monitor{URL: "/ping", Failures: nodeconfig.Healthchecks}, healthy, "GET /ping"},
+		{Monitor{URL: "/ping/?create=1", Failures: nodeconfig.Healthchecks}, failing, "GET /ping/fail?create=1"},
+		{Monitor{URL: "/push?status=up&msg=OK", Failures: nodeconfig.UptimeKuma}, failing, "GET /push?msg=CrashLoop%2C+JobFailed&status=down"},
 		{
 			Monitor{URL: "/ping", WantsState: true},
 			healthy,

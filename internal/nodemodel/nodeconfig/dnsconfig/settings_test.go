@@ -1,4 +1,4 @@
-package clusterdns
+package dnsconfig
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ forwardZones: {Corp.test: [192.0.2.53, "[2001:db8::53]:5353"], .: 192.0.2.1}`), 
 	if err != nil {
 		t.Fatal(err)
 	}
-	zone, err := s.zone()
+	zone, err := s.Zone()
 	if err != nil {
 		t.Fatal(err)
 	}

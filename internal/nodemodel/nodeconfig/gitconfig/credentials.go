@@ -1,7 +1,6 @@
-package gitrepo
+package gitconfig
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -10,27 +9,12 @@ import (
 
 // CheckFiles returns an error for each file of the settings that a fetch could not use.
 func (s Settings) CheckFiles() error {
-	_, err := s.readFiles()
+	_, err := s.ReadFiles()
 	return err
 }
 
-// CheckKeys is like [Settings.CheckFiles], but also runs holdfast-git to parse the SSH key, the known hosts and
-// the allowed signers as a fetch does. It does not contact the server.
-func (s Settings) CheckKeys(ctx context.Context, binary string) error {
-	if s.SSHKeyFile == "" && s.AllowedSignersFile == "" {
-		return s.CheckFiles()
-	}
-	req, err := newRequest(s)
-	if err != nil {
-		return err
-	}
-	req.CheckOnly = true
-	_, err = req.run(ctx, binary)
-	return err
-}
-
-// readFiles returns the cleaned content of the files that the settings name, by path.
-func (s Settings) readFiles() (map[string][]byte, error) {
+// ReadFiles returns the cleaned content of the files that the settings name, by path.
+func (s Settings) ReadFiles() (map[string][]byte, error) {
 	token := func(data []byte) ([]byte, error) {
 		token, err := credentialfile.Token(data)
 		return []byte(token), err

@@ -1,4 +1,5 @@
-package clusterdns
+// Package dnsconfig defines and validates the settings of the cluster's DNS server.
+package dnsconfig
 
 import (
 	"encoding/json"
@@ -9,10 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
 const dnsPort = 53
@@ -55,13 +55,13 @@ func (s Settings) LocalNames(namespace, host string) []string {
 		return nil
 	}
 	name, isAbsolute := strings.CutSuffix(strings.ToLower(host), ".")
-	if strings.HasSuffix(name, "."+Domain) {
+	if strings.HasSuffix(name, "."+zonefile.Domain) {
 		return []string{name + "."}
 	}
 
 	var names []string
 	if !isAbsolute {
-		for _, domain := range []string{namespace + ".svc." + Domain, "svc." + Domain, Domain} {
+		for _, domain := range []string{namespace + ".svc." + zonefile.Domain, "svc." + zonefile.Domain, zonefile.Domain} {
 			names = append(names, name+"."+domain+".")
 		}
 	}
@@ -74,7 +74,7 @@ func (s Settings) LocalNames(namespace, host string) []string {
 
 // covers reports whether a host, a rewrite or a forward zone other than "." applies to an absolute name.
 func (s Settings) covers(name string) bool {
-	zone, _ := s.zone() // the settings have been checked
+	zone, _ := s.Zone() // the settings have been checked
 	_, parent, _ := strings.Cut(name, ".")
 	for _, record := range zone.Records {
 		if record.Name == name || record.Name == "*."+parent {
@@ -91,12 +91,12 @@ func (s Settings) covers(name string) bool {
 
 // Check returns all errors in s.
 func (s Settings) Check() error {
-	_, err := s.zone()
+	_, err := s.Zone()
 	return err
 }
 
-// zone returns the part of the zone file that comes from the settings.
-func (s Settings) zone() (zonefile.Zone, error) {
+// Zone returns the part of the zone file that comes from the settings.
+func (s Settings) Zone() (zonefile.Zone, error) {
 	b := zoneBuilder{sections: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(s.Hosts)) {
 		b.addError("hosts", name, b.addHost(name, s.Hosts[name]))
@@ -156,9 +156,9 @@ func (b *zoneBuilder) addHost(name string, addresses Addresses) error {
 		if err != nil || addr.Zone() != "" {
 			return fmt.Errorf("%q is not an IP address (for a Service, use dns.rewrites)", address)
 		}
-		b.zone.Records = append(b.zone.Records, addressRecord(name, addr.Unmap()))
+		b.zone.Records = append(b.zone.Records, zonefile.AddressRecord(name, addr.Unmap()))
 		if !strings.HasPrefix(name, "*.") {
-			b.zone.Records = append(b.zone.Records, pointerRecord(addr.Unmap(), name))
+			b.zone.Records = append(b.zone.Records, zonefile.PointerRecord(addr.Unmap(), name))
 		}
 	}
 	return nil
@@ -170,14 +170,14 @@ func (b *zoneBuilder) addRewrite(name, target string) error {
 		return err
 	}
 	short := strings.TrimSuffix(strings.ToLower(target), ".")
-	short = strings.TrimSuffix(strings.TrimSuffix(short, "."+Domain), ".svc")
+	short = strings.TrimSuffix(strings.TrimSuffix(short, "."+zonefile.Domain), ".svc")
 	service, namespace, _ := strings.Cut(short, ".")
 	isValidService := len(validation.IsDNS1123Label(service)) == 0
 	isValidNamespace := len(validation.IsDNS1123Label(namespace)) == 0
 	if !isValidService || !isValidNamespace {
 		return fmt.Errorf("%q is not a Service: want NAME.NAMESPACE, such as traefik.kube-system", target)
 	}
-	value := serviceName(types.NamespacedName{Namespace: namespace, Name: service})
+	value := zonefile.ServiceName(namespace, service)
 	b.zone.Records = append(b.zone.Records, zonefile.Record{Name: name, Type: zonefile.Rewrite, Value: value})
 	return nil
 }
@@ -217,8 +217,8 @@ func canonicalName(name string) (string, error) {
 	if len(validation.IsDNS1123SubdomainWithUnderscore(name)) > 0 {
 		return "", errors.New("not a domain name")
 	}
-	if strings.HasSuffix("."+name, "."+Domain) {
-		return "", fmt.Errorf("names in %s come from Services: create one", Domain)
+	if strings.HasSuffix("."+name, "."+zonefile.Domain) {
+		return "", fmt.Errorf("names in %s come from Services: create one", zonefile.Domain)
 	}
 	return name + ".", nil
 }

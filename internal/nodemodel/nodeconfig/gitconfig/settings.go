@@ -1,4 +1,5 @@
-package gitrepo
+// Package gitconfig defines and validates the settings of a manifest repository.
+package gitconfig
 
 import (
 	"cmp"
@@ -65,23 +66,27 @@ const (
 // IsSet reports whether there is a repository.
 func (s Settings) IsSet() bool { return s.URL != "" }
 
-func (s Settings) ref() string { return cmp.Or(s.Ref, "HEAD") }
+// RefOrDefault returns the ref to fetch.
+func (s Settings) RefOrDefault() string { return cmp.Or(s.Ref, "HEAD") }
 
-func (s Settings) interval() time.Duration {
+// IntervalOrDefault returns the time between two polls.
+func (s Settings) IntervalOrDefault() time.Duration {
 	if s.Interval == nil {
 		return defaultInterval
 	}
 	return s.Interval.Duration
 }
 
-func (s Settings) timeout() time.Duration {
+// TimeoutOrDefault returns the timeout of a fetch.
+func (s Settings) TimeoutOrDefault() time.Duration {
 	if s.Timeout == nil {
 		return defaultTimeout
 	}
 	return s.Timeout.Duration
 }
 
-func (s Settings) maxBytes() int64 {
+// MaxBytesOrDefault returns the size limit of a fetch.
+func (s Settings) MaxBytesOrDefault() int64 {
 	if s.MaxBytes == nil {
 		return defaultMaxBytes
 	}
@@ -122,14 +127,14 @@ func (s Settings) Absolute() (Settings, error) {
 
 // Address returns the URL for display. It lacks the user of an HTTP URL, which may be a token.
 func (s Settings) Address() string {
-	e, err := parseURL(s.URL)
+	e, err := ParseURL(s.URL)
 	switch {
 	case err != nil:
 		return ""
-	case e.scheme == "ssh":
+	case e.Scheme == "ssh":
 		return s.URL
 	default:
-		return e.scheme + "://" + e.host + e.path
+		return e.Scheme + "://" + e.Host + e.Path
 	}
 }
 
@@ -150,12 +155,12 @@ func (s Settings) Validate() error {
 	report := func(field, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("manifestRepository.%s: %s", field, fmt.Sprintf(format, args...)))
 	}
-	if e, err := parseURL(s.URL); err != nil {
+	if e, err := ParseURL(s.URL); err != nil {
 		report("url", "%v", err)
 	} else {
 		s.validateAccess(e, report)
 	}
-	if !isValidRef(s.ref()) {
+	if !isValidRef(s.RefOrDefault()) {
 		report("ref", "%q is not the name of a branch, a tag or a commit", s.Ref)
 	}
 	for i, p := range s.Paths {
@@ -170,40 +175,40 @@ func (s Settings) Validate() error {
 	if s.Proxy != "" && !isValidProxy(s.Proxy) {
 		report("proxy", "want http://HOST:PORT or socks5://HOST:PORT")
 	}
-	if s.interval() < time.Second {
-		report("interval", "%v is too short: at least 1s", s.interval())
+	if s.IntervalOrDefault() < time.Second {
+		report("interval", "%v is too short: at least 1s", s.IntervalOrDefault())
 	}
-	if s.timeout() < time.Second {
-		report("timeout", "%v is too short: at least 1s", s.timeout())
+	if s.TimeoutOrDefault() < time.Second {
+		report("timeout", "%v is too short: at least 1s", s.TimeoutOrDefault())
 	}
-	if n := s.maxBytes(); n < 1 || n > largestMaxBytes {
+	if n := s.MaxBytesOrDefault(); n < 1 || n > largestMaxBytes {
 		report("maxBytes", "%v is out of range: 1 to 1Gi", s.MaxBytes)
 	}
 	return errors.Join(errs...)
 }
 
 // validateAccess checks that the credentials are those of the URL's scheme.
-func (s Settings) validateAccess(e endpoint, report func(field, format string, args ...any)) {
-	isSSH := e.scheme == "ssh"
+func (s Settings) validateAccess(e Endpoint, report func(field, format string, args ...any)) {
+	isSSH := e.Scheme == "ssh"
 	for _, f := range []struct {
 		name, value        string
 		isUsed, isRequired bool
 	}{
 		{"tokenFile", s.TokenFile, !isSSH, false},
-		{"caFile", s.CAFile, e.scheme == "https", false},
+		{"caFile", s.CAFile, e.Scheme == "https", false},
 		{"sshKeyFile", s.SSHKeyFile, isSSH, isSSH},
 		{"knownHostsFile", s.KnownHostsFile, isSSH, isSSH},
-		{"proxy", s.Proxy, e.scheme != "http", false},
+		{"proxy", s.Proxy, e.Scheme != "http", false},
 	} {
 		switch {
 		case f.value != "" && !f.isUsed:
-			report(f.name, "not used with %s: remove it, or change the URL", e.scheme)
+			report(f.name, "not used with %s: remove it, or change the URL", e.Scheme)
 		case f.value == "" && f.isRequired:
 			report(f.name, "required with ssh")
 		}
 	}
 
-	hasHTTPUser := !isSSH && e.user != ""
+	hasHTTPUser := !isSSH && e.User != ""
 	if hasHTTPUser && s.TokenFile == "" {
 		report("url", "it has a user, but tokenFile is not set; a token belongs in that file")
 	}
@@ -222,38 +227,38 @@ func isValidProxy(text string) bool {
 	return u.Hostname() != "" && slices.Contains([]string{"http", "socks5", "socks5h"}, u.Scheme)
 }
 
-// An endpoint is a parsed URL.
-type endpoint struct{ scheme, user, host, path string }
+// An Endpoint is a parsed URL.
+type Endpoint struct{ Scheme, User, Host, Path string }
 
 // scpLike matches git's short form of an SSH URL.
 var scpLike = regexp.MustCompile(`^([^@/:\s]+)@([^@/:\s]+):([^@\s]+)$`)
 
-// parseURL parses a repository's URL. Its errors do not quote the URL, which may contain a password.
-func parseURL(text string) (endpoint, error) {
+// ParseURL parses a repository's URL. Its errors do not quote the URL, which may contain a password.
+func ParseURL(text string) (Endpoint, error) {
 	const want = "want https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH"
 	if parts := scpLike.FindStringSubmatch(text); parts != nil {
-		return endpoint{scheme: "ssh", user: parts[1], host: parts[2], path: parts[3]}, nil
+		return Endpoint{Scheme: "ssh", User: parts[1], Host: parts[2], Path: parts[3]}, nil
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" {
-		return endpoint{}, errors.New(want)
+		return Endpoint{}, errors.New(want)
 	}
 
 	_, hasPassword := u.User.Password()
 	switch {
 	case !slices.Contains([]string{"https", "http", "ssh"}, u.Scheme):
-		return endpoint{}, errors.New(want)
+		return Endpoint{}, errors.New(want)
 	case hasPassword:
-		return endpoint{}, errors.New("it holds a password; put that into a file, and name the file in tokenFile")
+		return Endpoint{}, errors.New("it holds a password; put that into a file, and name the file in tokenFile")
 	case u.RawQuery != "" || u.Fragment != "":
-		return endpoint{}, errors.New("remove the part from ? or #; the branch goes into ref")
+		return Endpoint{}, errors.New("remove the part from ? or #; the branch goes into ref")
 	case u.Scheme == "http" && !isLoopback(u.Hostname()):
-		return endpoint{}, errors.New("http:// is allowed only on loopback, because anyone on the way could run pods on the node: use https:// or ssh://")
+		return Endpoint{}, errors.New("http:// is allowed only on loopback, because anyone on the way could run pods on the node: use https:// or ssh://")
 	}
 
-	e := endpoint{scheme: u.Scheme, user: u.User.Username(), host: u.Host, path: u.Path}
-	if e.scheme == "ssh" && strings.HasPrefix(e.path, "/~") { // as in git, this is a home directory
-		e.path = e.path[1:]
+	e := Endpoint{Scheme: u.Scheme, User: u.User.Username(), Host: u.Host, Path: u.Path}
+	if e.Scheme == "ssh" && strings.HasPrefix(e.Path, "/~") { // as in git, this is a home directory
+		e.Path = e.Path[1:]
 	}
 	return e, nil
 }

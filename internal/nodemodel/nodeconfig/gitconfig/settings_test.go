@@ -1,4 +1,4 @@
-package gitrepo
+package gitconfig
 
 import (
 	"strings"
@@ -52,13 +52,13 @@ func TestValidate(t *testing.T) {
 }
 
 func TestParseURL(t *testing.T) {
-	for text, want := range map[string]endpoint{
+	for text, want := range map[string]Endpoint{
 		"git@example.com:ops/fleet.git":     {"ssh", "git", "example.com", "ops/fleet.git"},
 		"ssh://ann@example.com:2222/~/repo": {"ssh", "ann", "example.com:2222", "~/repo"},
 		"https://example.com/My%20Project":  {"https", "", "example.com", "/My Project"},
 	} {
-		got, err := parseURL(text)
-		if diff := cmp.Diff(got, want, cmp.AllowUnexported(endpoint{})); err != nil || diff != "" {
+		got, err := ParseURL(text)
+		if diff := cmp.Diff(got, want); err != nil || diff != "" {
 			t.Errorf("%s: error %v (-got +want):\n%s", text, err, diff)
 		}
 	}

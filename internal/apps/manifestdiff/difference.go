@@ -1,0 +1,29 @@
+package manifestdiff
+
+import (
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+// A Difference compares manifests with a node's applied state.
+type Difference struct {
+	Node    string   `json:"node"`
+	Running bool     `json:"running"` // whether the node is running
+	Changes []Change `json:"changes"` // sorted by object
+	// Problems are the problems of the documents that would be rejected.
+	Problems []health.Problem      `json:"faults"`
+	Ignored  []control.IgnoredFile `json:"ignored"`
+
+	// Applications are those that the node would have.
+	Applications []control.Group `json:"applications"`
+}
+
+// None reports whether the manifests are valid and match the applied state.
+func (d Difference) None() bool {
+	for _, c := range d.Changes {
+		if c.Action != Unchanged {
+			return false
+		}
+	}
+	return len(d.Problems) == 0
+}
