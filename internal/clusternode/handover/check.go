@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/ephemeral"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -129,15 +130,10 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 		return r.Message, nil
 	}
 	for _, v := range pod.Spec.Volumes {
-		var name string
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			name = v.PersistentVolumeClaim.ClaimName
-		case v.Ephemeral != nil:
-			name = ephemeral.VolumeClaimName(pod, &v)
-		default:
-			continue
-		}
+name := workload.ClaimName(pod, &v)
+if name == "" {
+continue
+}
 		claim, err := client.PersistentVolumeClaims(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return "", err

@@ -17,6 +17,7 @@ import (
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
@@ -188,12 +189,7 @@ func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1
 
 // isReplaceableUser reports whether pod uses a claim and has a controller that replaces it.
 func isReplaceableUser(pod *corev1.Pod, claim string) bool {
-	uses := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-		if v.PersistentVolumeClaim != nil {
-			return v.PersistentVolumeClaim.ClaimName == claim
-		}
-		return v.Ephemeral != nil && pod.Name+"-"+v.Name == claim
-	})
+	uses := slices.Contains(workload.Claims(pod), claim)
 	hasController := metav1.GetControllerOfNoCopy(pod) != nil
 	isMirror := metav1.HasAnnotation(pod.ObjectMeta, corev1.MirrorPodAnnotationKey)
 	return uses && hasController && !isMirror

@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/component-helpers/storage/ephemeral"
 	helpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // placement makes the claims of one pod succeed or fail together. The scheduler compares each claim
@@ -96,7 +98,7 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 
 	var rejected error
 	for i := range pods.Items {
-		names := claimNames(&pods.Items[i])
+		names := workload.Claims(&pods.Items[i])
 		if !slices.Contains(names, v.claim.Name) {
 			continue
 		}
@@ -115,19 +117,6 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 	return rejected
 }
 
-// claimNames returns the distinct claims of a pod.
-func claimNames(pod *corev1.Pod) (names []string) {
-	for i, v := range pod.Spec.Volumes {
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			names = append(names, v.PersistentVolumeClaim.ClaimName)
-		case v.Ephemeral != nil:
-			names = append(names, ephemeral.VolumeClaimName(pod, &pod.Spec.Volumes[i]))
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
 
 // unallocatedClaims returns the claim first, followed by the named claims that will also need a directory
 // on this node. It reads them from the API, because the scheduler may not have assigned them yet.

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -116,12 +117,7 @@ func (r *Reconciler) deleteClaim(ctx context.Context, claim *v1.ObjectReference)
 
 	for _, pod := range pods.Items {
 		_, mirror := pod.Annotations[v1.MirrorPodAnnotationKey]
-		usesClaim := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
-			if v.PersistentVolumeClaim != nil {
-				return v.PersistentVolumeClaim.ClaimName == claim.Name
-			}
-			return v.Ephemeral != nil && pod.Name+"-"+v.Name == claim.Name
-		})
+		usesClaim := slices.Contains(workload.Claims(&pod), claim.Name)
 		isRecreated := !mirror && metav1.GetControllerOf(&pod) != nil
 		if !usesClaim || !isRecreated || pod.DeletionTimestamp != nil {
 			continue

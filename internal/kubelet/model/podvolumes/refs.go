@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // A RefKind is the kind of an API object that a pod refers to.
@@ -62,7 +64,7 @@ func Refs(pod *v1.Pod) []Ref {
 	}
 
 	for i := range pod.Spec.Volumes {
-		add(RefClaim, ClaimName(pod, &pod.Spec.Volumes[i]))
+		add(RefClaim, workload.ClaimName(pod, &pod.Spec.Volumes[i]))
 		if projectsBundles(&pod.Spec.Volumes[i]) {
 			refs = append(refs, TrustBundles)
 		}

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/component-helpers/storage/ephemeral"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // Objects provides the API objects that volumes refer to. The error for a missing object satisfies
@@ -179,7 +181,7 @@ const claimProtection = "kubernetes.io/pvc-protection"
 
 // claim resolves the PersistentVolume that a claim is bound to.
 func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
-	name := ClaimName(r.pod, r.volume)
+	name := workload.ClaimName(r.pod, r.volume)
 	claim, err := r.objects.GetClaim(ctx, r.pod.Namespace, name)
 	if err != nil {
 		return Volume{}, r.waiting(RefClaim, name, err)
@@ -299,17 +301,6 @@ func isResizePending(c v1.PersistentVolumeClaimCondition) bool {
 	return c.Type == v1.PersistentVolumeClaimFileSystemResizePending && c.Status == v1.ConditionTrue
 }
 
-// ClaimName returns the name of the claim that a pod's volume refers to, or "". The claim of a
-// generic ephemeral volume is named after the pod.
-func ClaimName(pod *v1.Pod, v *v1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return v.PersistentVolumeClaim.ClaimName
-	case v.Ephemeral != nil:
-		return ephemeral.VolumeClaimName(pod, v)
-	}
-	return ""
-}
 
 // hasOption reports whether mount options, each of which may be a comma-separated list, include name.
 func hasOption(options []string, name string) bool {

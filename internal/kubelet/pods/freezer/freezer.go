@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -206,14 +207,9 @@ func errTerminated(pod *v1.Pod) error {
 
 // ClaimsOf returns the claims of a pod, as NAMESPACE/NAME.
 func ClaimsOf(pod *v1.Pod) (claims []string) {
-	for _, v := range pod.Spec.Volumes {
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			claims = append(claims, pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName)
-		case v.Ephemeral != nil:
-			claims = append(claims, pod.Namespace+"/"+pod.Name+"-"+v.Name)
-		}
-	}
+for _, name := range workload.Claims(pod) {
+claims = append(claims, pod.Namespace+"/"+name)
+}
 	return claims
 }
 

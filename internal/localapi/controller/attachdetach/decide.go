@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // A snapshot is the state that one reconciliation works from.
@@ -83,16 +85,10 @@ func managed(a *storagev1.VolumeAttachment) bool {
 
 // attachableVolume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
 func (snap snapshot) attachableVolume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
-	var claim *corev1.PersistentVolumeClaim
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		claim = snap.claims[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
-	case v.Ephemeral != nil:
-		claim = snap.claims[pod.Namespace+"/"+pod.Name+"-"+v.Name]
-		if claim != nil && !metav1.IsControlledBy(claim, pod) {
-			return nil
-		}
-	}
+claim := snap.claims[pod.Namespace+"/"+workload.ClaimName(pod, v)]
+if claim != nil && v.Ephemeral != nil && !metav1.IsControlledBy(claim, pod) {
+return nil
+}
 
 	if claim == nil || claim.Spec.VolumeName == "" {
 		return nil

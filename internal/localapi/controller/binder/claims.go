@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // A claimPlan lists the writes that are needed to bind a pod's claims.
@@ -21,25 +23,12 @@ type claimPlan struct {
 // claimKey returns a key of snapshot.claims.
 func claimKey(namespace, name string) string { return namespace + "/" + name }
 
-// claimNames returns the claims that a pod mounts.
-func claimNames(pod *corev1.Pod) []string {
-	var names []string
-	for _, v := range pod.Spec.Volumes {
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			names = append(names, v.PersistentVolumeClaim.ClaimName)
-		case v.Ephemeral != nil:
-			names = append(names, pod.Name+"-"+v.Name)
-		}
-	}
-	return names
-}
 
 // planClaims returns why the pod's claims exclude it from the node, and a plan for the claims that wait
 // for a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
 func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, plan claimPlan) {
 	chosen := map[string]*corev1.PersistentVolume{}
-	for _, name := range claimNames(pod) {
+	for _, name := range workload.Claims(pod) {
 		claim := snap.claims[claimKey(pod.Namespace, name)]
 		switch {
 		case claim == nil:
@@ -89,7 +78,7 @@ func (snap *snapshot) checkBoundClaim(pod *corev1.Pod, claim *corev1.PersistentV
 
 func (snap *snapshot) usedByOther(pod *corev1.Pod, claim string) bool {
 	return slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool {
-		return other.UID != pod.UID && other.Namespace == pod.Namespace && slices.Contains(claimNames(other), claim)
+		return other.UID != pod.UID && other.Namespace == pod.Namespace && slices.Contains(workload.Claims(other), claim)
 	})
 }
 

@@ -24,6 +24,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -116,11 +117,8 @@ func (c *Controller) inUse(claim *v1.PersistentVolumeClaim) bool {
 		return true // any static pod may use the claim
 	}
 
-	isClaim := func(v v1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-	}
 	for _, pod := range pods {
-		if pod.Namespace == claim.Namespace && slices.ContainsFunc(pod.Spec.Volumes, isClaim) {
+		if pod.Namespace == claim.Namespace && slices.Contains(workload.PersistentClaims(&pod.Spec), claim.Name) {
 			return true
 		}
 	}

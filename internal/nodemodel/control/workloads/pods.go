@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -41,14 +42,9 @@ func IsFailedWait(why string) bool {
 // ClaimsOf returns the claims that a pod mounts.
 func ClaimsOf(pod *v1.Pod) []health.Object {
 	var claims []health.Object
-	for _, v := range pod.Spec.Volumes {
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			claims = append(claims, Claim(pod.Namespace, v.PersistentVolumeClaim.ClaimName))
-		case v.Ephemeral != nil:
-			claims = append(claims, Claim(pod.Namespace, pod.Name+"-"+v.Name))
-		}
-	}
+for _, name := range workload.Claims(pod) {
+claims = append(claims, Claim(pod.Namespace, name))
+}
 	return claims
 }
 

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -247,9 +248,7 @@ func (w Workload) usesClaim(claim health.Object) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(w.Template.Spec.Volumes, func(v v1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-	})
+	return slices.Contains(workload.PersistentClaims(&w.Template.Spec), claim.Name)
 }
 
 // state returns a workload's state, given its first problem or nil.

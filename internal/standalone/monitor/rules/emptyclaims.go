@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -98,11 +99,9 @@ func (e *evaluation) unusedClaims() []*v1.PersistentVolumeClaim {
 		referenced.Insert(workloads.ClaimsOf(pod)...)
 	}
 	addTemplate := func(namespace string, template *v1.PodTemplateSpec) {
-		for _, volume := range template.Spec.Volumes {
-			if source := volume.PersistentVolumeClaim; source != nil {
-				referenced.Insert(workloads.Claim(namespace, source.ClaimName))
-			}
-		}
+		for _, name := range workload.PersistentClaims(&template.Spec) {
+referenced.Insert(workloads.Claim(namespace, name))
+}
 	}
 	for _, w := range e.Deployments {
 		addTemplate(w.Namespace, &w.Spec.Template)

@@ -10,6 +10,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // checkClaims returns an error if an unschedulable pod waits for a claim that
@@ -20,15 +22,10 @@ func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) 
 		return nil
 	}
 	for _, v := range pod.Spec.Volumes {
-		var claimName string
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			claimName = v.PersistentVolumeClaim.ClaimName
-		case v.Ephemeral != nil:
-			claimName = ephemeral.VolumeClaimName(pod, &v)
-		default:
-			continue
-		}
+		claimName := workload.ClaimName(pod, &v)
+if claimName == "" {
+continue
+}
 		claim, err := client.CoreV1().PersistentVolumeClaims(pod.Namespace).Get(ctx, claimName, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) && v.Ephemeral == nil { // A controller creates the claim of an ephemeral volume later.
 			return failf(CodeRejected, "pod %s: claim %s does not exist: add it to the file", name(pod), claimName)
