@@ -1,15 +1,8 @@
 package manifestdiff
 
 import (
-	"fmt"
-	"slices"
-	"strings"
-
-	appsv1 "k8s.io/api/apps/v1"
-	v1 "k8s.io/api/core/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // Note adds to the effect of a change.
@@ -33,5 +26,5 @@ func (c *Change) stopPods(d manifest.Document) {
 	if pod == nil {
 		return
 	}
-return workload.PersistentClaims(&pod.Spec)
+	return workload.PersistentClaims(&pod.Spec)
 }

@@ -13,11 +13,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/component-helpers/storage/ephemeral"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -130,10 +129,10 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 		return r.Message, nil
 	}
 	for _, v := range pod.Spec.Volumes {
-name := workload.ClaimName(pod, &v)
-if name == "" {
-continue
-}
+		name := workload.ClaimName(pod, &v)
+		if name == "" {
+			continue
+		}
 		claim, err := client.PersistentVolumeClaims(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return "", err

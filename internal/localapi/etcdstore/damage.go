@@ -50,6 +50,9 @@ func (e *DamageError) Unwrap() []error { return []error{ErrDamaged, e.Cause} }
 // Check reads the files of a store that is not open, and returns the damage that it finds. Opening
 // the store may find more.
 func Check(dir string) error {
+if !exists(dir) {
+return nil
+}
 	if err := checkFormat(dir); err != nil {
 		return err
 	}
@@ -58,42 +61,16 @@ func Check(dir string) error {
 
 // checkFreeSpace returns an error if there is too little space for the store in dir to start. It
 // first releases reserved space if that is necessary.
-func checkFreeSpace(dir string) error {
+func checkFreeSpace(dir string, required uint64) error {
 	reserved := &reserve{dir: dir}
 	reserved.release(minFreeToWrite, 0)
-	required := uint64(minFreeToWrite)
-	if _, err := os.Stat(formatFile(dir)); errors.Is(err, fs.ErrNotExist) {
-		required = minFreeForNewStore
-	}
 	if free := freeBytes(dir); free < required {
 		return openError(dir, fmt.Errorf("%w: %d MiB are free, %d MiB are needed", unix.ENOSPC, free>>20, required>>20))
 	}
 	return nil
 }
 
-// discardUnusedLog removes the log of a store whose creation was interrupted before its first commit.
-// That commit makes this etcd a member, so etcd would wait for an election for ever. It has
-// acknowledged nothing, and creates the log again.
-func discardUnusedLog(dir string) error {
-	if _, err := os.Stat(formatFile(dir)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if !isUncommitted(walDir(dir)) {
-		return nil
-	}
-	return filetree.Remove(walDir(dir))
-}
 
-// isUncommitted reports whether dir has a readable log without a committed entry.
-func isUncommitted(dir string) bool {
-	log, err := wal.OpenForRead(zap.NewNop(), dir, &walpb.Snapshot{})
-	if err != nil {
-		return false
-	}
-	defer func() { _ = log.Close() }() // it was only read
-	_, state, _, err := log.ReadAll()
-	return err == nil && state.GetCommit() == 0
-}
 
 // checkFiles checks the store's files before etcd opens them. etcd would treat an incomplete store
 // as a new store, and it opens its database in a goroutine where corruption crashes the process.
@@ -103,22 +80,13 @@ func checkFiles(dir string) error {
 		return err
 	}
 
-	_, errDB := os.Stat(DatabaseFile(dir))
-	if errDB != nil && !errors.Is(errDB, fs.ErrNotExist) {
-		return errDB
-	}
-
-	_, err = os.Stat(formatFile(dir))
-	if errors.Is(err, fs.ErrNotExist) && !hasKeys(DatabaseFile(dir)) {
-		return nil // the store never served: etcd creates what is missing
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if errDB != nil {
+	_, err = os.Stat(DatabaseFile(dir))
+	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is missing", DatabaseFile(dir))
 	}
-
+	if err != nil {
+		return err
+	}
 	if len(logs) == 0 {
 		return fmt.Errorf("%s contains no write-ahead log", walDir(dir))
 	}
@@ -129,22 +97,6 @@ func checkFiles(dir string) error {
 	return errors.Join(errLog, errDatabase)
 }
 
-// hasKeys reports whether file is an intact database with at least one key.
-func hasKeys(file string) (found bool) {
-	if checkDatabase(file) != nil {
-		return false
-	}
-	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
-	if err != nil {
-		return false
-	}
-	defer func() { _ = db.Close() }() // it was only read
-	err = db.View(func(tx *bolt.Tx) error {
-		found = lastRevision(tx) > 0
-		return nil
-	})
-	return err == nil && found
-}
 
 // checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write
 // was never acknowledged.
@@ -205,10 +157,13 @@ func checkKeyOrder(b *bolt.Bucket) error {
 	})
 }
 
-func walDir(dir string) string { return filepath.Join(dir, "member", "wal") }
+// memberDir contains all of etcd's own files.
+func memberDir(dir string) string { return filepath.Join(dir, "member") }
+
+func walDir(dir string) string { return filepath.Join(memberDir(dir), "wal") }
 
 // DatabaseFile returns the database of the store in dir. After a crash it may lag behind the log.
-func DatabaseFile(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
+func DatabaseFile(dir string) string { return filepath.Join(memberDir(dir), "snap", "db") }
 
 // openError explains why the store in dir cannot be opened, with the remedy. A full disk is
 // reported separately, because the store is intact and must not be replaced.

@@ -20,7 +20,7 @@ func TestKillDuringCreation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := wal.Create(zap.NewNop(), walDir(dir), metadata)
+	log, err := wal.Create(zap.NewNop(), walDir(stagingDir(dir)), metadata)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -88,6 +88,17 @@ type Config struct {
 	HasServed bool
 }
 
+// startExisting checks the store in a locked directory, and starts it.
+func startExisting(ctx context.Context, cfg Config) (*Store, error) {
+	if err := checkFreeSpace(cfg.Dir, minFreeToWrite); err != nil {
+		return nil, err
+	}
+	if err := checkFiles(cfg.Dir); err != nil {
+		return nil, openError(cfg.Dir, err)
+	}
+	return startEtcd(ctx, cfg)
+}
+
 // startEtcd starts etcd in a locked directory and waits until it accepts writes.
 func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	setLogSegment()
@@ -99,15 +110,7 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	if len(socket) > maxSocketPath {
 		return nil, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter run directory", socket, maxSocketPath)
 	}
-	if err := discardUnusedLog(cfg.Dir); err != nil {
-		return nil, openError(cfg.Dir, err)
-	}
-	if err := checkFreeSpace(cfg.Dir); err != nil {
-		return nil, err
-	}
-	if err := checkFiles(cfg.Dir); err != nil {
-		return nil, openError(cfg.Dir, err)
-	}
+
 	crash := newCrash()
 	server, err := launch(etcdConfig(cfg, socket, zapLogger(cfg.Log, crash)), crash)
 	if err != nil {

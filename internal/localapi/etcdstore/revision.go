@@ -32,15 +32,6 @@ func firstRevision(last int64, now time.Time) int64 {
 	return last + revisionsAhead
 }
 
-// replaceIfMissing creates an empty store that replaces another, unless the locked directory has a store.
-func replaceIfMissing(ctx context.Context, cfg Config) error {
-	if _, err := os.Stat(formatFile(cfg.Dir)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return create(ctx, cfg.Dir, cfg.Log, func(db *bolt.DB) error {
-		return db.Update(func(tx *bolt.Tx) error { return beginAt(tx, firstRevision(lastRevision(tx), time.Now())) })
-	})
-}
 
 // lastRevision returns the revision of a database's last write, or 0.
 func lastRevision(tx *bolt.Tx) int64 {

@@ -45,22 +45,24 @@ func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer)
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	return withStore(ctx, dir, log, func(s *Store) error { return s.Snapshot(w) })
+	return withRunDir(func(runDir string) error {
+		store, err := startExisting(ctx, Config{Dir: dir, RunDir: runDir, Log: log})
+		if err != nil {
+			return err
+		}
+		defer store.stop()
+		return store.Snapshot(w)
+	})
 }
 
-// withStore runs etcd in a locked directory while use runs.
-func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Store) error) (err error) {
+// withRunDir calls use with a temporary directory for etcd's socket.
+func withRunDir(use func(runDir string) error) (err error) {
 	runDir, err := os.MkdirTemp("", "holdfast-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, filetree.Remove(runDir)) }()
-	store, err := startEtcd(ctx, Config{Dir: dir, RunDir: runDir, Log: log})
-	if err != nil {
-		return err
-	}
-	defer store.stop()
-	return use(store)
+return use(runDir)
 }
 
 // CheckSnapshot reads the snapshot in file and returns ErrDamaged if it is corrupt.
@@ -81,29 +83,13 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 	if err != nil {
 		return err
 	}
-	err = create(ctx, dir, log, func(db *bolt.DB) error { return importKeys(db, snapshot, now) })
+	err = withRunDir(func(runDir string) error {
+cfg := Config{Dir: dir, RunDir: runDir, Log: log}
+return create(ctx, cfg, func(db *bolt.DB) error { return importKeys(db, snapshot, now) })
+})
 	return errors.Join(err, lock.Close())
 }
 
-// create creates a store in a locked directory, and lets fill write to its database.
-func create(ctx context.Context, dir string, log *slog.Logger, fill func(*bolt.DB) error) error {
-	if err := withStore(ctx, dir, log, func(*Store) error { return nil }); err != nil { // creates the files
-		return err
-	}
-
-	db, err := bolt.Open(DatabaseFile(dir), 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, Timeout: lockTimeout})
-	if err != nil {
-		return fmt.Errorf("open the new store: %w", err)
-	}
-	err = fill(db)
-	if err == nil {
-		err = db.Sync()
-	}
-	if err := errors.Join(err, db.Close()); err != nil {
-		return err
-	}
-	return writeFormat(dir)
-}
 
 // importKeys copies the keys and leases of the database at from into an empty database. The target
 // retains its other buckets, such as its position in the log.

@@ -38,12 +38,12 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.HasServed {
-		if err := replaceIfMissing(ctx, cfg); err != nil {
+if !exists(cfg.Dir) {
+if err := createEmpty(ctx, cfg); err != nil {
 			return nil, errors.Join(err, lock.Close())
 		}
 	}
-	s, err := startEtcd(ctx, cfg)
+	s, err := startExisting(ctx, cfg)
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
@@ -133,8 +133,7 @@ func checkFormat(dir string) error {
 	return nil
 }
 
-// writeFormat records the format version once the store has served. A store that has this file and
-// lacks etcd's files is damaged. A store without this file and without keys is new.
+// writeFormat records the format version.
 func writeFormat(dir string) error {
 	text := strconv.Itoa(Format) + "\n"
 	if current, err := os.ReadFile(formatFile(dir)); err == nil && string(current) == text {

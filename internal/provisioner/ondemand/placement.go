@@ -12,7 +12,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/component-helpers/storage/ephemeral"
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -116,7 +115,6 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 	}
 	return rejected
 }
-
 
 // unallocatedClaims returns the claim first, followed by the named claims that will also need a directory
 // on this node. It reads them from the API, because the scheduler may not have assigned them yet.

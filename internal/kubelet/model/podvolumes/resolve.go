@@ -301,7 +301,6 @@ func isResizePending(c v1.PersistentVolumeClaimCondition) bool {
 	return c.Type == v1.PersistentVolumeClaimFileSystemResizePending && c.Status == v1.ConditionTrue
 }
 
-
 // hasOption reports whether mount options, each of which may be a comma-separated list, include name.
 func hasOption(options []string, name string) bool {
 	return slices.Contains(strings.Split(strings.Join(options, ","), ","), name)

@@ -207,9 +207,9 @@ func errTerminated(pod *v1.Pod) error {
 
 // ClaimsOf returns the claims of a pod, as NAMESPACE/NAME.
 func ClaimsOf(pod *v1.Pod) (claims []string) {
-for _, name := range workload.Claims(pod) {
-claims = append(claims, pod.Namespace+"/"+name)
-}
+	for _, name := range workload.Claims(pod) {
+		claims = append(claims, pod.Namespace+"/"+name)
+	}
 	return claims
 }
 

@@ -85,10 +85,10 @@ func managed(a *storagev1.VolumeAttachment) bool {
 
 // attachableVolume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
 func (snap snapshot) attachableVolume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
-claim := snap.claims[pod.Namespace+"/"+workload.ClaimName(pod, v)]
-if claim != nil && v.Ephemeral != nil && !metav1.IsControlledBy(claim, pod) {
-return nil
-}
+	claim := snap.claims[pod.Namespace+"/"+workload.ClaimName(pod, v)]
+	if claim != nil && v.Ephemeral != nil && !metav1.IsControlledBy(claim, pod) {
+		return nil
+	}
 
 	if claim == nil || claim.Spec.VolumeName == "" {
 		return nil

@@ -23,7 +23,6 @@ type claimPlan struct {
 // claimKey returns a key of snapshot.claims.
 func claimKey(namespace, name string) string { return namespace + "/" + name }
 
-
 // planClaims returns why the pod's claims exclude it from the node, and a plan for the claims that wait
 // for a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
 func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, plan claimPlan) {

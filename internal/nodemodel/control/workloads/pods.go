@@ -42,9 +42,9 @@ func IsFailedWait(why string) bool {
 // ClaimsOf returns the claims that a pod mounts.
 func ClaimsOf(pod *v1.Pod) []health.Object {
 	var claims []health.Object
-for _, name := range workload.Claims(pod) {
-claims = append(claims, Claim(pod.Namespace, name))
-}
+	for _, name := range workload.Claims(pod) {
+		claims = append(claims, Claim(pod.Namespace, name))
+	}
 	return claims
 }
 

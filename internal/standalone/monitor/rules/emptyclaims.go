@@ -100,8 +100,8 @@ func (e *evaluation) unusedClaims() []*v1.PersistentVolumeClaim {
 	}
 	addTemplate := func(namespace string, template *v1.PodTemplateSpec) {
 		for _, name := range workload.PersistentClaims(&template.Spec) {
-referenced.Insert(workloads.Claim(namespace, name))
-}
+			referenced.Insert(workloads.Claim(namespace, name))
+		}
 	}
 	for _, w := range e.Deployments {
 		addTemplate(w.Namespace, &w.Spec.Template)

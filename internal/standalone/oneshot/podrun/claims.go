@@ -8,7 +8,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -23,9 +22,9 @@ func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) 
 	}
 	for _, v := range pod.Spec.Volumes {
 		claimName := workload.ClaimName(pod, &v)
-if claimName == "" {
-continue
-}
+		if claimName == "" {
+			continue
+		}
 		claim, err := client.CoreV1().PersistentVolumeClaims(pod.Namespace).Get(ctx, claimName, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) && v.Ephemeral == nil { // A controller creates the claim of an ephemeral volume later.
 			return failf(CodeRejected, "pod %s: claim %s does not exist: add it to the file", name(pod), claimName)
