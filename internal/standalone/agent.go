@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -74,11 +75,18 @@ type agent struct {
 // errNotReady is the response to requests that need a ready node.
 var errNotReady = errors.New(`the node is not ready: see "holdfast status"`)
 
+// stopTimeout is how long "holdfast down" waits for the node's components. The pods' grace periods follow it.
+const stopTimeout = 30 * time.Second
+
+var errStopTimeout = fmt.Errorf("the agent did not stop within %v", stopTimeout)
+
 // serve runs the node and its control socket.
 func (a *agent) serve(ctx context.Context) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	nodeReturned := make(chan struct{})
+	abandoned := make(chan struct{})
+	abandon := sync.OnceFunc(func() { close(abandoned) })
 	var downCalls sync.WaitGroup
 	server := control.NewServer(control.ServerConfig{
 		Socket: a.env.in.ControlSocket(),
@@ -105,8 +113,14 @@ func (a *agent) serve(ctx context.Context) error {
 			a.downRequested.Store(true)
 			step("stopping the agent")
 			stop()
-			<-nodeReturned
-			return a.down(ctx, step)
+			select {
+			case <-nodeReturned:
+				return a.down(ctx, step)
+			case <-time.After(stopTimeout):
+				step(errStopTimeout.Error() + "; it exits, and the pods are stopped without it")
+				abandon()
+				return control.ErrStopping
+			}
 		},
 	})
 	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
@@ -117,12 +131,24 @@ func (a *agent) serve(ctx context.Context) error {
 		stop()
 		controlErr <- err
 	}()
-	err := a.runNode(running)
-	if err != nil && !a.env.externalRuntime() {
-		// A start that has failed must not leave a containerd behind that runs no pods.
-		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), a.env.in, a.env.log))
+
+	nodeErr := make(chan error, 1)
+	go func() { // If the node is abandoned, this goroutine ends with the process.
+		defer close(nodeReturned)
+		err := a.runNode(running)
+		if err != nil && !a.env.externalRuntime() {
+			// A start that has failed must not leave a containerd behind that runs no pods.
+			err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), a.env.in, a.env.log))
+		}
+		nodeErr <- err
+	}()
+	var err error
+	select {
+	case err = <-nodeErr:
+	case <-abandoned:
+		err = errStopTimeout
 	}
-	close(nodeReturned)
+
 	downCalls.Wait()
 	stopControl()
 	return errors.Join(err, <-controlErr)

@@ -13,11 +13,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/wal"
-	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 const (
@@ -50,9 +47,9 @@ func (e *DamageError) Unwrap() []error { return []error{ErrDamaged, e.Cause} }
 // Check reads the files of a store that is not open, and returns the damage that it finds. Opening
 // the store may find more.
 func Check(dir string) error {
-if !exists(dir) {
-return nil
-}
+	if !exists(dir) {
+		return nil
+	}
 	if err := checkFormat(dir); err != nil {
 		return err
 	}
@@ -69,8 +66,6 @@ func checkFreeSpace(dir string, required uint64) error {
 	}
 	return nil
 }
-
-
 
 // checkFiles checks the store's files before etcd opens them. etcd would treat an incomplete store
 // as a new store, and it opens its database in a goroutine where corruption crashes the process.
@@ -96,7 +91,6 @@ func checkFiles(dir string) error {
 	errDatabase := checkDatabase(DatabaseFile(dir))
 	return errors.Join(errLog, errDatabase)
 }
-
 
 // checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write
 // was never acknowledged.

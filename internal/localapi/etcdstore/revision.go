@@ -1,11 +1,7 @@
 package etcdstore
 
 import (
-	"context"
 	"encoding/binary"
-	"errors"
-	"io/fs"
-	"os"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -31,7 +27,6 @@ func firstRevision(last int64, now time.Time) int64 {
 	}
 	return last + revisionsAhead
 }
-
 
 // lastRevision returns the revision of a database's last write, or 0.
 func lastRevision(tx *bolt.Tx) int64 {

@@ -62,7 +62,7 @@ func withRunDir(use func(runDir string) error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, filetree.Remove(runDir)) }()
-return use(runDir)
+	return use(runDir)
 }
 
 // CheckSnapshot reads the snapshot in file and returns ErrDamaged if it is corrupt.
@@ -84,12 +84,11 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 		return err
 	}
 	err = withRunDir(func(runDir string) error {
-cfg := Config{Dir: dir, RunDir: runDir, Log: log}
-return create(ctx, cfg, func(db *bolt.DB) error { return importKeys(db, snapshot, now) })
-})
+		cfg := Config{Dir: dir, RunDir: runDir, Log: log}
+		return create(ctx, cfg, func(db *bolt.DB) error { return importKeys(db, snapshot, now) })
+	})
 	return errors.Join(err, lock.Close())
 }
-
 
 // importKeys copies the keys and leases of the database at from into an empty database. The target
 // retains its other buckets, such as its position in the log.

@@ -38,8 +38,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-if !exists(cfg.Dir) {
-if err := createEmpty(ctx, cfg); err != nil {
+	if !exists(cfg.Dir) {
+		if err := createEmpty(ctx, cfg); err != nil {
 			return nil, errors.Join(err, lock.Close())
 		}
 	}

@@ -163,7 +163,8 @@ type Progress struct {
 // ErrNotRunning is returned when no process listens on the control socket.
 var ErrNotRunning = errors.New("the node is not running")
 
-// ErrStopping is returned by Down while the node carries out an earlier request to stop.
+// ErrStopping is returned by Down while the node carries out an earlier request to stop, and if the
+// agent exits without stopping the pods. The caller waits for the exit, and stops what is left.
 var ErrStopping = errors.New("the node is already stopping")
 
 // A Client talks to one control socket. Its methods may be called concurrently.
@@ -224,6 +225,8 @@ func (c *Client) Down(ctx context.Context, step func(string)) error {
 			return fmt.Errorf("read the node's progress: %w", err)
 		}
 		switch {
+		case p.Error == ErrStopping.Error():
+			return ErrStopping
 		case p.Error != "":
 			return errors.New(p.Error)
 		case p.Done:
