@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version-file: runtime/go.mod # it needs the newest Go
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
       - name: Lint, verify and make test
@@ -40,6 +40,10 @@ jobs:
   # Chromium come from the host's release.
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    strategy:
+      fail-fast: false
+      matrix:
+        layer: [unit, integration, lifetime, guest, e2e]
     runs-on: ubuntu-24.04
     container:
       image: golang:1.26-bookworm
@@ -61,12 +65,12 @@ jobs:
           init-shell: none
       - name: make test-full
         env:
-          GOFLAGS: -buildvcs=false -trimpath
+          GOFLAGS: -buildvcs=false
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends kmod
-          make test-full
+          make test-full LAYERS=${{ matrix.layer }}
 
   arm:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
@@ -78,7 +82,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version-file: runtime/go.mod # it needs the newest Go
           cache: false
       # With systemd online, the package registers QEMU for arm64 binaries.
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq qemu-user-static
@@ -100,10 +104,4 @@ jobs:
       - run: go install golang.org/x/vuln/cmd/govulncheck@latest
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq libseccomp-dev
       - name: Check the programs that a release contains
-        run: |
-          status=0
-          govulncheck ./cmd/... || status=1
-          for module in runtime/git runtime/notify; do govulncheck -C "$module" ./... || status=1; done
-          govulncheck -C runtime github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2} github.com/opencontainers/runc || status=1
-          for module in runtime/helm runtime/restic; do govulncheck -C "$module" tool || status=1; done
-          exit "$status"
+        run: go run ./hack/vulncheck
