@@ -122,8 +122,15 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops $(RELEASES) ## unit, integration, lifetime, guest and end-to-end tests: over two hours on two cores (root)
-	@./test/runner/run unit integration+lifetime+guest e2e
+# What each layer of the full tier needs.
+LAYERS            := unit integration+lifetime+guest e2e
+needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops)
+needs-lifetime    := build $(RELEASES)
+needs-guest       := build images $(NFPM)
+needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
+
+test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over two hours on two cores (root; LAYERS=, RESUME=1)
+	@./test/runner/run $(LAYERS)
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
@@ -132,13 +139,13 @@ test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and c
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/sops ## tests of components on real parts (root)
+integration: $(needs-integration) ## tests of components on real parts (root)
 	@./test/runner/run integration
 
 test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
-e2e: build images $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops ## black box: the binary, a real containerd, kubectl (root)
+e2e: $(needs-e2e) ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -157,7 +164,7 @@ race: build $(PEERS) ## the API server's unit tests, and a whole node in some en
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
 
-lifetime: build $(BIN)/tools/v0.2.0 $(BIN)/tools/v0.3.0 $(BIN)/tools/v0.4.0 ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
+lifetime: $(needs-lifetime) ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
 	@./test/runner/run lifetime-seeds
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
@@ -174,7 +181,7 @@ conformance: GUEST ?= $(if $(and $(shell grep -sx ID=debian /etc/os-release),$(f
 conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' $(if $(RESUME),-resume)
 
-guest-test: build images $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
+guest-test: $(needs-guest) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
 	@./test/runner/run guest
 
 guest-arm64: deps-guest-arm64 $(BIN)/holdfast build-linux-arm64 $(NFPM) ## install the arm64 deb in an emulated machine, and run an application (no root)

@@ -2,13 +2,13 @@ package internal
 
 import (
 	"fmt"
-	"io/fs"
 	"os/exec"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const prefix = "github.com/holdfast-dev/holdfast/internal/"
@@ -155,12 +155,7 @@ func TestProgramsLinkOneSystem(t *testing.T) {
 
 func goList(t *testing.T, args ...string) string {
 	t.Helper()
-	// go test reuses a result until a file or directory changes that the test itself has read.
-	for _, dir := range []string{".", "../cmd"} {
-		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
-			t.Fatal(err)
-		}
-	}
+	testkit.DependOn(t, ".", "../cmd", "../go.mod")
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A restored store has the snapshot's objects with their identities, and rejects a watch that
@@ -132,6 +133,7 @@ func TestRestoreRejectsDamage(t *testing.T) {
 // directory of a stopped node.
 func TestOlderStore(t *testing.T) {
 	dir := t.TempDir()
+	testkit.DependOn(t, "testdata")
 	if out, err := exec.CommandContext(t.Context(), "tar", "-C", dir, "-xzf", filepath.Join("testdata", "format-1.tar.gz")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

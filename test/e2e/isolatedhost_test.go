@@ -10,14 +10,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
-	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -158,20 +156,7 @@ func (ns netns) run(t *testing.T, command string) string {
 // do calls f on a thread in the namespace. Sockets that f opens stay in it.
 func (ns netns) do(t *testing.T, f func() error) {
 	t.Helper()
-	result := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		file, err := os.Open(string(ns))
-		if err == nil {
-			defer file.Close()
-			err = unix.Setns(int(file.Fd()), unix.CLONE_NEWNET)
-		}
-		if err == nil {
-			err = f()
-		}
-		result <- err
-	}()
-	if err := <-result; err != nil {
+	if err := testenv.InNetNS(string(ns), f); err != nil {
 		t.Fatal(err)
 	}
 }

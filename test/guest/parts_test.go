@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/runner/hostgaps"
 )
 
@@ -92,6 +93,7 @@ func TestNothingFallsThrough(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	testkit.DependOn(t, "../../internal", "../../cmd")
 	list := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "../../internal/...", "../../cmd/...")
 	list.Stderr = t.Output()
 	dirs, err := list.Output()

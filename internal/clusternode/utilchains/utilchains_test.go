@@ -3,13 +3,11 @@
 package utilchains
 
 import (
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -18,10 +16,7 @@ import (
 // The chains are created once, ahead of the host's rules, and again after a flush.
 func TestReconcile(t *testing.T) {
 	testenv.Need(t, "root", "iptables")
-	runtime.LockOSThread() // never unlocked: the thread and its namespace end with the test
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.EnterNewNetNS(t)
 	run := func(table string, args ...string) string {
 		t.Helper()
 		out, err := iptables.Run(t.Context(), table, args...)

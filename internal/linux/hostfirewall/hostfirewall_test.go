@@ -2,12 +2,9 @@ package hostfirewall
 
 import (
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -50,10 +47,7 @@ func TestCheck(t *testing.T) {
 		{"a VPN's kill switch", "inet t { chain c { type filter hook output priority 0; policy drop; oifname { lo, wg0 } accept; }; }", "connections from the host to pods"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
-			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-				t.Fatal(err)
-			}
+			testenv.EnterNewNetNS(t)
 			applyAndCheck := func(commands string) []Block {
 				t.Helper()
 				if _, err := iptables.NFT(t.Context(), commands); err != nil {

@@ -3,11 +3,8 @@ package hostfirewall
 import (
 	"net/netip"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -43,10 +40,7 @@ func TestCheckIPTables(t *testing.T) {
 		{"on purpose", iptables.IPv4, "-A OUTPUT -o hf-+ -j DROP\n", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
-			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-				t.Fatal(err)
-			}
+			testenv.EnterNewNetNS(t)
 			if err := tc.family.Restore(t.Context(), "*filter\n"+tc.rules+"COMMIT\n"); err != nil {
 				t.Fatal(err)
 			}

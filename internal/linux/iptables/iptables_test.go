@@ -2,13 +2,11 @@ package iptables
 
 import (
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -43,10 +41,7 @@ func TestGenerationChangesWithTheRules(t *testing.T) {
 	for _, backend := range []string{"iptables-nft", "iptables-legacy"} {
 		t.Run(backend, func(t *testing.T) {
 			testenv.Need(t, "root", "iptables")
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
-			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-				t.Fatal(err)
-			}
+			testenv.EnterNewNetNS(t)
 			changes := func(args ...string) bool {
 				t.Helper()
 				before := CurrentGeneration()

@@ -1,13 +1,11 @@
 package iptables
 
 import (
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -16,14 +14,13 @@ func TestTableWithANativeRule(t *testing.T) {
 	for family, name := range map[Family]string{IPv4: "ip", IPv6: "ip6"} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Need(t, "root", "iptables", "nft")
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
 			must := func(_ any, err error) {
 				t.Helper()
 				if err != nil {
 					t.Fatal(err)
 				}
 			}
-			must(nil, unix.Unshare(unix.CLONE_NEWNET))
+			testenv.EnterNewNetNS(t)
 			ctx := t.Context()
 			must(nil, family.Restore(ctx, "*filter\n:X -\n-A X -p tcp -j ACCEPT\n-A INPUT -j X\n-A INPUT -i lo -j X\n-A FORWARD -j X\nCOMMIT\n"))
 			if CurrentGeneration().Legacy() {

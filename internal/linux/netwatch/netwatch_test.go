@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"os/exec"
-	"runtime"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -27,10 +24,7 @@ func TestChanges(t *testing.T) {
 		t.Run(tc.change, func(t *testing.T) {
 			testenv.Need(t, "root", "ip", tc.backend)
 			t.Parallel()
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
-			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-				t.Fatal(err)
-			}
+			testenv.EnterNewNetNS(t)
 			run := func(command string) {
 				t.Helper()
 				if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {

@@ -6,13 +6,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -206,10 +204,7 @@ func TestRemovals(t *testing.T) {
 func enterNewNamespace(t *testing.T) {
 	t.Helper()
 	testenv.Need(t, "root", "ip", "iptables")
-	runtime.LockOSThread()
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.EnterNewNetNS(t)
 	// A new namespace inherits the host's setting.
 	if err := os.WriteFile(forwardingFile, []byte("0"), 0o644); err != nil {
 		t.Fatal(err)

@@ -3,12 +3,10 @@ package netpolicy
 import (
 	"math/rand/v2"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -26,10 +24,7 @@ type kernel struct {
 func newKernel(t *testing.T) *kernel {
 	t.Helper()
 	testenv.Need(t, "root", "nft")
-	runtime.LockOSThread() // never unlocked: the thread ends with the test
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		t.Fatal(err)
-	}
+	testenv.EnterNewNetNS(t)
 	return &kernel{t, table{id: "abc123", bridge: "hf-abc123"}}
 }
 

@@ -6,13 +6,11 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -140,8 +138,7 @@ func TestPodsAreMasqueradedOnlyWithoutBridgeNetfilter(t *testing.T) {
 func enterPodNetwork(t *testing.T) {
 	t.Helper()
 	testenv.Need(t, "root", "iptables")
-	runtime.LockOSThread() // never unlocked: the thread ends with the test
-	must(t, unix.Unshare(unix.CLONE_NEWNET))
+	testenv.EnterNewNetNS(t)
 	_, err := podnet.Net{ID: testNetwork.ID, Bridge: testNetwork.Bridge, Subnet: testNetwork.PodSubnet, SharedDir: t.TempDir()}.Ensure(t.Context())
 	must(t, err)
 }

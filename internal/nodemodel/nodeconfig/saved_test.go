@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestSaved pins the format of state/node.json.
@@ -81,6 +82,7 @@ func TestSaved(t *testing.T) {
 func TestFormat1RootDir(t *testing.T) {
 	dir := t.TempDir()
 	archive := filepath.Join("..", "..", "localapi", "testdata", "format-1.tar.gz")
+	testkit.DependOn(t, archive)
 	if out, err := exec.CommandContext(t.Context(), "tar", "-C", dir, "-xzf", archive).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

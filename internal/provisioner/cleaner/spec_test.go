@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestResolve(t *testing.T) {
@@ -56,6 +57,7 @@ func TestReplacedScriptIsRun(t *testing.T) {
 // TestScripts runs the scripts as a cleanup Job does, and verifies the result as the provisioner
 // does.
 func TestScripts(t *testing.T) {
+	testkit.DependOn(t, "scripts")
 	for program, spec := range scriptSpecs {
 		t.Run(program[len("/scripts/"):], func(t *testing.T) {
 			run := func(path string, args ...string) (string, error) {

@@ -8,11 +8,10 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // A netns is another network namespace, connected to this one by a veth pair.
@@ -58,22 +57,7 @@ func ip(t *testing.T, args ...string) {
 
 // do calls f in the namespace. Sockets that f creates remain in it.
 func (n netns) do(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		file, err := os.Open("/run/netns/" + n.name)
-		if err != nil {
-			done <- err
-			return
-		}
-		defer file.Close()
-		if err := unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
-			done <- fmt.Errorf("enter network namespace %s: %w", n.name, err)
-			return
-		}
-		done <- f()
-	}()
-	return <-done
+	return testenv.InNetNS("/run/netns/"+n.name, f)
 }
 
 func (n netns) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {

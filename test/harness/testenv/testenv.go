@@ -17,6 +17,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // Need skips t unless the host meets every named requirement, and fails t instead if
@@ -29,6 +31,10 @@ func Need(t testing.TB, names ...string) {
 		if os.Getenv("HOLDFAST_LAYER") == "unit" {
 			t.Skipf("needs %s: the unit layer does without", name)
 		}
+		// The runner describes the host's kernel and packages in this variable. Reading it makes it
+		// part of the key of Go's test cache.
+		_ = os.Getenv("HOLDFAST_TEST_HOST")
+
 		err := has(name)
 		switch {
 		case err == nil:
@@ -82,6 +88,7 @@ func RuntimeDir(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	testkit.DependOn(t, dir)
 	return dir
 }
 
@@ -109,6 +116,7 @@ func ControlPlane(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	testkit.DependOn(t, file)
 	return file
 }
 

@@ -85,3 +85,11 @@ func Seed(t testing.TB) uint64 {
 	t.Logf("HOLDFAST_SEED=%d", seed)
 	return seed
 }
+
+// Must stops the test if a step of its set-up has failed.
+func Must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // run runs a command in the checkout, which must succeed, and returns its output.
@@ -20,6 +22,7 @@ func run(t *testing.T, env []string, argv ...string) string {
 }
 
 func TestVersion(t *testing.T) {
+	testkit.DependOn(t, "../../../hack/version")
 	for described, want := range map[string]string{
 		"v1.2.3":                  "1.2.3",
 		"v1.2.3-rc.1":             "1.2.3-rc.1",

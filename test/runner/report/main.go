@@ -4,6 +4,9 @@
 // Its arguments are the table of host gaps and two files to which it appends: the failed tests with
 // their first messages, and, in the unit layer (HOLDFAST_LAYER=unit), the tests that were skipped
 // because they need root or a real component. The smoke layer runs those.
+//
+// If HOLDFAST_PASSED names a file, each test that passes is appended to it at once, so that an
+// interrupted run can be resumed.
 package main
 
 import (
@@ -56,7 +59,17 @@ func report(gaps, failed, deferred string) error {
 		return err
 	}
 	rule := skipRule{table: table, host: hostgaps.Any, unit: os.Getenv("HOLDFAST_LAYER") == "unit"}
-	t, err := run(os.Stdin, os.Stdout, rule)
+	journal := io.Discard
+	if path := os.Getenv("HOLDFAST_PASSED"); path != "" {
+		f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		journal = f
+	}
+
+	t, err := run(os.Stdin, os.Stdout, journal, rule)
 	if err != nil {
 		return err
 	}
@@ -107,9 +120,9 @@ func (r skipRule) evaluate(output string) (note string, bad bool) {
 	}
 }
 
-// run reads events from r and prints failures and a summary to w.
-func run(r io.Reader, w io.Writer, rule skipRule) (*tally, error) {
-	t := &tally{w: w, rule: rule, output: map[key][]string{}}
+// run reads events from r and prints failures and a summary to w. It lists the tests that pass in journal.
+func run(r io.Reader, w, journal io.Writer, rule skipRule) (*tally, error) {
+	t := &tally{w: w, journal: journal, rule: rule, output: map[key][]string{}}
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 16<<20)
 	for lines.Scan() {
@@ -127,12 +140,14 @@ func run(r io.Reader, w io.Writer, rule skipRule) (*tally, error) {
 // A tally accumulates test results.
 type tally struct {
 	w       io.Writer
+	journal io.Writer
 	rule    skipRule
 	output  map[key][]string // of tests that have not passed
 	running []key            // unfinished tests, in start order
 	took    []took           // durations of top-level tests
 
 	passed, failed, skipped int
+	cached                  int      // packages whose results go test has reused
 	bad                     []string // failures and unlisted skips
 	deferred                []string // "PACKAGE TEST" of what the unit layer leaves to the smoke layer
 }
@@ -157,10 +172,7 @@ func (t *tally) handle(e event) {
 		t.bad = append(t.bad, key{pkg: e.ImportPath}.String()+": does not build")
 	case "pass":
 		t.end(e)
-		if e.Test != "" {
-			t.passed++
-		}
-		delete(t.output, k)
+		t.pass(k, e.Elapsed)
 	case "fail":
 		t.end(e)
 		if e.Test == "" {
@@ -168,7 +180,7 @@ func (t *tally) handle(e event) {
 			return
 		}
 		t.failed++
-		if !slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, k.String()+"/") }) {
+		if !t.hasBadSubtest(k) {
 			t.bad = append(t.bad, k.String()+firstMessages(t.output[k])) // otherwise a failed subtest is already listed
 		}
 		t.show(k)
@@ -176,6 +188,30 @@ func (t *tally) handle(e event) {
 		t.end(e)
 		t.skip(k)
 	}
+}
+
+// pass records a test or a package that has passed. It prints the packages that have run, to show progress.
+func (t *tally) pass(k key, seconds float64) {
+	defer delete(t.output, k)
+	if k.test != "" {
+		t.passed++
+		if !strings.Contains(k.test, "/") && !t.hasBadSubtest(k) {
+			fmt.Fprintln(t.journal, k)
+		}
+		return
+	}
+
+	if strings.Contains(strings.Join(t.output[k], ""), "\t(cached)") {
+		t.cached++
+		t.took = slices.DeleteFunc(t.took, func(one took) bool { return one.pkg == k.pkg })
+		return
+	}
+	fmt.Fprintf(t.w, "ok   %s (%.1f s)\n", k, seconds)
+}
+
+// hasBadSubtest reports whether a subtest of k has failed, or was skipped without a listed reason.
+func (t *tally) hasBadSubtest(k key) bool {
+	return slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, k.String()+"/") })
 }
 
 // message is the first line of what a test logs, error or not.
@@ -261,6 +297,9 @@ func (t *tally) summarize() {
 			break
 		}
 		fmt.Fprintf(t.w, "%6.1f s  %s\n", one.seconds, one.key)
+	}
+	if t.cached > 0 {
+		fmt.Fprintf(t.w, "unchanged packages, whose results were reused: %d\n", t.cached)
 	}
 	fmt.Fprintf(t.w, "%d passed, %d failed, %d skipped\n", t.passed, t.failed, t.skipped)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -17,6 +18,7 @@ func TestRun(t *testing.T) {
 			`{"Action":"skip","Package":"p","Test":"TestC"}` + "\n"
 		fail  = `{"Action":"fail","Package":"p","Test":"TestD"}` + "\n"
 		above = `{"Action":"fail","Package":"p","Test":"TestD/part"}` + "\n" + fail
+		done  = `{"Action":"pass","Package":"p"}` + "\n"
 		end   = `{"Action":"fail","Package":"p"}` + "\n"
 		build = `{"Action":"build-output","ImportPath":"p [p.test]","Output":"x.go:1: no such thing\n"}` + "\n" +
 			`{"Action":"build-fail","ImportPath":"p [p.test]"}` + "\n" + `{"Action":"fail","Package":"p","FailedBuild":"p [p.test]"}` + "\n"
@@ -54,6 +56,8 @@ func TestRun(t *testing.T) {
 		"does not end":                    {in: hangs, failed: "p TestE: did not end\n", want: "panic: test timed out after 1s\n"},
 		"fails outside of tests":          {in: pass + exits, failed: "p: failed outside of its tests\n", want: "goleak: found unexpected goroutines\n"},
 		"the slowest":                     {in: slow + pass, want: "  70.1 s  q TestG\n   2.5 s  p TestF\n4 passed"},
+		"a package that ran":              {in: pass + done, want: "ok   p (0.0 s)\n1 passed"},
+		"an unchanged package":            {in: pass + `{"Action":"output","Package":"p","Output":"ok  \tp\t(cached)\n"}` + "\n" + done, want: "reused: 1\n1 passed"},
 		"progress":                        {in: slow + pass, want: "pass q TestG (70 s)\n  70.1 s"},
 		"left to the guest":               {in: skipped("quota"), want: "left to the guest, for want of quota: p TestB"},
 		"not run anywhere":                {in: skipped("nfs"), want: "not run, for want of nfs: too far: p TestB"},
@@ -69,7 +73,7 @@ func TestRun(t *testing.T) {
 			if test.host != "" {
 				rule.host = test.host
 			}
-			got, err := run(strings.NewReader(test.in), &out, rule)
+			got, err := run(strings.NewReader(test.in), &out, io.Discard, rule)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -83,5 +87,23 @@ func TestRun(t *testing.T) {
 				t.Errorf("got %q, want %q in it", out.String(), test.want)
 			}
 		})
+	}
+}
+
+// A resumed run must repeat every test that did not pass completely.
+func TestJournal(t *testing.T) {
+	const events = `{"Action":"pass","Package":"p","Test":"TestPasses/part"}
+{"Action":"pass","Package":"p","Test":"TestPasses"}
+{"Action":"fail","Package":"p","Test":"TestFails"}
+{"Action":"skip","Package":"p","Test":"TestSkips/part"}
+{"Action":"pass","Package":"p","Test":"TestSkips"}
+{"Action":"run","Package":"p","Test":"TestInterrupted"}
+`
+	var journal strings.Builder
+	if _, err := run(strings.NewReader(events), io.Discard, &journal, skipRule{}); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := journal.String(), "p TestPasses\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -2,9 +2,11 @@ package testenv
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"runtime"
+	"testing"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,21 +28,41 @@ func ListenIn(ctx context.Context, netns string) (net.Listener, error) {
 	return openIn(netns, listen)
 }
 
-// openIn calls open on a thread in a network namespace.
 func openIn[T any](netns string, open func() (T, error)) (socket T, err error) {
-	done := make(chan struct{})
+	err = InNetNS(netns, func() error {
+		socket, err = open()
+		return err
+	})
+	return socket, err
+}
+
+// InNetNS calls f on a thread in the network namespace at the path netns.
+func InNetNS(netns string, f func() error) error {
+	file, err := os.Open(netns)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	result := make(chan error)
 	go func() {
-		defer close(done)
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		var file *os.File
-		if file, err = os.Open(netns); err != nil {
+		if err := unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
+			result <- fmt.Errorf("enter network namespace %s: %w", netns, err)
 			return
 		}
-		defer file.Close()
-		if err = unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err == nil {
-			socket, err = open()
-		}
+		result <- f()
 	}()
-	<-done
-	return socket, err
+	return <-result
+}
+
+// EnterNewNetNS moves the test's goroutine, and the processes that it starts, into a new network
+// namespace. It calls Need for "root".
+func EnterNewNetNS(t testing.TB) {
+	t.Helper()
+	Need(t, "root")
+	runtime.LockOSThread() // never unlocked: the thread and its namespace end with the test
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		t.Fatalf("create a network namespace: %v", err)
+	}
 }
