@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/component-helpers/storage/volume"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // checkClaims returns an error if an unschedulable pod waits for a claim that
@@ -21,7 +21,7 @@ func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) 
 		return nil
 	}
 	for _, v := range pod.Spec.Volumes {
-		claimName := workload.ClaimName(pod, &v)
+		claimName := kubeworkload.ClaimName(pod, &v)
 		if claimName == "" {
 			continue
 		}
