@@ -8,8 +8,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // Note adds to the effect of a change.
@@ -109,5 +109,5 @@ func claimNames(d manifest.Document) []string {
 	if pod == nil {
 		return nil
 	}
-return workload.PersistentClaims(&pod.Spec)
+	return workload.PersistentClaims(&pod.Spec)
 }
