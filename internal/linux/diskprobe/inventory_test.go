@@ -66,6 +66,17 @@ func mountedLoop(t *testing.T, fsType, dir string) *disktest.Device {
 	return d
 }
 
+func TestDiscoveryDirectoryIsTheDisk(t *testing.T) {
+	dir := t.TempDir()
+	for name, want := range map[string]string{"lost+found": "mount it on a subdirectory", "disk1": "mount a filesystem on it"} {
+		path := filepath.Join(dir, name)
+		must(t, os.Mkdir(path, 0o700))
+		if err := slowHostInventory().Inspect(t.Context(), path).Err; !errors.Is(err, ErrNotMountPoint) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want the remedy %q", name, err, want)
+		}
+	}
+}
+
 func TestScan(t *testing.T) {
 	testenv.Need(t, "root", "loop")
 	dir := t.TempDir()

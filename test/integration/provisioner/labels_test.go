@@ -290,7 +290,7 @@ func testRenamedNode(t *testing.T, c *Cluster) {
 	must(t, err)
 	n.Config.NodeName = name
 	n.Start()
-	n.AwaitState("free", lifecycle.StateFailed, "kubectl delete node "+n.Object.Name)
+	n.AwaitState("free", lifecycle.StateFailed, "do not delete the Node first")
 	n.wantSame("free", free)
 	must(t, nodes.Delete(t.Context(), n.Object.Name, metav1.DeleteOptions{}))
 	n.AwaitGone(free)
