@@ -51,12 +51,17 @@ type stop struct {
 func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns bool) ending {
 	spec := regular(pod, c.Name)
 	serves := spec != nil && podutil.ContainerShouldRestart(*spec, pod.Spec, 0)
+	// A shell or a supervisor may exit with 0 after the OOM killer has killed its child. The runtime also
+	// retains the reason of a kill that the container survived, so a graceful stop can have it too.
+	stopped := deletedBefore(pod, c.FinishedAt) || !sandboxRuns && !r.watched
+	outOfMemory := c.Reason == reason.OOMKilled && (c.ExitCode != 0 || !stopped)
+
 	switch {
 	case slices.ContainsFunc(pod.Spec.EphemeralContainers, func(e v1.EphemeralContainer) bool { return e.Name == c.Name }):
 		return ordinary // The exit code of a debugging shell says nothing about the workload.
 	case r.stop != nil && !c.FinishedAt.Before(r.stop.at):
 		return r.stop.ending
-	case c.ExitCode != 0 && c.Reason == reason.OOMKilled:
+	case outOfMemory:
 		return ending{by: Kernel}
 	case deletedBefore(pod, c.FinishedAt), c.ExitCode == 0 && !serves:
 		return ordinary

@@ -114,7 +114,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	}
 
 	switch record, failed := e.recorded(exit); {
-	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
+	case exit.Reason == reason.OOMKilled && (exit.ExitCode != 0 || !e.isStandalone() || record.EndedBy == journal.Kernel):
 		p.Code = health.OutOfMemory
 		p.Hint = memoryRemedy(pod)
 		p.Since = exit.FinishedAt.Time

@@ -149,6 +149,7 @@ func TestPod(t *testing.T) {
 
 		"down for lack of memory": {status: container("lastState: {terminated: {" + oom + "}}, " + backoff), want: "error OutOfMemory: container c ran out of memory"},
 		"recent OOM kill":         {status: running(1, "11:55", oom), want: "warning OutOfMemory: container c ran out of memory, 1 restart"},
+		"OOM kill, exit code 0":   {status: running(1, "11:55", "reason: OOMKilled"), want: "warning OutOfMemory: container c ran out of memory, 1 restart"},
 		"old OOM kill":            {status: running(1, "11:00", oom)},
 		"a child is killed":       {status: ready, event: event("p", "OOMKilling", "11:55", "lost a process"), want: "warning OutOfMemory: lost a process"},
 		"a child was killed":      {status: ready, event: event("p", "OOMKilling", "11:00", "lost a process")},
