@@ -74,8 +74,8 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		return podvolumes.Usage{}, err
 	}
 	if counted == nil {
+		// A directory on a network share reports the whole share, as upstream's NFS volumes do.
 		usage.Method = podvolumes.ByFilesystem
-		usage.UsedBytes, usage.InodesUsed = nil, nil
 		return usage, nil
 	}
 	usage.Method = podvolumes.ByWalk

@@ -10,11 +10,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 	"github.com/holdfast-dev/holdfast/internal/linux/projectquota"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -59,6 +61,23 @@ func TestMeasureDirs(t *testing.T) {
 	}
 	if u := measured(t, filepath.Join(dir, "a", "f")); *u.InodesUsed != 1 || *u.UsedBytes < 1<<20 {
 		t.Errorf("a hostPath that is a file: %d inodes, %d bytes", *u.InodesUsed, *u.UsedBytes)
+	}
+}
+
+func TestMeasureNetworkShare(t *testing.T) {
+	neverWalk := func(context.Context, string, func() (diskusage.Usage, error)) (*diskusage.Usage, time.Time, error) {
+		return nil, time.Time{}, nil
+	}
+	share := t.TempDir()
+	fill(t, filepath.Join(share, "other-data"), 1<<20)
+	claim := filepath.Join(share, "claim")
+	if err := os.Mkdir(claim, 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	u, err := New(Config{Dir: "/", Log: slog.New(slog.DiscardHandler), ScheduleWalk: neverWalk}).Measure(t.Context(), claim)
+	if err != nil || u.Method != podvolumes.ByFilesystem || u.UsedBytes == nil || *u.UsedBytes < 1<<20 {
+		t.Errorf("got %+v, %v; want the usage of the whole share", u, err)
 	}
 }
 

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,7 +52,9 @@ func TestClaimUsage(t *testing.T) {
 		"its pool is nearly full": {
 			usage: sizes(1, 5, 100) + ", limitedBy: filesystem", want: "warning VolumeFull: the filesystem that the volume shares has only 5.0Mi left",
 		},
-		"a block device": {usage: "capacityBytes: 1"},
+		"a network share":      {usage: sizes(500, 400, 900)},
+		"a full network share": {usage: sizes(900, 0, 900), want: "error VolumeFull: the volume is full: 900Mi of 900Mi"},
+		"a block device":       {usage: "capacityBytes: 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := input(t, object("v1", "PersistentVolumeClaim", "data", "", "status: {phase: Bound, capacity: {storage: 100Mi}}"))
@@ -61,6 +64,17 @@ func TestClaimUsage(t *testing.T) {
 			}
 			expect(t, in, withObject(tc.want, "PersistentVolumeClaim ns/data"))
 		})
+	}
+}
+
+func TestFullClaimIsEnlargedOnlyIfThatHelps(t *testing.T) {
+	for capacity, want := range map[int64]bool{20: false, 93: true, 100: true, 900: false} {
+		usage := decode[v1alpha1.VolumeUsage](t, "{"+sizes(capacity, 0, capacity)+"}")
+		e := evaluation{Input: input(t)}
+		p, _ := e.claimShortage(workloads.Claim("ns", "data"), usage, 100*mi)
+		if got := strings.Contains(p.Hint, "enlarge the claim"); got != want {
+			t.Errorf("a claim of 100Mi on a filesystem of %dMi has the remedy %q", capacity, p.Hint)
+		}
 	}
 }
 

@@ -81,7 +81,7 @@ func (e *evaluation) volumeProblems() []health.Problem {
 			continue
 		}
 		object := workloads.Claim(v.Namespace, v.Name)
-		p, found := e.claimShortage(object, &v.VolumeUsage)
+		p, found := e.claimShortage(object, &v.VolumeUsage, sizes[object])
 		if size := sizes[object]; size > 0 && *v.UsedBytes > size && e.mayOutgrow(object, &v.VolumeUsage, size) {
 			p = overSize(*v.UsedBytes, size)
 			found = true
@@ -116,7 +116,7 @@ func overSize(used, size int64) health.Problem {
 	}
 }
 
-func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage) (_ health.Problem, found bool) {
+func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage, size int64) (_ health.Problem, found bool) {
 	s := space{
 		used:       *v.UsedBytes,
 		available:  *v.AvailableBytes,
@@ -127,6 +127,10 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 	}
 	subject := "the volume "
 	hint := "delete data that you do not need, or enlarge the claim"
+	if size > 0 && (s.capacity/2 > size || s.capacity < size/2) {
+		// The claim's size does not determine the capacity, as on a network share.
+		hint = "free space on the volume's filesystem"
+	}
 	switch v.LimitedBy {
 	case v1alpha1.NodeFilesystem:
 		return health.Problem{}, false
