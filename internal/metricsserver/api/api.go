@@ -155,7 +155,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 		return respond.Generic(http.StatusNotFound)
 	case r.Method != http.MethodGet:
 		return respond.Generic(http.StatusMethodNotAllowed)
-	case !slices.Contains(verbs(info.APIGroup), info.Verb):
+	case !slices.Contains(servedVerbs(info.APIGroup), info.Verb):
 		// Fail immediately, so that a client that tries a streaming list first falls back.
 		return apierrors.NewMethodNotSupported(schema.GroupResource{Group: info.APIGroup, Resource: res.name}, info.Verb)
 	}
@@ -175,6 +175,9 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	if q.extended() {
 		q.resourceVersion = h.baselines.nextVersion()
 	}
+	if q.list && q.needsStorage(res) {
+		h.warnOfMissingStorage(w, res, q)
+	}
 	return res.serve(w, r, q)
 }
 
@@ -190,14 +193,18 @@ func (h *Handler) awaitData(ctx context.Context, res *resource, q *query) error 
 		}
 	}
 
-	needsStorage := res.name == v1alpha1.Volumes || res.name == v1alpha1.PodStorage
-	if res.name == v1alpha1.PodUsages || res.name == v1alpha1.NodeUsages {
-		needsStorage = q.details
-	}
-	if needsStorage && h.cfg.AwaitStorage != nil {
+	if q.needsStorage(res) && h.cfg.AwaitStorage != nil {
 		h.cfg.AwaitStorage(ctx)
 	}
 	return nil
+}
+
+// needsStorage reports whether the response has data that upstream's kubelet offers only in its Summary.
+func (q *query) needsStorage(res *resource) bool {
+	if res.name == v1alpha1.PodUsages || res.name == v1alpha1.NodeUsages {
+		return q.details
+	}
+	return res.name == v1alpha1.Volumes || res.name == v1alpha1.PodStorage
 }
 
 // hasPath reports whether the path of a request for the resource exists.

@@ -47,7 +47,7 @@ type rig struct {
 }
 
 func newRig(ephemeral bool) rig {
-	samples := store.New(store.Config{Resolution: time.Hour})
+	samples := store.New(store.Config{Resolution: time.Hour, DiskResolution: time.Hour})
 	cfg := Config{
 		Pods: new(inventory.Pods), Store: samples, EphemeralStorage: ephemeral, Registerer: prometheus.NewRegistry(),
 		Nodes: inventory.NewNodes(func(n *corev1.Node) { samples.Add(&store.Target{Name: n.Name}) }, samples.Remove),

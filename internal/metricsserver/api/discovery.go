@@ -10,7 +10,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 )
 
-func verbs(group string) []string {
+// advertisedVerbs returns the verbs of every resource in discovery. It omits watch even where that is served.
+// Argo CD caches every resource that advertises list and watch. It would receive an event for each pod at each
+// scrape, and keep the collection of Summaries running. kubectl and informers watch without checking the verbs.
+func advertisedVerbs() []string { return []string{"get", "list"} }
+
+// servedVerbs returns the verbs that the resources of a group accept.
+func servedVerbs(group string) []string {
 	// As upstream, metrics.k8s.io cannot be watched.
 	if group == metricsGroup {
 		return []string{"get", "list"}
@@ -29,7 +35,7 @@ func (h *Handler) Discovery() []apidiscoveryv2.APIGroupDiscovery {
 				scope = apidiscoveryv2.ScopeNamespace
 			}
 			version.Resources = append(version.Resources, apidiscoveryv2.APIResourceDiscovery{
-				Resource: r.name, Scope: scope, Verbs: verbs(v.Group),
+				Resource: r.name, Scope: scope, Verbs: advertisedVerbs(),
 				ResponseKind: &metav1.GroupVersionKind{Group: v.Group, Version: v.Version, Kind: r.kind},
 			})
 		}
@@ -102,7 +108,7 @@ func (h *Handler) discoveryDocument(path string) respond.Message {
 		if path == "/apis/"+v.String() {
 			list := &metav1.APIResourceList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "APIResourceList"}, GroupVersion: v.String()}
 			for _, r := range v.resources {
-				list.APIResources = append(list.APIResources, metav1.APIResource{Name: r.name, Namespaced: r.namespaced, Kind: r.kind, Verbs: verbs(v.Group)})
+				list.APIResources = append(list.APIResources, metav1.APIResource{Name: r.name, Namespaced: r.namespaced, Kind: r.kind, Verbs: advertisedVerbs()})
 			}
 			return list
 		}

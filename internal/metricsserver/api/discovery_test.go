@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 )
 
@@ -17,6 +18,18 @@ func TestAggregatedDiscoveryHasAnETag(t *testing.T) {
 		request.Header.Set("If-None-Match", cached)
 		if w := newRig(false).do(request); w.Code != want || (w.Body.Len() > 0) != (want == http.StatusOK) {
 			t.Errorf("If-None-Match: %s gives %d and %d bytes", cached, w.Code, w.Body.Len())
+		}
+	}
+}
+
+// Argo CD enumerates the resources with the verb watch, the garbage collector those with delete, and Velero
+// those with create.
+func TestDiscoveryAdvertisesOnlyGetAndList(t *testing.T) {
+	for path, accept := range map[string]string{"/apis": "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", extended: "", v1: ""} {
+		document := string(newRig(false).get(t, path, accept))
+		resources := strings.Count(document, `"verbs"`)
+		if resources == 0 || strings.Count(document, `"verbs":["get","list"]`) != resources {
+			t.Errorf("%s: %s", path, document)
 		}
 	}
 }

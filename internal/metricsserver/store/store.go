@@ -108,6 +108,9 @@ func (s *Store) Disk(node string) *Disk {
 	return r.Disk
 }
 
+// CollectsDisk reports whether storage usage is collected at all.
+func (s *Store) CollectsDisk() bool { return s.cfg.DiskResolution > 0 }
+
 // Record returns a node's record, without expired data.
 func (s *Store) Record(node string) (Record, bool) {
 	s.mu.RLock()
