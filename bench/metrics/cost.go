@@ -22,10 +22,12 @@ const settleTime = 5 * time.Second
 
 // A scenario is a server in a cluster of its own, and what it costs a minute.
 type scenario struct {
+	name     string // for -cases
 	program  string
 	flags    []string
 	compact  bool // the kubelets are Holdfast's
 	reader   bool // a client lists all volumes once a minute
+	follower bool // a client watches all that discovery advertises
 	upstream bool // the program is upstream's
 
 	cluster *cluster
@@ -38,18 +40,14 @@ type scenario struct {
 // counters are cumulative, until measure converts them to rates a minute.
 type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float64 }
 
-// measureCosts runs all scenarios at once, so that they see the same host. Upstream's is the first.
+// measureCosts runs all scenarios at once, so that they see the same host.
 func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
-	all := []*scenario{
-		{program: o.upstream, upstream: true},
-		{program: o.holdfast},
-		{program: o.holdfast, flags: []string{"--pod-metadata-only"}},
-		{program: o.holdfast, reader: true},
-		{program: o.holdfast, compact: true},
+	all, err := scenarios(o)
+	if err != nil {
+		return nil, err
 	}
 	log.Info("starting kubelets")
 	for _, s := range all {
-		var err error
 		if s.cluster, err = startCluster(ctx, nodes, s.compact); err != nil {
 			return nil, err
 		}
@@ -88,9 +86,17 @@ func (s *scenario) run(ctx context.Context, server *server, o *options, settle f
 	if s.reader {
 		clients.Go(func() { cancel(readVolumes(ctx, server)) })
 	}
+	if s.follower {
+		clients.Go(func() { cancel(followDiscovery(ctx, server)) })
+	}
 	settle(ctx)
 	if err := s.measure(ctx, server, time.Duration(o.rounds)*o.resolution); err != nil {
 		return err
+	}
+	if o.profile != "" && s.name == "default" {
+		if err := server.profile(ctx, o.profile, time.Duration(o.rounds)*o.resolution); err != nil {
+			return err
+		}
 	}
 	if s.untilServed, err = timeUntilServed(ctx, s.cluster, server, o.resolution); err != nil {
 		return err
@@ -147,7 +153,7 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 	return err
 }
 
-// costTable shows each cost with its ratio to upstream's, and the work that was done for it.
+// costTable shows each cost with its ratio to the first scenario's, and the work that was done for it.
 func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d nodes, scraped every %.0f s; CPU, traffic and replaced pods are per minute.\n\n", nodes, resolution.Seconds())
@@ -155,15 +161,21 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
 	whose, yes := map[bool]string{false: "upstream", true: "Holdfast"}, map[bool]string{false: "no", true: "yes"}
 	for _, s := range all {
-		cell := func(format func(float64) string, value, upstream float64) string {
-			if s.upstream {
+		cell := func(format func(float64) string, value, base float64) string {
+			if s == all[0] {
 				return format(value)
 			}
-			return fmt.Sprintf("%s (%.2f)", format(value), value/upstream)
+			return fmt.Sprintf("%s (%.2f)", format(value), value/base)
 		}
 		base, server := all[0], whose[!s.upstream]
 		for _, flag := range s.flags {
 			server += " `" + flag + "`"
+		}
+		if s.follower {
+			server += " with a GitOps client"
+		}
+		if s.name == "baseline" {
+			server += " (baseline)"
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", server, whose[s.compact], yes[s.reader],
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),

@@ -26,6 +26,8 @@ import (
 // options are the flags.
 type options struct {
 	holdfast, upstream, page string
+	baseline, profile        string
+	cases                    []string // nil means all
 	requests                 bool
 	sizes                    []int
 	resolution, load         time.Duration
@@ -51,6 +53,12 @@ func main() {
 			}
 			o.sizes = append(o.sizes, n)
 		}
+		return nil
+	})
+	flag.StringVar(&o.baseline, "baseline", "", "an earlier `binary` of Holdfast's, which adds the case baseline")
+	flag.StringVar(&o.profile, "profile", "", "after measuring the case default, write a CPU profile of it to this `file`")
+	flag.Func("cases", "the `cases` of collecting (default upstream,default,metadata,reader,gitops,compact)", func(list string) error {
+		o.cases = strings.Split(list, ",")
 		return nil
 	})
 	flag.Parse()

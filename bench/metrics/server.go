@@ -143,6 +143,15 @@ func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error
 	return io.Copy(struct{ io.Writer }{body}, response.Body)
 }
 
+// profile writes a CPU profile of the next d to a file.
+func (s *server) profile(ctx context.Context, file string, d time.Duration) error {
+	var body bytes.Buffer
+	if _, err := s.get(ctx, query{path: fmt.Sprintf("/debug/pprof/profile?seconds=%.0f", d.Seconds())}, &body); err != nil {
+		return err
+	}
+	return os.WriteFile(file, body.Bytes(), 0o600)
+}
+
 // decode gets an object in protobuf.
 func (s *server) decode(ctx context.Context, path string, into interface{ Unmarshal([]byte) error }) error {
 	var body bytes.Buffer
