@@ -18,7 +18,7 @@ import (
 // The form is a sequence of records: the node, and then its pods, sorted by namespace and name.
 //
 //	node       = failed:number time:number usage traffic filesystem
-//	pod        = namespace:string name:string start:time traffic ephemeral:number [container] [volume] activity
+//	pod        = namespace:string name:string start:time traffic ephemeral:number [container] [volume] activity ephemeralTime:time
 //	container  = name:string start:time usage rootfs:number logs:number
 //	volume     = name:string claim:string time filesystem
 //	usage      = time cpu:number workingSet:number swap:number rss:number stall×3 (CPU, memory, I/O)
@@ -62,7 +62,10 @@ func AppendCompact(dst []byte, summary *stats.Summary, activity map[string]Activ
 			e.pod(pod, namespace)
 			if a, ok := activity[pod.PodRef.UID]; ok {
 				e.activity(a)
+			} else {
+				e.absent()
 			}
+			e.time(orZero(pod.EphemeralStorage).Time.Time)
 		})
 		namespace = pod.PodRef.Namespace
 	}

@@ -88,6 +88,10 @@ func TestCompact(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, body := range map[string][]byte{"current": rm.AppendCompact(nil, compactSummary(), nil, true), "released": old} {
+		wantPods[1].EphemeralTime = 0
+		if name == "current" {
+			wantPods[1].EphemeralTime = collected - 60_000
+		}
 		node, pods, err := decodeCompact(string(body))
 		if diff := cmp.Diff([]any{node, pods}, []any{wantNode, wantPods}, cmpopts.EquateEmpty()); diff != "" || err != nil {
 			t.Errorf("%s: %v (-got +want):\n%s", name, err, diff)

@@ -30,6 +30,7 @@ type (
 		Containers      []Container
 		Volumes         []Volume
 		Activity        Activity
+		EphemeralTime   int64 // when the oldest part of EphemeralBytes was measured
 	}
 	// A Container is the latest instance of a container.
 	Container struct {
@@ -193,6 +194,7 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 	d.rest = afterList
 
 	p.Activity = d.activity()
+	p.EphemeralTime = d.time()
 	d.rest = afterPod
 }
 

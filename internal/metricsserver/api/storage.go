@@ -123,6 +123,9 @@ func storageOf(pod *inventory.Object, disk *store.Disk) *v1alpha1.PodStorageUsag
 		return nil
 	}
 	u := &v1alpha1.PodStorageUsage{Timestamp: metav1.NewTime(disk.Received), NodeName: pod.Node.Value(), UsedBytes: p.EphemeralBytes}
+	if measured := time.UnixMilli(p.EphemeralTime); p.EphemeralTime != 0 && measured.Before(disk.Received) {
+		u.Timestamp = metav1.NewTime(measured)
+	}
 	for _, c := range p.Containers {
 		if c.EphemeralBytes != store.Unknown {
 			u.Containers = append(u.Containers, v1alpha1.ContainerStorage{Name: c.Name, UsedBytes: c.EphemeralBytes})

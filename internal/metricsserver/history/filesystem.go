@@ -7,6 +7,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
+// maxPeriodicAge is the greatest age of a measurement that a kubelet repeats in every period. Upstream's
+// period is up to two minutes.
+const maxPeriodicAge = 3 * time.Minute
+
 // A filesystem is the history of a volume or of a node's filesystem.
 type filesystem struct {
 	used series
@@ -35,6 +39,22 @@ func (f *filesystem) add(at time.Time, fs *store.Filesystem) {
 		f.first[r.time/step%buckets] = r
 	}
 	f.latest = r
+}
+
+// addVolume records a volume's usage, which counts for as long as the kubelet reports it. A volume with many
+// files is walked rarely and has the timestamp of that walk, but its free space is current. Recording only
+// the walks would leave gaps in its history, and too few readings for a forecast.
+func (f *filesystem) addVolume(v *store.Volume, received time.Time) {
+	age := received.Sub(v.Timestamp) // negative if the node's clock is ahead
+	if age < 0 || age > maxPeriodicAge {
+		f.add(received, &v.Filesystem)
+		return
+	}
+
+	f.add(v.Timestamp, &v.Filesystem)
+	if age > v1alpha1.Step && v.UsedBytes != store.Unknown {
+		f.used.add(received.Unix()-step, received.Unix(), v.UsedBytes)
+	}
 }
 
 // A sharing groups the volumes of one store.Disk by the filesystem that they share. One history forecasts when

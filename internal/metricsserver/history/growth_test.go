@@ -101,3 +101,24 @@ func TestNoForecastFromTheFirstMinutes(t *testing.T) {
 		}
 	}
 }
+
+func TestRarelyWalkedVolume(t *testing.T) {
+	var f filesystem
+	start := time.Unix(1_800_000_000, 0)
+	for second := int64(0); second <= 3300; second += 60 {
+		now := start.Add(time.Duration(second) * time.Second)
+		usage := store.Filesystem{UsedBytes: gi, AvailableBytes: (4000 - second) * mi}
+		f.addVolume(&store.Volume{Timestamp: now.Truncate(30 * time.Minute), Filesystem: usage}, now.Add(20*time.Second))
+	}
+
+	q := Query{Now: start.Add(3320 * time.Second), Window: 50 * time.Minute, Buckets: true}
+	for minute, mean := range f.used.read(q).Means {
+		if mean == nil {
+			t.Errorf("the history lacks minute %d", minute)
+		}
+	}
+	q.Window = 15 * time.Minute
+	if g := f.growth(q); g == nil || g.TimeUntilFull == nil || g.TimeUntilFull.Duration != 700*time.Second {
+		t.Errorf("got the forecast %+v, want 700 s until full", g)
+	}
+}

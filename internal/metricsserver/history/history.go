@@ -124,7 +124,6 @@ func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
 }
 
 func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sharing) {
-	received := shared.disk.Received
 	for i := range p.Volumes {
 		measured := &p.Volumes[i]
 		k := key{p.Namespace, measured.Claim}
@@ -137,11 +136,7 @@ func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sh
 			r.volumes[key{strings.Clone(k.namespace), strings.Clone(k.name)}] = v // The names share the memory of a kubelet's response.
 			reporter.volumes++
 		}
-		at := measured.Timestamp
-		if at.After(received) { // the node's clock is ahead
-			at = received
-		}
-		v.fs.add(at, &measured.Filesystem)
+		v.fs.addVolume(measured, shared.disk.Received)
 		v.shared = shared.historyOf(&measured.Filesystem, &v.fs)
 	}
 }

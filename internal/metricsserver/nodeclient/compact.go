@@ -125,7 +125,8 @@ func compactDisk(body string, size diskSize, now time.Time) *store.Disk {
 			volumes = appendVolume(volumes, store.Volume{Name: v.Name, Claim: v.Claim, Timestamp: time.UnixMilli(v.Time), Filesystem: store.Filesystem(v.Filesystem)}, now)
 		}
 		disk.Pods = append(disk.Pods, store.PodDisk{
-			Namespace: pod.Namespace, Name: pod.Name, EphemeralBytes: pod.EphemeralBytes, Containers: containers, Volumes: volumes,
+			Namespace: pod.Namespace, Name: pod.Name, EphemeralBytes: pod.EphemeralBytes, EphemeralTime: pod.EphemeralTime,
+			Containers: containers, Volumes: volumes,
 		})
 		return nil
 	})

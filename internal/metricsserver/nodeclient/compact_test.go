@@ -50,7 +50,12 @@ func TestCompactHasWhatTextAndSummaryHave(t *testing.T) {
 	f.SetFault(holdfastKubelet(t).ServeHTTP) // an upgrade
 	got := f.usage()
 	f.checkReport(got)
-	if diff := cmp.Diff(got.Disk(), wantDisk, cmpopts.IgnoreTypes(time.Time{}), cmpopts.EquateEmpty()); diff != "" {
+	// The two responses were not collected at the same time.
+	anyEphemeralTime := cmp.Transformer("HasTime", func(p store.PodDisk) store.PodDisk {
+		p.EphemeralTime = min(p.EphemeralTime, 1)
+		return p
+	})
+	if diff := cmp.Diff(got.Disk(), wantDisk, cmpopts.IgnoreTypes(time.Time{}), cmpopts.EquateEmpty(), anyEphemeralTime); diff != "" {
 		t.Errorf("storage (-compact +Summary):\n%s", diff)
 	}
 	details := func(r *store.Report) (all []any) {

@@ -17,6 +17,10 @@ type (
 	usedStats struct {
 		UsedBytes *uint64 `json:"usedBytes"`
 	}
+	ephemeralStats struct {
+		usedStats
+		Time time.Time `json:"time"`
+	}
 	fsStats struct {
 		UsedBytes      *uint64 `json:"usedBytes"`
 		CapacityBytes  *uint64 `json:"capacityBytes"`
@@ -56,7 +60,7 @@ type (
 		PodRef     objectRef                  `json:"podRef"`
 		StartTime  time.Time                  `json:"startTime"`
 		Network    networkStats               `json:"network"`
-		Ephemeral  usedStats                  `json:"ephemeral-storage"`
+		Ephemeral  ephemeralStats             `json:"ephemeral-storage"`
 		Containers list[containerDetailStats] `json:"containers"`
 		Volume     list[volumeStats]          `json:"volume"`
 	}
@@ -122,7 +126,10 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 
 func (p *podDetailStats) details(now time.Time) *podDetails {
 	d := &podDetails{
-		PodDisk: store.PodDisk{Namespace: p.PodRef.Namespace, Name: p.PodRef.Name, EphemeralBytes: valueOrUnknown(p.Ephemeral.UsedBytes)},
+		PodDisk: store.PodDisk{
+			Namespace: p.PodRef.Namespace, Name: p.PodRef.Name,
+			EphemeralBytes: valueOrUnknown(p.Ephemeral.UsedBytes), EphemeralTime: max(p.Ephemeral.Time.UnixMilli(), 0),
+		},
 		started: p.StartTime, traffic: p.Network.traffic(p.StartTime),
 	}
 	slices.SortFunc(p.Containers, func(a, b containerDetailStats) int { return strings.Compare(a.Name, b.Name) })

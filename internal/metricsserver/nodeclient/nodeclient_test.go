@@ -171,7 +171,10 @@ func TestDisk(t *testing.T) {
 		},
 		{Namespace: "shop", Name: "web", EphemeralBytes: 8 << 20, Containers: []store.ContainerDisk{container("app"), container("proxy")}},
 	}}
-	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{})); diff != "" {
+	if got.Pods[0].EphemeralTime == 0 {
+		t.Error("the time of the ephemeral storage is missing")
+	}
+	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{}), cmpopts.IgnoreFields(store.PodDisk{}, "EphemeralTime")); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 	f.SetFault(kubeletsim.Answer(http.StatusForbidden, ""))

@@ -23,8 +23,11 @@ type PodDisk struct {
 	Namespace, Name string
 	// EphemeralBytes counts writable layers, logs and local volumes; it may be Unknown.
 	EphemeralBytes int64
-	Containers     []ContainerDisk // sorted by name
-	Volumes        []Volume        // sorted by name
+	// EphemeralTime is when the kubelet measured the oldest part of EphemeralBytes, in Unix milliseconds.
+	// It is zero if the kubelet does not report that.
+	EphemeralTime int64
+	Containers    []ContainerDisk // sorted by name
+	Volumes       []Volume        // sorted by name
 }
 
 // A ContainerDisk is the ephemeral storage of a container: its writable layer and logs.

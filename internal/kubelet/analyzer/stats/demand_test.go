@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
@@ -53,7 +54,7 @@ func (l *meteredLayers) Update(_ context.Context, running map[string]bool, _ uin
 }
 
 func (l *meteredLayers) Layer(id string) (statsapi.FsStats, bool) {
-	return statsapi.FsStats{UsedBytes: new(uint64(70))}, l.running[id]
+	return statsapi.FsStats{Time: metav1.Unix(600, 0), UsedBytes: new(uint64(70))}, l.running[id]
 }
 
 func (*meteredLayers) Total() (bytes, inodes uint64, ok bool) { return 170, 9, true }
@@ -71,6 +72,9 @@ func TestMeteredLayersNeedNoContainerStats(t *testing.T) {
 		}
 		if disks := s.Node.Runtime; *disks.ImageFs.UsedBytes != 170 || *disks.ContainerFs.InodesUsed != 9 {
 			t.Errorf("the runtime's filesystems: %+v, %+v", disks.ImageFs, disks.ContainerFs)
+		}
+		if got := s.Node.Runtime.ImageFs.Time; got.Unix() != 600 {
+			t.Errorf("the total of all layers is dated %v, want the time of the oldest walk", got)
 		}
 		if w.runtimeCalls != 0 {
 			t.Errorf("the runtime was asked for container stats %d times", w.runtimeCalls)

@@ -102,7 +102,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 				}
 				send(abnormal, isAbnormal, v.PVCRef.Namespace, v.PVCRef.Name)
 			}
-			send(volumeAge, time.Since(m.Time).Seconds(), labels...)
+			send(volumeAge, time.Since(m.AsOf()).Seconds(), labels...)
 			isStale := 0.0
 			if m.Stale {
 				isStale = 1

@@ -125,7 +125,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state 
 // volumeStats converts a measurement to upstream's type.
 func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStats {
 	v := statsapi.VolumeStats{Name: m.Name, FsStats: statsapi.FsStats{
-		Time: metav1.NewTime(m.Time), AvailableBytes: m.AvailableBytes, CapacityBytes: m.CapacityBytes, UsedBytes: m.UsedBytes,
+		Time: metav1.NewTime(m.AsOf()), AvailableBytes: m.AvailableBytes, CapacityBytes: m.CapacityBytes, UsedBytes: m.UsedBytes,
 		InodesFree: m.InodesFree, Inodes: m.Inodes, InodesUsed: m.InodesUsed,
 	}}
 	if m.Claim != "" {

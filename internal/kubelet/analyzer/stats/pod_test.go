@@ -6,10 +6,12 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/prometheus/common/expfmt"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
@@ -137,6 +139,26 @@ kubelet_volume_stats_used_bytes{namespace="ns",persistentvolumeclaim="data"} 3
 	if err := testutil.CollectAndCompare(series{c}, strings.NewReader(want), "kubelet_volume_stats_used_bytes"); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestVolumeHasTheTimeOfItsWalk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		walked := time.Now().Add(-10 * time.Minute)
+		cfg := w.config()
+		cfg.Volumes = volumesOf{w.Pods()[0].Name: {{Name: "v", Time: time.Now(), Usage: podvolumes.Usage{Walked: walked}}}}
+		c := New(cfg)
+		collection := c.collect(t.Context())
+		c.last.Store(collection)
+
+		if got := collection.Summary.Pods[0].VolumeStats[0].Time.Time; !got.Equal(walked) {
+			t.Errorf("the Summary has the time %v, want %v", got, walked)
+		}
+		age, err := testutil.CollectAndFormat(series{c}, expfmt.TypeTextPlain, "holdfast_volume_age_seconds")
+		if err != nil || !strings.HasSuffix(string(age), "} 600\n") {
+			t.Errorf("got %s, %v; want an age of 600 s", age, err)
+		}
+	})
 }
 
 // Failing pods that come and go leave neither series nor state behind.

@@ -11,7 +11,6 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
@@ -112,16 +111,28 @@ func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *sta
 	err := c.cfg.Layers.Update(ctx, running, diskUsed, maxLayerWait)
 	if c.check("writable layers", "", err) {
 		if bytes, inodes, ok := c.cfg.Layers.Total(); ok {
-			c.allLayers = &ephemeral.Amount{Bytes: bytes, Inodes: inodes}
+			c.allLayers = &statsapi.FsStats{Time: c.oldestWalk(running), UsedBytes: &bytes, InodesUsed: &inodes}
 		}
 	}
 
 	for _, fs := range []*statsapi.FsStats{disks.ImageFs, disks.ContainerFs} {
 		if fs != nil && c.allLayers != nil {
-			fs.UsedBytes = &c.allLayers.Bytes
-			fs.InodesUsed = &c.allLayers.Inodes
+			fs.Time = c.allLayers.Time
+			fs.UsedBytes = c.allLayers.UsedBytes
+			fs.InodesUsed = c.allLayers.InodesUsed
 		}
 	}
+}
+
+// oldestWalk returns the time that the total of all layers describes. Only the layers of running containers change.
+func (c *Collector) oldestWalk(running map[string]bool) metav1.Time {
+	oldest := metav1.Now()
+	for id := range running {
+		if layer, ok := c.cfg.Layers.Layer(id); ok && layer.Time.Before(&oldest) {
+			oldest = layer.Time
+		}
+	}
+	return oldest
 }
 
 // layer returns the usage of a container's writable layer, if it has been measured.

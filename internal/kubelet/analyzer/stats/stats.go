@@ -178,7 +178,7 @@ type Collector struct {
 	// runtimeDisks are the filesystems that the runtime last reported.
 	runtimeDisks [2]disk
 	// allLayers is the last complete total of Config.Layers, or nil.
-	allLayers *ephemeral.Amount
+	allLayers *statsapi.FsStats
 
 	failures   map[failure]string  // the current collection's errors
 	lastErrors map[failure]string  // the previous collection's errors

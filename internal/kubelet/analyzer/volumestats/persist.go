@@ -25,6 +25,8 @@ type record struct {
 
 type recordedVolume struct {
 	Measured time.Time `json:"measured"`
+	// WalkedAt is [podvolumes.Usage.Walked], which precedes Measured if a walk was reused.
+	WalkedAt time.Time `json:"walked,omitzero"`
 	podvolumes.Usage
 }
 
@@ -58,6 +60,7 @@ func (a *Analyzer) load() {
 			}
 			halfPeriodAgo := now.Add(-a.cfg.Period / 2)
 			due := nextAt(uid, halfPeriodAgo, 0, a.cfg.Period)
+			v.Walked = v.WalkedAt
 			known[name] = &volume{usage: v.Usage, measured: v.Measured, due: due}
 		}
 		if len(known) > 0 {
@@ -83,7 +86,7 @@ func (a *Analyzer) save() {
 		recorded := map[string]recordedVolume{}
 		for name, v := range volumes {
 			if !v.measured.IsZero() {
-				recorded[name] = recordedVolume{v.measured.UTC().Round(time.Second), v.usage}
+				recorded[name] = recordedVolume{v.measured.UTC().Round(time.Second), v.usage.Walked.UTC(), v.usage}
 			}
 		}
 		if len(recorded) > 0 {

@@ -334,6 +334,30 @@ func TestRestart(t *testing.T) {
 	})
 }
 
+func TestReusedWalkRetainsItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		w.pods = []*v1.Pod{pod("u", "mail")}
+		w.walked = time.Now()
+		cfg := w.config()
+		cfg.File = filepath.Join(t.TempDir(), "volumes.json")
+		check := func(a *Analyzer, when string) {
+			if got := a.Volumes(w.pods[0]); len(got) != 1 || got[0].Stale || !got[0].AsOf().Equal(w.walked) {
+				t.Errorf("%s: got %+v, want valid stats as of %v", when, got, w.walked)
+			}
+		}
+
+		a, stop := run(t, cfg)
+		advance(20 * time.Minute)
+		stop()
+		check(a, "after 20 minutes")
+
+		restarted := New(cfg)
+		restarted.load()
+		check(restarted, "after a restart")
+	})
+}
+
 // An event is emitted when an abnormal condition appears or changes, but not again after a restart.
 func TestAbnormal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

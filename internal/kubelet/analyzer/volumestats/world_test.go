@@ -32,6 +32,7 @@ type world struct {
 	calls    []string      // measured paths, in order
 	takes    time.Duration // duration of each call
 	abnormal *string       // abnormal condition of every volume
+	walked   time.Time     // when every volume was last walked
 	log      bytes.Buffer
 }
 
@@ -102,7 +103,7 @@ func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, err
 		return podvolumes.Usage{}, err
 	}
 	used := uint64(len(path))
-	return podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &used, Abnormal: w.abnormal}, w.fail[path]
+	return podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &used, Abnormal: w.abnormal, Walked: w.walked}, w.fail[path]
 }
 
 func (w *world) count(path string) int {
