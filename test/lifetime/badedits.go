@@ -95,7 +95,7 @@ func possibleMistakes(m *model) (args []string) {
 		return nil
 	}
 	for _, a := range apps() {
-		if a.kind == "Pod" || !m.running(a) {
+		if a.kind == "Pod" || !m.running(a) || m.awaitsUpgrade(a) {
 			continue
 		}
 		for _, k := range mistakes() {
@@ -111,9 +111,10 @@ const registryApp = "web"
 // While tagMovedFile exists, the registry's tag latest names an image that crashes.
 const tagMovedFile = filesDir + "/tag-moved"
 
-// canUseLatest requires a new node, since an upgraded one does not pin images.
+// canUseLatest requires a node that pins images, which one from before 0.5.0 does not.
 func canUseLatest(m *model) bool {
-	return m.installed == current && m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
+	pinsImages := m.installed == current || m.installed == v050
+	return pinsImages && m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
 }
 
 func useLatest(m *model, _ string) []string {

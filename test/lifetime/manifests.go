@@ -79,7 +79,9 @@ func (a app) objects(s spec) string {
 	case a.kind == "StatefulSet":
 		workload += "  volumeClaimTemplates: [{metadata: {name: data}, " + claim + "}]"
 	case a.class != "":
-		workload += "  strategy: {type: Recreate}"
+		if s.careful {
+			workload += "  strategy: {type: Recreate}"
+		}
 		out.WriteString(object("v1", "PersistentVolumeClaim", a.metadata("data"), claim))
 	}
 	out.WriteString(object("apps/v1", a.kind, a.metadata("app"), workload))
@@ -107,6 +109,9 @@ func (a app) image(s spec) string {
 	}
 }
 
+// stopDelay is longer than a pod takes to start, so a successor that does not wait finds the files in use.
+const stopDelay = "4s"
+
 func (a app) podSpec(s spec) string {
 	ports, volumes := "[]", "[{name: data, persistentVolumeClaim: {claimName: data}}]"
 	switch {
@@ -118,8 +123,12 @@ func (a app) podSpec(s spec) string {
 	case a.class == "":
 		volumes = "[{name: data, emptyDir: {}}]"
 	}
-	return fmt.Sprintf(`{terminationGracePeriodSeconds: 5, volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d", "%s"], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
-		volumes, a.image(s), s.revision, a.filePrefix(), ports)
+	delay := stopDelay
+	if s.careful {
+		delay = "0s"
+	}
+	return fmt.Sprintf(`{volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d", "%s", %s], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
+		volumes, a.image(s), s.revision, a.filePrefix(), delay, ports)
 }
 
 // chart returns a chart with one template, as a HelmChart's chartContent.

@@ -13,6 +13,9 @@ type spec struct {
 	latest   bool // its image has the tag that moves
 	layout   layout
 	mistake  mistake
+	// A careful manifest has the strategy Recreate and a pod that stops at once. Any other names no strategy,
+	// and its pod keeps its files open for stopDelay after SIGTERM.
+	careful bool
 
 	// These belong to a chart.
 	renamed bool // its release has another name
@@ -33,11 +36,12 @@ const (
 	v020    version = "v0.2.0"
 	v030    version = "v0.3.0"
 	v040    version = "v0.4.0"
+	v050    version = "v0.5.0"
 	current version = "current" // the binary under test
 )
 
 // releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040} }
+func releases() []version { return []version{v020, v030, v040, v050} }
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
@@ -94,6 +98,12 @@ func (m *model) snapshot() backup {
 
 // released reports whether the node still runs an earlier release.
 func (m *model) released() bool { return m.binary != current }
+
+// awaitsUpgrade reports whether the application's pod must not be replaced yet. Releases up to 0.5.0 start
+// the new pod beside the old one unless the manifest is careful.
+func (m *model) awaitsUpgrade(a app) bool {
+	return m.released() && a.hasData() && !m.manifests[a.name].careful
+}
 
 // hasRecentFeatures reports whether the node runs 0.3.0 or later.
 func (m *model) hasRecentFeatures() bool { return m.binary != v020 && !m.noFeature }

@@ -2,6 +2,7 @@ package lifetime
 
 import (
 	"slices"
+	"strings"
 )
 
 // claimMi is the size of a claim before any expansion.
@@ -9,7 +10,7 @@ const claimMi = 8
 
 func steps() []step {
 	return []step{
-		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040)), install},
+		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040), string(v050)), install},
 		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
 		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && (m.broken == "" || m.badEdit != nil) }), upgrade},
 
@@ -26,6 +27,7 @@ func steps() []step {
 		{"roll-back", 4, repair, when(canRollBack), rollBack},
 		{"checkout", 2, 0, when((*model).calm), checkout},
 		{"scale", 1, routine, each(canScale), scale},
+		{"replace-pod", 3, recent, atPoints(each(canReplacePod), "delete force rollout"), replacePod},
 		{"expand", 1, routine, each(canExpand), expand},
 		{"isolate", 1, recent, each(canIsolate), isolate},
 		{"delete-claim", 5, routine, each(canDeleteClaim), deleteClaim},
@@ -164,10 +166,14 @@ func add(m *model, name string) []string {
 	m.startsPod(name)
 	m.usedWholeDisk = m.usedWholeDisk || appNamed(name).class == classDisk
 	m.edits++
-	return m.write(name, spec{layout: oneFile, revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
+	// An earlier release gets both kinds of manifest, so that both meet the upgrade.
+	careful := m.released() && m.edits%2 == 0
+	return m.write(name, spec{layout: oneFile, careful: careful, revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
 }
 
-func canEdit(m *model, a app) bool { return m.writable() && m.deployed(a) && m.broken != a.name }
+func canEdit(m *model, a app) bool {
+	return m.writable() && m.deployed(a) && m.broken != a.name && !m.awaitsUpgrade(a)
+}
 
 // canRollOut reports whether the node would apply a change that starts a pod. It holds one under pressure.
 func canRollOut(m *model, a app) bool {
@@ -182,6 +188,7 @@ func edit(m *model, name string) []string {
 	m.edits++
 	s := m.manifests[name]
 	s.revision = m.edits
+	s.careful = s.careful && m.released()
 	return m.write(name, s)
 }
 
@@ -219,6 +226,27 @@ func scale(m *model, name string) []string {
 	s.stopped = !s.stopped
 	m.startsPod(name)
 	return m.write(name, s)
+}
+
+func canReplacePod(m *model, a app) bool { return m.roomy() && m.running(a) && a.class != "" }
+
+// replacePod removes an application's pod with kubectl, and waits for its successor.
+func replacePod(_ *model, arg string) []string {
+	name, how, _ := strings.Cut(arg, ":")
+	kubectl := "kubectl -n " + name
+	if how == "rollout" {
+		workload := "deployment/app"
+		if appNamed(name).kind == "StatefulSet" {
+			workload = "statefulset/app"
+		}
+		return []string{kubectl + " rollout restart " + workload, kubectl + " rollout status " + workload}
+	}
+
+	deletion := kubectl + " delete pod -l app=app"
+	if how == "force" {
+		deletion += " --force"
+	}
+	return []string{deletion, until(kubectl + " wait pod -l app=app --for=condition=Ready")}
 }
 
 func canExpand(m *model, a app) bool {

@@ -1,6 +1,6 @@
 // Command app is every program of the lifetime test that is not Holdfast:
 //
-//	app serve REVISION PREFIX     store records in /data, and serve them on port 8080
+//	app serve REV PREFIX DELAY    store records in /data, and serve them on port 8080 until DELAY after SIGTERM
 //	app webhook                   admit everything on port 8443; on port 8080, connect to other pods
 //	app exit                      succeed
 //	app sleep DURATION            succeed after that time
@@ -31,6 +31,7 @@ func main() {
 	go func() { done <- run(os.Args[1:]) }()
 	select {
 	case <-terminated:
+		time.Sleep(stopDelay(os.Args[1:]))
 	case err := <-done:
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "app:", err)
@@ -39,9 +40,18 @@ func main() {
 	}
 }
 
+// stopDelay returns how long a command goes on after SIGTERM, as a database does while it saves its data.
+func stopDelay(args []string) time.Duration {
+	if len(args) != 4 || args[0] != "serve" {
+		return 0
+	}
+	delay, _ := time.ParseDuration(args[3]) // the test passes constants
+	return delay
+}
+
 func run(args []string) error {
 	switch {
-	case len(args) == 3 && args[0] == "serve":
+	case len(args) == 4 && args[0] == "serve":
 		return serve(args[1], args[2])
 	case len(args) == 1 && args[0] == "webhook":
 		return webhook()
