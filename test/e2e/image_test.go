@@ -1,10 +1,22 @@
 package e2e
 
 import (
+	"archive/tar"
 	"bytes"
+	"debug/elf"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
+
+	imagev1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
@@ -74,4 +86,76 @@ func demoArchive(t *testing.T, refs ...string) []byte {
 	return archiveOf(t, ociimage.Image{
 		Refs: refs, Files: map[string]ociimage.File{"/demo": {Mode: 0o755, Content: program}}, Entrypoint: []string{"/demo"}, Cmd: []string{"serve"},
 	})
+}
+
+// programFiles returns the files of an image with programs of the host, given by
+// their path in the image, and with their shared libraries.
+func programFiles(t *testing.T, programs map[string]string) map[string]ociimage.File {
+	t.Helper()
+	files := map[string]ociimage.File{}
+	for path, source := range programs {
+		files[path] = ociimage.File{Mode: 0o755, Content: []byte(read(t, source))}
+		for _, library := range sharedLibraries(t, source) {
+			files[library] = ociimage.File{Mode: 0o755, Content: []byte(read(t, library))}
+		}
+	}
+	return files
+}
+
+// sharedLibraries returns the paths of a program's loader and libraries.
+func sharedLibraries(t *testing.T, program string) []string {
+	t.Helper()
+	file, err := elf.Open(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = file.Close() }()
+	interp := file.Section(".interp")
+	if interp == nil {
+		return nil
+	}
+	loader, err := interp.Data() // ldd omits it for a program without libraries
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths := []string{strings.TrimRight(string(loader), "\x00")}
+	listing, err := run(t, "", "ldd", program)
+	if err != nil {
+		t.Fatalf("ldd: %v\n%s", err, listing)
+	}
+	for _, match := range regexp.MustCompile(`=> (/\S+)`).FindAllStringSubmatch(listing, -1) {
+		paths = append(paths, match[1])
+	}
+	return paths
+}
+
+// pushes returns the requests that push an archive's image to a registry.
+func pushes(t *testing.T, repo, tag string, archive []byte) (reqs []*http.Request) {
+	t.Helper()
+	blobs := map[string][]byte{}
+	for tr := tar.NewReader(bytes.NewReader(archive)); ; {
+		h, err := tr.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if blobs[h.Name], err = io.ReadAll(tr); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, data := range blobs {
+		if strings.HasPrefix(name, "blobs/") {
+			reqs = append(reqs, httptest.NewRequest(http.MethodPost, "/v2/"+repo+"/blobs/uploads/?digest=sha256:"+path.Base(name), bytes.NewReader(data)))
+		}
+	}
+	var index imagev1.IndexManifest
+	if err := json.Unmarshal(blobs["index.json"], &index); err != nil {
+		t.Fatal(err)
+	}
+	m := index.Manifests[0]
+	req := httptest.NewRequest(http.MethodPut, "/v2/"+repo+"/manifests/"+tag, bytes.NewReader(blobs["blobs/sha256/"+m.Digest.Hex]))
+	req.Header.Set("Content-Type", string(m.MediaType))
+	return append(reqs, req)
 }

@@ -3,25 +3,19 @@
 package e2e
 
 import (
-	"archive/tar"
-	"bytes"
-	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/registry"
-	imagev1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
 // The credentials of the test's registry.
@@ -55,37 +49,6 @@ func newRegistry(t *testing.T) (address, caFile string) {
 		t.Fatal(err)
 	}
 	return server.Listener.Addr().String(), caFile
-}
-
-// pushes returns the requests that push an archive's image to a registry.
-func pushes(t *testing.T, repo, tag string, archive []byte) (reqs []*http.Request) {
-	t.Helper()
-	blobs := map[string][]byte{}
-	for tr := tar.NewReader(bytes.NewReader(archive)); ; {
-		h, err := tr.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if blobs[h.Name], err = io.ReadAll(tr); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, data := range blobs {
-		if strings.HasPrefix(name, "blobs/") {
-			reqs = append(reqs, httptest.NewRequest(http.MethodPost, "/v2/"+repo+"/blobs/uploads/?digest=sha256:"+path.Base(name), bytes.NewReader(data)))
-		}
-	}
-	var index imagev1.IndexManifest
-	if err := json.Unmarshal(blobs["index.json"], &index); err != nil {
-		t.Fatal(err)
-	}
-	m := index.Manifests[0]
-	req := httptest.NewRequest(http.MethodPut, "/v2/"+repo+"/manifests/"+tag, bytes.NewReader(blobs["blobs/sha256/"+m.Digest.Hex]))
-	req.Header.Set("Content-Type", string(m.MediaType))
-	return append(reqs, req)
 }
 
 // A proxy forwards every CONNECT request to one address.
