@@ -6,6 +6,7 @@
 //	revision                             chooses the next step of each: the state machine and its store
 //	rollout, pinning                     check a change, resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
+//	lineage                              finds the pods that a new pod replaces
 //	manifestdiff                         previews a change
 //
 // Only the state machine chooses a revision; the applier and Helm converge on it. The outcome of a change

@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
@@ -42,6 +43,7 @@ type podGroup struct {
 	freezer  *freezer.Freezer
 	mirrors  *mirror.Manager
 	journal  *journal.Recorder
+	gate     *succession.Gate // see Kubelet.WaitForPredecessors; may be nil
 
 	dirs         *poddir.Dirs
 	pullRecords  *pullauth.Store

@@ -24,6 +24,7 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.volumes.manager.Problems(),
 		k.pods.workers.Problems(),
 		k.pods.prober.Problems(),
+		k.pods.gate.Problems(),
 		k.volumes.plugins.Problems(),
 		k.volumes.csiNode.Problems(),
 		k.reclaim.logs.Problems(),

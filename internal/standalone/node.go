@@ -86,6 +86,9 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins); err != nil {
 		return nil, err
 	}
+	if err := n.sources.connectLineage(n.api); err != nil {
+		return nil, err
+	}
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
 	n.archives = newArchives(env, n.runtime, n.sources, n.imageLists)
 	n.snapshots = newSnapshotter(env, n.api, n.storage)

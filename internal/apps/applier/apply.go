@@ -32,6 +32,7 @@ type applied struct {
 	// fields is the result of ownedFields after the apply.
 	fields       string
 	autoscaled   bool
+	recreates    bool
 	stamp        string
 	retainedKeys []string
 	at           time.Time
@@ -50,9 +51,14 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 		r.watch(autoscalerKind, deletion)
 	}
 
+	if err := r.planStrategy(ctx, key, d); err != nil {
+		return err
+	}
+
 	reverts := 0
 	sameDocument := bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File
-	sameSettings := last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key] && slices.Equal(last.retainedKeys, r.retainedKeys[key])
+	sameSettings := last.autoscaled == r.autoscaled[key] && last.recreates == r.recreates[key] &&
+		last.stamp == r.stamps[key] && slices.Equal(last.retainedKeys, r.retainedKeys[key])
 	if sameDocument && sameSettings {
 		exists := live != nil && live.DeletionTimestamp == nil
 		isIntact := exists && ownedFields(live) == last.fields
@@ -79,7 +85,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 
 	record := applied{
 		doc: d, fields: fields, at: time.Now(), reverts: reverts,
-		autoscaled: r.autoscaled[key], stamp: r.stamps[key], retainedKeys: r.retainedKeys[key],
+		autoscaled: r.autoscaled[key], recreates: r.recreates[key], stamp: r.stamps[key], retainedKeys: r.retainedKeys[key],
 	}
 	if reverts > 0 && live != nil {
 		record.contest = findContest(live, fields)
@@ -114,15 +120,12 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
-	stampTemplate(obj, r.stamps[key])
+	r.complete(key, obj)
 	if isExpiringJob(obj) && r.hasRun(key, d) {
 		return "", nil
 	}
 
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
-	if err := r.awaitPredecessors(ctx, client, obj); err != nil {
-		return "", err
-	}
 	if err := r.restoreAddresses(ctx, client, obj); err != nil {
 		return "", err
 	}
@@ -142,7 +145,7 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
-	stampTemplate(obj, r.stamps[key])
+	r.complete(key, obj)
 	if r.autoscaled[key] {
 		if err := r.yieldReplicas(ctx, gvr, obj); err != nil {
 			return "", err
@@ -177,6 +180,14 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
 	return ownedFields(result), nil
+}
+
+// complete adds what the node sets in a workload: its stamp and its default strategy.
+func (r *round) complete(key manifest.Key, obj *unstructured.Unstructured) {
+	stampTemplate(obj, r.stamps[key])
+	if r.recreates[key] {
+		SetRecreate(obj.Object)
+	}
 }
 
 // retainKeys copies the [Desired.RetainedKeys] that an earlier document has set from the live object to obj.

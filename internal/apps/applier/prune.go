@@ -14,10 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -172,7 +170,7 @@ func (a *Applier) Delete(ctx context.Context, key manifest.Key) error {
 }
 
 // delete deletes an object, but none of the claims that depend on it. A workload
-// remains until its pods have stopped, so that a successor can wait for them.
+// remains until its pods have stopped, so that a caller can wait for them.
 func (s session) delete(ctx context.Context, key manifest.Key, obj *object) error {
 	if err := s.detachData(ctx, obj); err != nil {
 		return err
@@ -200,54 +198,18 @@ func (s session) delete(ctx context.Context, key manifest.Key, obj *object) erro
 	return nil
 }
 
-// awaitPredecessors returns errPending if the new workload obj has a predecessor. A predecessor is a
-// workload that is being pruned and shares a claim with obj, as after a rename.
-func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) error {
-	claims := claimNames(obj)
-	if len(claims) == 0 {
-		return nil
+// WillPrune reports whether a workload is to be deleted because its document is gone. It fails before the first
+// Update. It is safe for concurrent use.
+func (a *Applier) WillPrune(key manifest.Key, obj *metav1.PartialObjectMetadata) (bool, error) {
+	if labelFor(obj) != LabelValue || Exempt(obj) {
+		return false, nil
 	}
-	for key, live := range r.live {
-		if _, isDesired := r.desired[key]; isDesired || key.Namespace != obj.GetNamespace() {
-			continue
-		}
-		isDeletable := !Exempt(live) && !r.frozen.Has(key) && live.Labels[Label] == LabelValue
-		isRunning := isWorkload(kindOf(key)) && !r.isRemembered(key, live)
-		if !isDeletable || !isRunning {
-			continue
-		}
-
-		predecessor, err := r.getUnstructured(ctx, key)
-		if apierrors.IsNotFound(err) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-
-		isShared := func(name string) bool { return slices.Contains(claims, name) }
-		if slices.ContainsFunc(claimNames(predecessor), isShared) {
-			// An invalid workload is reported without the wait.
-			if _, err := serverSideApply(ctx, client, obj, metav1.DryRunAll); err != nil {
-				return err
-			}
-			return errPending
-		}
+	desired := a.desired.Load()
+	if desired == nil {
+		return false, errors.New("the manifests have not been read yet")
 	}
-	return nil
-}
-
-// claimNames returns the claims that the pods of a workload mount by name.
-func claimNames(workload *unstructured.Unstructured) []string {
-	var names []string
-	for _, spec := range podSpecs(workload.Object) {
-		for _, volume := range mappings(spec["volumes"]) {
-			if name, ok, _ := unstructured.NestedString(volume, "persistentVolumeClaim", "claimName"); ok {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
+	isDefined := slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })
+	return !isDefined && !desired.Frozen.Has(key), nil
 }
 
 // release gives up the fields of an adopted object. If the object would be invalid

@@ -213,7 +213,7 @@ func TestReturningDocuments(t *testing.T) {
 		c.awaitAbsent("secrets/filled")
 	})
 
-	t.Run("old and new pods do not overlap on a claim", func(t *testing.T) {
+	t.Run("a workload returns only when its pods have stopped", func(t *testing.T) {
 		c, r := newCluster(t, cfg), start(t, cfg)
 		workload := func(name string) string {
 			return strings.NewReplacer("spec: {containers", "spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], containers",
@@ -222,9 +222,8 @@ func TestReturningDocuments(t *testing.T) {
 		pods := func() string { return c.field("pods", "{.items[*].metadata.labels.app}") }
 		r.update(docs(t, workload("old")))
 		awaitText(t, pods, "old")
-		r.update(docs(t, workload("new")))
+		r.update(nil)
 		c.await("deployments.apps/old", "{.metadata.finalizers[0]}", "foregroundDeletion")
-		c.want("deployments.apps/new", identity, "absent")
 		r.update(docs(t, workload("old")+deployment("last", "one", "replicas: 0")))
 		c.awaitPresent("deployments.apps/last")
 		if got := pods() + r.reported(); got != "old" {

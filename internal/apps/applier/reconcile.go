@@ -33,6 +33,8 @@ type round struct {
 	live map[manifest.Key]*object
 	// unlisted contains the kinds that could not be listed, and whose objects are missing from live.
 	unlisted map[schema.GroupKind]bool
+	// recreates contains the Deployments that get the default strategy Recreate.
+	recreates map[manifest.Key]bool
 	// autoscaled contains the targets of HorizontalPodAutoscalers.
 	autoscaled   map[manifest.Key]bool
 	stamps       map[manifest.Key]string
@@ -64,6 +66,7 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 		desired:      map[manifest.Key]manifest.Document{},
 		live:         map[manifest.Key]*object{},
 		unlisted:     map[schema.GroupKind]bool{},
+		recreates:    map[manifest.Key]bool{},
 		frozen:       sets.New[manifest.Key](),
 		retainedKeys: desired.RetainedKeys,
 		watches:      map[watchKey]bool{},

@@ -13,13 +13,13 @@ import (
 )
 
 // autoscalerTargets returns the objects that a HorizontalPodAutoscaler scales.
-func (r *round) autoscalerTargets(ctx context.Context) (map[manifest.Key]bool, error) {
+func (s session) autoscalerTargets(ctx context.Context) (map[manifest.Key]bool, error) {
 	targets := map[manifest.Key]bool{}
-	res, ok := r.resources[autoscalerKind]
+	res, ok := s.resources[autoscalerKind]
 	if !ok {
 		return targets, nil
 	}
-	list, err := r.dynamic.Resource(res.gvr).List(ctx, metav1.ListOptions{})
+	list, err := s.dynamic.Resource(res.gvr).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list autoscalers: %w", err)
 	}

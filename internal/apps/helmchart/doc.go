@@ -30,6 +30,7 @@
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains
 //	passwords.go             passwords that an installation retains; generated.go: how they are found
+//	writers.go               the default strategy of Deployments, and renamed workloads
 //	objects.go               missing objects
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //

@@ -59,6 +59,8 @@ type guard struct {
 	chosen secretValues
 	// generated are the random values of Secrets, which an installation that is not repeated must not change.
 	generated secretValues
+	// rendered returns the objects of the revision that the command creates.
+	rendered func(context.Context) ([]*unstructured.Unstructured, error)
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
 	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
 
@@ -205,6 +207,9 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	}
 
 	g.deleted.Delete(t.path)
+	if t.resource == appsv1.Resource("deployments") {
+		return g.writeDeployment(req, t, body)
+	}
 	if t.resource == corev1.Resource("services") {
 		if resp, err := g.createWithFormerAddresses(req, &obj); resp != nil || err != nil {
 			return resp, err
@@ -258,6 +263,8 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 		return g.patchSecret(req, t, body)
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
 		return g.patchClaim(req, info, body)
+	case t.resource == appsv1.Resource("deployments"):
+		return g.writeDeployment(req, t, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":
 		return g.rollBackStatefulSet(req, info, body)
 	case t.resource == corev1.Resource("services") && isApply(req):

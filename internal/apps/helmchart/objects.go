@@ -31,6 +31,8 @@ type objectState struct {
 	// verified is set once all objects have been found, until the deletion of an object is observed.
 	verified bool
 	missing  []missingObject
+	// hasStrategies is set once the Deployments have their default strategies.
+	hasStrategies bool
 
 	// repairs and lastRepair limit how often objects are created again, in case another client
 	// deletes them repeatedly.
@@ -72,6 +74,9 @@ func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseSt
 
 	if !objects.verified {
 		r.wakeAfter(max(objects.backoffLeft(r.now), minBackoff))
+	}
+	if !objects.hasStrategies {
+		return r.syncStrategies(ctx, objects)
 	}
 	return nil
 }
@@ -136,6 +141,7 @@ func (r *round) verify(ctx context.Context, op *operation, objects *objectState)
 	if r.now.Sub(objects.lastRepair) > maxBackoff {
 		objects.repairs = 0
 	}
+	objects.hasStrategies = false
 	objects.repairs++
 	objects.lastRepair = r.now
 	objects.missing, err = r.repair(ctx, op, objects.applied, inventory.Missing)

@@ -175,6 +175,7 @@ func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 	o.guard = &guard{
 		next:             o.transport,
 		applier:          o.cfg.Applier,
+		rendered:         o.newestObjects,
 		cluster:          o.cfg.Cluster,
 		command:          command,
 		deletion:         deletion,

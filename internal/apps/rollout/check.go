@@ -87,6 +87,9 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	c.checkHiddenData(ctx, e, s, &f)
+	if err := c.checkHostDirs(ctx, e, &f); err != nil {
+		return Findings{}, err
+	}
 	err = c.checkClaims(ctx, e, &f)
 	return f, err
 }
@@ -236,8 +239,7 @@ func (c *Cluster) checkClaims(ctx context.Context, e Edit, f *Findings) error {
 	}
 
 	for _, d := range e.After {
-		claim, ok := d.Object.(*v1.PersistentVolumeClaim)
-		if ok && (claim.Spec.VolumeName != "" || claim.Spec.DataSource != nil || claim.Spec.DataSourceRef != nil) {
+		if namesDataSource(d) {
 			empty.Delete(d.Key)
 		}
 	}

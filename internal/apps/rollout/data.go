@@ -11,7 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -78,6 +80,8 @@ func persistentName(v v1.Volume) string {
 		return ""
 	case v.PersistentVolumeClaim != nil:
 		return "claim " + v.PersistentVolumeClaim.ClaimName
+	case v.HostPath != nil && !hostvolume.IsData(v.HostPath) && ptr.Deref(v.HostPath.Type, "") != v1.HostPathBlockDev:
+		return ""
 	case v.HostPath != nil:
 		return "hostPath " + v.HostPath.Path
 	case v.EmptyDir != nil, v.Ephemeral != nil, v.ConfigMap != nil, v.Secret != nil, v.Projected != nil, v.DownwardAPI != nil, v.Image != nil:

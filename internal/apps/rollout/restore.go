@@ -90,7 +90,7 @@ func isExclusive(d manifest.Document) bool {
 	if pod == nil {
 		return false
 	}
-	return len(HostPortsOf(d)) > 0 || pod.Spec.HostNetwork || storageOf([]manifest.Document{d}) != ""
+	return len(HostPortsOf(d)) > 0 || pod.Spec.HostNetwork || len(HostPathsOf(d)) > 0 || storageOf([]manifest.Document{d}) != ""
 }
 
 // HostPortsOf returns the ports of the host that a Service or a workload names.

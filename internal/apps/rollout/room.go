@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -114,7 +115,7 @@ func (e Edit) needsExtraPod(d manifest.Document) bool {
 		return !slices.ContainsFunc(e.Removed(), func(old manifest.Document) bool { return IsServer(old.Key) && IsInTheWay(old) })
 	}
 	deployment, ok := d.Object.(*appsv1.Deployment)
-	if !ok || deployment.Spec.Strategy.RollingUpdate == nil {
+	if !ok || deployment.Spec.Strategy.RollingUpdate == nil || poddata.DefaultsToRecreate(d.Written) {
 		return false
 	}
 	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(deployment.Spec.Strategy.RollingUpdate.MaxUnavailable, int(replicasOf(d)), false)

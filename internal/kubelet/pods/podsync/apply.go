@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
@@ -48,6 +49,12 @@ type run struct {
 
 // do prepares the pod, computes a plan and carries it out.
 func (r *run) do(ctx context.Context) error {
+	// The wait precedes the mounts, which may change the group of the predecessor's files.
+	if r.s.gate != nil {
+		if err := r.s.gate.Wait(ctx, r.pod, r.status); err != nil {
+			return err
+		}
+	}
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
@@ -274,6 +281,9 @@ func (r *run) configure(ctx context.Context, attempt uint32) ([]criconfig.Warnin
 		return nil, err
 	}
 	config, warnings, err := r.node.Sandbox(r.pod, attempt, r.cgroup, r.users)
+	if err == nil && r.s.gate != nil {
+		config.Annotations = succession.Annotate(config.Annotations, r.pod)
+	}
 	r.sandbox = config
 	return warnings, err
 }

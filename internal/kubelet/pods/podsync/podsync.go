@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
@@ -357,6 +358,7 @@ type Syncer struct {
 	puller       *puller
 	starts       *startMetrics
 	crashBackoff *backoff
+	gate         *succession.Gate // may be nil
 
 	mu struct {
 		sync.Mutex
@@ -393,6 +395,9 @@ func New(cfg Config) *Syncer {
 	s.mu.pods = map[types.UID]*podState{}
 	return s
 }
+
+// SetGate makes pods wait for their predecessors. It must be called before the first step.
+func (s *Syncer) SetGate(gate *succession.Gate) { s.gate = gate }
 
 // RetryAt returns when a pod must be synced even without an event, such as at the end of a backoff,
 // or false.

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -37,6 +38,7 @@ func Find(docs []manifest.Document) []health.Problem {
 			warnings = append(warnings, defaultSize(d, obj)...)
 		case *appsv1.Deployment:
 			warnings = append(warnings, readyAtOnce(d, obj)...)
+			warnings = append(warnings, twoWriters(d, obj, docs)...)
 		case *corev1.Pod:
 			warnings = append(warnings, barePod(d)...)
 		}
@@ -99,7 +101,7 @@ func defaultSize(d manifest.Document, claim *corev1.PersistentVolumeClaim) []hea
 // working one. kompose turns a health check into a liveness probe only.
 func readyAtOnce(d manifest.Document, deployment *appsv1.Deployment) []health.Problem {
 	spec := deployment.Spec
-	if !fromKompose(d) || spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || spec.MinReadySeconds > 0 {
+	if !fromKompose(d) || spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || poddata.DefaultsToRecreate(d.Written) || spec.MinReadySeconds > 0 {
 		return nil
 	}
 	for i, c := range spec.Template.Spec.Containers {

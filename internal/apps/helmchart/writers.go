@@ -1,0 +1,118 @@
+package helmchart
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// newestObjects returns the objects of the release's newest revision. Helm stores a revision before it writes
+// any of them.
+func (o *operation) newestObjects(ctx context.Context) ([]*unstructured.Unstructured, error) {
+	h, err := o.reread(ctx)
+	if err != nil || len(h) == 0 {
+		return nil, err
+	}
+	c, err := o.contentOf(ctx, h.last())
+	if err != nil {
+		return nil, err
+	}
+	return c.objects(o.release.Namespace)
+}
+
+// writeDeployment forwards the creation or the patch of a Deployment, with the default strategy if that applies.
+// The decision needs the rendered object, because a patch contains only what changes.
+func (g *guard) writeDeployment(req *http.Request, t target, body []byte) (*http.Response, error) {
+	if req.URL.Query().Has("dryRun") || req.Header.Get("Content-Type") == string(types.JSONPatchType) {
+		return g.send(req, body)
+	}
+	objects, err := g.rendered(req.Context())
+	if err != nil {
+		return nil, err
+	}
+	key := manifest.Key{Group: appsv1.GroupName, Kind: "Deployment", Namespace: t.namespace, Name: t.name}
+	i := slices.IndexFunc(objects, func(obj *unstructured.Unstructured) bool { return keyOf(obj) == key })
+	if i < 0 {
+		return g.send(req, body)
+	}
+
+	recreates, _, err := g.applier.SyncStrategy(req.Context(), applier.RenderedDeployment{Object: objects[i], Edited: true})
+	if err != nil {
+		return statusResponse(err)
+	}
+	if recreates {
+		var content map[string]any
+		if err := yaml.Unmarshal(body, &content); err != nil {
+			return nil, fmt.Errorf("decode Helm's request for %s: %w", key, err)
+		}
+		applier.SetRecreate(content)
+		if body, err = json.Marshal(content); err != nil {
+			return nil, err
+		}
+	}
+	return g.send(req, body)
+}
+
+// syncStrategies gives the default strategy to the Deployments that did not get it from a guard: those that an
+// earlier release of Holdfast has installed, and those that were created again.
+func (r *round) syncStrategies(ctx context.Context, objects *objectState) error {
+	synced := true
+	for _, d := range objects.summary {
+		if _, ok := d.Object.(*appsv1.Deployment); !ok {
+			continue
+		}
+		obj := &unstructured.Unstructured{}
+		if err := obj.UnmarshalJSON(d.Written); err != nil {
+			return err
+		}
+		_, deferred, err := r.cfg.Applier.SyncStrategy(ctx, applier.RenderedDeployment{Object: obj})
+		if err != nil {
+			return err
+		}
+		if deferred {
+			synced = false
+			r.wakeAfter(applier.StrategyRetry)
+		}
+	}
+	objects.hasStrategies = synced
+	return nil
+}
+
+// Replaces reports whether an unfinished upgrade or rollback of a release adds one object and removes another.
+// Helm creates objects before it deletes any. Replaces is safe for concurrent use.
+func (c *Controller) Replaces(ctx context.Context, release types.NamespacedName, added, removed manifest.Key) (bool, error) {
+	op := &operation{Controller: c, release: release}
+	h, err := op.reread(ctx)
+	if err != nil || h.last().status == statusDeployed {
+		return false, err
+	}
+
+	for i, r := range slices.Backward(h) {
+		stored, err := op.contentOf(ctx, r)
+		if err != nil {
+			return false, err
+		}
+		keys, err := stored.keys(release.Namespace)
+		if err != nil {
+			return false, fmt.Errorf("decode release %s: %w", release, err)
+		}
+		hasAdded := slices.Contains(keys, added)
+		if i == len(h)-1 && !hasAdded {
+			return false, nil
+		}
+		if slices.Contains(keys, removed) {
+			return !hasAdded, nil
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,71 @@
+package succession
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+)
+
+// sandboxAnnotation contains a pod's [Writer] as JSON. After a forced deletion and a restart of the agent,
+// it is all that is left of the pod's spec.
+const sandboxAnnotation = "holdfast.dev/sandbox.writer"
+
+// A Writer is a pod with the data that it can write.
+type Writer struct {
+	Workload workload.Key       `json:"workload"`
+	Static   bool               `json:"static,omitempty"`
+	Data     []poddata.Location `json:"data,omitempty"`
+
+	UID  types.UID `json:"-"`
+	Name string    `json:"-"`
+	// Pod is nil if only the runtime knows the pod, which is then Terminating.
+	Pod         *v1.Pod `json:"-"`
+	Terminating bool    `json:"-"`
+}
+
+func writerOf(pod *v1.Pod) Writer {
+	return Writer{
+		Workload: workload.Of(pod), Static: staticpod.IsStatic(pod), Data: poddata.Written(pod.Namespace, &pod.Spec),
+		UID: pod.UID, Name: pod.Name, Pod: pod,
+	}
+}
+
+// Annotate adds the record of a pod to the annotations of its sandbox, which may be nil, and returns them.
+func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
+	if annotations == nil {
+		annotations = map[string]string{}
+	}
+	record, _ := json.Marshal(writerOf(pod)) // it has no field that can fail
+	annotations[sandboxAnnotation] = string(record)
+	return annotations
+}
+
+// orphanOf describes a pod that only the runtime knows. Sandboxes of 0.5.0 and earlier have no record. Such a
+// pod is assumed to be like successor if it is named after the same workload.
+func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writer {
+	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true}
+	for _, sandbox := range status.Sandboxes {
+		if json.Unmarshal([]byte(sandbox.GetAnnotations()[sandboxAnnotation]), &w) == nil {
+			return w
+		}
+	}
+	if key := successor.Workload; !successor.Static && pod.Namespace == key.Namespace && strings.HasPrefix(pod.Name, key.Name+"-") {
+		w.Workload = key
+		w.Data = successor.Data
+		w.Static = pod.Source != staticpod.SourceAPI
+	}
+	return w
+}
+
+// hasLiveContainer reports whether a container runs or may be starting. A sandbox alone writes nothing.
+func hasLiveContainer(status *observed.Status) bool {
+	return slices.ContainsFunc(status.Containers, func(c observed.ContainerStatus) bool { return c.State != observed.Exited })
+}

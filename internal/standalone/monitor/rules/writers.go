@@ -1,0 +1,60 @@
+package rules
+
+import (
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+)
+
+// writerProblems warns of the Deployments of a standalone node whose next rollout would give data two writers.
+func (e *evaluation) writerProblems() []health.Problem {
+	if !e.isStandalone() {
+		return nil
+	}
+
+	var problems []health.Problem
+	for _, d := range e.Deployments {
+		object := workloads.Ref("Deployment", d)
+		scales := func(a *autoscalingv2.HorizontalPodAutoscaler) bool { return workloads.TargetOf(a) == object }
+		if p := poddata.CheckRollout(d); p != nil && !slices.ContainsFunc(e.Autoscalers, scales) {
+			p.Object = object
+			problems = append(problems, *p)
+		}
+	}
+	return problems
+}
+
+// adviseRecreate extends the remedy of a new pod that may be failing because its rollout retains the old pod.
+// On a standalone node the two compete for everything: ports, devices, memory, quota and the locks of files.
+func (e *evaluation) adviseRecreate(problems []health.Problem) {
+	if !e.isStandalone() {
+		return
+	}
+	for _, d := range e.Deployments {
+		if !poddata.Surges(d) || d.Status.Replicas <= d.Status.UpdatedReplicas {
+			continue
+		}
+		for i := range problems {
+			if p := &problems[i]; p.Object == workloads.Ref("Deployment", d) && mayWaitForOldPod(p.Code, d) {
+				p.Hint += "; " + poddata.OldPodRemedy
+			}
+		}
+	}
+}
+
+// mayWaitForOldPod reports whether the old pod of a Deployment can cause a problem of the new pod.
+func mayWaitForOldPod(code health.Code, d *appsv1.Deployment) bool {
+	switch code {
+	case health.PodUnschedulable, health.PodCreateFailed:
+		return true
+	case health.CrashLoop, health.PodNotReady, health.RolloutStuck:
+		return poddata.MayHoldLock(&d.Spec.Template.Spec)
+	default:
+		return false
+	}
+}

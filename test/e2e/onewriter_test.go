@@ -1,0 +1,125 @@
+//go:build full
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// lockingDatabase returns a Deployment without a strategy whose pod writes its name to a lock file in dir, and creates
+// "overlap" there if another pod overwrites that. It does not stop while the file "hold" exists.
+func lockingDatabase(name, dir, spec string) string {
+	const script = `check() { test "$(cat /data/lock)" = "$HOSTNAME" || touch /data/overlap; }; ` +
+		`trap 'while test -e /data/hold; do check; sleep 1; done; check; exit' TERM; ` +
+		`echo $HOSTNAME >/data/lock; touch /tmp/locked; while true; do check; sleep 1; done`
+	const probe = "readinessProbe: {exec: {command: [test, -e, /tmp/locked]}, periodSeconds: 1, timeoutSeconds: 30}"
+	doc := demoWorkload("Deployment", name, spec, busyboxImage, fmt.Sprintf("sh, -c, %q", script), mountsData+", "+probe, hostData(dir))
+	return strings.Replace(doc, "terminationGracePeriodSeconds: 0", "terminationGracePeriodSeconds: 600", 1)
+}
+
+func hostData(dir string) string { return "volumes: [{name: data, hostPath: {path: " + dir + "}}]" }
+
+// handOver calls replace while the lockingDatabase in dir cannot stop, and checks that the new pod of app waits.
+func (n *node) handOver(dir, app string, replace func()) {
+	n.t.Helper()
+	before := n.podsOfApp(app)
+	writeFile(n.t, dir+"/hold", "")
+	defer os.Remove(dir + "/hold")
+	replace()
+
+	n.eventually("the new pod waits or runs", func() error {
+		waiting := n.kubectl("get", "events", "--field-selector=reason=WaitingForPredecessor")
+		for _, pod := range n.podsOfApp(app) {
+			isOld := slices.ContainsFunc(before, func(old v1.Pod) bool { return old.UID == pod.UID })
+			if !isOld && (strings.Contains(waiting, pod.Name) || pod.Status.Phase == v1.PodRunning) {
+				return nil
+			}
+		}
+		return errors.New(waiting)
+	})
+	if err := os.Remove(dir + "/hold"); err != nil {
+		n.t.Fatal(err)
+	}
+	n.waitForApp(app)
+	testkit.Until(n.t, "the old pod is gone", func() bool { return !strings.Contains(n.kubectl("get", "pods"), "Terminating") })
+	if _, err := os.Stat(dir + "/overlap"); err == nil {
+		n.t.Fatal("two pods had the data at the same time")
+	}
+}
+
+func (n *node) awaitStrategy(deployment, want string) {
+	n.t.Helper()
+	n.awaitOutput("kubectl get deployment "+deployment+" -o jsonpath={.spec.strategy.type}", want)
+}
+
+func TestSuccessorWaits(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t)
+	n.importBusybox()
+	n.write("db.yaml", lockingDatabase("db", dir, ""))
+	n.waitForApp("db")
+	n.awaitStrategy("db", "Recreate")
+
+	n.handOver(dir, "db", func() {
+		n.kubectl("delete", "pod", "-l", "app=db", "--wait=false")
+		// An application that only shares the directory starts beside the stuck pod.
+		n.write("browser.yaml", demoWorkload("Deployment", "browser", "", demoImage, "serve", mountsData, hostData(dir)))
+		n.waitForApp("browser")
+	})
+	n.handOver(dir, "db", func() { n.kubectl("delete", "deployment", "db", "--wait=false") })
+	n.handOver(dir, "db", func() {
+		pid := n.report().PID
+		n.kubectl("delete", "pod", "-l", "app=db", "--force", "--wait=false")
+		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Until(t, "the agent exits", func() bool { return !alive(pid) })
+		n.up()
+	})
+	n.handOver(dir, "renamed", func() { n.write("db.yaml", lockingDatabase("renamed", dir, "")) })
+
+	n.write("db.yaml", lockingDatabase("renamed", dir, "strategy: {type: RollingUpdate}"))
+	n.awaitProblem(health.RolloutSharesData, "renamed")
+}
+
+func TestOneWriterInAChart(t *testing.T) {
+	t.Parallel()
+	for name, method := range map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testOneWriterInAChart(t, method)
+		})
+	}
+}
+
+func testOneWriterInAChart(t *testing.T, method string) {
+	dir := t.TempDir()
+	n := startNode(t)
+	n.importBusybox()
+	write := func(name, spec string) { n.write("db.yaml", n.inlineChart("db", lockingDatabase(name, dir, spec), method)) }
+	write("db", "")
+	before := n.waitForApp("db")
+	n.awaitStrategy("db", "Recreate")
+
+	write("db", "strategy: {rollingUpdate: {maxSurge: 1} }")
+	n.awaitStrategy("db", "RollingUpdate")
+	write("db", "")
+	n.awaitStrategy("db", "Recreate")
+	if got := n.waitForApp("db"); got != before {
+		t.Errorf("a change of the strategy has replaced a container: got %s, want %s", got, before)
+	}
+
+	n.handOver(dir, "renamed", func() { write("renamed", "") })
+}
