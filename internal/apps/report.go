@@ -175,6 +175,7 @@ func (a *application) failureProblem(code health.Code, what string, f *rollout.F
 	if f.Object == (health.Object{}) && len(a.editedDocuments()) == 0 && !helmchart.IsChart(at) {
 		p.Object = control.ApplicationObject(a.name)
 		p.Line, p.Column = 0, 0
+		p.Origin = health.Position{}
 		if filesOf(a.allDocuments()).Len() > 1 {
 			p.File = ""
 		}

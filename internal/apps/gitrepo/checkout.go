@@ -54,10 +54,13 @@ func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 	}
 
 	for i := range set.Documents {
-		set.Documents[i].File = revisionName(set.Documents[i].File)
+		set.Documents[i] = set.Documents[i].RenameFiles(revisionName)
 	}
 	for i := range set.Problems {
 		set.Problems[i].File = revisionName(set.Problems[i].File)
+		if origin := &set.Problems[i].Origin; origin.File != "" {
+			origin.File = revisionName(origin.File)
+		}
 		// Kustomize names files by their absolute paths, which are temporary.
 		set.Problems[i].Message = strings.ReplaceAll(set.Problems[i].Message, c.Dir+"/", "")
 	}
@@ -87,7 +90,7 @@ func (c Checkout) complete(cfg manifestdir.ReadConfig) manifestdir.ReadConfig {
 
 	cfg.Bases = c.Previous.Bases
 	for _, d := range c.Previous.Documents {
-		d.File = strings.TrimPrefix(d.File, manifestdir.RevisionPrefix)
+		d = d.RenameFiles(func(file string) string { return strings.TrimPrefix(file, manifestdir.RevisionPrefix) })
 		cfg.Active = append(cfg.Active, d)
 	}
 	for _, f := range c.Previous.Invalid {

@@ -30,6 +30,7 @@ func (d Document) Decode(into any) []Problem {
 		if d.root == nil {
 			problems[i].Line = d.Line
 			problems[i].Column = 0
+			problems[i].Origin = d.origin(problems[i].Field)
 		}
 	}
 	return problems

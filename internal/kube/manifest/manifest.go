@@ -64,9 +64,10 @@ type Document struct {
 	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root        *value // source positions; nil for a restored or generated document
-	podTemplate string // see Kind.PodTemplate
-	original    []byte // see EncryptedFile
+	root        *value  // source positions; nil for a restored or generated document
+	sources     Sources // the objects from which a generated document may come
+	podTemplate string  // see Kind.PodTemplate
+	original    []byte  // see EncryptedFile
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -88,6 +89,7 @@ func (d Document) Problem(reason Reason, fieldPath, message, hint string) Proble
 	if d.root != nil {
 		problem.Line, problem.Column = d.root.locate(fieldPath)
 	}
+	problem.Origin = d.origin(fieldPath)
 	return problem
 }
 
@@ -173,8 +175,8 @@ func (p *Parser) Parse(file string, data []byte) Result {
 }
 
 // ParseGenerated decodes YAML that a tool generated from a file. Positions in it
-// mean nothing to the user, so every document and problem is placed at line 1. inputs are the
-// files that the tool has read, or at least those with ciphertext.
+// mean nothing to the user, so every document and problem is placed at line 1; see [Sources.Trace].
+// inputs are the files that the tool has read, or at least those with ciphertext.
 func (p *Parser) ParseGenerated(file string, data []byte, inputs ...[]byte) Result {
 	if len(data) == 0 {
 		return Result{}

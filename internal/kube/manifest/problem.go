@@ -54,6 +54,7 @@ func withSuggestion(spelling, hint string) string {
 func Identity(p Problem) Problem {
 	p.Line = 0
 	p.Column = 0
+	p.Origin = health.Position{}
 	p.Since = time.Time{}
 	p.Message = lineInText.ReplaceAllString(p.Message, "${1}0")
 	return p

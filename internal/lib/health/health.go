@@ -27,6 +27,9 @@ type Problem struct {
 	Object Object `json:"object,omitzero"`
 	Field  string `json:"field,omitempty"` // "spec.containers[0].image"
 
+	// Origin is where the field is written, if File is a kustomization that has read it from another file.
+	Origin Position `json:"origin,omitzero"`
+
 	Message string    `json:"message"`        // the cause, in one line
 	Hint    string    `json:"hint,omitempty"` // the remedy; it says so if it erases data
 	Since   time.Time `json:"since,omitzero"` // zero if unknown
@@ -47,6 +50,12 @@ type Problem struct {
 	Withheld bool   `json:"withheld,omitempty"` // set instead of Text if the line looks secret
 }
 
+// A Position is a line of a file.
+type Position struct {
+	File string `json:"file"`
+	Line int    `json:"line"` // 1-based; 0 for the whole file
+}
+
 // A Log refers to the run of a container, in a problem's Pod, whose output explains the problem.
 type Log struct {
 	Container string `json:"container"`
@@ -57,12 +66,21 @@ type Log struct {
 // IsError reports whether something is broken now. A problem without a severity is an error.
 func (p Problem) IsError() bool { return p.Severity != Warning }
 
-// Place returns the file and line, as far as they are known: "web.yaml:7".
-func (p Problem) Place() string {
-	if p.File != "" && p.Line > 0 {
-		return fmt.Sprintf("%s:%d", p.File, p.Line)
+// Position returns the line that the owner has to edit, as far as it is known.
+func (p Problem) Position() Position {
+	if p.Origin.File != "" {
+		return p.Origin
 	}
-	return p.File
+	return Position{File: p.File, Line: p.Line}
+}
+
+// Place formats the problem's position: "web.yaml:7".
+func (p Problem) Place() string {
+	at := p.Position()
+	if at.File != "" && at.Line > 0 {
+		return fmt.Sprintf("%s:%d", at.File, at.Line)
+	}
+	return at.File
 }
 
 // String formats the problem as one line, with its remedy.

@@ -43,8 +43,10 @@ func ignoredFiles(names []string) []control.IgnoredFile {
 		switch {
 		case strings.HasSuffix(name, "/"):
 			files[i].Reason = "subdirectories are not read"
+		case manifestdir.IsKustomization(name):
+			files[i].Reason = "the kustomization above it does not include it: add its directory to the resources there, or to " + manifestdir.IgnoreFile
 		case manifest.IsManifest(filepath.Base(name)):
-			files[i].Reason = "it lacks apiVersion and kind, or the kustomization in its directory does not list it"
+			files[i].Reason = "it lacks apiVersion and kind, or the kustomization beside or above it does not list it"
 		}
 	}
 	return files

@@ -132,7 +132,8 @@ func summary(p health.Problem, since time.Time) health.Problem {
 		p.Message = strings.ToValidUTF8(p.Message[:maxMessage], "") + "…"
 	}
 	return health.Problem{
-		Code: p.Code, Severity: p.Severity, File: p.File, Line: p.Line, Object: p.Object, Field: p.Field, Message: p.Message, Hint: p.Hint,
+		Code: p.Code, Severity: p.Severity, File: p.File, Line: p.Line, Origin: p.Origin,
+		Object: p.Object, Field: p.Field, Message: p.Message, Hint: p.Hint,
 		Since: since,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -91,7 +92,9 @@ func (b *build) run() {
 	a := b.isolate(nil, b.root)
 	if a.err == nil {
 		for name, objects := range a.split() {
-			f := b.scanner.checked(b.scanner.parser.ParseGenerated(name, objects, a.encrypted...), objects)
+			parsed := b.scanner.parser.ParseGenerated(name, objects, a.encrypted...)
+			a.sourcesFor(name).Trace(&parsed, objects)
+			f := b.scanner.checked(parsed, objects)
 			f.generated = true
 			b.files[name] = f
 		}
@@ -102,6 +105,34 @@ func (b *build) run() {
 	if b.wait > 0 {
 		b.markUnfinished()
 	}
+}
+
+// A resource is a file with objects or patches that a build has read.
+type resource struct {
+	name    string // relative to the manifest directory
+	objects func() manifest.Sources
+}
+
+func (a *attempt) addResource(path string, data []byte) {
+	name, _ := filepath.Rel(a.root, path) // both are absolute
+	name = filepath.Join(a.dir, name)
+	// Only one attempt of a build needs the objects.
+	objects := sync.OnceValue(func() manifest.Sources { return manifest.ParseSources(name, data) })
+	a.resources = append(a.resources, resource{name, objects})
+}
+
+// sourcesFor returns the objects of all resources. Those in the directory of a kustomization file come
+// first, because other directories may have objects of the same name.
+func (a *attempt) sourcesFor(kustomization string) manifest.Sources {
+	var own, others manifest.Sources
+	for _, r := range a.resources {
+		if within(filepath.Dir(kustomization), r.name) {
+			own = append(own, r.objects()...)
+		} else {
+			others = append(others, r.objects()...)
+		}
+	}
+	return append(own, others...)
 }
 
 // stat returns the fingerprint of what path resolves to: the version of a file,

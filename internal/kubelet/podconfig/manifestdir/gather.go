@@ -110,9 +110,10 @@ type attempt struct {
 	omitted map[string]failure // by directory; these kustomizations are read as empty
 	mark    bool               // add layerAnnotation
 
-	layers    []layer  // in the order of reading, so each precedes those that it includes
-	text      []byte   // of all inputs
-	encrypted [][]byte // the inputs that have SOPS ciphertext
+	layers    []layer    // in the order of reading, so each precedes those that it includes
+	resources []resource // in the order of reading
+	text      []byte     // of all inputs
+	encrypted [][]byte   // the inputs that have SOPS ciphertext
 	objects   []byte
 	err       error
 }
@@ -141,7 +142,8 @@ func (a *attempt) Read(path string) ([]byte, error) {
 		return []byte("resources: []\n"), nil
 	}
 
-	data, err := a.read(path, slices.ContainsFunc(a.layers, func(l layer) bool { return slices.Contains(l.data, path) }))
+	forGenerator := slices.ContainsFunc(a.layers, func(l layer) bool { return slices.Contains(l.data, path) })
+	data, err := a.read(path, forGenerator)
 	if err != nil {
 		a.noteReadError(path, err)
 		return nil, err
@@ -151,6 +153,9 @@ func (a *attempt) Read(path string) ([]byte, error) {
 		a.encrypted = append(a.encrypted, data)
 	}
 	if !IsKustomization(path) {
+		if !forGenerator {
+			a.addResource(path, data)
+		}
 		return data, nil
 	}
 

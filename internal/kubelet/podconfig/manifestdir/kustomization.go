@@ -83,12 +83,7 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 
 	if b.ok() {
 		delete(w.kustomizations.Deferred, name)
-		for _, e := range entries {
-			_, used := b.inputs[filepath.Join(root, e.Name())]
-			if !used && manifest.IsManifest(e.Name()) && !excludes(w.patterns, filepath.Join(dir, e.Name()), false) {
-				w.ignored = append(w.ignored, filepath.Join(dir, e.Name()))
-			}
-		}
+		w.findUnlisted(b, dir, root, entries, depth)
 	}
 	w.addBuild(b)
 	return true
@@ -159,6 +154,8 @@ func (s *scanner) hash(name string) string {
 
 // resolveBuilds adds the files of the builds to the scan, except for bases.
 func (w *walk) resolveBuilds() {
+	w.ignoreUnlisted()
+
 	all := slices.Collect(maps.Values(w.builds))
 	slices.SortFunc(all, func(a, b *build) int { return strings.Compare(a.dir, b.dir) })
 	var bases []string

@@ -60,8 +60,8 @@ type Set struct {
 	Roots []string
 	// Bases is set only by [Read]; see [ReadConfig.Bases].
 	Bases []string
-	// Ignored lists the files that are neither manifests nor hidden, and the manifests that the
-	// kustomization beside them does not use. The paths are relative to the directory.
+	// Ignored lists the files that are neither manifests nor hidden, and the manifests and kustomizations
+	// that a kustomization beside or above them does not use.
 	Ignored []string
 	// Git is the git operation that is in progress, if any. No document is removed meanwhile.
 	Git GitOperation

@@ -180,6 +180,7 @@ type walk struct {
 	*scanResult
 	ancestors map[fingerprint]bool // ancestors of the current directory
 	patterns  []pattern            // of their ignore files
+	unlisted  []unlistedFile
 	// coreParser replaces the parser inside a deferred kustomization, and is nil elsewhere; see
 	// [walk.readDeferred].
 	coreParser *manifest.Parser

@@ -45,10 +45,11 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 			if p.Line == 0 || p.Code == health.RolledBack || p.Code == health.RolloutFailed {
 				continue
 			}
-			if _, ok := texts[p.File]; !ok {
-				texts[p.File] = read(r.ManifestDir, p.File)
+			at := p.Position()
+			if _, ok := texts[at.File]; !ok {
+				texts[at.File] = read(r.ManifestDir, at.File)
 			}
-			problems[i].Text, problems[i].Withheld = excerpt(texts[p.File], p.Line)
+			problems[i].Text, problems[i].Withheld = excerpt(texts[at.File], at.Line)
 		}
 		return problems
 	}
