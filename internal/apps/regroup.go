@@ -122,8 +122,9 @@ func sharesFile(a *application, source grouping.Application) bool {
 	return filesOf(a.documents()).HasAny(filesOf(source.Documents).UnsortedList()...)
 }
 
-// sharesResource reports whether a source takes over a port, a host name or a volume of an application. It is
-// then the application's next revision, even if it has renamed everything.
+// sharesResource reports whether a source takes over a port, a host name or a claim of an application. It is
+// then the application's next revision, even if it has renamed everything. A host directory does not count,
+// because unrelated applications often share one, such as a media library.
 func sharesResource(a *application, source grouping.Application) bool {
 	return resourcesOf(slices.Concat(a.documents(), a.objects)).HasAny(resourcesOf(source.Documents).UnsortedList()...)
 }
@@ -131,7 +132,7 @@ func sharesResource(a *application, source grouping.Application) bool {
 func resourcesOf(docs []manifest.Document) sets.Set[string] {
 	var view control.Application
 	describeObjects(&view, docs)
-	resources := sets.New(slices.Concat(view.Hosts, view.Claims, view.HostPaths)...)
+	resources := sets.New(slices.Concat(view.Hosts, view.Claims)...)
 	for _, d := range docs {
 		for _, port := range rollout.HostPortsOf(d) {
 			resources.Insert(fmt.Sprint(":", port))

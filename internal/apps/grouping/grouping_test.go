@@ -206,3 +206,20 @@ func TestRootsAndSettling(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestNameWarnings(t *testing.T) {
+	for _, tt := range []struct{ file, text, want string }{
+		{"Büro/a.yaml", service("web", "web") + deployment("web"), `Deployment default/web: metadata: the application in "Büro" is named "b-ro"`},
+		{"Bu\u0308ro/a.yaml", deployment("web"), `is named "bu-ro"`},
+		{"文档.yaml", deployment("web"), `is named "main"`},
+		{"Büro/a.yaml", service("web", "web") + in("office", deployment("web")), "[]"},
+		{"Büro/wiki/a.yaml", deployment("web"), "[]"},
+		{"Büro/a.yaml", chart("wiki"), "[]"},
+		{"My Shop/größe.yaml", deployment("web"), "[]"},
+	} {
+		apps := Group(read(t, files{tt.file: tt.text}, manifestdir.Set{}))
+		if got := fmt.Sprint(NameWarnings(apps)); !strings.Contains(got, tt.want) {
+			t.Errorf("%s: got %s, want %s", tt.file, got, tt.want)
+		}
+	}
+}

@@ -7,11 +7,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // Annotation names the application of a document.
@@ -33,6 +35,40 @@ func CheckAnnotation(d manifest.Document) []manifest.Problem {
 	default:
 		return nil
 	}
+}
+
+// NameWarnings returns a warning for each application whose name has lost letters of its path, as "b-ro" has
+// of "Büro". The name is not corrected, because scripts and backups may refer to it.
+func NameWarnings(apps []Application) []health.Problem {
+	var warnings []health.Problem
+	for _, app := range apps {
+		if slices.ContainsFunc(app.Documents, func(d manifest.Document) bool { return d.Meta().GetAnnotations()[Annotation] != "" }) {
+			continue
+		}
+
+		// A workload's path names the application, if there is a workload.
+		i := slices.IndexFunc(app.Documents, func(d manifest.Document) bool { return isWorkloadKind(d.Key.Kind) })
+		d := app.Documents[max(i, 0)]
+		if element := mangledElement(d.File, app.Name); element != "" {
+			warnings = append(warnings, d.Warning(health.ManifestSuspicious, "metadata",
+				fmt.Sprintf("the application in %q is named %q, because a name has only the letters a to z", element, app.Name),
+				fmt.Sprintf(`to choose the name, add the annotation "%s: NAME" to this object and to the application's other workloads`, Annotation)))
+		}
+	}
+	return warnings
+}
+
+// mangledElement returns the element of a path that is part of a name without some of its letters, or "".
+func mangledElement(file, name string) string {
+	isLost := func(r rune) bool { return r > unicode.MaxASCII && unicode.In(r, unicode.Letter, unicode.Mark) }
+	file = strings.TrimPrefix(file, manifestdir.RevisionPrefix)
+	for _, element := range slices.Backward(strings.Split(strings.TrimSuffix(file, path.Ext(file)), "/")) {
+		word := kindSuffix.ReplaceAllString(sanitize(element), "")
+		if strings.ContainsFunc(element, isLost) && strings.Contains("-"+name+"-", "-"+word+"-") {
+			return element
+		}
+	}
+	return ""
 }
 
 // defaultName is for an application whose path yields no name, such as a kustomization at the top.

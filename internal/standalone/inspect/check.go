@@ -86,15 +86,16 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
+	apps := grouping.Group(set)
 	result := control.Check{
 		Documents: len(set.Documents) - len(invalid) - skipped,
 		Skipped:   skipped,
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
-		Warnings:  pitfalls.Find(set.Documents),
+		Warnings:  slices.Concat(pitfalls.Find(set.Documents), grouping.NameWarnings(apps)),
 		Ignored:   ignoredFiles(set.Ignored),
 
-		Applications: describeGroups(grouping.Group(set)),
+		Applications: describeGroups(apps),
 	}
 	// Capabilities that have no effect are errors here. A node only warns of them, because it must not stop
 	// what runs.
