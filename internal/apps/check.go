@@ -29,6 +29,8 @@ type plan struct {
 	exact bool
 	// refresh are the tags to resolve again, whatever their pull policy.
 	refresh []string
+	// dryRun is set if those tags must be resolved without a pull.
+	dryRun bool
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.

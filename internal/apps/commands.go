@@ -303,6 +303,7 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, dryRun bool)
 	var p plan
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		p = planImages(a, a.pinnedTags())
+		p.dryRun = dryRun || a.Mode != "" // a paused or stopped application is not updated
 		return nil
 	})
 	if err != nil {

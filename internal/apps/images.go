@@ -38,13 +38,18 @@ func serverImages(docs ...manifest.Document) []rollout.Image {
 
 // refreshPins drops the pins of the images that a plan removes, and resolves the tags in p.refresh.
 func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem {
+	latest := c.cfg.Pins.Latest
+	if p.dryRun {
+		latest = c.cfg.Pins.Peek
+	}
+
 	var pins revision.Pins
 	for _, image := range serverImages(p.edit.After...) {
 		digest := p.to.Pins.Get(image)
 		if digest != "" && slices.Contains(p.refresh, image.Container.Image) {
 			request, err := c.request(ctx, p, image)
 			if err == nil {
-				digest, err = c.cfg.Pins.Latest(ctx, request)
+				digest, err = latest(ctx, request)
 			}
 			if err != nil {
 				return imageProblem(image, err)

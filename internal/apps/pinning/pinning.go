@@ -60,7 +60,7 @@ type Config struct {
 	BuiltIn []string
 	Kubelet kubelet
 	Pods    corev1.PodsGetter
-	// LookUp queries a registry for a tag. If it is nil or returns [errors.ErrUnsupported], Latest pulls
+	// LookUp queries a registry for a tag. If it is nil or returns [errors.ErrUnsupported], Peek pulls
 	// the image instead.
 	LookUp func(ctx context.Context, q registries.Query) (registries.Target, error)
 	Log    *slog.Logger

@@ -143,7 +143,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestLatest(t *testing.T) {
+func TestPeek(t *testing.T) {
 	pinned := digest("2")
 	newer := registries.Target{Digest: digest("3"), IDs: []string{digest("b")}}
 	for name, test := range map[string]struct {
@@ -164,7 +164,7 @@ func TestLatest(t *testing.T) {
 		lookUp := func(context.Context, registries.Query) (registries.Target, error) { return test.remote, test.err }
 		p := New(Config{Enabled: true, Kubelet: oneImage{test.imported}, LookUp: lookUp})
 		p.Set(web(Digests{"app": pinned}), nil)
-		got, err := p.Latest(t.Context(), Request{Container: v1.Container{Image: "app", ImagePullPolicy: test.policy}})
+		got, err := p.Peek(t.Context(), Request{Container: v1.Container{Image: "app", ImagePullPolicy: test.policy}})
 		if got != test.want || (err != nil) != (test.want == "") {
 			t.Errorf("%s: got %q, %v, want %q", name, got, err, test.want)
 		}

@@ -37,13 +37,6 @@ func (p *Pinner) Resolve(ctx context.Context, r Request) (digest string, err err
 		_, err := p.cfg.Kubelet.PrefetchImage(ctx, r)
 		return "", err
 	}
-	if p.isUpdate(ctx, r) {
-		// A pull by digest would leave the local tag behind. A pod without a pin could then start the
-		// older version, on data that the newer version has migrated.
-		if _, err := p.cfg.Kubelet.PrefetchImage(ctx, byTag(r)); err != nil {
-			return "", err
-		}
-	}
 	local, err := p.cfg.Kubelet.PrefetchImage(ctx, r)
 	if err != nil {
 		return "", err
@@ -51,36 +44,32 @@ func (p *Pinner) Resolve(ctx context.Context, r Request) (digest string, err err
 	return cmp.Or(r.Digest, p.digestOf(image, local)), nil
 }
 
-// isUpdate reports whether r.Digest is not on the node yet, and is the digest of the tag in its registry.
-// It ignores errors, which the pull by digest reports.
-func (p *Pinner) isUpdate(ctx context.Context, r Request) bool {
-	if r.Digest == "" || neverPulled(&r.Container) {
-		return false
-	}
-	for _, name := range imagepin.Names(Digests{r.Container.Image: r.Digest}) {
-		if local, _ := p.cfg.Kubelet.LocalImage(ctx, name); local != nil {
-			return false
-		}
-	}
-	remote, _ := p.remoteDigest(ctx, r)
-	return remote == r.Digest
-}
-
 func neverPulled(c *v1.Container) bool {
 	return c.ImagePullPolicy == v1.PullNever || criconfig.IsLocal(c.Image)
 }
 
-// byTag returns a request that pulls the tag of r.
-func byTag(r Request) Request {
-	r.Digest = ""
-	r.Container.ImagePullPolicy = v1.PullAlways
-	return r
+// Latest pulls an image's tag and returns its digest, or "" if the image needs no pin. For an image that was
+// imported or is never pulled, it returns the digest of the local tag.
+//
+// The runtime makes all requests, so the node can update whatever it can pull, and downloads a manifest
+// only once. The pull also moves the local tag. Otherwise a pod without a pin could start the older version,
+// on data that the newer version has migrated.
+func (p *Pinner) Latest(ctx context.Context, r Request) (digest string, err error) {
+	return p.latest(ctx, r, p.pullTag)
 }
 
-// Latest returns the digest that an image's tag has now, or "" if the image needs no pin. For an image
-// that was imported or is never pulled, that is the local tag. Latest changes nothing on the node, unless
-// it has to pull the image; see [Config.LookUp].
-func (p *Pinner) Latest(ctx context.Context, r Request) (digest string, err error) {
+// Peek returns what Latest would return, for a dry run. It changes nothing on the node, unless only a pull
+// can resolve the tag; see [Config.LookUp].
+func (p *Pinner) Peek(ctx context.Context, r Request) (digest string, err error) {
+	digest, err = p.latest(ctx, r, p.lookUpTag)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return p.pullTag(ctx, r)
+	}
+	return digest, err
+}
+
+// latest returns the digest of a tag. It calls remote if the image comes from a registry.
+func (p *Pinner) latest(ctx context.Context, r Request, remote func(context.Context, Request) (string, error)) (string, error) {
 	image := r.Container.Image
 	if !p.needsPin(image) {
 		return "", nil
@@ -100,16 +89,20 @@ func (p *Pinner) Latest(ctx context.Context, r Request) (digest string, err erro
 	if imported != nil {
 		return p.digestOf(image, imported), nil
 	}
-
-	digest, err = p.remoteDigest(ctx, r)
-	if errors.Is(err, errors.ErrUnsupported) {
-		return p.Resolve(ctx, byTag(r))
-	}
-	return digest, err
+	return remote(ctx, r)
 }
 
-// remoteDigest returns the digest of a tag in its registry.
-func (p *Pinner) remoteDigest(ctx context.Context, r Request) (string, error) {
+// pullTag pulls a tag, and returns its digest. It fails during an outage of the registry, because the local
+// tag would pass for the latest image.
+func (p *Pinner) pullTag(ctx context.Context, r Request) (string, error) {
+	r.Digest = ""
+	r.Container.ImagePullPolicy = v1.PullAlways
+	r.NoFallback = true
+	return p.Resolve(ctx, r)
+}
+
+// lookUpTag returns the digest of a tag in its registry, without a pull.
+func (p *Pinner) lookUpTag(ctx context.Context, r Request) (string, error) {
 	if p.cfg.LookUp == nil {
 		return "", errors.ErrUnsupported
 	}

@@ -42,7 +42,7 @@ type Target struct {
 	IDs []string
 }
 
-// LookUp resolves a tag without a pull, for which the CRI has no call. It uses the endpoints and credentials
+// LookUp resolves a tag for a dry run, since the CRI can only pull. It uses the endpoints and credentials
 // of a pull, in the same order. hostsDir is the argument of WriteHosts. LookUp returns
 // [errors.ErrUnsupported] if only containerd knows how to reach the registry.
 func (a Access) LookUp(ctx context.Context, hostsDir string, q Query) (Target, error) {
@@ -123,7 +123,7 @@ func (a Access) lookUpAt(ctx context.Context, e Endpoint, credentials *runtimeap
 			Username: credentials.GetUsername(), Password: credentials.GetPassword(), RefreshToken: credentials.GetIdentityToken(),
 		})
 	}
-	m := manifests{client: client, url: e.api() + "/" + reference.Path(name) + "/manifests/"}
+	m := manifests{client: client, host: e.host(), url: e.api() + "/" + reference.Path(name) + "/manifests/"}
 	if registry := reference.Domain(name); !sameHost(e.host(), registry) {
 		m.query = "?ns=" + url.QueryEscape(registry)
 	}

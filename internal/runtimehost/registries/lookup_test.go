@@ -95,3 +95,33 @@ func TestLookUp(t *testing.T) {
 		}
 	})
 }
+
+func TestLookUpFollowsRedirect(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("1", 64)
+	moved := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if _, _, ok := req.BasicAuth(); ok {
+			t.Error("the credentials were sent to another server")
+		}
+		switch {
+		case req.URL.Path == "/token":
+			fmt.Fprint(w, `{"token": "anonymous"}`)
+		case req.Header.Get("Authorization") != "Bearer anonymous":
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+req.Host+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		default:
+			w.Header().Set("Docker-Content-Digest", digest)
+		}
+	}))
+	defer moved.Close()
+	vanity := httptest.NewServer(http.RedirectHandler(moved.URL+"/v2/app/manifests/1", http.StatusTemporaryRedirect))
+	defer vanity.Close()
+
+	got, err := Access{}.LookUp(t.Context(), t.TempDir(), Query{
+		Image:       vanity.Listener.Addr().String() + "/app:1",
+		Credentials: []*runtimeapi.AuthConfig{{Username: "ann", Password: "p"}},
+		IsPresent:   func(string) bool { return true },
+	})
+	if got.Digest != digest || err != nil {
+		t.Errorf("got %v, %v, want %s", got, err, digest)
+	}
+}

@@ -24,6 +24,7 @@ const (
 // manifests reads the manifests of one repository from one endpoint.
 type manifests struct {
 	client     *auth.Client
+	host       string // of the endpoint
 	url, query string // the text before and after a tag or digest
 }
 
@@ -88,12 +89,13 @@ func (m manifests) get(ctx context.Context, ref string) (manifest, error) {
 }
 
 func (m manifests) request(ctx context.Context, method, ref string) (http.Header, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, m.url+ref+m.query, nil)
-	if err != nil {
-		return nil, nil, err
+	resp, err := m.send(ctx, method, m.url+ref+m.query)
+	if err == nil && resp.StatusCode == http.StatusUnauthorized && resp.Request.URL.Host != m.host {
+		// The client ignores the challenge of a server to which it was redirected. A direct request gets an
+		// anonymous token there, because the credentials are only for the endpoint's own host.
+		resp.Body.Close()
+		resp, err = m.send(ctx, method, resp.Request.URL.String())
 	}
-	req.Header.Set("Accept", string(manifestTypes))
-	resp, err := m.client.Do(req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -103,4 +105,13 @@ func (m manifests) request(ctx context.Context, method, ref string) (http.Header
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
 	return resp.Header, body, err
+}
+
+func (m manifests) send(ctx context.Context, method, url string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Accept", string(manifestTypes))
+	return m.client.Do(req)
 }

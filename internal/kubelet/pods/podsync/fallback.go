@@ -52,7 +52,7 @@ func (r *run) history(st start) history {
 //   - The image is pinned, as images from archives are.
 //   - The registry is unreachable and the pod has a controller, which replaces its pods at a reboot.
 func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, pullErr error) *runtimeapi.Image {
-	if !p.fallback || q.policy != v1.PullAlways {
+	if !p.fallback || q.noFallback || q.policy != v1.PullAlways {
 		return nil
 	}
 	if errors.Is(pullErr, errQPS) || errors.Is(pullErr, observed.ErrSignatureValidation) {

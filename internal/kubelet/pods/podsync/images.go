@@ -85,6 +85,8 @@ type request struct {
 	pin     string       // the digest that replaces the image's tag, or ""
 	secrets []*v1.Secret // see Candidate.Secrets
 
+	noFallback bool // see Candidate.NoFallback
+
 	// ensure sets the fields below.
 	ref    string // the reference passed to the runtime
 	policy v1.PullPolicy

@@ -22,6 +22,8 @@ type Candidate struct {
 	Secrets []*v1.Secret
 	// Digest, if set, selects the image in place of its tag; see package imagepin.
 	Digest string
+	// NoFallback makes a failed pull an error even if the node has an image of that tag.
+	NoFallback bool
 }
 
 // Prefetch makes a candidate's image available, with the pod's credentials and pull policy, and returns
@@ -34,7 +36,7 @@ func (s *Syncer) Prefetch(ctx context.Context, c Candidate) (*runtimeapi.Image, 
 	defer s.puller.forget(pod.UID)
 	defer s.starts.forget(pod.UID)
 
-	got, err := s.puller.ensure(ctx, request{pod: &pod, c: &c.Container, secrets: c.Secrets, pin: c.Digest})
+	got, err := s.puller.ensure(ctx, request{pod: &pod, c: &c.Container, secrets: c.Secrets, pin: c.Digest, noFallback: c.NoFallback})
 	if failed, ok := errors.AsType[*startError](err); ok {
 		return nil, errors.New(failed.wait.Message)
 	}
