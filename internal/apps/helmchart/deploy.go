@@ -25,7 +25,7 @@ func (o *operation) install(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := o.classifySecrets(ctx, args); err != nil {
+	if o.passwords, err = o.findPasswords(ctx, args); err != nil {
 		return err
 	}
 
@@ -57,6 +57,9 @@ func (o *operation) upgrade(ctx context.Context) error {
 		if err := o.adoptUnfinished(ctx); err != nil {
 			return err
 		}
+	}
+	if o.passwords, err = o.findPasswords(ctx, args); err != nil {
+		return err
 	}
 	return o.deploy(ctx, args...)
 }

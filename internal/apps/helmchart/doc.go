@@ -11,7 +11,7 @@
 // SDK those rules would still need the applier, and "holdfast helm" would still need the program.
 //
 // A release's missing object is created again. A hook outlives the agent, and blocks no later upgrade. A
-// repeated installation retains its passwords, and a rollback retains what its upgrade has taken over. A
+// release retains its generated passwords, and a rollback retains what its upgrade has taken over. A
 // removed release is uninstalled but retains its history, so the return of its document is a rollback
 // without hooks.
 //
@@ -29,8 +29,8 @@
 //	deploy.go                installations, upgrades and rollbacks
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains
-//	passwords.go             passwords that an installation retains; generated.go: how they are found
 //	writers.go               the default strategy of Deployments, and renamed workloads
+//	passwords.go             passwords that a release retains; generated.go: how they are found
 //	objects.go               missing objects
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //

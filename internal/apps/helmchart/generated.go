@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 )
 
 var (
@@ -25,72 +27,161 @@ var (
 // secretValues maps the name of a Secret to its values, by key.
 type secretValues map[types.NamespacedName]map[string][]byte
 
-// classifySecrets renders the chart twice, to distinguish the random values of its Secrets from the values
-// that the owner has chosen. The data in the release's claims may depend on the random values.
-// [guard.patchSecret] uses the result.
-func (o *operation) classifySecrets(ctx context.Context, args []string) error {
-	deletion, err := o.deletion(ctx)
-	if err != nil || len(deletion.Claims) == 0 {
-		return err
-	}
+// A rendering is the result of one dry run.
+type rendering struct {
+	secrets secretValues // without hooks
+	rest    []byte       // the text of all other objects
+}
 
-	var renderings [2]secretValues
-	for i := range renderings {
-		renderings[i], err = o.renderSecrets(ctx, args)
-		if err != nil {
-			// Unlike an installation, a dry run fails on a custom resource whose CRD is still in crds/.
-			o.cfg.Log.Warn("cannot find the generated passwords of a chart", "name", o.release.String(), "err", err)
-			return ctx.Err()
+// findPasswords returns the values of existing Secrets that the Helm command with these arguments must
+// retain. A value is generated if it differs between two renderings of the chart.
+func (o *operation) findPasswords(ctx context.Context, args []string) (secretValues, error) {
+	owned, err := o.ownedSecrets(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(owned) == 0 {
+		// A release that has no Secrets yet may adopt those that belong to its claims.
+		deletion, err := o.deletion(ctx)
+		if err != nil || len(deletion.Claims) == 0 || o.step != stepInstall {
+			return nil, err
 		}
 	}
 
-	if o.repeatsInstallation() {
-		o.chosen = chosenValues(renderings[0], renderings[1])
-		return nil
+	first, err := o.renderSecrets(ctx, args)
+	if err != nil {
+		return o.passwordsWithoutRendering(ctx, owned, err)
+	}
+	existing, err := o.readSecrets(ctx, slices.Collect(maps.Keys(first.secrets)))
+	if err != nil {
+		return nil, err
+	}
+	if len(existing.differing(existing, first.secrets)) == 0 {
+		return nil, nil // most charts look their passwords up, or have them in their values
+	}
+	second, err := o.renderSecrets(ctx, args)
+	if err != nil {
+		return nil, err
 	}
 
+	passwords := existing.differing(first.secrets, second.secrets)
+	hidesEdit := !o.repeatsInstallation() && passwords.mayHideEdit(first.secrets, second.secrets)
+	if hidesEdit || first.copies(passwords) {
+		// Several values may contain the same password, so they are all retained or all replaced.
+		o.cfg.Log.Warn("cannot retain the generated passwords of a chart; set them in its values", "name", o.release.String())
+		return nil, nil
+	}
+	return passwords, nil
+}
+
+// passwordsWithoutRendering handles a failed dry run. Unlike an installation, a dry run fails on a custom
+// resource whose CRD is still in crds/. A repeated installation has no edit to apply, so it can retain every value.
+func (o *operation) passwordsWithoutRendering(ctx context.Context, owned []types.NamespacedName, cause error) (secretValues, error) {
+	if o.step != stepInstall || ctx.Err() != nil {
+		return nil, cause
+	}
+	o.cfg.Log.Warn("cannot find the generated passwords of a chart", "name", o.release.String(), "err", cause)
+	if !o.repeatsInstallation() {
+		return nil, nil
+	}
+	return o.readSecrets(ctx, owned)
+}
+
+// repeatsInstallation reports whether the step repeats a failed or interrupted installation of the same version.
+func (o *operation) repeatsInstallation() bool {
+	return o.step == stepInstall && (o.isRepeating || o.history.last().digest == o.values.digest)
+}
+
+// ownedSecrets returns the names of the Secrets that Helm has created for the release.
+func (o *operation) ownedSecrets(ctx context.Context) ([]types.NamespacedName, error) {
+	list, err := o.secrets.List(ctx, metav1.ListOptions{LabelSelector: "app.kubernetes.io/managed-by=Helm"})
+	if err != nil {
+		return nil, fmt.Errorf("list the Secrets of the release: %w", err)
+	}
+	var names []types.NamespacedName
+	for _, secret := range list.Items {
+		if applier.ReleaseOf(&secret) == o.release {
+			names = append(names, types.NamespacedName{Namespace: secret.Namespace, Name: secret.Name})
+		}
+	}
+	return names, nil
+}
+
+// readSecrets returns the values of those Secrets that exist. It omits a Secret with a certificate, which
+// must be replaced because the chart renders the matching CA into other objects, such as webhooks.
+func (o *operation) readSecrets(ctx context.Context, names []types.NamespacedName) (secretValues, error) {
 	existing := secretValues{}
-	for name := range renderings[0] {
+	for _, name := range names {
 		secret, err := o.core.Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("get Secret %s: %w", name, err)
+			return nil, fmt.Errorf("get Secret %s: %w", name, err)
 		}
-		existing[name] = secret.Data
+		if !hasCertificate(secret.Data) {
+			existing[name] = secret.Data
+		}
 	}
-	o.generated = generatedValues(existing, renderings[0], renderings[1])
-	return nil
+	return existing, nil
 }
 
-// chosenValues returns the values that are the same in two renderings of a chart.
-func chosenValues(first, second secretValues) secretValues {
-	chosen := secretValues{}
-	for name, data := range first {
-		chosen[name] = maps.Clone(data)
-		maps.DeleteFunc(chosen[name], func(key string, value []byte) bool { return !bytes.Equal(value, second[name][key]) })
+func hasCertificate(data map[string][]byte) bool {
+	for _, value := range data {
+		if bytes.Contains(value, []byte("-----BEGIN CERTIFICATE-----")) {
+			return true
+		}
 	}
-	return chosen
+	return false
 }
 
-// renderSecrets returns the Secrets that an installation would create, other than hooks.
-func (o *operation) renderSecrets(ctx context.Context, args []string) (secretValues, error) {
+// renderSecrets makes a dry run of a Helm command.
+func (o *operation) renderSecrets(ctx context.Context, args []string) (rendering, error) {
 	c, err := o.render(ctx, args)
 	if err != nil {
-		return nil, err
+		return rendering{}, err
 	}
 	objects, err := c.objects(o.release.Namespace)
 	if err != nil {
-		return nil, err
+		return rendering{}, err
 	}
-	secrets := secretValues{}
+
+	r := rendering{secrets: secretValues{}}
 	for _, obj := range objects {
-		if obj.GetAPIVersion() == "v1" && obj.GetKind() == "Secret" {
-			secrets[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}] = dataOf(obj)
+		if isSecret(obj) {
+			r.secrets[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}] = dataOf(obj)
+		} else {
+			r.rest = fmt.Appendln(r.rest, obj.Object)
 		}
 	}
-	return secrets, nil
+	for _, h := range c.Hooks {
+		// The applier retains the Secret of an install hook, and an upgrade runs only its own hooks.
+		isReplaced := h.Kind != "Secret"
+		if o.step == stepUpgrade {
+			isReplaced = h.precedesUpgrade() || h.followsUpgrade()
+		}
+		if isReplaced {
+			r.rest = append(r.rest, h.Manifest...)
+		}
+	}
+	return r, nil
+}
+
+// copies reports whether the rendering has the new value of a password also where it would not be retained,
+// such as in a container's arguments or in a new Secret. The two would then disagree.
+func (r rendering) copies(passwords secretValues) bool {
+	var generated [][]byte
+	rest := slices.Clone(r.rest)
+	for name, data := range r.secrets {
+		for key, value := range data {
+			if passwords[name][key] == nil {
+				rest = append(rest, value...)
+			} else {
+				generated = append(generated, value, base64.StdEncoding.AppendEncode(nil, value))
+			}
+		}
+	}
+	return slices.ContainsFunc(generated, func(value []byte) bool { return bytes.Contains(rest, value) })
 }
 
 // dataOf returns the values of a rendered Secret. It skips invalid values, which the API will reject.
@@ -112,33 +203,33 @@ func dataOf(secret *unstructured.Unstructured) map[string][]byte {
 	return values
 }
 
-// generatedValues returns the existing values of the keys that are random, which means that they differ
-// between two renderings of a chart.
-//
-// If retaining one of these values might undo an edit, generatedValues returns no values at all. Several
-// values may contain the same password, so they must all be retained or all be replaced.
-func generatedValues(existing, first, second secretValues) secretValues {
-	generated := secretValues{}
-	for name, data := range existing {
-		if hasCertificate(data) {
-			continue
-		}
+// differing returns those values of v for whose keys a and b have different values. It omits empty values.
+func (v secretValues) differing(a, b secretValues) secretValues {
+	found := secretValues{}
+	for name, data := range v {
 		for key, value := range data {
-			a := first[name][key]
-			b := second[name][key]
-			if len(value) == 0 || bytes.Equal(a, b) {
+			if len(value) == 0 || bytes.Equal(a[name][key], b[name][key]) {
 				continue
 			}
-			if saltedHash.Match(a) || !matchesRenderings(value, a, b) {
-				return nil
+			if found[name] == nil {
+				found[name] = map[string][]byte{}
 			}
-			if generated[name] == nil {
-				generated[name] = map[string][]byte{}
-			}
-			generated[name][key] = value
+			found[name][key] = value
 		}
 	}
-	return generated
+	return found
+}
+
+// mayHideEdit reports whether retaining the values in place of those of two renderings might undo an edit.
+func (v secretValues) mayHideEdit(first, second secretValues) bool {
+	for name, data := range v {
+		for key, value := range data {
+			if saltedHash.Match(first[name][key]) || !matchesRenderings(value, first[name][key], second[name][key]) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // matchesRenderings reports whether an existing value differs from the renderings a and b only in their

@@ -22,7 +22,6 @@ func TestGeneratedValues(t *testing.T) {
 		{"a file with a removed line", "p=old\nx=1", "p=aaa", "p=bbb", false, false},
 		{"an edited file with separators in its password", "x=1 p=old", "x=2 p=a;a", "x=2 p=bbb", false, false},
 		{"a salted hash", "u:$2a$10$old", "u:$2a$10$aaa", "u:$2a$10$bbb", false, false},
-		{"a certificate", "-----BEGIN CERTIFICATE-----\nold", "-----BEGIN CERTIFICATE-----\na", "-----BEGIN CERTIFICATE-----\nb", false, true},
 	}
 	tested := types.NamespacedName{Name: "tested"}
 	other := types.NamespacedName{Name: "other"}
@@ -31,7 +30,11 @@ func TestGeneratedValues(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got := generatedValues(secrets(test.existing, "x"), secrets(test.first, "y"), secrets(test.second, "z"))
+			first, second := secrets(test.first, "y"), secrets(test.second, "z")
+			got := secrets(test.existing, "x").differing(first, second)
+			if got.mayHideEdit(first, second) {
+				got = nil
+			}
 			if _, retained := got[tested]["k"]; retained != test.retained {
 				t.Errorf("the value is retained: %t, want %t", retained, test.retained)
 			}
@@ -39,5 +42,23 @@ func TestGeneratedValues(t *testing.T) {
 				t.Errorf("the other password is retained: %t, want %t", retained, test.retainsOther)
 			}
 		})
+	}
+}
+
+func TestCopiedPassword(t *testing.T) {
+	db := types.NamespacedName{Name: "db"}
+	for name, test := range map[string]struct {
+		url, rest string
+		want      bool
+	}{
+		"only in its Secret": {url: "pg://db", rest: "checksum: 1f"},
+		"in an argument":     {rest: "--requirepass new", want: true},
+		"in a hook's Secret": {rest: "password: bmV3", want: true},
+		"in a new key":       {url: "pg://u:new@db", want: true},
+	} {
+		r := rendering{secrets: secretValues{db: {"password": []byte("new"), "url": []byte(test.url)}}, rest: []byte(test.rest)}
+		if got := r.copies(secretValues{db: {"password": []byte("old")}}); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
 	}
 }

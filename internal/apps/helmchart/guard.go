@@ -52,15 +52,10 @@ type guard struct {
 	sizes map[types.NamespacedName]string
 	// revision is the number of the revision that the command creates.
 	revision int
-	// retainsPasswords is set if the command repeats the installation of a release that has claims. The
-	// command may then change only the chosen values of existing Secrets.
-	retainsPasswords bool
-	// chosen are the values of Secrets that the chart does not generate at random.
-	chosen secretValues
-	// generated are the random values of Secrets, which an installation that is not repeated must not change.
-	generated secretValues
 	// rendered returns the objects of the revision that the command creates.
 	rendered func(context.Context) ([]*unstructured.Unstructured, error)
+	// passwords are the values of Secrets that the command must not change.
+	passwords secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
 	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
 
@@ -97,6 +92,9 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 
 	t := target{resource: schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, namespace: info.Namespace, name: info.Name, path: req.URL.Path}
 	isRevision := t.resource == corev1.Resource("secrets") && strings.HasPrefix(t.name, revisionPrefix)
+	if isRevision && info.Verb == "update" {
+		return g.updateRevision(req)
+	}
 	if !info.IsResourceRequest || isRevision || info.Subresource != "" {
 		return g.next.RoundTrip(req)
 	}
@@ -197,7 +195,7 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	if obj.UnmarshalJSON(body) != nil {
 		// Helm sends the objects of a chart as JSON, and the Secret of a revision as protobuf.
 		g.hasRevision.Store(true)
-		return g.send(req, body)
+		return g.sendRevision(req, body)
 	}
 
 	t.name = obj.GetName()
@@ -260,7 +258,7 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 
 	switch {
 	case t.resource == corev1.Resource("secrets"):
-		return g.patchSecret(req, t, body)
+		return g.sendRetaining(req, body, g.passwords[types.NamespacedName{Namespace: t.namespace, Name: t.name}])
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
 		return g.patchClaim(req, info, body)
 	case t.resource == appsv1.Resource("deployments"):

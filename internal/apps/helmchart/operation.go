@@ -59,10 +59,8 @@ type operation struct {
 	failures int
 	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
 	isRepeating bool
-	// generated are the passwords that an installation of an edited version retains.
-	generated secretValues
-	// chosen are the values that a repeated installation does not retain, because they are not random.
-	chosen secretValues
+	// passwords are the generated values that an installation or an upgrade retains.
+	passwords secretValues
 	// restorable is set for a removal that the return of the document can undo.
 	restorable bool
 
@@ -173,17 +171,15 @@ func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 	command := args[0]
 	deletion.Uninstall = command == "uninstall"
 	o.guard = &guard{
-		next:             o.transport,
-		applier:          o.cfg.Applier,
-		rendered:         o.newestObjects,
-		cluster:          o.cfg.Cluster,
-		command:          command,
-		deletion:         deletion,
-		sizes:            sizes,
-		revision:         o.history.last().number + 1,
-		retainsPasswords: o.repeatsInstallation() && len(deletion.Claims) > 0,
-		chosen:           o.chosen,
-		generated:        o.generated,
+		rendered:  o.newestObjects,
+		next:      o.transport,
+		applier:   o.cfg.Applier,
+		cluster:   o.cfg.Cluster,
+		command:   command,
+		deletion:  deletion,
+		sizes:     sizes,
+		revision:  o.history.last().number + 1,
+		passwords: o.passwords,
 	}
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable

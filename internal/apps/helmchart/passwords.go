@@ -2,49 +2,122 @@ package helmchart
 
 import (
 	"bytes"
+	"cmp"
+	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"strconv"
+	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
 )
 
-// repeatsInstallation reports whether the step repeats a failed or interrupted installation of the same version.
-func (o *operation) repeatsInstallation() bool {
-	if o.step != stepInstall {
-		return false
-	}
-	return o.isRepeating || o.history.last().digest == o.values.digest
-}
-
-// patchSecret forwards a patch of a Secret without overwriting the passwords that the release's data depends
-// on. Each rendering of a chart has new random passwords, but the pods of an earlier installation may have
-// initialized their claims with the old passwords. There are two rules:
+// Each rendering of a chart has new random passwords, but a database keeps the password of its first start.
+// So a value that a chart has generated in a Secret is retained by later installations and upgrades.
 //
-//   - A repeated installation has no edit to apply. It retains every value, except the values that
-//     are known not to be random. So it is safe even if the chart cannot be rendered in advance.
-//   - Any other installation may carry an edit. It retains only the values that are known to be random,
-//     so it never undoes the edit.
-func (g *guard) patchSecret(req *http.Request, t target, body []byte) (*http.Response, error) {
-	name := types.NamespacedName{Namespace: t.namespace, Name: t.name}
-	if !g.retainsPasswords {
-		return g.sendRetaining(req, body, g.generated[name])
-	}
+// The guard puts the retained values into Helm's patches, and into the revision that Helm stores. A rollback,
+// or the return of a deleted Secret, therefore needs no rule of its own.
 
-	secret, err := g.cluster.Client.CoreV1().Secrets(t.namespace).Get(req.Context(), t.name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return g.send(req, body)
-	}
+func (g *guard) updateRevision(req *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(req.Body)
 	if err != nil {
 		return nil, err
 	}
-	for key := range g.chosen[name] {
-		delete(secret.Data, key)
+	return g.sendRevision(req, body)
+}
+
+// sendRevision forwards the Secret of a revision. The command's own revision gets the retained passwords.
+func (g *guard) sendRevision(req *http.Request, body []byte) (*http.Response, error) {
+	if len(g.passwords) == 0 {
+		return g.send(req, body)
 	}
-	return g.sendRetaining(req, body, secret.Data)
+	obj, _, _ := scheme.Codecs.UniversalDeserializer().Decode(body, nil, nil) // the API reports an invalid body
+	secret, ok := obj.(*corev1.Secret)
+	// Helm names the Secret after the revision's number.
+	if !ok || secret.Name != revisionPrefix+g.deletion.Release.Name+".v"+strconv.Itoa(g.revision) {
+		return g.send(req, body)
+	}
+
+	release, err := g.passwords.insertInRelease(secret.Data["release"], g.deletion.Release.Namespace)
+	if err != nil {
+		return nil, fmt.Errorf("record the passwords of revision %d: %w", g.revision, err)
+	}
+	secret.Data["release"] = release
+	body, err = json.Marshal(secret)
+	if err != nil {
+		return nil, err
+	}
+	req = req.Clone(req.Context())
+	req.Header.Set("Content-Type", runtime.ContentTypeJSON)
+	return g.send(req, body)
+}
+
+// insertInRelease is insertInManifest for a revision in Helm's encoding; see [decodeContent].
+func (v secretValues) insertInRelease(data []byte, namespace string) ([]byte, error) {
+	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
+	if err != nil {
+		return nil, err
+	}
+	var release map[string]any
+	decoder := json.NewDecoder(text)
+	decoder.UseNumber()
+	if err := decoder.Decode(&release); err != nil {
+		return nil, err
+	}
+
+	rendered, _ := release["manifest"].(string)
+	release["manifest"], err = v.insertInManifest(rendered, namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	err = errors.Join(json.NewEncoder(w).Encode(release), w.Close())
+	return base64.StdEncoding.AppendEncode(nil, compressed.Bytes()), err
+}
+
+// insertInManifest returns the manifest of a revision with the values in place of those that the chart has
+// rendered. It leaves the text of all other objects unchanged.
+func (v secretValues) insertInManifest(rendered, namespace string) (string, error) {
+	const separator = "\n---\n"
+	documents := strings.Split(rendered, separator)
+	for i, text := range documents {
+		var document unstructured.Unstructured
+		if err := yaml.Unmarshal([]byte(strings.TrimSuffix(text, "\n")+"\n"), &document.Object); err != nil {
+			return "", errors.New("the manifest is not valid YAML") // the parser's error may quote a secret
+		}
+
+		changed := false
+		for _, obj := range itemsOf(document) {
+			values := v[types.NamespacedName{Namespace: cmp.Or(obj.GetNamespace(), namespace), Name: obj.GetName()}]
+			if isSecret(&obj) && len(values) > 0 {
+				retainValues(obj.Object, values)
+				changed = true
+			}
+		}
+		if changed {
+			encoded, err := json.Marshal(document.Object)
+			if err != nil {
+				return "", err
+			}
+			documents[i] = "# Holdfast has retained the generated values of this Secret.\n" + string(encoded)
+		}
+	}
+	return strings.Join(documents, separator), nil
+}
+
+func isSecret(obj *unstructured.Unstructured) bool {
+	return obj.GetAPIVersion() == "v1" && obj.GetKind() == "Secret"
 }
 
 // sendRetaining forwards a patch of a Secret, with the given values in place of the patch's own.
@@ -65,12 +138,8 @@ func (g *guard) sendRetaining(req *http.Request, body []byte, values map[string]
 	return g.send(req, body)
 }
 
-// retainValues changes a patch of a Secret so that it overwrites no existing value. It leaves the patch of a
-// certificate unchanged, because the chart renders the matching CA into other objects, such as webhooks.
+// retainValues changes a Secret, or a patch of one, so that it overwrites no existing value.
 func retainValues(patch map[string]any, existing map[string][]byte) {
-	if hasCertificate(existing) {
-		return
-	}
 	data, _ := patch["data"].(map[string]any)
 	stringData, _ := patch["stringData"].(map[string]any)
 	for key, value := range existing {
@@ -84,13 +153,4 @@ func retainValues(patch map[string]any, existing map[string][]byte) {
 			stringData[key] = string(value)
 		}
 	}
-}
-
-func hasCertificate(data map[string][]byte) bool {
-	for _, value := range data {
-		if bytes.Contains(value, []byte("-----BEGIN CERTIFICATE-----")) {
-			return true
-		}
-	}
-	return false
 }

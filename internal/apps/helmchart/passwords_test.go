@@ -2,6 +2,7 @@ package helmchart
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 )
 
@@ -12,7 +13,6 @@ func TestRetainValues(t *testing.T) {
 		{"a new key", "old", `{"stringData":{"other":"new"}}`, `{"stringData":{"other":"new"}}`},
 		{"a removed key", "old", `{"data":{"k":null}}`, `{"data":{"k":null}}`},
 		{"an empty value", "", `{"stringData":{"k":"new"}}`, `{"stringData":{"k":"new"}}`},
-		{"a certificate", "-----BEGIN CERTIFICATE-----\n", `{"stringData":{"k":"new"}}`, `{"stringData":{"k":"new"}}`},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -26,5 +26,30 @@ func TestRetainValues(t *testing.T) {
 				t.Errorf("got %s, %v; want %s", got, err, test.want)
 			}
 		})
+	}
+}
+
+func TestInsertInManifest(t *testing.T) {
+	const secret = "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {k: new}}"
+	passwords := secretValues{{Namespace: "shop", Name: "db"}: {"k": []byte("old")}}
+	for document, want := range map[string]string{
+		secret: "old",
+		"{apiVersion: v1, kind: List, items: [" + secret + "]}":  "old",
+		strings.Replace(secret, "db", "db, namespace: other", 1): "new",
+		strings.Replace(secret, "Secret", "Custom", 1):           "new",
+	} {
+		text, err := passwords.insertInManifest(strings.Repeat("---\n# Source: a.yaml\n"+document+"\n", 2)+"---\n# empty\n", "shop")
+		if err != nil {
+			t.Fatal(err)
+		}
+		objects, err := content{Manifest: text}.objects("shop")
+		if err != nil || len(objects) != 2 {
+			t.Fatalf("got %d objects and %v from %s", len(objects), err, text)
+		}
+		for _, obj := range objects {
+			if got := string(dataOf(obj)["k"]); got != want {
+				t.Errorf("%s: got %q, want %q", document, got, want)
+			}
+		}
 	}
 }
