@@ -69,6 +69,8 @@ type Controller struct {
 	imports imports
 	running sync.WaitGroup
 
+	reported broadcast // fires after each update of views
+
 	// The fields below are owned by Run.
 
 	// received is the last input, or nil if it must be grouped again. input is the same without deferred moves.

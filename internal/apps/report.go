@@ -52,6 +52,7 @@ func (c *Controller) report() {
 	}
 	c.held = held
 	c.views.Store(&views)
+	defer c.reported.notify() // a waiter reads the problems next
 	c.cfg.Report(held, rollouts)
 }
 

@@ -53,6 +53,9 @@ that has replaced the awaited one.`,
 			if err := nodeview.PrintOutcomes(cmd.OutOrStdout(), result.apps, result.problems, format, time.Now()); err != nil {
 				return err
 			}
+			for _, p := range result.outdated {
+				fmt.Fprintln(cmd.ErrOrStderr(), "Warning: "+cli.Visible(p.String()))
+			}
 			if result.failed {
 				return &exitError{code: exitProblems}
 			}

@@ -12,21 +12,24 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
 
 const (
-	// outcomeInterval is the time between two queries of the node.
+	// outcomeInterval is the time between two queries for what the node sends no event about: the readiness
+	// of a good application, and its own return.
 	outcomeInterval = time.Second
 	// fetchInterval is the time between two requests to the git server.
 	fetchInterval = 15 * time.Second
 )
 
-// A waiter polls a node until the outcome of a change is known. It outlasts a restart of the agent.
+// A waiter watches a node until the outcome of a change is known. It outlasts a restart of the agent.
 type waiter struct {
 	node interface {
 		Applications(context.Context) ([]control.Application, error)
+		WatchApplications(ctx context.Context, version string) (control.ApplicationList, error)
 		Report(context.Context) (*control.Report, error)
 		FetchRepository(ctx context.Context, confirm string) error
 	}
@@ -35,15 +38,21 @@ type waiter struct {
 	progress io.Writer
 
 	accepted bool // the node has accepted commit
+	// known is the latest state of the applications. It is nil until the node has scanned its sources.
+	known *control.ApplicationList
 }
 
 // An outcome is the result of a change, as far as it is known.
 type outcome struct {
 	// pending says what is still awaited. If it is empty, the other fields are final.
-	pending  string
+	pending string
+	// changing is set if only a change of an application can end the wait.
+	changing bool
 	failed   bool
 	apps     []control.Application
 	problems []health.Problem
+	// outdated are the warnings about pods that have not loaded a change of their configuration.
+	outdated []health.Problem
 }
 
 // wait returns a final outcome. A timeout of 0 means no limit.
@@ -54,7 +63,7 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 		defer cancel()
 	}
 
-	began := time.Now()
+	quietUntil := time.Now().Add(firstLogInterval)
 	pending, printed := "the node has not responded", ""
 	for ctx.Err() == nil {
 		o, err := w.poll(ctx)
@@ -66,18 +75,18 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 		}
 
 		pending = o.pending
-		interval := outcomeInterval
-		if w.awaitsCommit() {
-			interval = fetchInterval
+		if time.Now().Before(quietUntil) && !w.awaitsCommit() {
+			// A short wait prints no progress.
+			quiet, cancel := context.WithDeadline(ctx, quietUntil)
+			w.awaitChange(quiet, o)
+			cancel()
+			continue
 		}
-		if pending != printed && time.Since(began)+interval > firstLogInterval {
+		if pending != printed {
 			fmt.Fprintln(w.progress, "Waiting: "+cli.Visible(pending))
 			printed = pending
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(interval):
-		}
+		w.awaitChange(ctx, o)
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return outcome{}, ctx.Err()
@@ -85,9 +94,35 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 	return outcome{}, &exitError{exitTimeout, fmt.Errorf("no outcome after %s: %s", timeout, pending)}
 }
 
+// awaitChange returns when a pending outcome may have changed, and updates w.known.
+func (w *waiter) awaitChange(ctx context.Context, o outcome) {
+	version := ""
+	switch {
+	case o.changing:
+		version = w.known.Version
+	case w.awaitsCommit():
+		retry.Sleep(ctx, fetchInterval)
+	default:
+		retry.Sleep(ctx, outcomeInterval)
+	}
+	if w.known == nil {
+		return
+	}
+
+	list, err := w.node.WatchApplications(ctx, version)
+	switch {
+	case err == nil:
+		w.known = &list
+	case ctx.Err() == nil:
+		// The agent is restarting, or is of a release without watches.
+		w.known = nil
+		retry.Sleep(ctx, outcomeInterval)
+	}
+}
+
 func (w *waiter) awaitsCommit() bool { return w.commit != "" && !w.accepted }
 
-// poll queries the node once. A request that fails leaves the outcome pending.
+// poll returns the present outcome. A request that fails leaves the outcome pending.
 func (w *waiter) poll(ctx context.Context) (outcome, error) {
 	if w.awaitsCommit() {
 		if o, err := w.fetch(ctx); !w.accepted {
@@ -95,11 +130,14 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 		}
 	}
 
-	apps, err := w.node.Applications(ctx)
-	if err != nil {
-		return outcome{pending: err.Error()}, nil
+	if w.known == nil {
+		apps, err := w.node.Applications(ctx)
+		if err != nil {
+			return outcome{pending: err.Error()}, nil
+		}
+		w.known = &control.ApplicationList{Items: apps}
 	}
-	apps, err = w.selected(apps)
+	apps, err := w.selected(w.known.Items)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -110,12 +148,13 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 		}
 	}
 	if len(pending) > 0 {
-		return outcome{pending: strings.Join(pending, "; ")}, nil
+		return outcome{pending: strings.Join(pending, "; "), changing: true}, nil
 	}
 
 	// A report costs the node far more than the list, so it is only requested now.
 	report, err := w.node.Report(ctx)
 	if err != nil {
+		w.known = nil
 		return outcome{pending: err.Error()}, nil
 	}
 	if source, ok := findRepository(report); ok && w.commit != "" && !w.isAwaited(source.Repository.Applied) {
@@ -194,6 +233,11 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 	var unready []string
 	for _, app := range apps {
 		details := appstatus.Of(report, app)
+		for _, p := range details.Warnings {
+			if p.Code == health.ConfigOutdated {
+				o.outdated = append(o.outdated, p)
+			}
+		}
 		switch {
 		case appstatus.Suspended(app):
 			o.failed = o.failed || len(w.names) > 0

@@ -2,6 +2,7 @@ package holdfastcmd
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,24 +16,58 @@ import (
 type scriptedNode struct {
 	began  time.Time
 	states []*control.Report
+	// scans and watches count the successful requests.
+	scans, watches int
 }
 
-func (n scriptedNode) Report(context.Context) (*control.Report, error) {
+func (n *scriptedNode) Report(context.Context) (*control.Report, error) {
 	if r := n.states[min(int(time.Since(n.began).Minutes()), len(n.states)-1)]; r != nil {
 		return r, nil
 	}
 	return nil, control.ErrNotRunning
 }
 
-func (n scriptedNode) Applications(ctx context.Context) ([]control.Application, error) {
+func (n *scriptedNode) Applications(ctx context.Context) ([]control.Application, error) {
 	r, err := n.Report(ctx)
 	if err != nil {
 		return nil, err
 	}
+	n.scans++
 	return r.Applications, nil
 }
 
-func (n scriptedNode) FetchRepository(ctx context.Context, _ string) error {
+func (n *scriptedNode) WatchApplications(ctx context.Context, known string) (control.ApplicationList, error) {
+	for ; ctx.Err() == nil; time.Sleep(time.Second) {
+		r, err := n.Report(ctx)
+		if err != nil {
+			return control.ApplicationList{}, err
+		}
+		if version := fmt.Sprint(r.Applications); version != known {
+			n.watches++
+			return control.ApplicationList{Version: version, Items: r.Applications}, nil
+		}
+	}
+	return control.ApplicationList{}, ctx.Err()
+}
+
+func TestWaitDoesNotPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		outdated := health.Problem{Code: health.ConfigOutdated, Object: health.ParseObject("Deployment a/web")}
+		node := &scriptedNode{began: time.Now(), states: []*control.Report{
+			{Applications: []control.Application{{State: "OnTrial", Pending: true}}},
+			{Applications: []control.Application{{State: "Good", Workloads: []health.Object{outdated.Object}}}, Warnings: []health.Problem{outdated}},
+		}}
+		o, err := (&waiter{node: node, progress: t.Output()}).wait(t.Context(), 0)
+		if err != nil || o.failed || len(o.outdated) != 1 {
+			t.Errorf("got %+v, %v, want success with a warning", o, err)
+		}
+		if node.scans != 1 || node.watches != 2 {
+			t.Errorf("got %d scans and %d watches, want one scan, and one watch for each state", node.scans, node.watches)
+		}
+	})
+}
+
+func (n *scriptedNode) FetchRepository(ctx context.Context, _ string) error {
 	_, err := n.Report(ctx)
 	return err
 }
@@ -89,7 +124,7 @@ func TestWait(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var progress strings.Builder
-				w := &waiter{node: scriptedNode{time.Now(), test.states}, names: strings.Fields(test.apps), commit: test.commit, progress: &progress}
+				w := &waiter{node: &scriptedNode{began: time.Now(), states: test.states}, names: strings.Fields(test.apps), commit: test.commit, progress: &progress}
 				o, err := w.wait(t.Context(), 5*time.Minute)
 				got := exitCode(err)
 				if o.failed {

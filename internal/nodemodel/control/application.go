@@ -93,6 +93,7 @@ type ImageUpdate struct {
 // Applications changes the applications of a node. Its methods are called concurrently, and are
 // described at the Client.
 type Applications interface {
+	applicationReporter
 	List(ctx context.Context) ([]Application, error)
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
@@ -193,6 +194,8 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 	switch verb := r.PathValue("verb"); verb {
 	case "list":
 		return apps.List(ctx)
+	case "watch":
+		return s.watchApplications(ctx, apps, r.FormValue("version"))
 	case "stop":
 		return nil, apps.Stop(ctx, name)
 	case "start":

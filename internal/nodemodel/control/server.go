@@ -58,11 +58,13 @@ type Server struct {
 	cfg ServerConfig
 	// stopToken contains a token unless a stop is in progress. It allows one stop at a time.
 	stopToken chan struct{}
+	// closing is closed when Run begins to shut down. It ends the requests that wait for a change.
+	closing chan struct{}
 }
 
 // NewServer returns a server that does not listen yet.
 func NewServer(cfg ServerConfig) *Server {
-	s := &Server{cfg: cfg, stopToken: make(chan struct{}, 1)}
+	s := &Server{cfg: cfg, stopToken: make(chan struct{}, 1), closing: make(chan struct{})}
 	s.stopToken <- struct{}{}
 	return s
 }
@@ -112,6 +114,8 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
+	close(s.closing)
+
 	// Responses in flight may finish, because a response may be reporting a completed stop.
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
