@@ -160,7 +160,7 @@ type content interface {
 }
 
 // open returns the content of a file. originals is the top of the captured tree.
-func (c *Capture) open(originals *os.Root, r *record) (content, error) {
+func (c *Capture) open(originals *os.File, r *record) (content, error) {
 	if offset, ok := c.offsets[r.inode()]; ok || r.size == 0 {
 		return spooled{io.NewSectionReader(c.cfg.Spool, offset, r.size)}, nil
 	}
@@ -178,16 +178,28 @@ type original struct {
 	recorded stamp
 }
 
-func openOriginal(top *os.Root, r *record) (content, error) {
-	f, err := top.OpenFile(r.path, os.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
+func openTop(dir string) (*os.File, error) { return os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0) }
+
+// openOriginal takes one system call, whereas an os.Root would open each directory of the path.
+func openOriginal(top *os.File, r *record) (content, error) {
+	how := &unix.OpenHow{
+		Flags:   unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK | unix.O_CLOEXEC | unix.O_LARGEFILE,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
 	}
-	return original{f, r.stamp}, nil
+	for {
+		fd, err := unix.Openat2(int(top.Fd()), r.path, how)
+		if errors.Is(err, unix.EINTR) {
+			continue
+		}
+		if err != nil {
+			return nil, &os.PathError{Op: "openat2", Path: r.path, Err: err}
+		}
+		return original{os.NewFile(uintptr(fd), r.path), r.stamp}, nil
+	}
 }
 
-// ReadAt returns errChanged unless the file still has its recorded stamp. A write stamps a file before it
-// changes the content, so the stamp is checked after the read.
+// ReadAt returns errChanged unless the file still has its recorded stamp. A write stamps a file before a
+// reader can see the new content, so the stamp is checked after the read.
 func (o original) ReadAt(p []byte, offset int64) (int, error) {
 	n, errRead := o.file.ReadAt(p, offset)
 	var now entry

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -30,7 +31,7 @@ type snapshot map[string]archived
 // it does not read a file that has the attributes which it has in parent.
 func archiveOf(t *testing.T, c *Capture, dir string, parent snapshot) (copied snapshot, failures int) {
 	t.Helper()
-	originals, err := os.OpenRoot(dir)
+	originals, err := openTop(dir)
 	must(t, err)
 	defer func() { must(t, originals.Close()) }()
 	view := newViewFS(c, originals)
@@ -41,6 +42,7 @@ func archiveOf(t *testing.T, c *Capture, dir string, parent snapshot) (copied sn
 			continue
 		}
 		node := uint64(i + 1)
+		view.skipsOpen = i%2 == 0
 		if old := parent[r.path]; old.attributes == view.attributes(node) {
 			copied[r.path] = old
 		} else if content, ok := readNode(view, node); ok {
@@ -55,10 +57,13 @@ func archiveOf(t *testing.T, c *Capture, dir string, parent snapshot) (copied sn
 func readNode(view *viewFS, node uint64) (content string, ok bool) {
 	header := fuse.InHeader{NodeId: node}
 	var file fuse.OpenOut
-	if !view.Open(nil, &fuse.OpenIn{InHeader: header}, &file).Ok() {
+	switch view.Open(nil, &fuse.OpenIn{InHeader: header}, &file) {
+	case fuse.OK:
+		defer view.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	case fuse.ENOSYS: // The kernel then reads without a handle.
+	default:
 		return "", false
 	}
-	defer view.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	result, status := view.Read(nil, &fuse.ReadIn{InHeader: header, Fh: file.Fh, Size: 100}, make([]byte, 100))
 	if !status.Ok() {
 		return "", false
@@ -223,6 +228,53 @@ func TestView(t *testing.T) {
 		t.Errorf("the view differs from the tree:\n%.3000s", shell("ls -lR /proc/self/fd/3/", view.Mount))
 	}
 	must(t, view.Close())
+}
+
+// TestViewOfOriginals reads a mounted view in each of the two ways in which the kernel may do so.
+func TestViewOfOriginals(t *testing.T) {
+	testenv.Need(t, "root")
+	for name, test := range map[string]struct {
+		size      int
+		skipsOpen bool
+	}{
+		"small files": {5000, true},
+		"large files": {viewRead + 1, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, outside := filepath.Join(t.TempDir(), "tree"), filepath.Join(t.TempDir(), "outside")
+			content := strings.Repeat("x", test.size)
+			unreadable := []string{"rewritten", "truncated", "removed", "moved/file"}
+			must(t, os.MkdirAll(dir+"/moved", 0o700))
+			for _, file := range append(unreadable, "unchanged") {
+				must(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o600))
+			}
+			capture := settledScan(t, dir).Settled()
+			if v := newViewFS(capture, nil); v.skipsOpen != test.skipsOpen || v.hasXattrs {
+				t.Errorf("got skipsOpen %t and hasXattrs %t, want %t and false", v.skipsOpen, v.hasXattrs, test.skipsOpen)
+			}
+			view, err := capture.View(dir)
+			must(t, err)
+			defer func() { must(t, view.Close()) }()
+
+			must(t, os.WriteFile(dir+"/rewritten", make([]byte, test.size), 0o600))
+			must(t, os.Truncate(dir+"/truncated", 1), os.Remove(dir+"/removed"))
+			must(t, os.Rename(dir+"/moved", outside), os.Symlink(outside, dir+"/moved"))
+
+			read := func(file string) ([]byte, error) {
+				cmd := exec.Command("cat", "/proc/self/fd/3/"+file)
+				cmd.ExtraFiles = []*os.File{view.Mount}
+				return cmd.Output()
+			}
+			if got, err := read("unchanged"); err != nil || string(got) != content {
+				t.Errorf("unchanged: got %d bytes, %v; want its %d bytes", len(got), err, test.size)
+			}
+			for _, file := range unreadable {
+				if got, err := read(file); err == nil || len(got) > 0 {
+					t.Errorf("%s: got %d bytes, %v; want only an error", file, len(got), err)
+				}
+			}
+		})
+	}
 }
 
 func TestCaptureBudget(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -117,7 +118,7 @@ type Inventory struct {
 // to give the file another stamp. A settled file that is read after Scan has returned, and that
 // still has its stamp afterwards, therefore has the content that was read.
 func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
-	top, err := os.OpenFile(tree.Dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	top, err := openTop(tree.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -170,16 +171,16 @@ func stampsEveryWrite(dir *os.File) (bool, error) {
 
 // awaitWrite waits for a write call that is in progress, which has stamped the file when it began.
 // Such a call locks the inode. A search for data waits for that lock on ext4 and btrfs, and a read
-// waits for it on XFS.
+// waits for it on XFS. ZFS needs no wait, because it stamps the file after each part of a write.
 func (e *entry) awaitWrite() error {
-	f, err := e.openContent()
+	// An os.File would add two system calls to these four.
+	fd, err := unix.Openat(e.dirFD(), e.name, unix.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	_, _ = f.Seek(0, unix.SEEK_DATA) // it fails for a file that is one hole
-	_, err = f.ReadAt(make([]byte, 1), 0)
-	return err
+	_, _ = unix.Seek(fd, 0, unix.SEEK_DATA) // it fails for a file that is one hole
+	_, err = unix.Pread(fd, make([]byte, 1), 0)
+	return errors.Join(err, unix.Close(fd))
 }
 
 // Digest is equal for two inventories only if no file has changed between them. It is "" if that

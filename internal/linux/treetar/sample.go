@@ -40,11 +40,11 @@ func (s Sample) Paths() (paths []string) {
 
 // Compare returns an error if the directory copies lacks the content of a file whose original in dir is unchanged.
 func (s Sample) Compare(dir, copies string) error {
-	originals, err := os.OpenRoot(dir)
+	originals, err := openTop(dir)
 	if err != nil {
 		return err
 	}
-	defer originals.Close() //nolint:errcheck // nothing is written
+	defer originals.Close()
 	for _, r := range s.records {
 		want, err := hashOriginal(originals, r)
 		if err != nil {
@@ -61,7 +61,7 @@ func (s Sample) Compare(dir, copies string) error {
 	return nil
 }
 
-func hashOriginal(originals *os.Root, r *record) ([]byte, error) {
+func hashOriginal(originals *os.File, r *record) ([]byte, error) {
 	file, err := openOriginal(originals, r)
 	if err != nil {
 		return nil, err

@@ -41,13 +41,13 @@ type View struct {
 	// it would wait for its own response.
 	Mount *os.File
 
-	originals *os.Root
+	originals *os.File
 }
 
 // View mounts the capture of the tree at dir. The goroutines that serve the view end once it is closed
 // and its last reader has exited.
 func (c *Capture) View(dir string) (*View, error) {
-	originals, err := os.OpenRoot(dir)
+	originals, err := openTop(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -15,26 +15,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// viewTimeout is how long the kernel may cache the metadata of a view, which never change.
-const viewTimeout = 24 * time.Hour
+const (
+	// viewTimeout is how long the kernel may cache the metadata of a view, which never change.
+	viewTimeout = 24 * time.Hour
+	// smallFile is the size in bytes up to which a copy in the page cache is cheaper than further requests.
+	smallFile = 64 << 10
+)
 
 // A viewFS responds to the kernel's requests for a [View], concurrently. The ID of a node is the position of
 // its record in the capture, counted from 1, so the top directory has FUSE's root ID.
+//
+// A request costs more than archiving a small file does. The kernel stops sending a kind of request once
+// the response is ENOSYS, so a view rejects the kinds that it does not need.
 type viewFS struct {
 	fuse.RawFileSystem // rejects all other requests
 
 	capture   *Capture
-	originals *os.Root
+	originals *os.File
 	mounted   instant
 	children  map[string][]uint64 // the nodes in each directory, sorted by name
 	devices   []uint64            // of the top directory, and of any btrfs subvolumes
+	// hasXattrs indicates that some file shows extended attributes.
+	hasXattrs bool
+	// skipsOpen indicates that the kernel opens and closes files by itself, and reads them through the page cache.
+	// A small file then takes one request instead of five.
+	skipsOpen bool
 
 	mu         sync.Mutex // guards the fields below
 	handles    map[uint64]content
 	lastHandle uint64
 }
 
-func newViewFS(c *Capture, originals *os.Root) *viewFS {
+func newViewFS(c *Capture, originals *os.File) *viewFS {
 	v := &viewFS{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
 		capture:       c,
@@ -42,6 +54,8 @@ func newViewFS(c *Capture, originals *os.Root) *viewFS {
 		mounted:       instantOf(time.Now()),
 		children:      map[string][]uint64{},
 		handles:       map[uint64]content{},
+		hasXattrs:     slices.ContainsFunc(c.records, func(r *record) bool { return r.xattrNames() != "" }),
+		skipsOpen:     c.hasSmallChanges(),
 	}
 	for i, r := range c.records {
 		if !slices.Contains(v.devices, r.device) {
@@ -58,6 +72,18 @@ func newViewFS(c *Capture, originals *os.Root) *viewFS {
 		v.children[dir] = slices.CompactFunc(nodes, func(a, b uint64) bool { return v.name(a) == v.name(b) })
 	}
 	return v
+}
+
+// hasSmallChanges reports whether the files that an archiver is expected to read are small on average.
+func (c *Capture) hasSmallChanges() bool {
+	var files, bytes int64
+	for _, r := range c.records {
+		if c.hasChanged(r, c.cfg.Since) {
+			files++
+			bytes += r.size
+		}
+	}
+	return bytes < files*smallFile
 }
 
 func (v *viewFS) record(node uint64) *record { return v.capture.records[node-1] }
@@ -114,13 +140,24 @@ func (v *viewFS) Readlink(_ <-chan struct{}, in *fuse.InHeader) ([]byte, fuse.St
 }
 
 func (v *viewFS) ListXAttr(_ <-chan struct{}, in *fuse.InHeader, out []byte) (uint32, fuse.Status) {
+	if !v.hasXattrs {
+		return 0, fuse.ENOSYS
+	}
+	return respondSized(out, v.record(in.NodeId).xattrNames())
+}
+
+// xattrNames returns the names of the extended attributes that a view shows, in the format of listxattr(2).
+func (r *record) xattrNames() string {
+	if len(r.xattrs) == 0 {
+		return ""
+	}
 	var names strings.Builder
-	for _, key := range slices.Sorted(maps.Keys(v.record(in.NodeId).xattrs)) {
+	for _, key := range slices.Sorted(maps.Keys(r.xattrs)) {
 		if name := unescapeXattr(strings.TrimPrefix(key, xattrPrefix)); name != selinuxLabel {
 			names.WriteString(name + "\x00")
 		}
 	}
-	return respondSized(out, names.String())
+	return names.String()
 }
 
 func (v *viewFS) GetXAttr(_ <-chan struct{}, in *fuse.InHeader, name string, out []byte) (uint32, fuse.Status) {
@@ -155,6 +192,9 @@ func (v *viewFS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEn
 }
 
 func (v *viewFS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if v.skipsOpen {
+		return fuse.ENOSYS
+	}
 	file, err := v.capture.open(v.originals, v.record(in.NodeId))
 	if err != nil {
 		return readFailure(err)
@@ -170,8 +210,16 @@ func (v *viewFS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 
 func (v *viewFS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	v.mu.Lock()
-	file := v.handles[in.Fh]
+	file, isOpen := v.handles[in.Fh]
 	v.mu.Unlock()
+	if !isOpen {
+		var err error
+		file, err = v.capture.open(v.originals, v.record(in.NodeId))
+		if err != nil {
+			return nil, readFailure(err)
+		}
+		defer file.Close() //nolint:errcheck // nothing is written
+	}
 
 	left := max(v.record(in.NodeId).size-int64(in.Offset), 0)
 	buf = buf[:min(int64(in.Size), left)]
@@ -184,8 +232,10 @@ func (v *viewFS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Read
 func (v *viewFS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	_ = v.handles[in.Fh].Close() // It was only read.
-	delete(v.handles, in.Fh)
+	if file, isOpen := v.handles[in.Fh]; isOpen {
+		_ = file.Close() // It was only read.
+		delete(v.handles, in.Fh)
+	}
 }
 
 // readFailure never returns ENOENT, for which an archiver may omit the file and succeed.
