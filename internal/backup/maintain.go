@@ -50,7 +50,8 @@ func (u *upload) dueTasks() (check, retention bool) {
 
 // isPostponed reports whether a task has ended without evidence about the repository, and so remains due.
 func isPostponed(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || errors.Is(err, restic.ErrLocked) || errors.Is(err, restic.ErrUnreachable) || errors.Is(err, restic.ErrFull)
+	causes := []error{restic.ErrLocked, restic.ErrUnreachable, restic.ErrFull, restic.ErrTrafficLimit, restic.ErrUnknownCA}
+	return ctx.Err() != nil || slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // record records the result of a task, unless the task is postponed.

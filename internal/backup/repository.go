@@ -280,6 +280,10 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 		f.Hint = "check the credentials in backups.environmentFile, and what the storage permits them"
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
+	case errors.Is(err, restic.ErrUnknownCA):
+		f.Hint = "the environment file is the one that backups.environmentFile names; a change to its content needs no restart"
+	case errors.Is(err, restic.ErrTrafficLimit):
+		f.Hint = "the earlier backups are intact, and the node keeps trying; a less frequent backups.schedule needs fewer requests"
 	case errors.Is(err, restic.ErrFull):
 		f.Hint = "the earlier backups are intact; give the storage more space, or lower backups.retention: " +
 			"the node then removes the expired backups, for which a few megabytes must be free"

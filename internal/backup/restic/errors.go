@@ -17,6 +17,9 @@ var (
 	ErrCredentials  = errors.New("the storage denies access")
 	ErrFull         = errors.New("the storage is full")
 	ErrUnreachable  = errors.New("the storage cannot be reached")
+	// ErrTrafficLimit and ErrUnknownCA include their remedies, which are the same for a backup and a restore.
+	ErrTrafficLimit = errors.New("the provider's limit on downloads or requests is reached: raise the limit in your account, or wait until it resets")
+	ErrUnknownCA    = errors.New("the storage's certificate is from an unknown CA: for a private CA, add RESTIC_CACERT=/path/to/ca.pem to the environment file")
 	// ErrFile is for a file that cannot be read, or cannot be taken from the parent snapshot.
 	ErrFile = errors.New("a file cannot be stored")
 )
@@ -46,8 +49,10 @@ const exitIncomplete = 3
 var (
 	causeOfExitCode = map[int]error{exitIncomplete: ErrFile, 10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
 
-	fullText   = regexp.MustCompile(`(?i)no space left|quota|insufficient storage|storage ?full|\(507\)|cap exceeded`)
-	deniedText = regexp.MustCompile(`(?i)access ?denied|access ?key ?id|signature|unauthorized|forbidden|\(40[13]\)|permission denied|` +
+	trafficCapText = regexp.MustCompile(`(?i)(download|bandwidth|egress|traffic|transaction|daily)( \(class \w\))?[ _]?(cap|quota|limit)[ _]?exceeded`)
+	rateLimitText  = regexp.MustCompile(`(?i)rate ?limit ?exceeded`)
+	fullText       = regexp.MustCompile(`(?i)no space left|quota|insufficient storage|storage ?full|\(507\)|cap exceeded`)
+	deniedText     = regexp.MustCompile(`(?i)access ?denied|access ?key ?id|signature|unauthorized|forbidden|\(40[13]\)|permission denied|` +
 		`no credentials|authenticat|host key verification`)
 	unreachableText = regexp.MustCompile(`(?i)dial tcp|no such host|connection (refused|reset|closed|timed out)|timeout|unreachable|` +
 		`no route to host|could not resolve`)
@@ -56,6 +61,10 @@ var (
 // causeOf recognizes the cause in a message about the storage, for which restic has no exit code.
 func causeOf(message string) error {
 	switch {
+	case strings.Contains(message, "x509: certificate signed by unknown authority"):
+		return ErrUnknownCA
+	case trafficCapText.MatchString(message), rateLimitText.MatchString(message): // Providers call these limits caps and quotas too.
+		return ErrTrafficLimit
 	case fullText.MatchString(message):
 		return ErrFull
 	case unreachableText.MatchString(message):
@@ -136,6 +145,9 @@ func (m *messages) add(line []byte) {
 
 	_, reason, isRetry := strings.Cut(text, " returned error, retrying after ")
 	switch {
+	case trafficCapText.MatchString(text):
+		// A cap lasts for hours, and restic would go on to report the data that it cannot load as damaged.
+		m.abortWith(&Error{Cause: ErrTrafficLimit, Message: text})
 	case isRetry:
 		m.retries++
 		_, reason, _ = strings.Cut(reason, ": ")

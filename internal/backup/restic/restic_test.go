@@ -44,6 +44,8 @@ func TestFailures(t *testing.T) {
 		{`echo "could not load snapshots: unexpected HTTP response (403)"; exit 0`, ErrCredentials},
 		{retry + retry + retry + "exec sleep 3600", ErrUnreachable},
 		{`echo "Save(<data/1>) returned error, retrying after 1s: no space left on device"; exec sleep 3600`, ErrFull},
+		{`echo "Load(<data/1>) returned error, retrying after 1s: download_cap_exceeded"; exec sleep 3600`, ErrTrafficLimit},
+		{`echo '{"message_type":"error","error":{"message":"Transaction cap exceeded"},"item":"/x"}'; exec sleep 3600`, ErrTrafficLimit},
 		{`echo '{"message_type":"error","error":{"message":"parts of x not found"},"item":"/x"}'; exec sleep 3600`, ErrFile},
 	} {
 		dir := t.TempDir()
@@ -61,6 +63,23 @@ func TestFailures(t *testing.T) {
 		err = client.run(t.Context(), call{args: []string{script}, maxRetries: probeRetries, strict: true})
 		if !errors.Is(err, test.want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got %v, want %v", test.script, err, test.want)
+		}
+	}
+}
+
+func TestCauseOf(t *testing.T) {
+	for message, want := range map[string]error{
+		"b2_download_file_by_name: 403: Cannot download file, download bandwidth or transaction (Class B) cap exceeded.": ErrTrafficLimit,
+		"b2_list_file_names: 403: Transaction cap exceeded":                                                              ErrTrafficLimit,
+		"googleapi: Error 403: downloadQuotaExceeded":                                                                    ErrTrafficLimit,
+		"googleapi: Error 403: Quota exceeded for quota metric 'Queries', rateLimitExceeded":                             ErrTrafficLimit,
+		"b2_upload_file: 403: Cannot upload files, storage cap exceeded.":                                                ErrFull,
+		"write /mnt/download/data/1: disk quota exceeded":                                                                ErrFull,
+		"tls: failed to verify certificate: x509: certificate signed by unknown authority":                               ErrUnknownCA,
+		"tls: failed to verify certificate: x509: certificate has expired or is not yet valid":                           nil,
+	} {
+		if got := causeOf(message); !errors.Is(got, want) {
+			t.Errorf("%s: got %v, want %v", message, got, want)
 		}
 	}
 }
