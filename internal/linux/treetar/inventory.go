@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -123,7 +122,7 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		return nil, err
 	}
 	defer top.Close()
-	isReliable, err := stampsEveryWrite(top)
+	isReliable, err := StampsEveryWrite(tree.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -156,17 +155,6 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		return nil, err
 	}
 	return inventory, nil
-}
-
-// stampsEveryWrite reports whether the filesystem of dir stamps a file at the first write to a clean
-// page that is mapped into memory. tmpfs does not, and the client of a network filesystem caches stamps.
-func stampsEveryWrite(dir *os.File) (bool, error) {
-	var disk unix.Statfs_t
-	if err := unix.Fstatfs(int(dir.Fd()), &disk); err != nil {
-		return false, os.NewSyscallError("statfs", err)
-	}
-	reliable := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC}
-	return slices.Contains(reliable, uint32(disk.Type)), nil
 }
 
 // awaitWrite waits for a write call that is in progress, which has stamped the file when it began.
