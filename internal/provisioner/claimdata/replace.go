@@ -238,7 +238,7 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		return s.writeDevice(ctx, v, c.at.path, from, mayOverwrite)
 	}
 
-	extract, err := s.extractor(ctx, source, v.Claim)
+	extract, err := s.extractor(ctx, source, v.Claim, c.Need)
 	if err != nil {
 		return err
 	}
@@ -268,13 +268,23 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 	return nil
 }
 
-// extractor returns the function that creates the files of a claim in an empty directory.
-func (s *Session) extractor(ctx context.Context, source Source, claim string) (func(dir string) (warnings []string, _ error), error) {
+// extractor returns the function that creates the files of a claim in an empty directory. need is what the
+// files occupied when they were backed up.
+func (s *Session) extractor(ctx context.Context, source Source, claim string, need Usage) (func(dir string) (warnings []string, _ error), error) {
 	if e, ok := source.(Extractor); ok {
 		return func(dir string) ([]string, error) {
 			// The path of a device's filesystem leads through a descriptor, which another process lacks.
 			pathForOthers := strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
-			return treetar.Fill(dir, e.Top(claim), func() error { return e.Extract(ctx, claim, pathForOthers, s.advance) })
+			return treetar.Fill(dir, e.Top(claim), func() error {
+				if err := e.Extract(ctx, claim, pathForOthers, s.advance); err != nil {
+					return err
+				}
+				// The data is complete without its holes, so their loss does not fail the restore.
+				if err := treetar.RestoreHoles(ctx, dir, need); err != nil && ctx.Err() == nil {
+					s.progress.Step(fmt.Sprintf("Warning: %s: cannot restore the holes of sparse files: %v", claim, err))
+				}
+				return context.Cause(ctx)
+			})
 		}, nil
 	}
 	from, err := source.Volume(ctx, claim)
