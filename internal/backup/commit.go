@@ -29,6 +29,8 @@ type outcome struct {
 	failure offsite.Failure
 	// skipped is the reason why no run can store the part.
 	skipped string
+	// fullRead is as in [offsite.Part].
+	fullRead int64
 }
 
 // A batch is the outcomes of some parts, which no other run stores until the batch is released. So an
@@ -148,6 +150,7 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 		if o.Name == name && (uid == "" || o.Identity == uid) {
 			status.Failure = o.failure
 			status.Skipped = o.skipped
+			status.FullRead = o.fullRead
 			return status, &o
 		}
 	}
@@ -157,6 +160,7 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 		if p.Name == name && p.UID == uid {
 			status.Failure = p.Failure
 			status.Skipped = p.Skipped
+			status.FullRead = p.FullRead
 			status.Waiting = cmp.Or(p.Waiting, status.Waiting)
 		}
 	}

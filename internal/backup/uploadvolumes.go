@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -189,7 +190,8 @@ func sizeOf(volumes []*claimdata.Volume) (bytes int64) {
 // storeGroup returns an outcome for each volume, or an error if the run cannot go on.
 func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume) (outcomes []outcome, err error) {
 	var stored []claimdata.Stored
-	if u.modes[group[0].Claim] == wellknown.BackupLive {
+	isLive := u.modes[group[0].Claim] == wellknown.BackupLive
+	if isLive {
 		stored, err = u.storeLive(ctx, group[0])
 	} else {
 		stored, err = u.storeConsistent(ctx, group)
@@ -207,6 +209,13 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 			o.Time = stored[i].Time
 			o.Origin = originOf(v, o.omitted, u.store.Restored)
 			u.samples = append(u.samples, sample{v, stored[i]})
+		}
+		if !isLive && u.session.NeedsFullRead(ctx, v) {
+			o.fullRead = v.Usage.Space
+		}
+		if o.fullRead > 0 && errors.Is(err, claimdata.ErrNoSpace) {
+			// The usual remedy, the mode frozen, would stop the pods until all of the volume is read, in each run.
+			o.failure.Hint = "on its filesystem, each backup copies all files: free that much space; or, " + offsite.FullReadHint(v.ClaimUID != "")
 		}
 		outcomes = append(outcomes, o)
 	}

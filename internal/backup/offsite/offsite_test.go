@@ -83,6 +83,8 @@ func TestProblems(t *testing.T) {
 		{"no run can store a claim", skipsClaim, idle, claim(Day, ""), "BackupIncomplete warning"},
 		{"the operator knows that", skipsClaim, idle, claim(Day, wellknown.BackupExclude), ""},
 		{"an upload outlasts a run", with(Part{Waiting: ago(time.Hour)}), idle, nil, ""},
+		{"a small volume is read whole", with(Part{FullRead: 1 << 20}), idle, nil, ""},
+		{"a large volume is read whole", with(Part{FullRead: 1 << 30}), idle, nil, "BackupNotIncremental warning"},
 		{"a first upload is long", with(Part{Waiting: ago(2 * time.Hour)}), idle, nil, "BackupOverdue warning"},
 		{"a later one is", with(Part{Waiting: ago(2 * time.Hour), Time: ago(Day)}), idle, nil, "BackupOverdue error"},
 		{"no FUSE", Status{Succeeded: now, Check: checked, LacksFUSE: true, Parts: []Part{{Mode: "consistent"}}}, idle, nil, "HostUnfit warning"},

@@ -92,7 +92,7 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 	return all
 }
 
-// partProblem reports a part that the last run, which began at lastRun, has not stored.
+// partProblem reports a part that the last run, which began at lastRun, has not stored, or has stored at a high cost.
 func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Problem, bool) {
 	switch {
 	case p.Undecided != "":
@@ -129,6 +129,8 @@ func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Prob
 			Message:  fmt.Sprintf("its backup is overdue (%s): its upload has not finished", lastGood(p.Time)),
 			Hint:     slowHint,
 		}, true
+	case p.FullRead > fullReadThreshold:
+		return fullReadProblem(p), true
 	default:
 		return health.Problem{}, false
 	}

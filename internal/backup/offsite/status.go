@@ -65,6 +65,8 @@ type Part struct {
 	Skipped string `json:"skipped,omitempty"`
 	// Mode says how a volume is read; see [wellknown.Backup].
 	Mode string `json:"mode,omitempty"`
+	// FullRead is the size in bytes of a volume that each run reads whole while its pods are frozen, or else 0.
+	FullRead int64 `json:"fullRead,omitempty"`
 	// Waiting is since when states have been stored without a new attempt at the part, or zero.
 	Waiting time.Time `json:"waiting,omitzero"`
 	// Undecided is set for a hostPath volume that is neither included nor excluded. It is the annotation that would decide.

@@ -1,0 +1,18 @@
+package claimdata
+
+import (
+	"context"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// NeedsFullRead reports whether [Session.Store] reads all files of a directory each time, because its
+// filesystem does not show which files have changed. It is false for a volume that cannot be read.
+func (s *Session) NeedsFullRead(ctx context.Context, v *Volume) bool {
+	at, err := s.locate(ctx, v)
+	if err != nil || isDevice(at.path) {
+		return false
+	}
+	showsChanges, err := treetar.StampsEveryWrite(at.path)
+	return err == nil && !showsChanges
+}
