@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
@@ -23,8 +22,7 @@ type application struct {
 	name string
 
 	// source is nil while the sources lack the application but it may not be pruned.
-	source    *grouping.Application
-	removedAt time.Time
+	source *grouping.Application
 	// desired is the source as a revision. It is nil while its digests must be computed again.
 	desired *revision.Revision
 
@@ -38,29 +36,51 @@ type application struct {
 
 	// forward checks the pending change, and back a rollback. Each may be nil.
 	forward, back *check
-	// resumed is set from a start until the pending change has been checked. The API may be ahead of the record
-	// then, or the owner may have prepared data for the change, so the active revision is not applied.
-	resumed bool
-	// stopping is set while a command deletes the workloads. modeBeforeStop is then the mode that it found.
-	stopping       atomic.Bool
-	modeBeforeStop revision.State
+	// request is the update or restart that a command waits for, or nil.
+	request *request
+	// repulled has the "kubectl rollout restart" of each workload that is not in a revision yet.
+	repulled map[string]string
+	// leftovers name what kubectl has changed during a pause, and the files do not set back.
+	leftovers []health.Problem
+
+	activity activity
+	// stopEnded is closed when the command that is stopping the application returns.
+	stopEnded chan struct{}
 }
 
-// durable returns the record that is to survive a crash.
-func (a *application) durable() *revision.Record {
-	if !a.stopping.Load() || a.Mode != revision.Paused {
-		return a.Record
-	}
-	record := *a.Record
-	record.Mode = a.modeBeforeStop
-	return &record
-}
+// An activity is what this process does with the objects of an application. It is not saved: each start of the
+// agent, and each change of the mode, leads to confirming.
+//
+//	confirming ──► following
+//	     ▲ └───────────┴──► stopping
+//	     └─────────────────────┘
+type activity int
+
+const (
+	// confirming leaves the objects alone until the pending change has been checked. The API may be ahead of
+	// the record, or the owner may have prepared data for the change.
+	confirming activity = iota
+	// following applies the active revision.
+	following
+	// stopping leaves the objects alone while a command deletes the workloads.
+	stopping
+)
 
 func newApplication(name string, record *revision.Record) *application {
-	return &application{Record: record, name: name, resumed: true, observeAt: time.Now()}
+	return &application{Record: record, name: name, observeAt: time.Now()}
 }
 
+// isSuspended reports whether the application is paused, stopped or being stopped.
+func (a *application) isSuspended() bool { return a.Mode != "" || a.activity == stopping }
+
 func (a *application) observeSoon() { a.observeAt = time.Now() }
+
+// observeLater schedules an observation unless one is scheduled.
+func (a *application) observeLater() {
+	if a.observeAt.IsZero() {
+		a.observeAt = time.Now().Add(rollout.SlowPollInterval)
+	}
+}
 
 // onReconciled repeats a check that waits for the deletion of an object.
 func (a *application) onReconciled() {
@@ -89,7 +109,7 @@ func (a *application) onActivated() {
 func (c *Controller) users(a *application) map[health.Object]rollout.User {
 	users := map[health.Object]rollout.User{}
 	for _, other := range c.apps {
-		if other == a || other.Mode != "" || (other.Phase == revision.Failed && !other.mayReturn(c.facts(other))) {
+		if other == a || other.isSuspended() || (other.Phase == revision.Failed && !other.mayReturn(c.facts(other))) {
 			continue
 		}
 		changing := other.Phase == revision.RollingBack || (other.Trial != nil && !other.Trial.Healthy)
@@ -110,6 +130,8 @@ func (a *application) mayReturn(f revision.Facts) bool {
 func (c *Controller) facts(a *application) revision.Facts {
 	f := revision.Facts{
 		Now:       time.Now(),
+		Requested: a.requested(),
+		Stopping:  a.activity == stopping,
 		Forward:   a.forward.state(),
 		Back:      a.back.state(),
 		Verdict:   a.verdict,
@@ -199,7 +221,7 @@ func (c *Controller) readProgress(a *application) {
 
 // observe looks at the workloads of the active revision if that is due, and schedules the next look.
 func (c *Controller) observe(ctx context.Context, a *application, snapshot snapshotFunc) error {
-	if a.Active == nil || a.Mode != "" {
+	if a.Active == nil || a.isSuspended() {
 		a.observeAt = time.Time{}
 	}
 	// An observation that is nearly due shares the snapshot of this round.
@@ -211,6 +233,19 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
+	if !a.progress.Applying && c.cfg.Pins.Enabled() && a.observeRestarts(s) {
+		// The new pods belong to the next revision, and say nothing about the active one.
+		a.observeAt = time.Now().Add(rollout.PollInterval)
+		return nil
+	}
+	// What kubectl has left during a pause, such as no pod at all, must not pass for a healthy revision.
+	resuming := a.Repair != nil && !a.Repair.Rescaled
+	if !a.progress.Applying && a.activity == following {
+		if err := c.undoSuspension(ctx, a, s); err != nil {
+			return err
+		}
+	}
+
 	progress := a.progress
 	pinned := false
 	if !progress.Applying {
@@ -219,6 +254,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		}
 		a.Active.Describe(a.objects)
 	}
+	progress.Applying = progress.Applying || resuming
 	a.applied = !progress.Applying
 	c.sweepDue = true
 
@@ -232,7 +268,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		a.observeAt = time.Now().Add(a.Trial.Interval())
 	case a.Phase == revision.RollingBack:
 		a.observeAt = time.Now().Add(rollout.PollInterval)
-	case !pinned:
+	case !pinned, a.Repair != nil:
 		a.observeAt = time.Now().Add(rollout.SlowPollInterval)
 	default:
 		a.observeAt = time.Time{}

@@ -31,6 +31,11 @@ type plan struct {
 	refresh []string
 	// dryRun is set if those tags must be resolved without a pull.
 	dryRun bool
+	// rejected has the digests of each tag that the plan must not move to, and skipped those that it has met.
+	rejected map[string][]string
+	skipped  revision.Pins
+	// undoes is set if the owner has undone the edit that is on trial.
+	undoes bool
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -60,7 +65,8 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 	p.edit.Others = others
 	if rollout.SkipsPreflight(p.to.Documents) {
-		p.unpin(p.edit.Images())
+		// Without a pull, it is unknown whether a tag still names the image that was rolled back.
+		p.unpin(slices.DeleteFunc(p.edit.Images(), func(image rollout.Image) bool { return len(p.rejected[image.Container.Image]) > 0 }))
 		return p
 	}
 
@@ -88,11 +94,19 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	for _, rejection := range findings.Immutable {
 		p.immutable = append(p.immutable, rejection.Key)
 	}
+	if p.edit.Restart {
+		return p
+	}
 	p.to.Replaced = slices.DeleteFunc(findings.Replaced, func(key manifest.Key) bool {
 		_, isDocument := rollout.Find(p.from.Documents, key)
 		return isDocument // the applier replaces its own objects
 	})
 	return p
+}
+
+// startsFrom reports whether a plan was made while a revision was active.
+func (p plan) startsFrom(r *revision.Revision) bool {
+	return r.Number == p.from.Number && r.Digest() == p.from.Digest()
 }
 
 func (p plan) withFetchProblem(problem *manifest.Problem) plan {
@@ -251,6 +265,9 @@ func (k *check) wakeAt() time.Time {
 	}
 }
 
+// isUndecided reports whether a check exists, and has found no problem so far.
+func (k *check) isUndecided() bool { return k != nil && len(k.plan.problems) == 0 }
+
 func (k *check) isOverdue() bool { return k != nil && time.Since(k.began) >= quietTime }
 
 // problems returns why the check has not passed, once that is worth a report.
@@ -288,14 +305,16 @@ func (a *application) collectChecks() {
 	}
 }
 
-// dropStaleChecks cancels the checks whose plan is no longer wanted.
-func (a *application) dropStaleChecks(f revision.Facts) {
-	if k := a.forward; k != nil && (a.Mode != "" || k.change != a.Change(f) || k.source != f.Source) {
+// dropStaleChecks cancels the checks whose plan is no longer wanted, and reports whether there were any.
+func (a *application) dropStaleChecks(f revision.Facts) bool {
+	forward, back := a.forward, a.back
+	if k := a.forward; k != nil && (a.isSuspended() || k.change != a.Change(f) || k.source != f.Source) {
 		drop(&a.forward)
 	}
-	if a.Mode != "" || a.Phase != revision.Failed || a.Obstacle(f) != "" {
+	if a.isSuspended() || a.Phase != revision.Failed || a.Obstacle(f) != "" {
 		drop(&a.back)
 	}
+	return a.forward != forward || a.back != back
 }
 
 func (a *application) dropChecks() {

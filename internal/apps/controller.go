@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
@@ -34,12 +35,29 @@ import (
 // The backoff of rounds and checks that must be repeated.
 const minBackoff, maxBackoff = 250 * time.Millisecond, 10 * time.Second
 
+// objectApplier keeps the API at the desired documents. [applier.Applier] describes the methods.
+type objectApplier interface {
+	Update(applier.Desired)
+	Reconciled() <-chan struct{}
+	IsApplied(manifest.Document) bool
+	Rejection(manifest.Document) (manifest.Problem, bool)
+	Secret(manifest.Document) (*v1.Secret, error)
+	Delete(context.Context, manifest.Key) error
+}
+
+// recordStore persists the records. [revision.Store] describes the methods.
+type recordStore interface {
+	Locked() bool
+	Load(*manifest.Parser) (map[string]*revision.Record, error)
+	Save(map[string]*revision.Record) error
+}
+
 // Config configures a Controller. All fields but Charts are required.
 type Config struct {
 	Cluster *rollout.Cluster
 	// Applier and Charts receive the active revisions. The Controller must be their only source. Without
 	// Charts, a HelmChart is an object like any other.
-	Applier *applier.Applier
+	Applier objectApplier
 	Charts  *helmchart.Controller
 	Pins    *pinning.Pinner
 	// Metadata watches ConfigMaps and Secrets, and patches workloads.
@@ -76,9 +94,9 @@ type Controller struct {
 	// received is the last input, or nil if it must be grouped again. input is the same without deferred moves.
 	received, input *input
 	apps            map[string]*application
-	// removed are the stopped applications whose files are gone; see returnWindow.
+	// removed are the applications whose files are gone; see returnWindow.
 	removed []*application
-	store   revision.Store
+	store   recordStore
 	// locked is set from a start without the encryption key until the key is back. Applications with
 	// incomplete records are left alone meanwhile, and nothing is saved or pruned.
 	locked bool
@@ -128,7 +146,7 @@ func New(cfg Config) *Controller {
 		wake:    notify.NewSignal(),
 		calls:   make(chan func(context.Context)),
 		apps:    map[string]*application{},
-		store:   revision.Store{Path: filepath.Join(cfg.StateDir, "applications.json")},
+		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, "applications.json")},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
 	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}
@@ -146,6 +164,7 @@ func (c *Controller) Update(set manifestdir.Set, prune bool) {
 // was written by a newer release.
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.running.Wait()
+	defer c.each(func(a *application) { a.answer(errors.New("the agent is stopping")) })
 	if err := c.load(); err != nil {
 		return err
 	}
@@ -176,6 +195,8 @@ func (c *Controller) Run(ctx context.Context) error {
 			c.each((*application).onReconciled)
 		case <-valuesChanged:
 			c.each((*application).onInputChanged)
+		case <-c.cfg.Pins.Created():
+			c.each((*application).observeLater)
 		case <-c.cfg.Pins.Restarted():
 			c.each((*application).observeSoon)
 		}
@@ -205,7 +226,11 @@ func (c *Controller) load() error {
 	default:
 		c.adopted = true
 		for name, record := range records {
-			c.apps[name] = newApplication(name, record)
+			if a := newApplication(name, record); record.RemovedAt.IsZero() {
+				c.apps[name] = a
+			} else if !record.Incomplete {
+				c.removed = append(c.removed, a)
+			}
 		}
 	}
 	return nil
@@ -233,6 +258,7 @@ func (c *Controller) round(ctx context.Context) error {
 	if c.locked && !c.store.Locked() {
 		c.unlock()
 	}
+	c.expireRemoved()
 	if in != c.received {
 		c.setInput(in)
 	}
@@ -242,12 +268,16 @@ func (c *Controller) round(ctx context.Context) error {
 		}
 	}
 	c.noteImports()
+	for _, a := range c.removed {
+		c.wakeAt(a.RemovedAt.Add(returnWindow))
+	}
 
 	// The progress is read before the workloads, so that a snapshot is never older than an applied revision.
 	apps := c.sorted()
 	for _, a := range apps {
 		c.readProgress(a)
 		a.collectChecks()
+		a.collectStop()
 	}
 	snapshot := sync.OnceValues(func() (*rollout.Snapshot, error) { return c.cfg.Cluster.Snapshot(ctx) })
 
@@ -281,9 +311,12 @@ func (c *Controller) save() error {
 		return fmt.Errorf("save the revisions: %w", errLocked)
 	}
 	records := map[string]*revision.Record{}
+	for _, a := range c.removed {
+		records[a.name] = a.Record
+	}
 	for name, a := range c.apps {
 		if a.Active != nil {
-			records[name] = a.durable()
+			records[name] = a.Record
 		}
 	}
 	if err := c.store.Save(records); err != nil {
@@ -297,7 +330,7 @@ func (c *Controller) sweep(ctx context.Context) error {
 	var scope rollout.Scope
 	for _, a := range c.apps {
 		for _, d := range a.objects {
-			if a.Mode == "" && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob") {
+			if !a.isSuspended() && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob") {
 				scope = append(scope, rollout.ObjectOf(d.Key))
 			}
 		}

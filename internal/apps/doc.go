@@ -20,7 +20,9 @@
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
 //	publish.go      what is applied, frozen and retained; stamps.go: rollouts on a change of configuration
-//	commands.go     the owner's requests; report.go: states and problems
+//	commands.go     the owner's commands, with suspend.go, update.go and restart.go
+//	request.go      how a command's change reaches the state machine
+//	removed.go      records that outlive their files; report.go: states and problems
 //
 // Run starts one goroutine for each running check, and two watches while a workload restarts on changes of
 // objects that are in no file.

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -9,9 +10,9 @@ import (
 	"strings"
 	"sync"
 
-	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -38,27 +40,42 @@ func serverImages(docs ...manifest.Document) []rollout.Image {
 
 // refreshPins drops the pins of the images that a plan removes, and resolves the tags in p.refresh.
 func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem {
-	latest := c.cfg.Pins.Latest
-	if p.dryRun {
-		latest = c.cfg.Pins.Peek
-	}
-
 	var pins revision.Pins
 	for _, image := range serverImages(p.edit.After...) {
 		digest := p.to.Pins.Get(image)
 		if digest != "" && slices.Contains(p.refresh, image.Container.Image) {
-			request, err := c.request(ctx, p, image)
-			if err == nil {
-				digest, err = latest(ctx, request)
-			}
+			latest, err := c.resolveTag(ctx, p, image)
 			if err != nil {
 				return imageProblem(image, err)
 			}
+			digest = p.unlessRejected(image, latest)
 		}
 		pins = pins.With(image, digest)
 	}
 	p.setPins(pins)
 	return nil
+}
+
+// resolveTag returns the digest that a tag has now. Except in a dry run, it pulls the image.
+func (c *Controller) resolveTag(ctx context.Context, p *plan, image rollout.Image) (string, error) {
+	request, err := c.request(ctx, p, image)
+	if err != nil {
+		return "", err
+	}
+	if p.dryRun {
+		return c.cfg.Pins.Peek(ctx, request)
+	}
+	return c.cfg.Pins.Latest(ctx, request)
+}
+
+// unlessRejected returns the digest that a tag has resolved to, or the active revision's if that was rolled back.
+func (p *plan) unlessRejected(image rollout.Image, digest string) string {
+	active := p.from.Pins.Of(image.Container.Image)
+	if len(active) == 0 || slices.Contains(active, digest) || !slices.Contains(p.rejected[image.Container.Image], digest) {
+		return digest
+	}
+	p.skipped = p.skipped.With(image, digest)
+	return cmp.Or(p.from.Pins.Get(image), active[0])
 }
 
 // unpin drops the pins that a new rollout resolves again by their pull policy.
@@ -91,6 +108,9 @@ func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) 
 
 		request.Digest = p.to.Pins.Get(image)
 		digest, err := c.cfg.Pins.Resolve(ctx, request)
+		if err == nil && request.Digest == "" {
+			digest = p.unlessRejected(image, digest)
+		}
 		if err != nil && !p.exact && request.Digest != "" && request.Digest == p.from.Pins.Get(image) {
 			request.Digest = "" // the old image is gone, which must not hold an edit for ever
 			digest, err = c.cfg.Pins.Resolve(ctx, request)
@@ -145,14 +165,16 @@ func (c *Controller) observeImages(ctx context.Context, a *application, s *rollo
 			pinned = false
 			continue
 		}
-		if err := c.observeRestart(ctx, a, d, template.Annotations[pinning.RestartedAtAnnotation], s); err != nil {
-			return false, false, err
-		}
 
 		outdated := false
 		for _, pod := range pods {
 			pinned = pinned && pod.Status.Phase != v1.PodPending
-			outdated = a.learn(d, c.cfg.Pins.Running(ctx, pod)) || outdated
+			running := c.cfg.Pins.Running(ctx, pod)
+			for image, digest := range running {
+				pinned = pinned && !c.cfg.Pins.IsMissing(ctx, image, digest)
+			}
+			c.replaceLostPins(a, d, imagepin.Of(pod), running)
+			outdated = a.learn(d, running) || outdated
 		}
 
 		id := revision.WorkloadID(d.Key)
@@ -166,6 +188,19 @@ func (c *Controller) observeImages(ctx context.Context, a *application, s *rollo
 		}
 	}
 	return rolling, pinned, nil
+}
+
+// replaceLostPins records the images that a pod runs because those of its pins are lost. Otherwise each later
+// start would need the registry.
+func (c *Controller) replaceLostPins(a *application, d manifest.Document, pins, running pinning.Digests) {
+	for _, image := range serverImages(d) {
+		tag := image.Container.Image
+		if pin := a.Active.Pins.Get(image); pin != "" && pin == pins[tag] && pin != running[tag] {
+			c.cfg.Log.Warn("a pinned image is lost; recording the image that runs", "name", a.name, "image", tag, "from", pin, "to", running[tag])
+			a.Active.Pins = a.Active.Pins.With(image, running[tag])
+			a.dropChecks()
+		}
+	}
 }
 
 // learn pins the unpinned images of a workload to those that one of its pods runs. It reports whether the
@@ -185,49 +220,29 @@ func (a *application) learn(d manifest.Document, running pinning.Digests) (outda
 	return outdated
 }
 
-// observeRestart makes a revision of a "kubectl rollout restart" that resolves a tag again. The rollout has
-// begun already, so the revision is not checked, and learns its pins from the new pods.
-func (c *Controller) observeRestart(ctx context.Context, a *application, d manifest.Document, restartedAt string, s *rollout.Snapshot) error {
-	id := revision.WorkloadID(d.Key)
-	if restartedAt == a.Restarts[id] {
-		return nil
-	}
-
-	p := planImages(a, nil)
-	p.edit = rollout.Edit{Before: a.objects, After: a.objects}
-	p.unpin(serverImages(d))
-	if pod, _ := d.Pod(); len(p.edit.Repinned) > 0 && restartedAt != pod.Annotations[pinning.RestartedAtAnnotation] {
-		if a.Trial != nil && a.Trial.Healthy {
-			a.Accept()
-		}
-		if err := c.apply(ctx, a, p, func() (*rollout.Snapshot, error) { return s, nil }); err != nil {
-			return err
-		}
-		a.Trial.Backdate()
-	}
-
-	a.Restarts = maps.Collect(maps.All(a.Restarts))
-	a.Restarts[id] = restartedAt
-	return nil
-}
-
 // replacePods starts a rollout by setting an annotation of a workload's pod template. The annotation has a
 // field manager of its own, so neither the applier nor Helm removes it. It is safe for concurrent use.
 func (c *Controller) replacePods(ctx context.Context, d manifest.Document, annotation, value string) error {
-	resource := appsv1.SchemeGroupVersion.WithResource(strings.ToLower(d.Key.Kind) + "s")
-	patch := fmt.Appendf(nil, `{"spec":{"template":{"metadata":{"annotations":{%q:%q}}}}}`, annotation, value)
-	opts := metav1.PatchOptions{FieldManager: "holdfast-rollout"}
-	if _, err := c.cfg.Metadata.Resource(resource).Namespace(d.Key.Namespace).Patch(ctx, d.Key.Name, types.MergePatchType, patch, opts); err != nil {
+	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{%q:%q}}}}}`, annotation, value)
+	if err := c.patch(ctx, d.Key, patch); err != nil {
 		return fmt.Errorf("replace the pods of %s: %w", d.Key, err)
 	}
 	return nil
+}
+
+// patch sends a merge patch for a workload. It is safe for concurrent use.
+func (c *Controller) patch(ctx context.Context, key manifest.Key, patch string) error {
+	resource := schema.GroupVersionResource{Group: key.Group, Version: "v1", Resource: strings.ToLower(key.Kind) + "s"}
+	opts := metav1.PatchOptions{FieldManager: "holdfast-rollout"}
+	_, err := c.cfg.Metadata.Resource(resource).Namespace(key.Namespace).Patch(ctx, key.Name, types.MergePatchType, []byte(patch), opts)
+	return err
 }
 
 // publishPins pins the active revisions, and retains the images of the last good revisions before them.
 func (c *Controller) publishPins() {
 	workloads := map[health.Object]pinning.Workload{}
 	var retained []pinning.Digests
-	for _, a := range c.sorted() {
+	for _, a := range slices.Concat(c.removed, c.sorted()) {
 		if a.Active == nil {
 			continue
 		}
@@ -239,7 +254,7 @@ func (c *Controller) publishPins() {
 			namespace, name, _ := strings.Cut(rest, "/")
 			workloads[health.Object{Kind: kind, Namespace: namespace, Name: name}] = pinning.Workload{Digests: digests, RestartedAt: a.Restarts[id]}
 		}
-		if good, err := a.Target(0); err == nil {
+		if good := a.LastGood(); good != nil {
 			for _, id := range slices.Sorted(maps.Keys(good.Pins)) {
 				retained = append(retained, good.Pins[id])
 			}

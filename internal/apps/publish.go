@@ -33,7 +33,7 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	return nil
 }
 
-func (a *application) isFrozen() bool { return a.Mode != "" || a.resumed }
+func (a *application) isFrozen() bool { return a.Mode != "" || a.activity != following }
 
 // desiredObjects returns the documents of the active revisions, and what must be left alone.
 func desiredObjects(apps []*application, in *input) applier.Desired {
@@ -71,7 +71,7 @@ func (a *application) retain(desired *applier.Desired, active map[manifest.Key]m
 	}
 
 	// An object of a pending change exists if a record was lost.
-	if a.source != nil && a.Rollback == nil && (a.Active == nil || a.resumed) {
+	if a.source != nil && a.Rollback == nil && (a.Active == nil || a.activity == confirming) {
 		for _, d := range a.source.Documents {
 			retainObject(d.Key)
 		}

@@ -18,30 +18,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// returnWindow is how long the files of a stopped application can be missing without starting it at their return.
-const returnWindow = 5 * time.Minute
-
 // setInput regroups the applications.
 func (c *Controller) setInput(in *input) {
-	c.removed = slices.DeleteFunc(c.removed, func(a *application) bool {
-		returned := slices.ContainsFunc(in.applications, func(source grouping.Application) bool { return hasName(a, source) })
-		expired := time.Since(a.removedAt) > returnWindow
-		if returned && !expired {
-			c.apps[a.name] = a
-		}
-		return returned || expired
-	})
-
+	c.recallRemoved(in)
 	old := match(c.apps, in)
 	c.received = in
 	c.input = deferMoves(in, old)
 	c.apps = regroup(old, c.input)
-	for _, a := range old {
-		if a.Mode == revision.Stopped && c.apps[a.name] == nil {
-			a.removedAt = time.Now()
-			c.removed = append(c.removed, a)
-		}
-	}
+	c.rememberRemoved(old)
 }
 
 // match returns the applications that have records, by their names in new input. An application that the
@@ -102,7 +86,7 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		a.relocate(in, defined)
 		a.source = nil
 		a.dropChecks()
-		if a.Active != nil && (!in.prune || a.Mode == revision.Paused) {
+		if a.Active != nil && (!in.prune || a.Mode == revision.Paused || a.activity == stopping) {
 			apps[name] = a
 		}
 	}
@@ -171,7 +155,9 @@ func (a *application) receive(d manifest.Document, from *application) {
 }
 
 // isAtRest reports whether the application has no state that a moved document would lose or disturb.
-func (a *application) isAtRest() bool { return a.Mode == "" && a.Fallback == nil && a.Rollback == nil }
+func (a *application) isAtRest() bool {
+	return !a.isSuspended() && a.Fallback == nil && a.Rollback == nil
+}
 
 // has reports whether a document is in the applied revision, its fallback, or the revision that was rolled back.
 func (a *application) has(d manifest.Document) bool {

@@ -47,7 +47,7 @@ func inputOf(t *testing.T, words string) *input {
 func follow(c *Controller, in *input, names ...string) {
 	c.setInput(in)
 	for name, a := range c.apps {
-		a.resumed = false
+		a.activity = following
 		if a.source == nil {
 			continue
 		}
@@ -224,29 +224,5 @@ func TestRollbackNamesChangedSharedObject(t *testing.T) {
 	common.Apply(new(*common.desired), &rollout.Trial{}, time.Now())
 	if got := c.changedElsewhere(c.apps["web"]); !strings.Contains(got, "application common") {
 		t.Errorf("got %q, want the owner of the ConfigMap", got)
-	}
-}
-
-func TestCrashDuringStopLeavesNoPause(t *testing.T) {
-	c := running(t, "web=Deployment/web@v1")
-	c.store.Path = t.TempDir() + "/applications.json"
-	c.cfg.StateDir = t.TempDir()
-	web := c.apps["web"]
-	web.stopping.Store(true)
-
-	for _, tc := range []struct{ before, now, want revision.State }{
-		{"", revision.Paused, ""},
-		{revision.Paused, revision.Paused, revision.Paused},
-		{"", revision.Stopped, revision.Stopped},
-	} {
-		web.modeBeforeStop = tc.before
-		web.Mode = tc.now
-		if err := c.save(); err != nil {
-			t.Fatal(err)
-		}
-		records, err := c.store.Load(apikinds.NewParser())
-		if err != nil || records["web"].Mode != tc.want {
-			t.Errorf("%+v: got %+v, %v", tc, records["web"], err)
-		}
 	}
 }

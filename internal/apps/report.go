@@ -85,7 +85,7 @@ func (a *application) heldProblems() []manifest.Problem {
 // rolloutProblems returns all other problems of an application. A first revision that fails has none, because
 // the problems of its objects say all.
 func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
-	var problems []health.Problem
+	problems := slices.Clone(a.leftovers)
 	warn := func(message, remedy string) {
 		problems = append(problems, a.placeOf(health.Object{}).Warning(health.ManifestNotApplied, "", message, remedy))
 	}
@@ -130,6 +130,11 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	p := a.failureProblem(health.RolloutFailed, "the edit does not work", a.Trial.Failure)
 	command := fmt.Sprintf(`"holdfast rollback %s" returns to the last good version`, shellword.Quote(a.name))
 	switch {
+	case a.IsRestarting():
+		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
+		p.Hint = fmt.Sprintf(`correct the file, or roll back to a revision that "holdfast history %s" lists`, shellword.Quote(a.name))
+	case a.Trial.FailedBefore():
+		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file"
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {
@@ -155,7 +160,7 @@ func (a *application) rolledBackProblem() health.Problem {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
 		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s"; or edit the application`, shellword.Quote(a.name))
 	}
-	if a.Phase == revision.OnTrial {
+	if a.Phase == revision.OnTrial && !a.IsRestarting() {
 		p.Hint = fmt.Sprintf(`revision %d has been applied since, and is on trial; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
 	}
 	return p

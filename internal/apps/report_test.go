@@ -47,7 +47,7 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 
 	follow(c, c.input, "web") // The same documents stand for an update of their images.
 	a.RollBack(a.Fallback, time.Time{})
-	a.Finish()
+	a.Finish(time.Time{})
 	wantHint("the last good images run instead")
 
 	follow(c, c.input, "web")

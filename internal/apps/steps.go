@@ -3,9 +3,12 @@ package apps
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -24,11 +27,14 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
+	a.reviewRequest()
 	for {
-		a.dropStaleChecks(c.facts(a))
 		facts := c.facts(a)
+		if a.dropStaleChecks(facts) {
+			continue
+		}
 		action := a.Next(facts)
-		if action == revision.Wait {
+		if action == revision.Wait && !a.admitRequest() {
 			break
 		}
 		if err := c.take(ctx, a, action, facts, snapshot); err != nil {
@@ -36,10 +42,13 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		}
 	}
 
-	if a.Mode != "" {
+	if a.isSuspended() {
 		return nil
 	}
-	a.resumed = a.resumed && a.forward != nil && len(a.forward.plan.problems) == 0
+	if a.activity == confirming && !a.forward.isUndecided() {
+		a.activity = following
+		a.observeSoon()
+	}
 	c.wakeAt(a.observeAt)
 	c.wakeAt(a.forward.wakeAt())
 	c.wakeAt(a.back.wakeAt())
@@ -61,7 +70,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		}
 		c.startCheck(ctx, a, a.back)
 	case revision.Apply:
-		return c.applyChange(ctx, a, snapshot)
+		c.applyChange(ctx, a, snapshot)
 	case revision.Accept:
 		log.Info("a revision is good", "revision", a.Active.Number)
 		a.Accept()
@@ -75,7 +84,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		a.RollBack(new(a.back.plan.to), facts.Now)
 		a.onActivated()
 	case revision.Finish:
-		a.Finish()
+		a.Finish(facts.Now)
 	case revision.Forget:
 		a.Forget()
 	case revision.Wait:
@@ -96,8 +105,9 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		a.forward.source = facts.Source
 	}
 
-	if a.Active == nil {
-		a.forward.passed = true // nothing runs that a check could protect
+	// Before the first revision nothing runs that a check could protect, and kubectl's rollout has begun already.
+	if a.Active == nil || a.forward.change == revision.Repulled {
+		a.forward.passed = true
 		return nil
 	}
 	c.startCheck(ctx, a, a.forward)
@@ -109,26 +119,53 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 	if a.Active == nil {
 		return plan{to: *a.desired}, nil
 	}
-	if change == revision.Imported {
-		return planImages(a, a.Imported), nil
-	}
-	if change == revision.Retried {
+
+	switch change {
+	case revision.Imported:
+		p := planImages(a, a.Imported)
+		p.rejected = a.RejectedImages
+		return p, nil
+	case revision.Retried:
 		failed, err := a.Numbered(a.Rollback.Number).Parsed(c.cfg.Parser)
 		if err != nil {
 			return plan{}, err
 		}
 		return plan{from: *a.Active, to: *failed, exact: true}, nil
+	case revision.Updated, revision.Restarted:
+		return a.request.plan(a), nil
+	case revision.Repulled:
+		return planRepull(a, a.repulled), nil
+	default:
+		return planEdit(a), nil
 	}
+}
 
+// planEdit returns the unchecked plan that applies the source.
+func planEdit(a *application) plan {
 	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported}
 	p.to.Pins = a.Active.Pins
+	if !a.asksForRetry() {
+		p.rejected = a.RejectedImages
+	}
 	if a.Fallback != nil && a.Fallback.Digest() == p.to.Digest() {
-		// The owner has undone the edit.
 		p.to.Pins = a.Fallback.Pins
 		p.to.Restored = true
 		p.exact = true
+		p.undoes = true
 	}
-	return p, nil
+	return p
+}
+
+// asksForRetry reports whether the source gives [rollout.RetryAnnotation] a value that no revision has had.
+func (a *application) asksForRetry() bool {
+	return slices.ContainsFunc(a.desired.Documents, func(d manifest.Document) bool {
+		value := d.Meta().GetAnnotations()[rollout.RetryAnnotation]
+		hasValue := func(old manifest.Document) bool {
+			var obj metav1.PartialObjectMetadata
+			return json.Unmarshal(old.Written, &obj) == nil && obj.Annotations[rollout.RetryAnnotation] == value
+		}
+		return value != "" && !slices.ContainsFunc(a.History, func(r *revision.Revision) bool { return slices.ContainsFunc(r.Documents, hasValue) })
+	})
 }
 
 // planImages returns the unchecked plan of a revision that resolves some tags of the active revision again.
@@ -154,17 +191,29 @@ func (c *Controller) planReturn(a *application, good *revision.Revision) plan {
 	return p
 }
 
-// applyChange applies the change that has passed its checks.
-func (c *Controller) applyChange(ctx context.Context, a *application, snapshot snapshotFunc) error {
-	p := a.forward.plan
-	if a.forward.change != revision.Imported || len(p.edit.Repinned) > 0 {
+// applyChange applies the change that has passed its checks. An error blocks the check.
+func (c *Controller) applyChange(ctx context.Context, a *application, snapshot snapshotFunc) {
+	p, change := a.forward.plan, a.forward.change
+	isEmpty := (change == revision.Imported || change == revision.Updated) && len(p.edit.Repinned) == 0
+	if !isEmpty {
 		if err := c.apply(ctx, a, p, snapshot); err != nil {
 			a.forward.fail(p.to.Documents[0], err)
-			return nil
+			return
 		}
 	}
-	a.Imported = nil
-	return nil
+
+	switch change {
+	case revision.Updated:
+		a.answer(nil)
+	case revision.Restarted:
+		a.answer(c.restartServers(ctx, a))
+	case revision.Repulled:
+		a.Trial.Backdate()
+		a.Restarts = merged(a.Restarts, a.repulled)
+		a.repulled = nil
+	default:
+		a.Imported = nil
+	}
 }
 
 // apply puts the revision of a checked plan on trial.
@@ -181,13 +230,24 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 				p.edit.Others = append(p.edit.Others, other.objects...)
 			}
 		}
-		if trial, err = c.cfg.Cluster.Begin(ctx, p.edit, a.Trial, s); err != nil {
+		p.edit.Since = a.ReturnedAt
+		if a.Phase == revision.RollingBack {
+			p.edit.Since = time.Now()
+		}
+		previous := a.Trial
+		if a.IsRestarting() {
+			previous = nil // it has watched the last good revision
+		}
+		if trial, err = c.cfg.Cluster.Begin(ctx, p.edit, previous, s); err != nil {
 			return err
 		}
 	}
 	trial.NoWait = !rollout.Waits(p.to.Documents)
 
 	before := *a.Record
+	if p.undoes {
+		a.RejectImages(a.Active, &p.to)
+	}
 	a.Apply(&p.to, trial, time.Now())
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.

@@ -161,7 +161,7 @@ func (n *pinnedNode) awaitState(state string) {
 
 func (n *pinnedNode) update(dryRun bool, want int) {
 	n.t.Helper()
-	if got, err := n.client().UpdateApplication(n.t.Context(), "web", dryRun); err != nil || len(got) != want {
+	if got, err := n.client().UpdateApplication(n.t.Context(), "web", control.UpdateOptions{DryRun: dryRun}); err != nil || len(got) != want {
 		n.t.Fatalf("got the updates %v, %v, want %d", got, err, want)
 	}
 }

@@ -45,10 +45,10 @@ func (p *Pinner) Admit(ctx context.Context, pod, old *v1.Pod) (err error) {
 
 func (p *Pinner) pinsAfterUpdate(old *v1.Pod) Digests {
 	pins := Digests{}
+	maps.Copy(pins, imagepin.Of(old))
 	p.mu.Lock()
 	maps.Copy(pins, p.mu.adopting[old.UID])
 	p.mu.Unlock()
-	maps.Copy(pins, imagepin.Of(old))
 	return pins
 }
 
@@ -67,6 +67,7 @@ func (p *Pinner) pinsOfNewPod(ctx context.Context, pod *v1.Pod) (Digests, error)
 		return nil, nil
 	}
 
+	p.created.Notify()
 	pins := w.digestsFor(pod)
 	if at := pod.Annotations[RestartedAtAnnotation]; at != "" && at != w.RestartedAt {
 		for _, c := range imageUsers(pod) {

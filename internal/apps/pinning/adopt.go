@@ -65,8 +65,12 @@ func (p *Pinner) adoptAll(ctx context.Context) (done bool, err error) {
 func (p *Pinner) adopt(ctx context.Context, pod *v1.Pod) (complete bool, err error) {
 	w, _ := p.workload(ownerOf(pod))
 	missing := w.digestsFor(pod)
-	for image := range imagepin.Of(pod) {
-		delete(missing, image)
+	for image, pin := range imagepin.Of(pod) {
+		// A lost pin is replaced only after the workload's, or the caller would take the pod for outdated.
+		isReplaced := missing[image] != "" && missing[image] != pin && p.Running(ctx, pod)[image] == missing[image]
+		if !isReplaced {
+			delete(missing, image)
+		}
 	}
 	if len(missing) == 0 || pod.DeletionTimestamp != nil || lifecycle.Terminal(pod) {
 		return true, nil

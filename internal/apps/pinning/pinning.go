@@ -1,8 +1,8 @@
 // Package pinning makes the pods of a workload run the digests that its image tags once resolved to.
 //
 // Pod specs stay as written. [Pinner.Admit] copies a workload's digests into an annotation of each new
-// pod, which the kubelet reads whenever it starts a container; see package imagepin. A pod's pins never
-// change. A pod that was created without pins is later pinned to the images that it runs.
+// pod, which the kubelet reads whenever it starts a container; see package imagepin. A pod's pins change
+// only if it was created without them, or their image is lost: it is then pinned to the images that it runs.
 //
 // The package stores nothing: its caller decides on the digests, and passes them to [Pinner.Set] after
 // each start. Run starts no goroutines. All methods are safe for concurrent use.
@@ -70,6 +70,7 @@ type Config struct {
 type Pinner struct {
 	cfg       Config
 	known     chan struct{} // closed by the first Set
+	created   notify.Signal
 	restarted notify.Signal
 	unpinned  notify.Signal // wakes Run when a pod may lack pins
 
@@ -84,13 +85,16 @@ type Pinner struct {
 // New returns a Pinner. If it is enabled, the creation of workloads' pods and the garbage collection of
 // images wait for the first Set.
 func New(cfg Config) *Pinner {
-	p := &Pinner{cfg: cfg, known: make(chan struct{}), restarted: notify.NewSignal(), unpinned: notify.NewSignal()}
+	p := &Pinner{cfg: cfg, known: make(chan struct{}), created: notify.NewSignal(), restarted: notify.NewSignal(), unpinned: notify.NewSignal()}
 	p.mu.adopting = map[types.UID]Digests{}
 	return p
 }
 
 // Enabled reports whether the node pins images.
 func (p *Pinner) Enabled() bool { return p.cfg.Enabled }
+
+// Created fires when a pod is created for a workload that has pins.
+func (p *Pinner) Created() <-chan struct{} { return p.created }
 
 // Restarted fires when a pod is created for a "kubectl rollout restart" that Set has not reported.
 func (p *Pinner) Restarted() <-chan struct{} { return p.restarted }

@@ -141,8 +141,9 @@ func (p *Pinner) localDigest(ctx context.Context, image, ref string) (string, er
 	return p.digestOf(image, local), nil
 }
 
-// Running returns the digests that a pod is pinned to, or else that its containers have run. It omits the
-// images that need no pin or whose digest is not known yet, and all images if pinning is off.
+// Running returns the digests that a pod is pinned to, or else that its containers have run: a pod whose
+// pinned image is lost runs its tag. Running omits the images
+// that need no pin or whose digest is not known yet, and all images if pinning is off.
 func (p *Pinner) Running(ctx context.Context, pod *v1.Pod) Digests {
 	if !p.cfg.Enabled {
 		return nil
@@ -154,18 +155,36 @@ func (p *Pinner) Running(ctx context.Context, pod *v1.Pod) Digests {
 			continue
 		}
 		digest := cmp.Or(digests[c.Image], pins[c.Image])
-		if ref := lastImage(pod, &c); digest == "" && ref != "" {
-			var err error
-			digest, err = p.localDigest(ctx, c.Image, ref)
+		if ref := lastImage(pod, &c); ref != "" && (digest == "" || p.IsMissing(ctx, c.Image, digest)) {
+			ran, err := p.localDigest(ctx, c.Image, ref)
 			if err != nil {
 				p.cfg.Log.Debug("cannot inspect the image of a pod", "image", ref, "err", err)
 			}
+			digest = cmp.Or(ran, digest)
 		}
 		if digest != "" {
 			digests[c.Image] = digest
 		}
 	}
 	return digests
+}
+
+// IsMissing reports whether the node is known to lack the image of a pin.
+func (p *Pinner) IsMissing(ctx context.Context, image, digest string) bool {
+	for _, name := range imagepin.Names(Digests{image: digest}) {
+		if local, err := p.cfg.Kubelet.LocalImage(ctx, name); local != nil || err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// Local returns the digest that a tag has on the node, or "" if the image is absent or needs no pin.
+func (p *Pinner) Local(ctx context.Context, image string) (string, error) {
+	if !p.needsPin(image) {
+		return "", nil
+	}
+	return p.localDigest(ctx, image, image)
 }
 
 // lastImage returns the runtime's reference to the image that one of imageUsers has used, or "".

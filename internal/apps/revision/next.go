@@ -14,6 +14,10 @@ type Facts struct {
 	Source string
 	// Invalid is set while an invalid file holds the application.
 	Invalid bool
+	// Requested is the change that a command has asked for, or NoChange.
+	Requested Change
+	// Stopping is set while a command deletes the workloads.
+	Stopping bool
 
 	// Forward is the check of the pending [Change], and Back is the check of a rollback to the fallback.
 	Forward, Back CheckState
@@ -39,7 +43,7 @@ const (
 	CheckPassed
 )
 
-// A Change is the cause of a new revision.
+// A Change is the cause of a trial.
 type Change int
 
 // The changes.
@@ -51,6 +55,12 @@ const (
 	Imported
 	// Retried means that a rolled-back revision gets another try.
 	Retried
+	// Updated means that "holdfast update" has found a tag that has moved.
+	Updated
+	// Restarted means that "holdfast restart" puts the active revision on trial again, with new pods.
+	Restarted
+	// Repulled means that "kubectl rollout restart" has begun to replace pods that resolve their tags again.
+	Repulled
 )
 
 // Change returns the change that is to be applied next.
@@ -58,6 +68,8 @@ func (r *Record) Change(f Facts) Change {
 	heldBack := r.Rollback != nil && r.Rollback.Source == f.Source
 
 	switch {
+	case f.Requested != NoChange:
+		return f.Requested
 	case f.Source == "":
 		return NoChange
 	case r.Active == nil, r.Active.Digest() != f.Source && !heldBack:
@@ -74,11 +86,13 @@ func (r *Record) Change(f Facts) Change {
 // State returns the state that the owner sees. blocked says whether the last check of the change has failed.
 func (r *Record) State(f Facts, blocked bool) State {
 	change := r.Change(f)
-	changing := change == Edited || change == Imported
+	changing := change != NoChange && change != Retried
 
 	switch {
 	case r.Mode != "":
 		return r.Mode
+	case f.Stopping:
+		return Paused
 	case f.Invalid, changing && blocked:
 		return Held
 	case changing, r.Active == nil:
@@ -110,14 +124,15 @@ const (
 // Next returns the next step. The driver takes steps until it gets Wait, and saves the record before it
 // applies the result.
 func (r *Record) Next(f Facts) Action {
-	changing := r.Change(f) != NoChange
+	change := r.Change(f)
+	changing := change != NoChange
 	returning := r.Phase == Failed && r.Obstacle(f) == ""
 
 	for _, rule := range []struct {
 		applies bool
 		action  Action
 	}{
-		{r.Mode != "", Wait},
+		{r.Mode != "" || f.Stopping, Wait},
 		{r.Rollback != nil && f.Source != "" && f.Source != r.Rollback.Source, Forget},
 
 		{r.Trial != nil && f.Verdict == rollout.Succeeded, Accept},
@@ -126,8 +141,8 @@ func (r *Record) Next(f Facts) Action {
 		{r.Phase == RollingBack && f.Applied, Finish},
 
 		{changing && f.Forward == CheckDue, Check},
-		// The next rollout cuts a healthy trial short. Any other change joins the trial.
-		{changing && f.Rolls && r.Trial != nil && r.Trial.Healthy, Accept},
+		// The next rollout cuts a healthy trial short. A restart and any other change join the trial.
+		{changing && change != Restarted && f.Rolls && r.Trial != nil && r.Trial.Healthy, Accept},
 		{changing && f.Forward == CheckPassed, Apply},
 
 		{returning && f.Back == CheckDue, CheckRollback},
@@ -148,6 +163,10 @@ func (r *Record) Obstacle(f Facts) string {
 	switch {
 	case r.Fallback == nil:
 		return "no revision has been good"
+	case r.IsRestarting():
+		return "the revision was only restarted"
+	case r.Trial.FailedBefore():
+		return fmt.Sprintf("revision %d was failing too", r.Fallback.Number)
 	case f.Policy == rollout.Always:
 		return ""
 	case f.Policy == rollout.Never:

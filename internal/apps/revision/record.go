@@ -15,8 +15,6 @@
 package revision
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -61,6 +59,14 @@ type Record struct {
 	Fallback *Revision      `json:"fallback,omitempty"`
 	// Rollback is set from a rollback until the source changes.
 	Rollback *Rollback `json:"rollback,omitempty"`
+	// ReturnedAt is when the last rollback was completed.
+	ReturnedAt time.Time `json:"returnedAt,omitzero"`
+	// RejectedImages has, for each tag, the digests that were rolled back since its last good update.
+	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
+	// Repair is set from a pause until nothing is left of what kubectl has changed during it.
+	Repair *Repair `json:"repair,omitempty"`
+	// RemovedAt is when the application's files were removed, or zero if it has files.
+	RemovedAt time.Time `json:"removedAt,omitzero"`
 	// History has the latest revisions, the oldest first. Their documents are not parsed.
 	History []*Revision `json:"history"`
 
@@ -75,6 +81,13 @@ type Record struct {
 	Restarts map[string]string `json:"restarts,omitempty"`
 }
 
+// A Repair is a pause, in which the owner may have changed objects with kubectl.
+type Repair struct {
+	Since time.Time `json:"since"`
+	// Rescaled is set once the workloads that were scaled to zero have been started again.
+	Rescaled bool `json:"rescaled,omitempty"`
+}
+
 // A Rollback says why an application is not at the version of its source.
 type Rollback struct {
 	// Source is the digest of the source, which is not applied again.
@@ -87,9 +100,15 @@ type Rollback struct {
 	Attempts int       `json:"attempts,omitempty"`
 }
 
-// Apply makes next the active revision, and puts it on trial. next gets a number unless it is a retry.
+// Apply makes next the active revision, and puts it on trial. next gets a number unless it is a retry
+// or a restart.
 func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
+	if r.Phase == RollingBack {
+		r.ReturnedAt = now
+	}
 	switch {
+	case r.IsRestarting():
+		r.Fallback = r.Active
 	case r.Phase == OnTrial:
 		r.note(Replaced)
 	case r.Phase != Failed && r.Active != nil:
@@ -103,6 +122,9 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 			next.Number = r.History[n-1].Number + 1
 		}
 		next.Time = now
+		if r.Fallback != nil {
+			next.Previous = r.Fallback.Number
+		}
 		if r.Rollback != nil {
 			r.Rollback.RetryAt = time.Time{} // a retry would undo this revision's images
 		}
@@ -112,14 +134,24 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 	r.enter(OnTrial)
 }
 
+// IsRestarting reports whether the revision on trial is the last good one, whose pods were only replaced.
+func (r *Record) IsRestarting() bool {
+	return r.Fallback != nil && r.Fallback.Number == r.Active.Number
+}
+
 // Accept makes the active revision the last good one.
 func (r *Record) Accept() {
+	if r.Rollback != nil && r.Rollback.Source == r.Active.Digest() && !r.IsRestarting() {
+		r.Rollback = nil
+	}
+	if r.Fallback != nil {
+		for tag := range movedTags(r.Fallback, r.Active) {
+			r.setRejected(tag, nil)
+		}
+	}
 	r.Active.Adopted = nil
 	r.Trial = nil
 	r.Fallback = nil
-	if r.Rollback != nil && r.Rollback.Source == r.Active.Digest() {
-		r.Rollback = nil
-	}
 	r.enter(Good)
 }
 
@@ -160,6 +192,7 @@ func (r *Record) leave(restored *Revision, rollback *Rollback) {
 		r.note(Good)
 	}
 
+	r.RejectImages(r.Active, restored)
 	r.Phase = RollingBack
 	r.Active = restored
 	r.Rollback = rollback
@@ -168,7 +201,8 @@ func (r *Record) leave(restored *Revision, rollback *Rollback) {
 }
 
 // Finish records that a rollback has been applied.
-func (r *Record) Finish() {
+func (r *Record) Finish(now time.Time) {
+	r.ReturnedAt = now
 	r.Active.Adopted = nil
 	r.Phase = Good
 }
@@ -186,6 +220,9 @@ func (r *Record) note(outcome State) {
 	entry := r.Active.unparsed()
 	entry.Outcome = outcome
 	entry.Message = ""
+	if r.IsRestarting() {
+		entry.Outcome = Good // it has passed the trial that counts for the history
+	}
 	if r.Trial != nil && r.Trial.Failure != nil {
 		entry.Message = r.Trial.Failure.Message
 	}
@@ -223,33 +260,4 @@ func (r *Record) Rejected(release string) []string {
 		}
 	}
 	return slices.DeleteFunc(rolledBack, func(digest string) bool { return slices.Contains(good, digest) })
-}
-
-// Target returns the revision to which the owner returns by naming a number, or 0 for the last good revision.
-func (r *Record) Target(number int) (*Revision, error) {
-	if r.Fallback != nil && (number == 0 || number == r.Fallback.Number) {
-		return r.Fallback, nil
-	}
-	if number == 0 {
-		if r.Rollback != nil {
-			return nil, fmt.Errorf("nothing to roll back: it is rolled back already, to revision %d; name a revision to go further", r.Active.Number)
-		}
-		for _, entry := range slices.Backward(r.History) {
-			if entry.Outcome == Good && entry.Number < r.Active.Number {
-				return entry, nil
-			}
-		}
-		return nil, errors.New("nothing to roll back: no earlier revision was good")
-	}
-
-	switch entry := r.Numbered(number); {
-	case entry == nil:
-		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history"`, number)
-	case number == r.Active.Number:
-		return nil, fmt.Errorf("nothing to roll back: revision %d is applied", number)
-	case entry.Outcome != Good:
-		return nil, fmt.Errorf("revision %d was never good; to try it again, put it into the files", number)
-	default:
-		return entry, nil
-	}
 }

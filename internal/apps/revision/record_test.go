@@ -2,7 +2,11 @@ package revision
 
 import (
 	"slices"
+	"strconv"
 	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
 
 func TestRejected(t *testing.T) {
@@ -18,5 +22,26 @@ func TestRejected(t *testing.T) {
 	}}
 	if got, want := r.Rejected("shop"), []string{"v2"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func revisionOf(version, tag int) *Revision {
+	return &Revision{Charts: map[string]string{"app": strconv.Itoa(version)}, Pins: Pins{"web": {"web:latest": strconv.Itoa(tag)}}}
+}
+
+func TestHistoryRetainsTheLastGoodRevision(t *testing.T) {
+	var r Record
+	r.Apply(revisionOf(0, 0), nil, time.Time{})
+	r.Accept()
+	for version := range 2 * historyLength {
+		r.Apply(revisionOf(version+1, 0), &rollout.Trial{}, time.Time{})
+	}
+
+	var got []int
+	for _, entry := range r.History {
+		got = append(got, entry.Number)
+	}
+	if want := []int{1, 13, 14, 15, 16, 17, 18, 19, 20, 21}; !slices.Equal(got, want) {
+		t.Errorf("got the revisions %v, want %v", got, want)
 	}
 }

@@ -3,6 +3,7 @@ package revision
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"path"
@@ -21,6 +22,8 @@ type Revision struct {
 	Number int       `json:"number"`
 	Time   time.Time `json:"time"`
 	Commit string    `json:"commit,omitempty"`
+	// Previous is the good revision that this one has replaced. It is 0 in the records of 0.5.0.
+	Previous int `json:"previous,omitempty"`
 
 	// Documents are those of the source, so a chart is its HelmChart. The [Store] saves them as Refs.
 	Documents []manifest.Document `json:"-"`
@@ -61,6 +64,15 @@ func (p Pins) Get(image rollout.Image) string {
 	return p[WorkloadID(image.Document.Key)][image.Container.Image]
 }
 
+// Of returns the digests of a tag in all workloads, sorted.
+func (p Pins) Of(tag string) []string {
+	found := sets.New[string]()
+	for _, digests := range p {
+		found.Insert(digests[tag])
+	}
+	return sets.List(found.Delete(""))
+}
+
 // With returns a copy in which an image has a digest, or none if it is "". Pins are shared between
 // revisions and goroutines, so they are never changed.
 func (p Pins) With(image rollout.Image, digest string) Pins {
@@ -83,13 +95,14 @@ func (p Pins) With(image rollout.Image, digest string) Pins {
 func (r *Revision) Digest() string {
 	var sums []string
 	for _, d := range r.Documents {
-		sums = append(sums, fmt.Sprintf("%x", sha256.Sum256(d.Written)))
+		sum := sha256.Sum256(d.Written)
+		sums = append(sums, hex.EncodeToString(sum[:]))
 	}
 	sums = slices.AppendSeq(sums, maps.Values(r.Charts))
 	slices.Sort(sums)
 
-	sum := sha256.Sum256(fmt.Append(nil, sums))
-	return fmt.Sprintf("%x", sum[:16])
+	sum := sha256.Sum256([]byte("[" + strings.Join(sums, " ") + "]"))
+	return hex.EncodeToString(sum[:16])
 }
 
 // Describe sets Images and Needs from the revision's objects.

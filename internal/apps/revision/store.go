@@ -1,6 +1,7 @@
 package revision
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -26,6 +27,8 @@ type Store struct {
 type storeFile struct {
 	Version      int                `json:"version"`
 	Applications map[string]*Record `json:"applications"`
+	// Removed are the records that have RemovedAt. They are apart, so that 0.5.0 does not start them.
+	Removed map[string]*Record `json:"removed,omitempty"`
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
 	Documents []storedDocument `json:"documents"`
@@ -52,6 +55,16 @@ func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
 	if err != nil {
 		return nil, err
 	}
+	records, err := s.Decode(data, parser)
+	if err != nil {
+		return nil, err
+	}
+	s.saved = sha256.Sum256(data)
+	return records, nil
+}
+
+// Decode returns the records in the decrypted content of the file.
+func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record, error) {
 	file, err := statefile.Decode[storeFile](s.Path, data, storeVersion)
 	if err != nil {
 		return nil, err
@@ -61,14 +74,14 @@ func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
 	for _, d := range file.Documents {
 		docs[d.Ref] = manifest.Document{File: d.File, Line: d.Line, Written: d.Written}
 	}
-	for name, r := range file.Applications {
+	records := maps.Collect(maps.All(file.Removed))
+	maps.Copy(records, file.Applications)
+	for name, r := range records {
 		if err := r.resolve(docs, parser); err != nil {
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
 	}
-
-	s.saved = sha256.Sum256(data)
-	return file.Applications, nil
+	return records, nil
 }
 
 // resolve checks a loaded record, and gives its revisions their documents.
@@ -94,6 +107,12 @@ func (r *Record) resolve(docs map[int]manifest.Document, parser *manifest.Parser
 	if r.Rollback != nil && r.Incomplete {
 		r.Rollback.RetryAt = time.Time{}
 	}
+	if r.Rollback != nil && r.ReturnedAt.IsZero() {
+		// 0.5.0 did not record the images that it rolled back.
+		if left := r.Numbered(r.Rollback.Number); left != nil {
+			r.RejectImages(left, cmp.Or(r.Fallback, r.Active))
+		}
+	}
 	if r.Active, err = r.Active.Parsed(parser); err == nil && r.Fallback != nil {
 		r.Fallback, err = r.Fallback.Parsed(parser)
 	}
@@ -108,12 +127,18 @@ func (r *Record) revisions() []*Revision {
 	return append(all, r.History...)
 }
 
-// Save writes the records if they have changed. Each must have an active revision.
-func (s *Store) Save(records map[string]*Record) error {
-	file := storeFile{Version: storeVersion, Applications: records}
+// Encode returns the content of the file, before its encryption.
+func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
+	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
-		for _, rev := range records[name].revisions() {
+		r := records[name]
+		if r.RemovedAt.IsZero() {
+			file.Applications[name] = r
+		} else {
+			file.Removed[name] = r
+		}
+		for _, rev := range r.revisions() {
 			rev.Refs = nil
 			for _, d := range rev.Documents {
 				sum := sha256.Sum256(d.Written)
@@ -126,7 +151,12 @@ func (s *Store) Save(records map[string]*Record) error {
 		}
 	}
 
-	data, err := statefile.Encode(s.Path, file)
+	return statefile.Encode(s.Path, file)
+}
+
+// Save writes the records if they have changed. Each must have an active revision.
+func (s *Store) Save(records map[string]*Record) error {
+	data, err := s.Encode(records)
 	if err != nil {
 		return err
 	}

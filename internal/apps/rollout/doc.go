@@ -12,6 +12,7 @@
 //	edit.go, needs.go     what an edit changes, and the objects that its pods need
 //	pods.go, symptom.go   why a pod or a workload is not ready
 //	trial.go, data.go     what a rollout must remember; the rule that protects data
+//	baseline.go           the crashes from before an edit; manual.go: what commands have done to a workload
 //	verdict.go            the clocks that separate a failure from a slow start
 //	restore.go            what a rollback leaves as it is, and what is pruned early
 //

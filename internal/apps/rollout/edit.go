@@ -26,6 +26,10 @@ type Edit struct {
 	Expected []manifest.Document
 	// Repinned are the workloads in which a tag is to resolve to another digest.
 	Repinned []manifest.Key
+	// Restart is set if the edit changes nothing, and replaces the pods of all servers.
+	Restart bool
+	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
+	Since time.Time
 
 	// Rendered are the objects that a chart has rendered, and Helm applies.
 	Rendered sets.Set[manifest.Key]
@@ -115,6 +119,9 @@ func (e Edit) effects() []effect {
 			restarts := found.changesConfig && RestartsOnChange(d)
 			found.replaces = restarts || changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
 			found.scalesUp = replicasOf(d) > replicasOf(old)
+		}
+		if e.Restart && IsServer(d.Key) {
+			found.replaces = true
 		}
 		if found.replaces || found.scalesUp || found.changesConfig {
 			effects = append(effects, found)

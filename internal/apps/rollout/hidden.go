@@ -23,9 +23,9 @@ func (c *Cluster) CheckStop(ctx context.Context, objects []manifest.Document) er
 }
 
 // checkHiddenData holds an edit that terminates a container whose data is in a VOLUME of its image, and not
-// in the volume that the VOLUME hides.
+// in the volume that the VOLUME hides. A restart is exempt, because it is the last step of the remedy.
 func (c *Cluster) checkHiddenData(ctx context.Context, e Edit, s *Snapshot, f *Findings) {
-	if c.HiddenData == nil {
+	if c.HiddenData == nil || e.Restart {
 		return
 	}
 	for _, d := range e.losingPods() {

@@ -40,6 +40,8 @@ type symptom struct {
 	// runs is how often a crashed container has been started, and lastStart is when its crashed run began.
 	runs      int32
 	lastStart time.Time
+	// container is a key of [Member.Starts].
+	container string
 }
 
 // cannotStart reports whether the pod is stuck before the start of one of its containers.
@@ -61,6 +63,7 @@ func diagnose(pod *v1.Pod) symptom {
 	for _, status := range containerStatuses(pod) {
 		if s := diagnoseContainer(&status); s.state != starting {
 			s.pod = pod.Name
+			s.container = containerKey(pod, status.Name)
 			return s
 		}
 		runsUnready := status.State.Running != nil && !status.Ready

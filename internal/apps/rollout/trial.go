@@ -53,6 +53,10 @@ type Member struct {
 	Generation int64       `json:"generation,omitempty"`
 	Pods       []types.UID `json:"pods,omitempty"`
 	Runs       []string    `json:"runs,omitempty"`
+	// Starts counts the starts of each container before the latest edit, by POD-UID/CONTAINER.
+	Starts map[string]int32 `json:"starts,omitempty"`
+	// WasFailing is set if the workload kept crashing under the last good revision too.
+	WasFailing bool `json:"wasFailing,omitempty"`
 	// Config is set if the edit has changed a ConfigMap or Secret that the pods use.
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
@@ -103,10 +107,18 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 
 	for _, effect := range e.effects() {
 		object := ObjectOf(effect.doc.Key)
-		m := t.member(object, s.workloads[object])
+		w := s.workloads[object]
+		isNew := t.find(object) == nil
+		m := t.member(object, w)
+		if w != nil {
+			m.Starts = w.starts()
+			m.WasFailing = m.WasFailing || (isNew && !effect.foreign && w.keepsCrashing(e.Since, s.now))
+		}
 		m.Foreign = effect.foreign
 		m.Config = m.Config || effect.changesConfig
-		m.Data = cmp.Or(m.Data, e.riskOf(effect, storage))
+		if !e.Restart {
+			m.Data = cmp.Or(m.Data, e.riskOf(effect, storage))
+		}
 		m.changing = false
 		m.clocks = clocks{}
 		t.Seamless = t.Seamless && m.Data == ""
@@ -114,12 +126,20 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 	return t
 }
 
-// member returns the member for a workload, which it adds if necessary. w is nil for a new workload.
-func (t *Trial) member(object health.Object, w *workload) *Member {
+// find returns the member for a workload, or nil.
+func (t *Trial) find(object health.Object) *Member {
 	for _, m := range t.Members {
 		if m.Object == object {
 			return m
 		}
+	}
+	return nil
+}
+
+// member returns the member for a workload, which it adds if necessary. w is nil for a new workload.
+func (t *Trial) member(object health.Object, w *workload) *Member {
+	if m := t.find(object); m != nil {
+		return m
 	}
 
 	m := &Member{Object: object}

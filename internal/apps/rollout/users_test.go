@@ -34,7 +34,11 @@ func TestSharedObjectIsJudgedByGoodVersions(t *testing.T) {
 			got := Pending
 			for end := now.Add(time.Hour); got == Pending && now.Before(end); now = now.Add(PollInterval) {
 				trial.Follow(users)
-				got = trial.observe(snapshotOf(1, podIn(p.pod, "pod", now), now), Progress{})
+				pod := podIn(p.pod, "pod", now)
+				if p.pod == "crashing" {
+					pod.Status.ContainerStatuses[0].RestartCount += int32(now.Sub(epoch) / time.Minute)
+				}
+				got = trial.observe(snapshotOf(1, pod, now), Progress{})
 			}
 			if got != p.want {
 				t.Errorf("%s, period %d: got verdict %d, want %d", name, i, got, p.want)

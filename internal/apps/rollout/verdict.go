@@ -79,7 +79,7 @@ func (t *Trial) Interval() time.Duration {
 func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	t.noteStarts(s)
 
-	var failure *Failure
+	var failure, inherited *Failure
 	var watched, restarts int32
 	ready, crashed := true, false
 	for m, w := range t.servers(s) {
@@ -90,8 +90,10 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		}
 		if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
 			m.clocks.pause(s.now)
+		} else if found := m.observe(w, s, t.Timeout); m.WasFailing {
+			inherited = cmp.Or(inherited, found)
 		} else {
-			failure = cmp.Or(failure, m.observe(w, s, t.Timeout))
+			failure = cmp.Or(failure, found)
 		}
 
 		crashed = crashed || !m.clocks.crashedSince.IsZero()
@@ -101,6 +103,9 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		}
 	}
 	failure = cmp.Or(t.observeRejection(s, p, ready), failure)
+	if failure == nil && t.Failure == nil {
+		failure = inherited // a failure that a rollback would end takes precedence
+	}
 	ready = ready && p == Progress{}
 	t.noteHealth(s.now, ready, crashed)
 
@@ -224,6 +229,10 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	}
 
 	found := s.symptomOf(w)
+	found.runs -= m.Starts[found.container]
+	if found.state == crashed && found.runs <= 0 {
+		return nil // the container is in the backoff of an earlier version, and has yet to run this one
+	}
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	lacksPort := found.state == unplaced && strings.Contains(found.message, "free ports")
 	if lacksPort && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {

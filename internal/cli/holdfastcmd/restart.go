@@ -34,7 +34,7 @@ old agent keeps running. If the new agent fails nevertheless, one with the
 previous settings is started, and the exit code is 1.
 
 With an application's name, it begins to replace the application's pods. The new
-pods have the same images.
+pods have the same images. The restart is checked and watched like an edit.
 
 With a pod's name, it stops that pod's containers gracefully and starts them
 again, init containers first. The pod retains its UID and its volumes. If a pod

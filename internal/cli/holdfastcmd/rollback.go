@@ -25,10 +25,10 @@ func newRollback(g *global) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rollback APP [REVISION]",
 		Short: "Return an application to an earlier revision",
-		Long: `Applies the last good revision before the applied one, or a good revision that
-"holdfast history" lists. Data is not rolled back: check first that the old
-version can read it. The files are left unchanged, and the rollback holds until
-they change.
+		Long: `Undoes the last change, or applies a good revision that "holdfast history" lists.
+If the last change is unclear, as when an edit is held, it asks for a revision.
+Data is not rolled back: check first that the old version can read it. The files
+are left unchanged, and the rollback holds until they change.
 
 In place of APP, you can give a file's path, or its name in "holdfast status".
 That only undoes a change of the file's application that has failed or is still

@@ -54,7 +54,9 @@ func newResume(g *global) *cobra.Command {
 		Use:   "resume APP",
 		Short: "Apply a paused application's files again",
 		Long: `Ends a pause. The node applies the edits that were made meanwhile, and reverts
-changes that kubectl has made to the fields that a manifest sets.`,
+changes that kubectl has made to the fields that a manifest sets. A workload that
+was scaled to zero starts again. "holdfast status" names the other fields of
+workloads that kubectl has set.`,
 		Example: "  holdfast resume shop",
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
 
@@ -20,10 +21,12 @@ func newUpdate(g *global) *cobra.Command {
 		Short: "Update applications to the images that their tags name now",
 		Long: `Resolves the image tags of an application again. If one has moved, the node pulls
 the image and applies a new revision, which is checked and rolled back like any
-other. The tags themselves stay as they are written.
+other. The tags themselves stay as they are written. The image of a CronJob is
+pulled for its next run, and is not rolled back.
 
-Without a name, it updates every application that is neither stopped nor paused.
-If one fails, the others are still updated, and the exit code is 1.`,
+Without a name, it updates every application that is neither stopped nor paused,
+and skips the images that were rolled back. If one application fails, the others
+are still updated, and the exit code is 1.`,
 		Example: `  holdfast update --dry-run   # list what is newer
   holdfast update shop && holdfast wait shop`,
 		Args:              cobra.MaximumNArgs(1),
@@ -47,18 +50,24 @@ If one fails, the others are still updated, and the exit code is 1.`,
 			notes := cli.Escape(cmd.ErrOrStderr())
 			var updates []nodeview.Update
 			var errs []error
+			skipped := false
 			for _, app := range apps {
 				if len(args) == 0 && appstatus.Suspended(app) {
 					fmt.Fprintf(notes, "Skipping %s, which is %s.\n", app.Name, app.State)
 					continue
 				}
 				done := announceIfSlow(cmd, "Waiting for the images of "+app.Name)
-				moved, err := client.UpdateApplication(cmd.Context(), app.Name, dryRun)
+				moved, err := client.UpdateApplication(cmd.Context(), app.Name, control.UpdateOptions{DryRun: dryRun, SkipRolledBack: len(args) == 0})
 				done()
 				if err != nil {
 					errs = append(errs, err)
 				}
 				for _, image := range moved {
+					if image.Skipped {
+						skipped = true
+						fmt.Fprintf(notes, "Skipping the newest %s, which was rolled back; \"holdfast update %s\" tries it again.\n", image.Image, app.Name)
+						continue
+					}
 					updates = append(updates, nodeview.Update{Application: app.Name, ImageUpdate: image})
 				}
 			}
@@ -67,7 +76,7 @@ If one fails, the others are still updated, and the exit code is 1.`,
 				return err
 			}
 			switch {
-			case len(updates) == 0 && len(errs) == 0:
+			case len(updates) == 0 && len(errs) == 0 && !skipped:
 				fmt.Fprintln(notes, "No tag has moved.")
 			case len(updates) > 0 && !dryRun:
 				fmt.Fprintln(notes, `The update has begun; "holdfast wait" waits for the outcome.`)

@@ -88,6 +88,16 @@ type ImageUpdate struct {
 	Image string `json:"image"`
 	From  string `json:"from"`
 	To    string `json:"to"`
+	// Skipped is set if the image is not applied, because it was rolled back.
+	Skipped bool `json:"skipped,omitempty"`
+}
+
+// UpdateOptions modify an update of images.
+type UpdateOptions struct {
+	// DryRun only lists the tags that have moved.
+	DryRun bool
+	// SkipRolledBack leaves out the images that were rolled back.
+	SkipRolledBack bool
 }
 
 // Applications changes the applications of a node. Its methods are called concurrently, and are
@@ -101,7 +111,7 @@ type Applications interface {
 	Resume(ctx context.Context, name string) error
 	Restart(ctx context.Context, name string) error
 	RollBack(ctx context.Context, name string, revision int) (int, error)
-	UpdateImages(ctx context.Context, name string, dryRun bool) ([]ImageUpdate, error)
+	UpdateImages(ctx context.Context, name string, opts UpdateOptions) ([]ImageUpdate, error)
 }
 
 // Applications returns the applications, sorted by name. Their states take into account every edit
@@ -136,16 +146,17 @@ func (c *Client) RestartApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "restart", name)
 }
 
-// RollBackApplication returns an application to a good revision, or with 0 to the last good revision
-// before the applied one. It returns that revision's number, and does not wait for the pods.
+// RollBackApplication returns an application to a good revision, or with 0 to the revision that ran
+// before the last change. It returns that revision's number, and does not wait for the pods.
 func (c *Client) RollBackApplication(ctx context.Context, name string, revision int) (int, error) {
 	return callApplications[int](ctx, c, "rollback", url.Values{"name": {name}, "revision": {strconv.Itoa(revision)}})
 }
 
 // UpdateApplication resolves the tags of an application again, and returns those that have moved.
-// Unless dryRun is set, it pulls their images and applies them as a revision.
-func (c *Client) UpdateApplication(ctx context.Context, name string, dryRun bool) ([]ImageUpdate, error) {
-	return callApplications[[]ImageUpdate](ctx, c, "update", url.Values{"name": {name}, "dryRun": {strconv.FormatBool(dryRun)}})
+// Except in a dry run, it pulls their images and applies them as a revision.
+func (c *Client) UpdateApplication(ctx context.Context, name string, opts UpdateOptions) ([]ImageUpdate, error) {
+	query := url.Values{"name": {name}, "dryRun": {strconv.FormatBool(opts.DryRun)}, "skipRolledBack": {strconv.FormatBool(opts.SkipRolledBack)}}
+	return callApplications[[]ImageUpdate](ctx, c, "update", query)
 }
 
 func (c *Client) changeApplication(ctx context.Context, verb, name string) error {
@@ -213,7 +224,7 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 		}
 		return apps.RollBack(ctx, name, revision)
 	case "update":
-		return apps.UpdateImages(ctx, name, r.FormValue("dryRun") == "true")
+		return apps.UpdateImages(ctx, name, UpdateOptions{DryRun: r.FormValue("dryRun") == "true", SkipRolledBack: r.FormValue("skipRolledBack") == "true"})
 	default:
 		return nil, fmt.Errorf("unknown request %q", verb)
 	}

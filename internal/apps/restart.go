@@ -1,0 +1,98 @@
+package apps
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// restartAnnotation is what Restart sets in a pod template. Unlike kubectl's, it resolves no tag again.
+const restartAnnotation = "holdfast.dev/restarted-at"
+
+// Restart replaces the pods of an application, with the same images, and puts its revision on trial again.
+// During a pause it only replaces the pods, because they need not be those of the revision.
+func (c *Controller) Restart(ctx context.Context, name string) error {
+	paused := false
+	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
+		paused = a.Mode == revision.Paused
+		switch {
+		case a.Mode == revision.Stopped:
+			return a.checkRunning()
+		case len(a.servers()) == 0:
+			return errors.New("it has no Deployment, StatefulSet or DaemonSet")
+		case paused:
+			return c.restartServers(ctx, a)
+		default:
+			return nil
+		}
+	})
+	if err != nil || paused {
+		return err
+	}
+	return c.submit(ctx, name, revision.Restarted, planRestart)
+}
+
+func planRestart(a *application) plan {
+	edit := rollout.Edit{Before: a.objects, After: a.objects, Restart: true}
+	return plan{from: *a.Active, to: *a.Active, exact: true, edit: edit, rendered: true}
+}
+
+// servers returns the Deployments, StatefulSets and DaemonSets of the active revision.
+func (a *application) servers() []manifest.Document {
+	return slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return !rollout.IsServer(d.Key) })
+}
+
+// restartServers replaces all pods. A workload that is about to be created has none.
+func (c *Controller) restartServers(ctx context.Context, a *application) error {
+	c.sweepDue = true
+	c.publishPins()
+	for _, d := range a.servers() {
+		err := c.replacePods(ctx, d, restartAnnotation, time.Now().Format(time.RFC3339Nano))
+		if err != nil && !apierrors.IsNotFound(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// observeRestarts notes each new "kubectl rollout restart", and reports whether one resolves a tag again.
+func (a *application) observeRestarts(s *rollout.Snapshot) bool {
+	for _, d := range a.servers() {
+		id := revision.WorkloadID(d.Key)
+		template, _ := s.Current(rollout.ObjectOf(d.Key))
+		if template == nil || template.Annotations[pinning.RestartedAtAnnotation] == a.Restarts[id] {
+			continue
+		}
+
+		restart := map[string]string{id: template.Annotations[pinning.RestartedAtAnnotation]}
+		pod, _ := d.Pod()
+		isInFile := restart[id] == pod.Annotations[pinning.RestartedAtAnnotation]
+		if isInFile || len(planRepull(a, restart).edit.Repinned) == 0 {
+			a.Restarts = merged(a.Restarts, restart)
+		} else {
+			a.repulled = merged(a.repulled, restart)
+			drop(&a.forward)
+		}
+	}
+	return len(a.repulled) > 0
+}
+
+// planRepull returns the plan for workloads that kubectl has restarted. It learns its pins from their new pods.
+func planRepull(a *application, restarts map[string]string) plan {
+	p := planImages(a, nil)
+	p.edit = rollout.Edit{Before: a.objects, After: a.objects}
+	for _, d := range a.servers() {
+		if _, restarted := restarts[revision.WorkloadID(d.Key)]; restarted {
+			p.unpin(serverImages(d))
+		}
+	}
+	return p
+}

@@ -1,0 +1,69 @@
+package revision
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// LastGood returns the good revision that ran before the active one, or else the newest earlier one, or nil.
+func (r *Record) LastGood() *Revision {
+	if r.Fallback != nil && !r.IsRestarting() {
+		return r.Fallback
+	}
+	if previous := r.Numbered(r.Active.Previous); previous != nil && previous.Outcome == Good {
+		return previous
+	}
+	if earlier := r.earlierGood(); len(earlier) > 0 {
+		return earlier[len(earlier)-1]
+	}
+	return nil
+}
+
+func (r *Record) earlierGood() []*Revision {
+	return slices.DeleteFunc(slices.Clone(r.History), func(entry *Revision) bool { return entry.Outcome != Good || entry.Number >= r.Active.Number })
+}
+
+// Target returns the revision to which the owner returns by naming a number, or 0 to undo the last change.
+func (r *Record) Target(number int, f Facts) (*Revision, error) {
+	switch entry := r.Numbered(number); {
+	case number == 0:
+		return r.beforeLastChange(f)
+	case entry == nil:
+		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history"`, number)
+	case number == r.Active.Number:
+		return nil, fmt.Errorf("nothing to roll back: revision %d is applied", number)
+	case r.Fallback != nil && number == r.Fallback.Number:
+		return r.Fallback, nil
+	case entry.Outcome != Good:
+		return nil, fmt.Errorf("revision %d was never good; to try it again, put it into the files", number)
+	default:
+		return entry, nil
+	}
+}
+
+// beforeLastChange returns the revision that ran before the last change. It never guesses, because an older
+// version may damage the data of a newer one.
+func (r *Record) beforeLastChange(f Facts) (*Revision, error) {
+	const remedy = `to leave it, name a revision that "holdfast history" lists`
+	good := r.LastGood()
+	isUnproven := r.Fallback != nil && !r.IsRestarting()
+	f.Requested = NoChange
+
+	switch {
+	case isUnproven && !r.Trial.Healthy:
+		return good, nil
+	case f.Source == "" || r.Change(f) == Edited:
+		return nil, fmt.Errorf("nothing to roll back: the last change of its files has not been applied, so correct or undo it there; it is at revision %d; %s", r.Active.Number, remedy)
+	case isUnproven:
+		return good, nil
+	case r.Active.Number != r.History[len(r.History)-1].Number:
+		return nil, fmt.Errorf("nothing to roll back: it is rolled back already, to revision %d; %s", r.Active.Number, remedy)
+	case good == nil:
+		return nil, errors.New("nothing to roll back: no earlier revision was good")
+	case good.Number == r.Active.Previous, r.Active.Previous == 0 && len(r.earlierGood()) == 1:
+		return good, nil
+	default:
+		return nil, fmt.Errorf("the history does not show what ran before revision %d; %s", r.Active.Number, remedy)
+	}
+}

@@ -1,0 +1,52 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
+)
+
+func containerKey(pod *v1.Pod, container string) string { return string(pod.UID) + "/" + container }
+
+// starts returns how often each container of a workload has been started.
+func (w *workload) starts() map[string]int32 {
+	starts := map[string]int32{}
+	for _, pod := range w.pods() {
+		for _, status := range containerStatuses(pod) {
+			if status.State.Waiting == nil || status.LastTerminationState.Terminated != nil {
+				starts[containerKey(pod, status.Name)] = status.RestartCount + 1
+			}
+		}
+	}
+	return starts
+}
+
+// keepsCrashing reports whether all pods of a workload are in a crash loop, in runs that began after since.
+func (w *workload) keepsCrashing(since, now time.Time) bool {
+	loops := func(status v1.ContainerStatus) bool {
+		exit := status.LastTerminationState.Terminated
+		if exit == nil || diagnosis.WasLost(exit) || !exit.StartedAt.After(since) {
+			return false
+		}
+		if running := status.State.Running; running != nil {
+			// A container that has only just started may be between two crashes.
+			wasBrief := exit.FinishedAt.Sub(exit.StartedAt.Time) < flickerTime
+			return status.RestartCount > 1 && wasBrief && now.Sub(running.StartedAt.Time) < flickerTime
+		}
+		return status.RestartCount > 0 && diagnosis.Container(&status).Kind == diagnosis.Crashed
+	}
+	mayWork := func(pod *v1.Pod) bool { return isActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops) }
+	return slices.ContainsFunc(w.current, isActive) && !slices.ContainsFunc(w.pods(), mayWork)
+}
+
+// FailedBefore reports whether the workload that has failed the trial was failing before the edit too.
+func (t *Trial) FailedBefore() bool {
+	if t.Failure == nil {
+		return false
+	}
+	m := t.find(t.Failure.Object)
+	return m != nil && m.WasFailing
+}

@@ -1,0 +1,242 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	batchv1 "k8s.io/api/batch/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+)
+
+// suspendedAnnotation marks a CronJob that Stop has suspended.
+const suspendedAnnotation = "holdfast.dev/suspended-by-stop"
+
+var errStopping = errors.New("it is being stopped")
+
+// setMode changes the mode of an application durably.
+func (c *Controller) setMode(a *application, mode revision.State) error {
+	if a.activity == stopping && mode != revision.Stopped {
+		return errStopping
+	}
+	before := *a.Record
+	a.Mode = mode
+	if mode == revision.Paused || before.Mode == revision.Paused {
+		a.Repair = &revision.Repair{Since: time.Now()}
+		if before.Repair != nil {
+			a.Repair.Since = before.Repair.Since
+		}
+	}
+	if err := c.save(); err != nil {
+		*a.Record = before
+		return err
+	}
+	if before.Mode != mode {
+		c.cfg.Log.Info("changed the mode of an application", "name", a.name, "to", cmp.Or(mode, "Running"))
+		c.received = nil // the mode may have deferred a move or a removal
+		a.activity = confirming
+		a.leftovers = nil
+		a.observeSoon()
+	}
+	return nil
+}
+
+// checkRunning returns an error if an application is paused or stopped.
+func (a *application) checkRunning() error {
+	if a.activity == stopping {
+		return errStopping
+	}
+	switch a.Mode {
+	case revision.Paused:
+		return fmt.Errorf(`it is paused; run "holdfast resume %s"`, shellword.Quote(a.name))
+	case revision.Stopped:
+		return fmt.Errorf(`it is stopped; run "holdfast start %s"`, shellword.Quote(a.name))
+	default:
+		return nil
+	}
+}
+
+// Pause leaves the objects of an application as they are.
+func (c *Controller) Pause(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(_ context.Context, a *application) error {
+		if a.Mode == revision.Stopped {
+			return a.checkRunning()
+		}
+		return c.setMode(a, revision.Paused)
+	})
+}
+
+// Resume undoes Pause, and the changes that were made to the objects meanwhile.
+func (c *Controller) Resume(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		if a.Mode == revision.Stopped {
+			return a.checkRunning()
+		}
+		if a.Mode == "" {
+			return a.checkRunning()
+		}
+		for release := range a.Active.Charts {
+			if err := c.cfg.Charts.Reapply(ctx, release); err != nil {
+				return err
+			}
+		}
+		return c.setMode(a, "")
+	})
+}
+
+// Start undoes Stop, also one that was interrupted.
+func (c *Controller) Start(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(_ context.Context, a *application) error { return c.setMode(a, "") })
+}
+
+// Stop deletes the workloads of an application, as pruning would. Scaling them down would not work for every
+// kind, and would erase the claims of some StatefulSets. If a deletion fails, the application is paused. After
+// a crash it is as it was before.
+func (c *Controller) Stop(ctx context.Context, name string) error {
+	ended := make(chan struct{})
+	defer c.wake.Notify()
+	defer close(ended)
+
+	var app *application
+	var objects []manifest.Document
+	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
+		if a.activity == stopping {
+			return errStopping
+		}
+		if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
+			return errors.New("its chart is being applied; try again when Helm has finished")
+		}
+		if err := c.cfg.Cluster.CheckStop(ctx, a.objects); err != nil {
+			return err
+		}
+		a.noteDataRisk()
+		if err := c.save(); err != nil {
+			return err
+		}
+		a.activity = stopping
+		a.stopEnded = ended
+		app = a
+		objects = slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := c.stopWorkloads(ctx, objects); err != nil {
+		return fmt.Errorf("application %s is paused, and only partly stopped: %w", name, err)
+	}
+	return c.call(ctx, func(context.Context) error { return c.setMode(app, revision.Stopped) })
+}
+
+// noteDataRisk records the risk to data before the pods that would show it are deleted.
+func (a *application) noteDataRisk() {
+	if a.Trial != nil {
+		a.Trial.Ran = a.Trial.DataRisk()
+	}
+}
+
+// collectStop ends the activity of a Stop that has returned. If that has failed, the application is paused.
+func (a *application) collectStop() {
+	select {
+	case <-a.stopEnded:
+		if a.activity == stopping {
+			a.Mode = cmp.Or(a.Mode, revision.Paused)
+			a.activity = confirming
+		}
+		a.stopEnded = nil
+	default:
+	}
+}
+
+// stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
+// Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
+func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) error {
+	s, err := c.cfg.Cluster.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+
+	workloads := sets.New[manifest.Key]()
+	for _, d := range objects {
+		if pod, _ := d.Pod(); pod != nil && !rollout.IsJob(d.Key) {
+			workloads.Insert(d.Key)
+		}
+	}
+
+	var stops errgroup.Group
+	for key := range workloads {
+		stops.Go(func() error {
+			if s.HasRunningJob(rollout.ObjectOf(key)) {
+				return c.patch(ctx, key, fmt.Sprintf(`{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, suspendedAnnotation))
+			}
+			return c.cfg.Applier.Delete(ctx, key)
+		})
+	}
+	return stops.Wait()
+}
+
+// undoSuspension ends the effects of a stop or a pause on the fields that the files do not set, and that the
+// applier and Helm therefore leave alone. What it cannot undo becomes a warning.
+func (c *Controller) undoSuspension(ctx context.Context, a *application, s *rollout.Snapshot) error {
+	a.leftovers = nil
+	for _, d := range a.objects {
+		live := s.Object(rollout.ObjectOf(d.Key))
+		cronJob, isCronJob := d.Object.(*batchv1.CronJob)
+		var err error
+		switch {
+		case live == nil:
+		case isCronJob && live.GetAnnotations()[suspendedAnnotation] != "":
+			err = c.patch(ctx, d.Key, fmt.Sprintf(`{"metadata":{"annotations":{%q:null}},"spec":{"suspend":%t}}`, suspendedAnnotation, ptr.Deref(cronJob.Spec.Suspend, false)))
+		case a.Repair == nil:
+		case a.Repair.Rescaled:
+			a.noteLeftovers(d, rollout.KubectlFields(live, a.Repair.Since))
+		case s.IsScaledToZero(rollout.ObjectOf(d.Key)) && !setsReplicas(d):
+			err = c.patch(ctx, d.Key, `{"spec":{"replicas":1}}`)
+		}
+		if err != nil {
+			return fmt.Errorf("resume %s: %w", d.Key, err)
+		}
+	}
+
+	// Leftovers are sought from the next observation on, when the files have been applied again.
+	if a.Repair != nil && !a.Repair.Rescaled {
+		a.Repair = &revision.Repair{Since: a.Repair.Since, Rescaled: true}
+	} else if len(a.leftovers) == 0 {
+		a.Repair = nil
+	}
+	return nil
+}
+
+// setsReplicas reports whether a document has spec.replicas. Its parsed object always has, by default.
+func setsReplicas(d manifest.Document) bool {
+	var obj struct{ Spec struct{ Replicas *int32 } }
+	return json.Unmarshal(d.Written, &obj) == nil && obj.Spec.Replicas != nil
+}
+
+func (a *application) noteLeftovers(d manifest.Document, fields []string) {
+	if len(fields) == 0 {
+		return
+	}
+	const maxNamed = 3
+	named := strings.Join(fields[:min(len(fields), maxNamed)], ", ")
+	if len(fields) > maxNamed {
+		named += " and more"
+	}
+	message := fmt.Sprintf("kubectl has set %s, which the files do not set back", named)
+	remedy := fmt.Sprintf(`"holdfast stop %[1]s" and "holdfast start %[1]s" create the workload again from its files; or add the change to them`, shellword.Quote(a.name))
+	a.leftovers = append(a.leftovers, a.attribute(d.Warning(health.ManifestNotApplied, "spec", message, remedy)))
+}

@@ -1,0 +1,104 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	batchv1 "k8s.io/api/batch/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+// UpdateImages resolves the tags of an application again, and applies those that have moved as a revision.
+// CronJobs have no pins, so their tags are only pulled.
+func (c *Controller) UpdateImages(ctx context.Context, name string, opts control.UpdateOptions) ([]control.ImageUpdate, error) {
+	if !c.cfg.Pins.Enabled() {
+		return nil, errors.New(`the node does not record the digests of images; set "pinImages: true" in its configuration`)
+	}
+
+	var p plan
+	var suspended error
+	err := c.with(ctx, name, func(_ context.Context, a *application) error {
+		p = planUpdate(a, opts)
+		suspended = a.checkRunning()
+		p.dryRun = opts.DryRun || suspended != nil
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	updates, problem := c.findUpdates(ctx, &p)
+	switch {
+	case problem != nil:
+		return nil, fmt.Errorf("application %s is unchanged: %s", name, problem.Summary())
+	case suspended != nil && !opts.DryRun && len(updates) > 0:
+		return nil, fmt.Errorf("application %s: %w", name, suspended)
+	case p.dryRun || len(p.edit.Repinned) == 0:
+		return updates, nil
+	}
+
+	return updates, c.submit(ctx, name, revision.Updated, func(a *application) plan {
+		if p.startsFrom(a.Active) {
+			return p // which spares the registry a second query
+		}
+		return planUpdate(a, opts)
+	})
+}
+
+func planUpdate(a *application, opts control.UpdateOptions) plan {
+	p := planImages(a, a.pinnedTags())
+	if opts.SkipRolledBack {
+		p.rejected = a.RejectedImages
+	}
+	return p
+}
+
+// findUpdates renders a plan, and returns the tags that have moved. Except in a dry run, it pulls them.
+func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageUpdate, *manifest.Problem) {
+	if problem := c.render(ctx, p); problem != nil {
+		return nil, problem
+	}
+	var updates []control.ImageUpdate
+	add := func(update control.ImageUpdate) {
+		if update.From != update.To && !slices.Contains(updates, update) {
+			updates = append(updates, update)
+		}
+	}
+
+	for _, image := range serverImages(p.edit.After...) {
+		skipped := p.skipped.Get(image)
+		add(control.ImageUpdate{Image: image.Container.Image, From: p.from.Pins.Get(image), To: cmp.Or(skipped, p.to.Pins.Get(image)), Skipped: skipped != ""})
+	}
+
+	for _, d := range p.edit.After {
+		if _, isCronJob := d.Object.(*batchv1.CronJob); !isCronJob {
+			continue
+		}
+		for _, image := range rollout.ImagesOf(d) {
+			update, err := c.updateLocalTag(ctx, p, image)
+			if err != nil {
+				return nil, imageProblem(image, err)
+			}
+			add(update)
+		}
+	}
+	return updates, nil
+}
+
+// updateLocalTag resolves a tag that has no pin. If the node lacks the image, there is nothing to update,
+// because the next pod pulls the newest.
+func (c *Controller) updateLocalTag(ctx context.Context, p *plan, image rollout.Image) (update control.ImageUpdate, err error) {
+	update.Image = image.Container.Image
+	if update.From, err = c.cfg.Pins.Local(ctx, update.Image); err != nil || update.From == "" {
+		return update, err
+	}
+	update.To, err = c.resolveTag(ctx, p, image)
+	return update, err
+}
