@@ -26,9 +26,9 @@ func (d Document) Pod() (pod *corev1.Pod, prefix string) {
 		return pod, ""
 	}
 	v := reflect.ValueOf(d.Object).Elem()
-	for _, step := range pathSteps(d.podTemplate) {
-		field := fieldsOf(v.Type()).byName[step]
-		v = reflect.Indirect(v.FieldByName(field.Name))
+	for step := range strings.SplitSeq(d.podTemplate, ".") {
+		// On these paths, a Go field has its JSON name with a capital letter.
+		v = reflect.Indirect(v.FieldByName(strings.ToUpper(step[:1]) + step[1:]))
 		if !v.IsValid() {
 			return nil, ""
 		}
