@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // TestUpdateBehindRedirect updates an image whose registry redirects to another, which issues tokens.
@@ -57,7 +59,7 @@ func TestUpdateBehindRedirect(t *testing.T) {
 	}
 
 	vanity.Close()
-	if _, err := n.client().UpdateApplication(t.Context(), "web", false); err == nil {
+	if _, err := n.client().UpdateApplication(t.Context(), "web", control.UpdateOptions{}); err == nil {
 		t.Error("an update has succeeded without the registry")
 	}
 }
