@@ -45,9 +45,14 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 	// If the OOM killer kills a process and the container survives, only an event shows the kill.
 	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
 	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
-		problems = append(problems, health.Problem{
+		p := health.Problem{
 			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: memoryRemedy(pod), Since: lastSeen(kill),
-		})
+		}
+		if remedy, ok := e.hostOutOfMemory(pod, "", p.Since); ok {
+			p.Message = "a process was killed because the host ran out of memory"
+			p.Hint = remedy
+		}
+		problems = append(problems, p)
 	}
 	return problems
 }
@@ -118,6 +123,10 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		p.Code = health.OutOfMemory
 		p.Hint = memoryRemedy(pod)
 		p.Since = exit.FinishedAt.Time
+		if remedy, ok := e.hostOutOfMemory(pod, s.Name, p.Since); ok {
+			p.Message = "container " + s.Name + " was killed because the host ran out of memory"
+			p.Hint = remedy
+		}
 		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			p.Severity = cmp.Or(p.Severity, health.Warning)
 		}

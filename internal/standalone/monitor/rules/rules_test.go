@@ -75,7 +75,7 @@ func owned(kind, name string) string {
 }
 
 func pod(name, meta, status string) string {
-	return object("v1", "Pod", name, meta, "spec: {containers: [{name: c, image: reg.example/app:1}]}, status: {"+status+"}")
+	return object("v1", "Pod", name, meta, "spec: {containers: [{name: c, image: reg.example/app:1, resources: {limits: {memory: 1Gi}}}]}, status: {"+status+"}")
 }
 
 func container(fields string) string { return "containerStatuses: [{name: c, " + fields + "}]" }
