@@ -15,6 +15,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crilog"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -36,6 +37,9 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 	}
 	container, err := selectInstance(target, opts.Previous)
 	if err != nil {
+		container = s.removedInstance(target, opts.Previous)
+	}
+	if container == nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
@@ -125,20 +129,54 @@ func selectInstance(t target, previous bool) (*observed.ContainerStatus, error) 
 		}
 		return started[index], nil
 	}
-	if len(started) == 0 {
+	if len(started) > 0 {
+		return started[0], nil
+	}
+
+	switch exit := reportedStatus(t.pod, t.container).State.Terminated; {
+	case exit == nil:
 		_, why := waiting(t.pod, t.container)
 		return nil, fmt.Errorf("container %q in pod %q is waiting to start: %s", t.container, t.pod.Name, why)
+	case exit.ContainerID == "":
+		return nil, fmt.Errorf("container %q in pod %q is terminated", t.container, t.pod.Name)
+	default:
+		return nil, fmt.Errorf("container %q in pod %q is terminated, and its log was removed, as happens under disk pressure", t.container, t.pod.Name)
 	}
-	return started[0], nil
+}
+
+// removedInstance returns the requested run of a container if the runtime no longer has it but its log was
+// retained, and otherwise nil.
+func (s *Server) removedInstance(t target, previous bool) *observed.ContainerStatus {
+	status := reportedStatus(t.pod, t.container)
+	attempt := status.RestartCount
+	switch {
+	case previous && status.State.Waiting == nil:
+		attempt--
+	case status.State.Terminated == nil:
+		return nil
+	}
+
+	dir := criconfig.LogDir(s.cfg.LogDir, t.pod.Namespace, t.pod.Name, t.pod.UID)
+	path := filepath.Join(dir, criconfig.LogPath(t.container, attempt))
+	if _, err := os.Lstat(path); err != nil {
+		return nil
+	}
+	return &observed.ContainerStatus{Name: t.container, State: observed.Exited, LogPath: path}
+}
+
+// reportedStatus returns a container's entry in its pod's status, or the zero value.
+func reportedStatus(pod *v1.Pod, name string) v1.ContainerStatus {
+	for _, status := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses, pod.Status.EphemeralContainerStatuses) {
+		if status.Name == name {
+			return status
+		}
+	}
+	return v1.ContainerStatus{}
 }
 
 // waiting reports whether a container is waiting according to its pod's status, and why.
 func waiting(pod *v1.Pod, name string) (isWaiting bool, why string) {
-	for _, status := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses, pod.Status.EphemeralContainerStatuses) {
-		state := status.State.Waiting
-		if status.Name != name || state == nil {
-			continue
-		}
+	if state := reportedStatus(pod, name).State.Waiting; state != nil {
 		return true, cmp.Or(state.Message, state.Reason)
 	}
 	return false, "it was not created yet"

@@ -40,6 +40,18 @@ func TestLogs(t *testing.T) {
 	r.node.set(&observed.Status{UID: "u4", Containers: []observed.ContainerStatus{{ID: "c", Name: "app", State: observed.Running, LogPath: filepath.Join(r.logDir, "none")}}})
 	r.node.set(&observed.Status{UID: "u5", Containers: []observed.ContainerStatus{{ID: "c", Name: "app", State: observed.Exited, LogPath: filepath.Join(r.logDir, "web/app/0.log")}}})
 
+	// The containers of these pods have been removed.
+	for _, name := range []string{"retained", "removed"} {
+		pod := podNamed(name, name)
+		pod.Status.ContainerStatuses = []v1.ContainerStatus{
+			{Name: "app", RestartCount: 1, State: v1.ContainerState{Terminated: &v1.ContainerStateTerminated{ContainerID: "r://c"}}},
+		}
+		r.node.pods = append(r.node.pods, pod)
+		r.node.set(&observed.Status{UID: pod.UID})
+	}
+	r.writeLog("default_retained_retained/app/0.log", oldLog)
+	r.writeLog("default_retained_retained/app/1.log", newLog)
+
 	tests := []struct {
 		name, path string
 		code       int
@@ -59,6 +71,9 @@ func TestLogs(t *testing.T) {
 		{"no previous", "default/missing/app?previous=true", 400, `previous terminated container "app" in pod "missing" not found`},
 		{"waiting", "default/web/side", 400, `container "side" in pod "web" is waiting to start: Back-off pulling image`},
 		{"never created", "default/web/init", 400, `container "init" in pod "web" is waiting to start: it was not created yet`},
+		{"removed container", "default/retained/app?follow=true", 200, "one\ntwo\nthree"},
+		{"removed previous container", "default/retained/app?previous=true", 200, "old"},
+		{"removed log", "default/removed/app", 400, `container "app" in pod "removed" is terminated, and its log was removed`},
 		{"no such pod", "default/other/app", 404, `pod "other" does not exist`},
 		{"no such namespace", "other/web/app", 404, `pod "web" does not exist`},
 		{"no such container", "default/web/other", 404, `container "other" not found in pod "web"`},
