@@ -2,10 +2,13 @@ package kubelet
 
 import (
 	"context"
+	"errors"
 	"runtime/debug"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
@@ -48,9 +51,10 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Log:         e.logger("logrotate"),
 	})
 
-	// On a single node, a pod that reads large files would otherwise be evicted and hold up all others.
+	// Upstream's signal counts active page cache as used, and the kernel's own memory as available. It falls when a pod
+	// reads large files, yet can stay above the default threshold until the OOM killer runs.
 	machine := e.host()
-	machine.OmitSpareCache = e.PressureTaints
+	machine.KernelEstimate = e.PressureTaints
 
 	evictionConfig := eviction.Config{
 		Policy:            e.Eviction,
@@ -68,7 +72,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Statuses:          pods.statuses,
 		Known:             pods.loop.Synced(),
 		Images:            images.DeleteUnused,
-		Containers:        func(ctx context.Context) error { return pods.syncer.RemoveFinished(ctx, pods.removable()) },
+		Containers:        func(ctx context.Context) error { return removeDeadContainers(ctx, e, pods) },
 		ReleaseMemory:     debug.FreeOSMemory,
 		LargestChild:      child.Largest,
 		Changed:           e.nodeState.Trigger,
@@ -80,6 +84,50 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 	if analyzer.layers != nil {
 		evictionConfig.Layers = analyzer.layers
 	}
+	if evictionConfig.SingleNode {
+		evictionConfig.ExitedContainers = e.runtime.exitedContainers
+		evictionConfig.ThrottleMemory = resources.cgroups.ThrottleMemory
+	}
 	evictions := eviction.New(evictionConfig)
+	if evictionConfig.SingleNode {
+		analyzer.systemOOM.OnHostKill = evictions.RecordOOMKill
+	}
 	return &reclaimGroup{images: images, logs: logs, evictions: evictions}
+}
+
+// removeDeadContainers frees disk space. As upstream, it removes the containers of finished pods.
+//
+// A single node cannot move its pods, so it also removes the previous runs of restarted containers. It retains
+// small logs, which are usually the only copy and would free little.
+func removeDeadContainers(ctx context.Context, e *env, pods *podGroup) error {
+	singleNode := e.PressureTaints
+	var errs []error
+	for _, pod := range pods.removable() {
+		retainLogs := singleNode && pods.hasSmallLogs(ctx, pod)
+		errs = append(errs, pods.syncer.RemoveFinished(ctx, pod, retainLogs))
+	}
+	if singleNode {
+		for _, pod := range pods.loop.Specs() {
+			if status, err := e.runtime.cache.Get(pod.UID); err == nil && status != nil {
+				errs = append(errs, pods.syncer.RemoveRestarted(ctx, status))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// maxRetainedLogs is the size, in bytes, up to which a finished pod's logs survive disk pressure. It is that of
+// one log file by default.
+const maxRetainedLogs = 10 << 20
+
+func (g *podGroup) hasSmallLogs(ctx context.Context, pod *v1.Pod) bool {
+	logs, err := g.dirs.LogUsage(ctx, pod)
+	if err != nil {
+		return false
+	}
+	var total uint64
+	for _, usage := range logs {
+		total += ptr.Deref(usage.UsedBytes, 0)
+	}
+	return total <= maxRetainedLogs
 }

@@ -48,7 +48,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		PidsLimit:         e.PodPidsLimit,
 		Metrics:           e.Metrics,
 		NoSwap:            e.NoSwap && !e.LimitedSwap,
-		OmitSpareCache:    e.PressureTaints,
+		CountAllocated:    e.PressureTaints,
 		NoCPUQuota:        e.NoCPUQuota,
 		HasExclusiveCPUs:  func(pod *v1.Pod) bool { return len(cpus.CPUSets(pod).Exclusive) > 0 },
 		CPUPeriod:         e.CPUPeriod,

@@ -91,6 +91,21 @@ func (g *runtimeGroup) runningContainerIDs(uid types.UID) (ids []string) {
 	return ids
 }
 
+// exitedContainers returns the names of a pod's exited containers, by ID.
+func (g *runtimeGroup) exitedContainers(uid types.UID) map[string]string {
+	status, err := g.cache.Get(uid)
+	if err != nil || status == nil {
+		return nil
+	}
+	names := map[string]string{}
+	for i := range status.Containers {
+		if c := &status.Containers[i]; c.State == observed.Exited {
+			names[c.ID] = c.Name
+		}
+	}
+	return names
+}
+
 // runningContainers returns the cached status of every running container.
 func (g *runtimeGroup) runningContainers() []observed.ContainerStatus {
 	var running []observed.ContainerStatus

@@ -43,7 +43,7 @@ type Reading struct {
 
 	Memory          Value // bytes, including reclaimable page cache
 	WorkingSet      Value // bytes, excluding inactive page cache
-	SpareCache      Value // bytes of WorkingSet; see [SpareCache]
+	ActiveCache     Value // bytes of WorkingSet that are page cache
 	RSS             Value // bytes of anonymous memory
 	MemoryLimit     Value // bytes; unknown if the cgroup has no limit of its own
 	PageFaults      Value
@@ -154,7 +154,7 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 	r.Memory = s.number(t.dirs["memory"], group, "memory.usage_in_bytes")
 	if stat := s.file(t.dirs["memory"], group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v1Names)
-		r.setWorkingSet(values[0], values[7], values[8])
+		r.setWorkingSet(values[0], values[7])
 		r.RSS = values[1]
 		r.PageFaults = values[2]
 		r.MajorPageFaults = values[3]
@@ -201,7 +201,7 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 			// The root cgroup has no memory.current. cgroup v1 reports this sum for it.
 			r.Memory = Value{anon.N + file.N, true}
 		}
-		r.setWorkingSet(values[0], values[5], values[6])
+		r.setWorkingSet(values[0], values[5])
 		r.RSS = values[1]
 		r.PageFaults = values[2]
 		r.MajorPageFaults = values[3]
@@ -231,20 +231,13 @@ func (t *Tree) readPressure(s *scratch, group string, r *Reading) {
 }
 
 // setWorkingSet subtracts the inactive page cache from r.Memory, which must have been read.
-func (r *Reading) setWorkingSet(inactive, active, mapped Value) {
+func (r *Reading) setWorkingSet(inactive, active Value) {
 	if r.Memory.Known && inactive.Known {
 		r.WorkingSet = Value{r.Memory.N - min(inactive.N, r.Memory.N), true}
 	}
-	if r.WorkingSet.Known && active.Known && mapped.Known {
-		r.SpareCache = Value{SpareCache(r.WorkingSet.N, active.N, mapped.N), true}
+	if r.WorkingSet.Known && active.Known {
+		r.ActiveCache = Value{min(active.N, r.WorkingSet.N), true}
 	}
-}
-
-// SpareCache returns the part of a working set that is page cache of files which were only read or written. The
-// kernel drops it on demand, and no process stalls for it as for the mapped pages of its program. The result is a
-// lower bound, because mapped includes inactive pages and shared memory.
-func SpareCache(workingSet, activeFile, mapped uint64) uint64 {
-	return min(activeFile-min(mapped, activeFile), workingSet)
 }
 
 // asLimit interprets v as a limit. The result is unknown if v means "unlimited".

@@ -79,12 +79,12 @@ func TestRead(t *testing.T) {
 			"memory/g/memory.stat":           "hierarchical_memory_limit 2000\nhierarchical_memsw_limit 3000\n",
 			"memory/g/memory.limit_in_bytes": "9223372036854771712\n",
 		}, "/g", Reading{Memory: known(10)}},
-		"v1, spare cache": {false, v1, map[string]string{
+		"v1, active cache": {false, v1, map[string]string{
 			"memory/g/memory.usage_in_bytes": "100\n", "memory/g/memory.stat": "total_inactive_file 10\ntotal_active_file 70\ntotal_mapped_file 20\n",
-		}, "/g", Reading{Memory: known(100), WorkingSet: known(90), SpareCache: known(50)}},
-		"v2, spare cache": {true, []string{""}, map[string]string{
+		}, "/g", Reading{Memory: known(100), WorkingSet: known(90), ActiveCache: known(70)}},
+		"v2, active cache": {true, []string{""}, map[string]string{
 			"/g/memory.current": "100\n", "/g/memory.stat": "inactive_file 10\nactive_file 70\nfile_mapped 20\n",
-		}, "/g", Reading{Memory: known(100), WorkingSet: known(90), SpareCache: known(50)}},
+		}, "/g", Reading{Memory: known(100), WorkingSet: known(90), ActiveCache: known(70)}},
 		"v2, memory of the root cgroup": {true, []string{""}, map[string]string{"/memory.stat": "anon 300\nfile 500\ninactive_file 100\nslab 9000\n"}, "/", Reading{
 			Memory: known(800), WorkingSet: known(700), RSS: known(300),
 		}},

@@ -6,9 +6,9 @@ import "bytes"
 var (
 	v1Names = []string{
 		"total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault", "hierarchical_memory_limit", "total_swap", "hierarchical_memsw_limit",
-		"total_active_file", "total_mapped_file",
+		"total_active_file",
 	}
-	v2Names    = []string{"inactive_file", "anon", "pgfault", "pgmajfault", "file", "active_file", "file_mapped"}
+	v2Names    = []string{"inactive_file", "anon", "pgfault", "pgmajfault", "file", "active_file"}
 	v2CPUNames = []string{"usage_usec"}
 )
 

@@ -29,8 +29,9 @@ import (
 
 // A Host reads the stats of the local host.
 type Host struct {
-	// OmitSpareCache makes Free count [cgroupfs.SpareCache] as available, unlike upstream.
-	OmitSpareCache bool
+	// KernelEstimate makes Free report as available the memory that processes can still allocate, according to
+	// the kernel. The working set is then the rest. Without it, Free uses upstream's definitions.
+	KernelEstimate bool
 
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
@@ -115,14 +116,17 @@ func (h *Host) Free() (stats.NodeStats, error) {
 // memoryOf computes what upstream reads from the root cgroup, which a host may lack. Usage is
 // anonymous memory plus the page cache, so kernel caches do not count as used. The working set is
 // the usage without inactive file pages. All other memory is available, except for reserved huge pages.
+// It applies [Host.KernelEstimate].
 func (h *Host) memoryOf(meminfo map[string]int64) *stats.MemoryStats {
 	anon := meminfo["AnonPages"]
 	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
 	workingSet := max(usage-meminfo["Inactive(file)"], 0)
-	if h.OmitSpareCache {
-		workingSet -= int64(cgroupfs.SpareCache(uint64(workingSet), uint64(meminfo["Active(file)"]), uint64(meminfo["Mapped"])))
+	total := max(meminfo["MemTotal"]-meminfo["Hugetlb"], 0)
+	available := max(total-workingSet, 0)
+	if _, known := meminfo["MemAvailable"]; known && h.KernelEstimate {
+		available = min(h.availableMemory(meminfo), total)
+		workingSet = total - available
 	}
-	available := max(meminfo["MemTotal"]-meminfo["Hugetlb"]-workingSet, 0)
 	return &stats.MemoryStats{
 		UsageBytes: new(uint64(usage)), WorkingSetBytes: new(uint64(workingSet)), RSSBytes: new(uint64(anon)), AvailableBytes: new(uint64(available)),
 	}

@@ -105,16 +105,6 @@ func TestAvailableMemory(t *testing.T) {
 	}
 }
 
-func TestSpareCacheIsAvailable(t *testing.T) {
-	meminfo := map[string]int64{"MemTotal": 700, "AnonPages": 110, "Cached": 550, "Active(file)": 530, "Inactive(file)": 20, "Mapped": 100}
-	for omit, want := range map[bool]uint64{false: 60, true: 490} {
-		h := Host{OmitSpareCache: omit}
-		if got := *h.memoryOf(meminfo).AvailableBytes; got != want {
-			t.Errorf("OmitSpareCache %v: %d bytes available, want %d", omit, got, want)
-		}
-	}
-}
-
 // Reserved blocks count toward the capacity only, and dynamically allocated inodes are unknown.
 func TestStatsOf(t *testing.T) {
 	got := statsOf(&unix.Statfs_t{Frsize: 10, Blocks: 100, Bfree: 60, Bavail: 55})

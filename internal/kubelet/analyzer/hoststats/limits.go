@@ -59,8 +59,9 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 		return nil, fmt.Errorf("read the memory usage of the node's container: %w", err)
 	}
 
-	if h.OmitSpareCache {
-		usage.WorkingSet.N -= usage.SpareCache.N
+	if h.KernelEstimate {
+		// A cgroup has no MemAvailable. As in that estimate, its page cache counts as available.
+		usage.WorkingSet.N -= usage.ActiveCache.N
 	}
 	belowLimit := limit - min(usage.WorkingSet.N, limit)
 	available := min(belowLimit, *host.AvailableBytes)
@@ -87,7 +88,7 @@ func (h *Host) containerUsage(group string) (cgroupfs.Reading, error) {
 	}
 	usage.Memory.N += pods.Memory.N
 	usage.WorkingSet.N += pods.WorkingSet.N
-	usage.SpareCache.N += pods.SpareCache.N
+	usage.ActiveCache.N += pods.ActiveCache.N
 	usage.RSS.N += pods.RSS.N
 	return usage, err
 }

@@ -110,7 +110,7 @@ func (m *Meter) Update(ctx context.Context, running map[string]bool, diskUsed ui
 	return nil
 }
 
-// Refresh starts measuring the layers of running containers, unless that has just been done, and waits
+// Refresh starts measuring the layers of containers, unless that has just been done, and waits
 // for at most timeout. It does not wait for a layer whose slow walk has recently ended.
 func (m *Meter) Refresh(ctx context.Context, containers []string, timeout time.Duration) {
 	m.mu.Lock()

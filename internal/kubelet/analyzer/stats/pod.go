@@ -102,6 +102,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state 
 			container.Logs = onDisk(used, node.Fs)
 		}
 	}
+	c.addExitedLayers(&sum, state.status)
 	for _, used := range logs {
 		sum.add(&used)
 	}
@@ -120,6 +121,26 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state 
 	}
 	p.EphemeralStorage = sum.stats(node.Fs)
 	return measured
+}
+
+// addExitedLayers adds the layers of a pod's exited containers to sum, if Config.Layers is set. Upstream omits
+// them, although they occupy the disk. status may be nil.
+func (c *Collector) addExitedLayers(sum *storage, status *observed.Status) {
+	if c.cfg.Layers == nil || status == nil {
+		return
+	}
+	for i := range status.Containers {
+		container := &status.Containers[i]
+		if container.State != observed.Exited {
+			continue
+		}
+		if layer, ok := c.cfg.Layers.Layer(container.ID); ok {
+			if layer.Time.After(container.FinishedAt) {
+				layer.Time = metav1.Now() // The layer no longer changes, so it does not make the sum older.
+			}
+			sum.add(&layer)
+		}
+	}
 }
 
 // volumeStats converts a measurement to upstream's type.

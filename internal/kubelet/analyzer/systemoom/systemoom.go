@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
+	"strconv"
 	"syscall"
 
 	v1 "k8s.io/api/core/v1"
@@ -28,18 +29,24 @@ const maxRecord = 8192
 // killRecord matches the record of a kill, which unlike the OOM report is not rate limited. A
 // priority below 8 is the kernel's own facility, which no process can write. For a cgroup the text
 // begins with "Memory cgroup out of memory".
-const killRecord = `^[0-7],[^;]*;Out of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:`
+const killRecord = `^[0-7],[^;]*;Out of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:\d+kB, anon-rss:(\d{1,15})kB`
+
+// victimRecord matches the line of an OOM report that names the victim's cgroup. It precedes the kill.
+const victimRecord = `^[0-7],[^;]*;oom-kill:.*,task_memcg=([^,]*),task=.*,pid=(\d+),uid=`
 
 // anyKillRecord also matches the kills in a cgroup.
 const anyKillRecord = `^[0-7],[^;]*;[^:]*ut of memory[^:]*: Killed process `
 
-// A Watcher reports OOM kills. All fields but OnKill are required.
+// A Watcher reports OOM kills. All fields but the callbacks are required.
 type Watcher struct {
 	Recorder record.EventRecorder
 	Node     *v1.ObjectReference
 	Log      *slog.Logger
 	// OnKill is called after each OOM kill, also in a cgroup. It must not block.
 	OnKill func()
+	// OnHostKill is called after a kill because the host is out of memory, with the victim's name, cgroup and bytes
+	// of anonymous memory. The cgroup is empty if the kernel has not logged it. OnHostKill must not block.
+	OnHostKill func(process, cgroup string, memory int64)
 }
 
 // Run reports kills until ctx is done. An unreadable kernel log, as in a container, is only logged.
@@ -72,6 +79,8 @@ func (w *Watcher) follow(ctx context.Context) error {
 func (w *Watcher) report(log io.Reader) error {
 	kill := regexp.MustCompile(killRecord)
 	anyKill := regexp.MustCompile(anyKillRecord)
+	victim := regexp.MustCompile(victimRecord)
+	var cgroups map[string]string // of the last report's victim, by PID
 	buffer := make([]byte, maxRecord)
 	for {
 		n, err := log.Read(buffer)
@@ -84,8 +93,19 @@ func (w *Watcher) report(log io.Reader) error {
 		if w.OnKill != nil && anyKill.Match(buffer[:n]) {
 			w.OnKill()
 		}
-		if match := kill.FindSubmatch(buffer[:n]); match != nil {
-			w.Recorder.Eventf(w.Node, v1.EventTypeWarning, reason.SystemOOM, "System OOM encountered, victim process: %s, pid: %s", match[2], match[1])
+		if match := victim.FindSubmatch(buffer[:n]); match != nil {
+			cgroups = map[string]string{string(match[2]): string(match[1])}
+		}
+
+		match := kill.FindSubmatch(buffer[:n])
+		if match == nil {
+			continue
+		}
+		pid, process := string(match[1]), string(match[2])
+		w.Recorder.Eventf(w.Node, v1.EventTypeWarning, reason.SystemOOM, "System OOM encountered, victim process: %s, pid: %s", process, pid)
+		if w.OnHostKill != nil {
+			kib, _ := strconv.ParseInt(string(match[3]), 10, 64) // The pattern admits only numbers in range.
+			w.OnHostKill(process, cgroups[pid], kib<<10)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package systemoom
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -34,8 +35,12 @@ func TestReport(t *testing.T) {
 	recorder := record.NewFakeRecorder(10)
 	kills := 0
 	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}, OnKill: func() { kills++ }}
+	var victims []string
+	w.OnHostKill = func(process, cgroup string, memory int64) {
+		victims = append(victims, fmt.Sprintf("%s in %q with %d MiB", process, cgroup, memory>>20))
+	}
 	err := w.report(&records{
-		"6,901,5000,-;oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/,task=stress,pid=41,uid=0\n",
+		"6,901,5000,-;oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/podu1/c,task=stress,pid=41,uid=0\n",
 		"3,902,5001,-;Out of memory: Killed process 41 (stress)" + usage,
 		"3,903,5002,-;Memory cgroup out of memory: Killed process 42 (limited)" + usage,
 		"11,904,5003,-;Out of memory: Killed process 43 (from user space)" + usage,
@@ -47,6 +52,9 @@ func TestReport(t *testing.T) {
 	}
 	if kills != 3 {
 		t.Errorf("OnKill was called %d times, want it for the kill in a cgroup too", kills)
+	}
+	if diff := cmp.Diff([]string{`stress in "/podu1/c" with 880 MiB`, `(sd-pam) in "" with 880 MiB`}, victims); diff != "" {
+		t.Error(diff)
 	}
 	close(recorder.Events)
 	var got []string

@@ -154,7 +154,7 @@ func (r *run) remove(ctx context.Context, dead removals) {
 		c := &dead.containers[i]
 		err := r.s.cfg.Runtime.RemoveContainer(ctx, c.ID)
 		if err == nil && c.LogPath != "" {
-			err = r.s.cfg.Dirs.RemoveLog(c.LogPath)
+			err = errors.Join(r.s.cfg.Dirs.RemoveLog(c.LogPath), r.s.removePreviousLog(c))
 		}
 		if err != nil && ctx.Err() == nil {
 			r.s.log.Warn("cannot remove dead container", "pod", r.name(), "container", c.Name, "err", err)

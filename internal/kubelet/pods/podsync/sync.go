@@ -157,26 +157,6 @@ func (s *Syncer) SyncTerminated(ctx context.Context, pod *v1.Pod, status *observ
 	return nil
 }
 
-// RemoveFinished frees disk space by removing the containers, sandboxes and logs of pods for which
-// SyncTerminated has completed. It may run concurrently with any other method.
-func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
-	var errs []error
-	for _, pod := range pods {
-		status, err := s.cfg.Runtime.Inspect(ctx, pod.UID)
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		if status.Running() {
-			continue // the UID was added again
-		}
-		// Each step frees space on its own, so the logs are removed even if the runtime fails.
-		errs = append(errs, s.removeAll(ctx, status))
-		errs = append(errs, s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
-	}
-	return errors.Join(errs...)
-}
-
 // SyncRemains removes a terminated pod's dead containers and their logs. Unless the pod is being
 // deleted, the newest container of each name is retained for its log and exit code.
 func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error {

@@ -16,8 +16,8 @@
 // A container's writable layer is rarely walked unless it has a limit. Such a layer delays no eviction,
 // and is not overlooked by one.
 //
-// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions, Blocking and
-// Problems are safe for concurrent use.
+// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions, Blocking,
+// Problems and RecordOOMKill are safe for concurrent use.
 package eviction
 
 import (
@@ -37,6 +37,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
@@ -122,6 +124,9 @@ type Config struct {
 	Statuses  statuses
 	// RunningContainers returns the IDs of a pod's running containers. It must not block.
 	RunningContainers func(uid types.UID) []string
+	// ExitedContainers returns the names of a pod's exited containers, by ID. With Layers, their layers then count
+	// during disk pressure. It must not block. Optional.
+	ExitedContainers func(uid types.UID) map[string]string
 	// Layers, if not nil, replaces the runtime's stats of writable layers.
 	Layers layers
 
@@ -130,6 +135,8 @@ type Config struct {
 	Images, Containers func(ctx context.Context) error
 	// ReleaseMemory returns this process's unused memory to the kernel. Optional.
 	ReleaseMemory func()
+	// ThrottleMemory stops the growth of a pod that is evicted at a hard memory threshold. Optional.
+	ThrottleMemory func(uid types.UID) error
 	// LargestChild is [child.Largest]. Optional.
 	LargestChild func() (child.Process, error)
 	// Changed is called after Conditions or Blocking changes. It must not block.
@@ -159,8 +166,9 @@ func (c Config) withDefaults() Config {
 
 // A Manager monitors one node and evicts its pods.
 type Manager struct {
-	cfg     Config
-	metrics metrics
+	cfg       Config
+	metrics   metrics
+	oomKilled notify.Signal // notified by RecordOOMKill
 
 	// Owned by Run, without a lock.
 	history    history
@@ -175,19 +183,25 @@ type Manager struct {
 	started    time.Time
 	releasedAt time.Time // the last call of ReleaseMemory
 
+	memoryFalling bool   // memory is expected to cross a threshold soon
+	lastGrower    grower // the last workload that was found to exhaust memory
+
 	mu struct {
 		sync.Mutex
 		conditions []v1.NodeConditionType
 		blocking   []v1.NodeConditionType
 		crossings  []crossing
 		unrelieved map[Signal]string // why eviction cannot relieve a signal
+		oomKills   []oomKill         // not yet handled by a round
+		oomKillAt  time.Time
+		oomProblem health.Problem // describes the last handled kill
 	}
 }
 
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		cfg: cfg.withDefaults(), metrics: newMetrics(), lastErrors: map[string]string{},
+		cfg: cfg.withDefaults(), metrics: newMetrics(), oomKilled: notify.NewSignal(), lastErrors: map[string]string{},
 		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{},
 	}
 	m.metrics.register(cfg.Metrics)
@@ -212,15 +226,17 @@ func (m *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// sleep waits for d, or until early is closed.
-func sleep(ctx context.Context, d time.Duration, early <-chan struct{}) {
+// sleep waits for d, or until it can receive from early. It reports whether all of d has elapsed.
+func sleep(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 	case <-early:
 	case <-timer.C:
+		return true
 	}
+	return false
 }
 
 // Conditions returns which of MemoryPressure, DiskPressure and PIDPressure the node has. The caller

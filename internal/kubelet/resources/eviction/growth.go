@@ -57,9 +57,12 @@ func (m *Manager) renewBaseline(ctx context.Context, t threshold, order []candid
 	if before == nil && time.Since(m.started) < startupTimeout && !m.knowsAllData() {
 		return
 	}
+	if m.oomKillUnsettled(t.signal) {
+		return
+	}
 	seen, _ := m.observe(ctx)
 	if _, known := seen[t.signal]; known && before.outdated(t.shortage(seen, m.cfg.SingleNode)) {
-		m.baselines[t.signal] = &baseline{available: available, used: usageByWorkload(order)}
+		m.baselines[t.signal] = newBaseline(available, order)
 	}
 }
 

@@ -2,11 +2,15 @@ package eviction
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 )
 
 // limitLayerTimeout is how long a round waits for the measurement of the writable layers of pods that
@@ -54,4 +58,30 @@ func (m *Manager) freshLayer(id string) *stats.FsStats {
 		return nil
 	}
 	return &layer
+}
+
+// addExitedLayers adds the layers of exited containers to the usage of their pods. Some of those containers cannot be
+// removed without an eviction, such as a completed init container or the last run of a crash loop.
+func (m *Manager) addExitedLayers(ctx context.Context, usages map[types.UID]podUsage) {
+	if m.cfg.Layers == nil || m.cfg.ExitedContainers == nil {
+		return
+	}
+	var ids []string
+	for uid := range usages {
+		ids = slices.AppendSeq(ids, maps.Keys(m.cfg.ExitedContainers(uid)))
+	}
+	m.cfg.Layers.Refresh(ctx, ids, m.cfg.Timeout)
+
+	for uid, usage := range usages {
+		usage.files = slices.Clone(usage.files)
+		for id, name := range m.cfg.ExitedContainers(uid) {
+			// An old measurement is valid, because the layer no longer changes.
+			if layer, ok := m.cfg.Layers.Layer(id); ok {
+				file := ephemeral.File{Name: "the filesystem of exited container " + name, Runtime: true}
+				file.Bytes, file.Inodes = *layer.UsedBytes, *layer.InodesUsed
+				usage.files = append(usage.files, file)
+			}
+		}
+		usages[uid] = usage
+	}
 }

@@ -138,3 +138,21 @@ func TestFillingDiskIsMeasuredInAdvance(t *testing.T) {
 		}
 	})
 }
+
+func TestExitedLayersCountUnderPressure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("crasher", layer(10, 1)), subjectOf("web", layer(400, 1)))
+		r := &lazyRuntime{host: h, walks: map[string]int{}}
+		meter := layerstats.New(r, new(walks.Scheduler), slog.New(slog.DiscardHandler))
+		testkit.Run(t, meter.Run)
+		start(t, h, hard("imagefs.available", "100"), singleNode, func(c *Config) {
+			c.Runtime, c.Layers = r, meter
+			c.RunningContainers = func(types.UID) []string { return nil }
+			c.ExitedContainers = func(uid types.UID) map[string]string { return map[string]string{string(uid): "c"} }
+		})
+		r.write("crasher", 520)
+		if got := r.evictedAfter(time.Minute); got != "crasher" {
+			t.Errorf("evicted %q", got)
+		}
+	})
+}

@@ -64,6 +64,9 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 		}
 		all[pod.UID] = usage
 	}
+	if needsLayers {
+		m.addExitedLayers(ctx, all)
+	}
 	return all
 }
 
@@ -166,7 +169,7 @@ func stillValid(extra ephemeral.Usage, containers []container, volumes []podvolu
 }
 
 // containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a
-// container that has exited does not count: the pod cannot free it.
+// container that has exited does not count toward limits: the pod cannot free it.
 func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()

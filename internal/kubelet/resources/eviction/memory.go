@@ -49,8 +49,11 @@ func (m *Manager) yieldOwnWork(s shortage) string {
 	return fmt.Sprintf("the node's own %s uses %s, and is stopped before any pod", p.Name, units.Size(p.Memory))
 }
 
-// awaitRound waits for the next round. With Settings.WatchMemory, or during memory pressure, it returns as
-// soon as memory has fallen further below a threshold. It also returns when a disk is expected to cross one.
+// awaitRound waits for the next round. While it watches memory, it returns as soon as memory has fallen further
+// below a threshold. It also returns after an OOM kill, and when a disk is expected to cross a threshold.
+//
+// Settings.WatchMemory watches memory at all times. A single node also does so while memory is short or falling,
+// which costs an idle node nothing.
 //
 // The kernel's own notifications do not serve: cgroup v2 has no usage thresholds, and those of v1 count the
 // page cache. Instead, memory is read again by the time that the fastest leak could reach the threshold.
@@ -60,7 +63,7 @@ func (m *Manager) awaitRound(ctx context.Context) {
 	if !m.crossingAt.IsZero() && m.crossingAt.Before(next) {
 		next = m.crossingAt
 	}
-	watch := policy.watchMemory || m.cfg.SingleNode && m.history.crosses(policy, MemoryAvailable)
+	watch := policy.watchMemory || m.cfg.SingleNode && (m.memoryFalling || m.history.crosses(policy, MemoryAvailable))
 
 	for seen := m.lastSeen; watch && ctx.Err() == nil; seen = m.observeMachine() {
 		headroom, ok := policy.memoryHeadroom(m.lastSeen, seen)
@@ -71,9 +74,20 @@ func (m *Manager) awaitRound(ctx context.Context) {
 		if !ok || wait >= time.Until(next) {
 			break
 		}
-		sleep(ctx, wait, nil)
+		if !sleep(ctx, wait, m.oomKilled) {
+			return
+		}
 	}
-	sleep(ctx, time.Until(next), nil)
+	sleep(ctx, time.Until(next), m.oomKilled)
+}
+
+// memoryFalling reports whether a threshold of memory is within reach, given the decrease between two rounds.
+func (p *Policy) memoryFalling(before, now observations) bool {
+	// The factor is generous, because a leak may have begun just before the second round.
+	const reach = 50
+	consumed := before[MemoryAvailable].available - now[MemoryAvailable].available
+	headroom, ok := p.memoryHeadroom(now, now)
+	return ok && consumed*reach > headroom
 }
 
 // memoryHeadroom returns how much more memory can be used before a round is due. A threshold that the last

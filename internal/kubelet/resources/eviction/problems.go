@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -21,7 +22,7 @@ type crossing struct {
 }
 
 // Problems returns a problem, without an object, for each resource that is below a threshold. It is a
-// warning while the pressure blocks no pod.
+// warning while the pressure blocks no pod. A recent OOM kill on the host is a warning too.
 func (m *Manager) Problems() []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -35,6 +36,9 @@ func (m *Manager) Problems() []health.Problem {
 			p.Message += ": " + why
 		}
 		problems = append(problems, p)
+	}
+	if time.Since(m.mu.oomProblem.Since) <= oomProblemDuration {
+		problems = append(problems, m.mu.oomProblem)
 	}
 	return problems
 }

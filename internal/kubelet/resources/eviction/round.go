@@ -35,7 +35,11 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	if !m.crossingAt.IsZero() {
 		m.refreshLayers(ctx, m.running(), 0) // start measuring, but do not wait
 	}
+	m.memoryFalling = m.cfg.Policy.memoryFalling(m.lastSeen, seen)
 	m.lastSeen = seen
+	if e := m.handleOOMKills(ctx, seen, l); e != nil {
+		return []evicted{*e}
+	}
 
 	// Memory cannot wait for the walks that storage limits need.
 	memoryFirst := len(act) > 0 && m.cfg.Policy.thresholds[act[0]].signal.resource() == v1.ResourceMemory
@@ -149,6 +153,10 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		return nil, "the usage of pods is not known yet"
 	}
 
+	if m.oomKillUnsettled(t.signal) {
+		return nil, "the kernel has just killed a process"
+	}
+
 	before := m.baselines[t.signal]
 	first := chooseVictim(s, order, before)
 	if first == nil {
@@ -163,28 +171,42 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		}
 		return nil, s.explain(order, before, m.predatesLoss(t.signal, l))
 	}
-	before.forget(first)
+	if t.signal == MemoryAvailable {
+		m.lastGrower = s.grower(order, before, time.Now())
+	}
+	return m.evictForThreshold(first, t, seen[t.signal], l), ""
+}
 
-	statsAge := time.Since(seen[t.signal].at)
+// evictForThreshold evicts a pod because the observation o has crossed t.
+func (m *Manager) evictForThreshold(c *candidate, t threshold, o observation, l layout) *evicted {
+	m.baselines[t.signal].forget(c)
+	if m.cfg.ThrottleMemory != nil && t.signal.resource() == v1.ResourceMemory && !t.soft {
+		// Termination takes seconds, in which a leak could exhaust the host. The kernel might then kill another pod.
+		if err := m.cfg.ThrottleMemory(c.pod.UID); err != nil {
+			m.cfg.Log.Warn("cannot throttle the memory of an evicted pod", "podUID", c.pod.UID, "err", err)
+		}
+	}
+
+	statsAge := time.Since(o.at)
 	m.metrics.age.WithLabelValues(string(t.signal)).Observe(statsAge.Seconds())
 
 	grace := int64(minGrace)
 	if t.soft {
 		grace = m.cfg.Policy.maxPodGrace
-		if own := first.pod.Spec.TerminationGracePeriodSeconds; own != nil {
+		if own := c.pod.Spec.TerminationGracePeriodSeconds; own != nil {
 			grace = min(grace, *own)
 		}
 	}
 
-	text, annotations := message(t, seen[t.signal], l, *first)
-	victim := m.evict(first.pod, eviction{
+	text, annotations := message(t, o, l, *c)
+	victim := m.evict(c.pod, eviction{
 		signal:      string(t.signal),
 		grace:       grace,
 		message:     text,
 		annotations: annotations,
 		disrupted:   true,
 	})
-	return &victim, ""
+	return &victim
 }
 
 // An eviction describes how and why one pod is evicted.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
@@ -23,6 +25,44 @@ func TestOnlyTheLeakPays(t *testing.T) {
 		if got := r.Blocking(); len(got) > 0 {
 			t.Errorf("after the eviction, %v blocks new pods", got)
 		}
+	})
+}
+
+func TestGrowingReplicaPays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replica := func(s *subject) {
+			s.pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: new(true)}}
+		}
+		h := newHost(subjectOf("db-0", replica, memory(300)), subjectOf("db-1", replica, memory(10)))
+		r := start(t, h, hard("memory.available", "100"), singleNode)
+		h.do(func() { memory(110)(&h.pods["db-1"].subject) })
+		r.after(15*time.Second, "MemoryPressure", "changed", "Evicted db-1 disrupted=true", "kill db-1 in 1s")
+	})
+}
+
+func TestFallingMemoryIsWatched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("leak", memory(10)))
+		r := start(t, h, hard("memory.available", "100"), singleNode, func(c *Config) {
+			c.ThrottleMemory = func(uid types.UID) error {
+				h.do(func() { h.say("throttle %s", uid) })
+				return nil
+			}
+		})
+		h.do(func() { memory(50)(&h.pods["leak"].subject) })
+		r.after(11*time.Second, "")
+		h.do(func() { memory(450)(&h.pods["leak"].subject) })
+		r.after(minWatchInterval, "MemoryPressure", "changed", "throttle leak", "Evicted leak disrupted=true", "kill leak in 1s")
+	})
+}
+
+func TestShortageAtStartEvictsOnlyIfItWorsens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("database", memory(460)))
+		r := start(t, h, hard("memory.available", "100"), singleNode)
+		r.after(time.Minute, "MemoryPressure", "changed")
+		h.do(func() { h.memory += 20 })
+		r.after(minWatchInterval, "MemoryPressure", "Evicted database disrupted=true", "kill database in 1s")
 	})
 }
 

@@ -3,6 +3,8 @@ package eviction
 import (
 	"fmt"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -55,6 +57,28 @@ func (s shortage) severe() bool {
 type baseline struct {
 	available int64
 	used      map[workload.Key]int64
+	usedByPod map[types.UID]int64
+}
+
+func newBaseline(available int64, pods []candidate) *baseline {
+	b := &baseline{available: available, used: usageByWorkload(pods), usedByPod: map[types.UID]int64{}}
+	for i := range pods {
+		b.usedByPod[pods[i].pod.UID] = pods[i].used
+	}
+	return b
+}
+
+// leadsGrowth reports whether a pod has grown at least half as much as any other pod of its workload.
+func (b *baseline) leadsGrowth(c *candidate, pods []candidate) bool {
+	key := workload.Of(c.pod)
+	grown := c.used - b.usedByPod[c.pod.UID]
+	for i := range pods {
+		other := &pods[i]
+		if workload.Of(other.pod) == key && other.used-b.usedByPod[other.pod.UID] > 2*grown {
+			return false
+		}
+	}
+	return true
 }
 
 // outdated reports whether so much has changed that old growth could hide a new cause. Baselines follow
@@ -81,6 +105,7 @@ func (b *baseline) forget(victim *candidate) {
 	freed := min(b.used[key], victim.used)
 	b.used[key] -= freed
 	b.available += freed
+	delete(b.usedByPod, victim.pod.UID)
 }
 
 func usageByWorkload(pods []candidate) map[workload.Key]int64 {
@@ -93,7 +118,7 @@ func usageByWorkload(pods []candidate) map[workload.Key]int64 {
 
 // chooseVictim returns the pod to evict, or nil. order is the result of rank, and before may be nil.
 //
-// A pod is evicted only if its workload causes the growth, or holds a real share of the shortage. In a
+// A pod is evicted only if it causes the growth, or its workload holds a real share of the shortage. In a
 // cluster, the first such pod in upstream's order is chosen. On a single node an evicted pod has nowhere
 // to go, so a workload that merely holds a share is the last resort.
 func chooseVictim(s shortage, order []candidate, before *baseline) *candidate {
@@ -104,7 +129,7 @@ func chooseVictim(s shortage, order []candidate, before *baseline) *candidate {
 	for i := range order {
 		c := &order[i]
 		key := workload.Of(c.pod)
-		if growth[key] > 0 && s.worthEvicting(used[key]) && c.overRequest(s.signal.resource()) > 0 {
+		if growth[key] > 0 && s.worthEvicting(used[key]) && c.overRequest(s.signal.resource()) > 0 && before.leadsGrowth(c, order) {
 			return c
 		}
 		if holders[key] && !s.singleNode {
@@ -112,9 +137,7 @@ func chooseVictim(s shortage, order []candidate, before *baseline) *candidate {
 		}
 	}
 
-	// Without memory or PIDs, the kernel would soon choose. A disk that other data fills would only fill again,
-	// so there the last resort applies only if the cause is unknown.
-	if s.severe() && (!s.signal.isDisk() || before == nil) {
+	if s.needsLastResort(before) {
 		for i := range order {
 			if holders[workload.Of(order[i].pod)] {
 				return &order[i]
@@ -122,6 +145,22 @@ func chooseVictim(s shortage, order []candidate, before *baseline) *candidate {
 		}
 	}
 	return nil
+}
+
+// needsLastResort reports whether a pod must be evicted although none has grown. before may be nil.
+func (s shortage) needsLastResort(before *baseline) bool {
+	switch {
+	case !s.severe():
+		return false
+	case s.signal.isDisk():
+		// A disk that other data fills would only fill again, so the cause must be unknown.
+		return before == nil
+	case s.signal == MemoryAvailable && s.singleNode:
+		// A host can run steadily with little memory. A restart or an upgrade of the agent must not cost it a pod.
+		return before != nil && before.available-s.available >= s.noise()
+	default:
+		return true // Otherwise the kernel would soon choose.
+	}
 }
 
 // growth returns the growth of the workloads that cause the consumption since before. Together they account

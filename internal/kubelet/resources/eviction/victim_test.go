@@ -43,7 +43,7 @@ func (n *simulation) round() string {
 		}
 	}
 	if n.before.outdated(s) && (crossed || n.singleNode) {
-		n.before = &baseline{available: n.available, used: usageByWorkload(order)}
+		n.before = newBaseline(n.available, order)
 	}
 	return ""
 }

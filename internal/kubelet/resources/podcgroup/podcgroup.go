@@ -78,8 +78,9 @@ type Config struct {
 	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
 	// v2.
 	NoSwap bool
-	// OmitSpareCache leaves the cache of files that no process has mapped out of working sets.
-	OmitSpareCache bool
+	// CountAllocated makes Usage and WorkingSet omit all page cache, and Usage include swap. A pod's usage then
+	// follows what it has allocated, and not the files that it reads or the pages that the kernel swaps out.
+	CountAllocated bool
 	// Metrics receives the duration of operations. Optional.
 	Metrics prometheus.Registerer
 	// Log reports the cleanup of orphaned cgroups and processes. Optional.

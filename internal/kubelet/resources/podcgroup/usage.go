@@ -10,8 +10,6 @@ import (
 	"strconv"
 
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
 // Usage returns the working set of a pod's cgroup in bytes and its number of processes and threads.
@@ -24,6 +22,9 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 		workingSet, err = m.workingSet(group)
 		if err != nil {
 			continue
+		}
+		if m.cfg.CountAllocated {
+			workingSet += m.tree.swapUsage(group)
 		}
 		processes, err = m.tree.number("pids", group, "pids.current")
 		return workingSet, processes, err
@@ -41,14 +42,14 @@ func (m *Manager) WorkingSet() (uint64, error) {
 }
 
 // workingSet returns a cgroup's memory usage minus its inactive file pages, as cAdvisor computes
-// it. It applies [Config.OmitSpareCache].
+// it. It applies [Config.CountAllocated].
 func (m *Manager) workingSet(group string) (uint64, error) {
 	t := m.tree
 	usageFile := "memory.usage_in_bytes"
-	inactiveKey, activeKey, mappedKey := "total_inactive_file", "total_active_file", "total_mapped_file"
+	inactiveKey, activeKey := "total_inactive_file", "total_active_file"
 	if t.unified {
 		usageFile = "memory.current"
-		inactiveKey, activeKey, mappedKey = "inactive_file", "active_file", "file_mapped"
+		inactiveKey, activeKey = "inactive_file", "active_file"
 	}
 
 	usage, err := t.number("memory", group, usageFile)
@@ -69,12 +70,46 @@ func (m *Manager) workingSet(group string) (uint64, error) {
 		return 0, fmt.Errorf("%s has no %s", file, inactiveKey)
 	}
 	workingSet := usage - min(inactive, usage)
-	if m.cfg.OmitSpareCache {
+	if m.cfg.CountAllocated {
 		active, _ := statValue(content, activeKey)
-		mapped, _ := statValue(content, mappedKey)
-		workingSet -= cgroupfs.SpareCache(workingSet, active, mapped)
+		workingSet -= min(active, workingSet)
 	}
 	return workingSet, nil
+}
+
+// swapUsage returns a cgroup's bytes in swap, or 0 if the kernel does not account for swap.
+func (t tree) swapUsage(group string) uint64 {
+	if t.unified {
+		swap, _ := t.number("memory", group, "memory.swap.current")
+		return swap
+	}
+	withSwap, _ := t.number("memory", group, "memory.memsw.usage_in_bytes")
+	memory, err := t.number("memory", group, "memory.usage_in_bytes")
+	if err != nil {
+		return 0
+	}
+	return withSwap - min(memory, withSwap)
+}
+
+// ThrottleMemory makes the kernel delay a pod's allocations beyond its current usage, until its cgroup is removed.
+// It does nothing with cgroup v1, which cannot throttle, or if the pod has no cgroup.
+func (m *Manager) ThrottleMemory(uid types.UID) error {
+	if err := validUID(uid); err != nil || !m.tree.unified {
+		return err
+	}
+	for _, group := range m.layout.Load().candidates(uid) {
+		usage, err := m.tree.number("memory", group, "memory.current")
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		// The margin lets the pod shut down. It also keeps the write short, which would otherwise reclaim the excess.
+		const margin = 8 << 20
+		return m.tree.write("", group, "memory.high", strconv.FormatUint(usage+margin, 10))
+	}
+	return nil
 }
 
 // statValue returns one value from a file of "name value" lines.

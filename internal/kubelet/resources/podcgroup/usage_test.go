@@ -30,9 +30,11 @@ func TestUsage(t *testing.T) {
 	v2, v1Memory, v1Pids := t.TempDir(), t.TempDir(), t.TempDir()
 	withUsage(t, filepath.Join(v2, group), map[string]string{
 		"memory.current": "1000", "memory.stat": "anon 5\ninactive_file 300\ninactive_file_x 7\nactive_file 500\nfile_mapped 100", "pids.current": "12",
+		"memory.swap.current": "40",
 	})
 	withUsage(t, filepath.Join(v1Memory, group), map[string]string{
 		"memory.usage_in_bytes": "1000", "memory.stat": "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 500\ntotal_mapped_file 100",
+		"memory.memsw.usage_in_bytes": "1040",
 	})
 	withUsage(t, filepath.Join(v1Pids, group), map[string]string{"pids.current": "12"})
 	for name, tree := range map[string]tree{
@@ -48,9 +50,9 @@ func TestUsage(t *testing.T) {
 			if err != nil || memory != 700 || processes != 12 {
 				t.Errorf("memory %d, processes %d, %v; want 700, 12", memory, processes, err)
 			}
-			m.cfg.OmitSpareCache = true
-			if memory, _, err := m.Usage("u1"); err != nil || memory != 300 {
-				t.Errorf("without spare cache: memory %d, %v; want 300", memory, err)
+			m.cfg.CountAllocated = true
+			if memory, _, err := m.Usage("u1"); err != nil || memory != 240 {
+				t.Errorf("without cache and with swap: memory %d, %v; want 240", memory, err)
 			}
 			if _, _, err := m.Usage("u2"); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("a pod without a group: %v", err)
@@ -62,6 +64,22 @@ func TestUsage(t *testing.T) {
 				t.Errorf("before the first pod: %d, %v", all, err)
 			}
 		})
+	}
+}
+
+func TestThrottleMemory(t *testing.T) {
+	const group = "kubepods/besteffort/podu1"
+	top := t.TempDir()
+	withUsage(t, filepath.Join(top, group), map[string]string{"memory.current": "4096", "memory.high": "max"})
+	m, err := newManager(Config{}, tree{unified: true, dirs: map[string]string{"": top}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(m.ThrottleMemory("u1"), m.ThrottleMemory("gone")); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := m.tree.number("memory", group, "memory.high"); err != nil || got != 4096+8<<20 {
+		t.Errorf("memory.high is %d, %v; want 8 MiB above the usage", got, err)
 	}
 }
 
