@@ -134,7 +134,7 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
 		p.Hint = fmt.Sprintf(`correct the file, or roll back to a revision that "holdfast history %s" lists`, shellword.Quote(a.name))
 	case a.Trial.FailedBefore():
-		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file"
+		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or update the image if that is the cause"
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {
@@ -146,6 +146,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	default:
 		p.Hint = fmt.Sprintf("it is not rolled back, because %s; correct the file, or if the old version can read the data, %s", obstacle, command)
 	}
+	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
+		p.Hint += "; an earlier rollback still holds the files: to apply them as they are, change the annotation " + rollout.RetryAnnotation
+	}
 	return p
 }
 
@@ -154,7 +157,7 @@ func (a *application) rolledBackProblem() health.Problem {
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
 	if left := a.Numbered(a.Rollback.Number); left != nil && left.Outcome == revision.Good {
 		p.Severity = health.Warning // nothing has failed
-		p.Hint = fmt.Sprintf("revision %d stays applied until the files change", a.Active.Number)
+		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
 	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)

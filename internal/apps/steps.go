@@ -152,6 +152,13 @@ func planEdit(a *application) plan {
 		p.to.Restored = true
 		p.exact = true
 		p.undoes = true
+		if a.HasUpdateOnTrial() && a.Trial.DataRisk() != "" {
+			// The owner has not undone the update, and the older images may be unable to read the data.
+			p.to.Pins = merged(p.to.Pins, nil)
+			for id, digests := range a.Active.Pins {
+				p.to.Pins[id] = merged(p.to.Pins[id], digests)
+			}
+		}
 	}
 	return p
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 func TestRejected(t *testing.T) {
@@ -43,5 +44,26 @@ func TestHistoryRetainsTheLastGoodRevision(t *testing.T) {
 	}
 	if want := []int{1, 13, 14, 15, 16, 17, 18, 19, 20, 21}; !slices.Equal(got, want) {
 		t.Errorf("got the revisions %v, want %v", got, want)
+	}
+}
+
+// The records of 0.5.0 do not say which revision another has replaced.
+func TestTargetWithoutPrevious(t *testing.T) {
+	var r Record
+	for version, want := range []bool{false, true, false} {
+		r.Apply(revisionOf(version, 0), nil, time.Time{})
+		r.Active.Previous = 0
+		r.Accept()
+		if _, err := r.Target(0, Facts{Source: r.Active.Digest()}); (err == nil) != want {
+			t.Errorf("revision %d: got the error %v, want a target: %v", r.Active.Number, err, want)
+		}
+	}
+}
+
+// A Rollback stores a digest, so another encoding would apply what an earlier release has rolled back.
+func TestDigestIsStable(t *testing.T) {
+	r := Revision{Documents: []manifest.Document{{Written: []byte("{}")}}, Charts: map[string]string{"shop": "v1"}}
+	if got, want := r.Digest(), "d8ca6da434772d0d1a297377de9f9f4d"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

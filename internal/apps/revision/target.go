@@ -24,6 +24,24 @@ func (r *Record) earlierGood() []*Revision {
 	return slices.DeleteFunc(slices.Clone(r.History), func(entry *Revision) bool { return entry.Outcome != Good || entry.Number >= r.Active.Number })
 }
 
+// HasUpdateOnTrial reports whether one of the revisions since Fallback has changed nothing but images.
+func (r *Record) HasUpdateOnTrial() bool {
+	later := r.Active
+	for _, entry := range slices.Backward(r.History) {
+		if entry.Number >= later.Number {
+			continue
+		}
+		if entry.Outcome == Good || entry.Outcome == RolledBack {
+			break
+		}
+		if entry.Digest() == later.Digest() {
+			return true
+		}
+		later = entry
+	}
+	return later.Digest() == r.Fallback.Digest()
+}
+
 // Target returns the revision to which the owner returns by naming a number, or 0 to undo the last change.
 func (r *Record) Target(number int, f Facts) (*Revision, error) {
 	switch entry := r.Numbered(number); {

@@ -159,7 +159,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, WasFailing: m.WasFailing, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 
