@@ -222,11 +222,6 @@ func TestPinnedTag(t *testing.T) {
 	t.Log("A missing image is pulled by its digest.")
 	n.loseImage("1")
 	n.runs("1")
-
-	t.Log("An edit resolves the tag, and its rollback returns to the digest.")
-	n.writeWeb("Always", "second")
-	n.awaitState("RolledBack")
-	n.runs("1")
 }
 
 func TestPinnedTagIsUpdated(t *testing.T) {

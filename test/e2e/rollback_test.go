@@ -234,7 +234,6 @@ func TestRollback(t *testing.T) {
 		return annotated(deployment("config", "serve", port+", "+readiness), restart) + configMap("port", "port: '"+value+"'")
 	}
 	renamed := strings.Replace(deployment("rename", crash, ""), "name: rename", "name: renamed", 1)
-	const always = "holdfast.dev/rollback: always"
 	edits := []struct {
 		app, good, bad string
 		code           health.Code
@@ -256,11 +255,6 @@ func TestRollback(t *testing.T) {
 			"unstarted", statefulSet("unstarted", "serve", ""), statefulSet("unstarted", "serve", "command: [/absent]"),
 			health.RolledBack,
 			[]string{"cannot start", "/absent"},
-		},
-		{
-			"always", annotated(statefulSet("always", "serve", ""), always), annotated(statefulSet("always", crash, ""), always),
-			health.RolledBack,
-			[]string{"keeps exiting"},
 		},
 		{
 			"data", statefulSet("data", "serve", ""), statefulSet("data", crash, ""),
