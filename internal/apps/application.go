@@ -255,6 +255,11 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		a.Active.Describe(a.objects)
 	}
 	progress.Applying = progress.Applying || resuming
+	if a.progress == (rollout.Progress{}) {
+		reconfigured := c.reconfigure(ctx, a, s)
+		progress.Applying = progress.Applying || reconfigured.Applying
+		progress.Rejection = reconfigured.Rejection
+	}
 	a.applied = !progress.Applying
 	c.sweepDue = true
 
@@ -268,7 +273,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		a.observeAt = time.Now().Add(a.Trial.Interval())
 	case a.Phase == revision.RollingBack:
 		a.observeAt = time.Now().Add(rollout.PollInterval)
-	case !pinned, a.Repair != nil:
+	case !pinned, slices.ContainsFunc(a.Reconfigurations, rollout.Reconfiguration.IsPending), a.Repair != nil:
 		a.observeAt = time.Now().Add(rollout.SlowPollInterval)
 	default:
 		a.observeAt = time.Time{}

@@ -64,6 +64,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		}
 	}
 	p.edit.Others = others
+	p.edit.RestartOnChange = c.cfg.RestartOnChange
 	if rollout.SkipsPreflight(p.to.Documents) {
 		// Without a pull, it is unknown whether a tag still names the image that was rolled back.
 		p.unpin(slices.DeleteFunc(p.edit.Images(), func(image rollout.Image) bool { return len(p.rejected[image.Container.Image]) > 0 }))

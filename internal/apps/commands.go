@@ -92,6 +92,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 			return errors.New("it has changed meanwhile; try again")
 		}
 		c.cfg.Log.Info("rolling back at the operator's request", "name", name, "revision", a.Active.Number, "to", p.to.Number)
+		c.noteReconfigurations(a, p)
 		a.Revert(new(p.to), a.desired.Digest())
 		a.onActivated()
 		return nil

@@ -19,7 +19,8 @@
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
-//	publish.go      what is applied, frozen and retained; stamps.go: rollouts on a change of configuration
+//	publish.go      what is applied, frozen and retained
+//	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems

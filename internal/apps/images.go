@@ -81,7 +81,7 @@ func (p *plan) unlessRejected(image rollout.Image, digest string) string {
 // unpin drops the pins that a new rollout resolves again by their pull policy.
 func (p *plan) unpin(images []rollout.Image) {
 	for _, image := range images {
-		if !p.exact && image.Container.ImagePullPolicy == v1.PullAlways && !slices.Contains(p.refresh, image.Container.Image) {
+		if !p.exact && !image.KeepsDigest && image.Container.ImagePullPolicy == v1.PullAlways && !slices.Contains(p.refresh, image.Container.Image) {
 			p.setPins(p.to.Pins.With(image, ""))
 		}
 	}

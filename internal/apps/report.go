@@ -278,6 +278,7 @@ func (a *application) view(f revision.Facts) control.Application {
 		}
 		view.History = append(view.History, entry)
 	}
+	view.Outdated = a.outdatedConfig()
 	describeObjects(&view, a.objects)
 	return view
 }

@@ -39,17 +39,18 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
 	return apps.New(apps.Config{
-		Cluster:     cluster,
-		Applier:     s.objects,
-		Charts:      s.charts,
-		Pins:        s.pins,
-		Metadata:    client,
-		Parser:      parser,
-		Rescan:      s.dir.Rescan,
-		StateDir:    s.env.in.Path("state"),
-		AppliedFile: s.env.in.AppliedState(),
-		Automatic:   s.env.rollsBackAutomatically(),
-		Log:         s.env.logger("applications"),
+		Cluster:         cluster,
+		Applier:         s.objects,
+		Charts:          s.charts,
+		Pins:            s.pins,
+		Metadata:        client,
+		Parser:          parser,
+		Rescan:          s.dir.Rescan,
+		StateDir:        s.env.in.Path("state"),
+		AppliedFile:     s.env.in.AppliedState(),
+		RestartOnChange: s.env.restartsOnChange(),
+		Automatic:       s.env.rollsBackAutomatically(),
+		Log:             s.env.logger("applications"),
 		Report: func(held []manifest.Problem, rollouts []health.Problem) {
 			s.setProblems("edits", held)
 			s.setRolloutProblems("rollouts", rollouts)

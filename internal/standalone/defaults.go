@@ -32,6 +32,12 @@ func (e *environment) pinsImages() bool {
 	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.ApplicationDefaults)
 }
 
+// restartsOnChange reports whether the edit of a ConfigMap or Secret replaces the pods that use it. The owner of
+// an upgraded node may rely on choosing the time of that restart.
+func (e *environment) restartsOnChange() bool {
+	return ptr.Deref(e.cfg.RestartOnChange, e.in.Defaults >= instance.RestartDefaults)
+}
+
 // containerLimits returns the reader of the limits that a node in a container follows, or nil.
 func (e *environment) containerLimits() func() container.Limits {
 	switch {

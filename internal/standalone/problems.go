@@ -85,6 +85,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 				Hint:    "check the host's load and disk, and whether a workload has thousands of pods; the node's log may say more",
 			})
 		} else {
+			in.Applications = r.Applications
 			in.Stopped = stoppedObjects(r.Applications)
 			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()

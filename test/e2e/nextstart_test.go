@@ -151,7 +151,7 @@ func TestNextStartOfReplacements(t *testing.T) {
 // TestConfigOutdated changes values that running containers have read, also while no agent runs.
 func TestConfigOutdated(t *testing.T) {
 	t.Parallel()
-	n := startNode(t)
+	n := newIsolatedHost(t).startNode(t, "restartOnChange: false")
 	config := func(password, file, unused string) {
 		n.write("config.yaml", fmt.Sprintf(`---
 {apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {password: %s, unused: %s}}
@@ -164,7 +164,7 @@ func TestConfigOutdated(t *testing.T) {
 	n.write("apps.yaml",
 		demoWorkload("Deployment", "env", "", demoImage, "serve", "env: [{name: P, valueFrom: {secretKeyRef: {name: login, key: password}}}]", "")+
 			demoWorkload("Deployment", "subpath", "", demoImage, "serve", "volumeMounts: [{name: v, mountPath: /file, subPath: file}]", volume)+
-			demoWorkload("Deployment", "volume", "", demoImage, "serve", "volumeMounts: [{name: v, mountPath: /v}]", volume))
+			annotated(demoWorkload("Deployment", "volume", "", demoImage, "serve", "volumeMounts: [{name: v, mountPath: /v}]", volume), `holdfast.dev/restart-on-change: "false"`))
 	n.waitForRollouts("deployment/env", "deployment/subpath", "deployment/volume")
 	n.waitForPredictions()
 

@@ -463,7 +463,7 @@ func TestRestartOnChange(t *testing.T) {
 	n.kubectl("create", "secret", "generic", "login", "--from-literal=PASSWORD=first")
 	n.write("settings.yaml", configMap("settings", "GREETING: hello"))
 	n.write("web.yaml", annotated(demoWorkload("Deployment", "web", recreate, demoImage, "serve", env, ""), `holdfast.dev/restart-on-change: "true"`))
-	n.write("plain.yaml", demoWorkload("Deployment", "plain", recreate, demoImage, "serve", env, ""))
+	n.write("plain.yaml", annotated(demoWorkload("Deployment", "plain", recreate, demoImage, "serve", env, ""), `holdfast.dev/restart-on-change: "false"`))
 	n.waitForApp("web")
 	plain := n.waitForApp("plain")
 
@@ -561,7 +561,7 @@ func TestRollbackOfSharedObject(t *testing.T) {
 		const uses = "envFrom: [{configMapRef: {name: shared}}], "
 		user := demoWorkload("Deployment", "user", "strategy: {type: Recreate}", demoImage, "serve", uses+container, "")
 		n.write("user.yaml", annotated(user, "holdfast.dev/progress-deadline: 20s"))
-		n.write("other.yaml", demoWorkload("Deployment", "other", "", demoImage, "serve", uses, ""))
+		n.write("other.yaml", annotated(demoWorkload("Deployment", "other", "", demoImage, "serve", uses, ""), `holdfast.dev/restart-on-change: "false"`))
 		n.write("shared.yaml", configMap("shared", "COMMAND: "+command))
 	}
 	write("/demo", `command: ["$(COMMAND)"]`)

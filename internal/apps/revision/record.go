@@ -79,6 +79,8 @@ type Record struct {
 	Imported []string `json:"imported,omitempty"`
 	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].
 	Restarts map[string]string `json:"restarts,omitempty"`
+	// Reconfigurations are the changes of the application's ConfigMaps and Secrets that have not run yet.
+	Reconfigurations []rollout.Reconfiguration `json:"reconfigurations,omitempty"`
 }
 
 // A Repair is a pause, in which the owner may have changed objects with kubectl.

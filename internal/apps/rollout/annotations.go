@@ -20,7 +20,7 @@ const (
 	// DeadlineAnnotation sets the progress deadline of a workload, as a duration.
 	DeadlineAnnotation = "holdfast.dev/progress-deadline"
 	// RestartAnnotation is "true" on a workload whose pods are replaced when a ConfigMap or Secret
-	// that they use changes.
+	// that they use changes in any way, and "false" if not even an edit of the sources replaces them.
 	RestartAnnotation = "holdfast.dev/restart-on-change"
 )
 

@@ -79,7 +79,7 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 			return Findings{}, err
 		}
 		if effect.replaces {
-			f.Images = append(f.Images, ImagesOf(effect.doc)...)
+			f.Images = append(f.Images, effect.images()...)
 			if cause, remedy := s.lacksRoom(e, effect.doc, shortage); cause != "" {
 				f.hold(effect.doc, "", "its new pods could not start now: "+cause, remedy)
 			}

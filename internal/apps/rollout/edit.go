@@ -26,6 +26,8 @@ type Edit struct {
 	Expected []manifest.Document
 	// Repinned are the workloads in which a tag is to resolve to another digest.
 	Repinned []manifest.Key
+	// RestartOnChange is the node's setting, which is the default of [RestartAnnotation].
+	RestartOnChange bool
 	// Restart is set if the edit changes nothing, and replaces the pods of all servers.
 	Restart bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
@@ -92,6 +94,8 @@ type effect struct {
 	replaces, scalesUp bool
 	// changesConfig is set if the edit changes or removes a ConfigMap or Secret that the pods use.
 	changesConfig bool
+	// keepsImages is set if the pods are replaced only for their configuration, so that no tag is resolved again.
+	keepsImages bool
 }
 
 // effects returns the documents whose pods the edit concerns, in any application.
@@ -107,7 +111,9 @@ func (e Edit) effects() []effect {
 	}
 
 	// A Job has read its configuration by the time of a later edit.
-	usesEdited := func(d manifest.Document) bool { return !IsJob(d.Key) && edited.HasAny(ConfigOf(d)...) }
+	usesEdited := func(d manifest.Document) bool {
+		return !IsJob(d.Key) && (edited.HasAny(ConfigOf(d)...) || len(e.changedUses(d)) > 0)
+	}
 
 	var effects []effect
 	for _, d := range e.After {
@@ -116,8 +122,10 @@ func (e Edit) effects() []effect {
 		}
 		found := effect{doc: d, replaces: true, changesConfig: usesEdited(d)}
 		if old, existed := Find(e.Before, d.Key); existed {
-			restarts := found.changesConfig && RestartsOnChange(d)
-			found.replaces = restarts || changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
+			restarts := (found.changesConfig && RestartsOnChange(d)) || e.restartsForConfig(d)
+			isNewVersion := changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
+			found.replaces = restarts || isNewVersion
+			found.keepsImages = restarts && !isNewVersion
 			found.scalesUp = replicasOf(d) > replicasOf(old)
 		}
 		if e.Restart && IsServer(d.Key) {

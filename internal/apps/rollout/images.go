@@ -21,6 +21,8 @@ type Image struct {
 	// Pod is the pod that will use the image, and Container has its name and pull policy.
 	Pod       *v1.Pod
 	Container v1.Container
+	// KeepsDigest is set if the tag is not resolved again, whatever its pull policy.
+	KeepsDigest bool
 }
 
 // ImagesOf returns the images of a document's pods.
@@ -90,8 +92,16 @@ func (e Edit) Images() []Image {
 	var images []Image
 	for _, effect := range e.effects() {
 		if effect.replaces {
-			images = append(images, ImagesOf(effect.doc)...)
+			images = append(images, effect.images()...)
 		}
+	}
+	return images
+}
+
+func (e effect) images() []Image {
+	images := ImagesOf(e.doc)
+	for i := range images {
+		images[i].KeepsDigest = e.keepsImages
 	}
 	return images
 }

@@ -76,6 +76,7 @@ func (s *Snapshot) Stamp(object health.Object) string {
 }
 
 func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
+	w.created = obj.GetCreationTimestamp().Time
 	w.object = obj
 	s.workloads[health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()}] = w
 }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -234,9 +234,10 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 		return nil // the container is in the backoff of an earlier version, and has yet to run this one
 	}
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
-	lacksPort := found.state == unplaced && strings.Contains(found.message, "free ports")
-	if lacksPort && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
-		failure.Message += ` (if the old pod has the host port, set "strategy: {type: Recreate}")`
+	mayCompete := found.state == unplaced || (found.state != blocked && poddata.MayHoldLock(&w.template.Spec))
+	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
+		found.message += " (" + poddata.OldPodRemedy + ")"
+		failure.Message = found.message
 	}
 
 	// The wait does not count while an old pod is stopping, because the new version may be unable to start yet.

@@ -27,6 +27,7 @@ const DefaultDeadline = 10 * time.Minute
 // A workload is the state of a controller of pods, whatever its kind.
 type workload struct {
 	object     metav1.Object
+	created    time.Time
 	generation int64
 	template   v1.PodTemplateSpec
 	// desired is the number of pods that the controller aims for.

@@ -3,12 +3,14 @@ package rules
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -38,7 +40,7 @@ func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem
 
 	var found []health.Problem
 	blocked := sets.New[health.Object]() // the workloads whose next start would fail
-	for _, p := range e.NextStart {
+	for _, p := range slices.Concat(e.NextStart, e.outdatedFiles()) {
 		pod := e.pods[p.Object]
 		if pod == nil || omitted.Has(e.owners.OfPod(pod)) {
 			continue
@@ -58,12 +60,57 @@ func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem
 	return mergeReplicas(found)
 }
 
-// restartHint says how to restart a workload's pods.
-func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
-	if e.rollsOut(workload) {
-		return "to apply the change, run " + e.command("rollout restart", workload)
+// outdatedFiles returns the pods whose mounted ConfigMaps or Secrets were edited while they ran. Their files are
+// current, but most programs read those only at their start.
+func (e *evaluation) outdatedFiles() []health.Problem {
+	changed := map[string][]string{} // by container ID
+	for _, app := range e.Applications {
+		for _, outdated := range app.Outdated {
+			for _, id := range outdated.Containers {
+				changed[id] = append(changed[id], outdated.Objects...)
+			}
+		}
 	}
-	return fmt.Sprintf(`to apply the change, run "holdfast restart %s -n %s"`, pod.Name, pod.Namespace)
+	if len(changed) == 0 {
+		return nil
+	}
+
+	var problems []health.Problem
+	for _, pod := range e.Pods {
+		objects := sets.New[string]()
+		for _, status := range workloads.ContainerStatuses(pod) {
+			if status.State.Running != nil {
+				objects.Insert(changed[status.ContainerID]...)
+			}
+		}
+		p := health.Problem{Code: health.ConfigOutdated, Severity: health.Warning, Object: health.Pod(pod.Namespace, pod.Name)}
+		isReported := slices.ContainsFunc(e.NextStart, func(other health.Problem) bool { return other.Key() == p.Key() })
+		if objects.Len() > 0 && !isReported && pod.DeletionTimestamp == nil {
+			p.Message = "the change of " + strings.Join(sets.List(objects), " and ") + " has not run yet, unless the program reloads its files"
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// restartHint says how to restart a workload's pods. For an application it does not name kubectl, whose restart
+// would also update the images.
+func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
+	const prefix = "to apply the change, run "
+	if !e.rollsOut(workload) {
+		return prefix + fmt.Sprintf(`"holdfast restart %s -n %s"`, pod.Name, pod.Namespace)
+	}
+	for _, app := range e.Applications {
+		if !slices.Contains(app.Workloads, workload) {
+			continue
+		}
+		name := app.Name
+		if slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool { return p.Name == name || p.Name == name+"-"+p.Spec.NodeName }) {
+			name = "app/" + name // the bare name would mean the pod
+		}
+		return prefix + `"holdfast restart ` + shellword.Quote(name) + `"`
+	}
+	return prefix + e.command("rollout restart", workload)
 }
 
 // rollsOut reports whether a change of a workload's template replaces its pods.

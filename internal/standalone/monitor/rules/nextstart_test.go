@@ -4,7 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 func TestNextStart(t *testing.T) {
@@ -55,5 +58,21 @@ func TestConfigOutdatedRemedy(t *testing.T) {
 				t.Errorf("got %v, want the remedy %s", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestEditHasNotRun(t *testing.T) {
+	for id, want := range map[string]int{"old": 1, "restarted": 0} {
+		in := input(t, deployment(""), replicaSet, pod("p", ofWeb, ready))
+		in.Pods[0].Status.ContainerStatuses = []v1.ContainerStatus{{ContainerID: id, State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}}
+		in.Applications = []control.Application{{
+			Name:      "shop",
+			Workloads: []health.Object{health.ParseObject("Deployment ns/web")},
+			Outdated:  []control.OutdatedConfig{{Objects: []string{"ConfigMap site"}, Containers: []string{"old"}}},
+		}}
+		got := Evaluate(in)
+		if len(got) != want || (want > 0 && !strings.HasSuffix(got[0].Hint, `"holdfast restart shop"`)) {
+			t.Errorf("%s container: got %v, want %d with the application's restart", id, got, want)
+		}
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
@@ -69,6 +70,8 @@ type Input struct {
 	Exits []journal.Exit
 	// DeclaredJobs contains the Jobs that a standalone node's manifests declare, whether or not they exist.
 	DeclaredJobs []health.Object
+	// Applications are those of a standalone node.
+	Applications []control.Application
 	// Stopped contains the workloads, Services and claims of a standalone node's stopped applications.
 	// Those workloads do not exist.
 	Stopped sets.Set[health.Object]

@@ -1,0 +1,184 @@
+package rollout
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// A Reconfiguration is a change of the ConfigMaps or Secrets of a workload that has not run yet. It is pending
+// until those objects have been applied. [Settle] then either has the pods replaced, or records the containers
+// that keep running.
+//
+// Only an edit of documents causes a Reconfiguration. So nothing restarts when a controller rewrites an object,
+// or when the node adopts the setting.
+type Reconfiguration struct {
+	Workload manifest.Key `json:"workload"`
+	// Time is when the edit was activated, and From is the digest of the revision before it.
+	Time time.Time `json:"time"`
+	From string    `json:"from"`
+	// Replace is set if the pods are to be replaced.
+	Replace bool `json:"replace,omitempty"`
+	// NewTemplate is set if the edit changes the pod template too, which usually replaces the pods already.
+	NewTemplate bool `json:"newTemplate,omitempty"`
+	// Mounted names the changed objects that the pods mount. The kubelet itself reports an outdated environment.
+	Mounted []string `json:"mounted,omitempty"`
+	// Containers are the IDs of the containers that were left running. It is empty while the change is pending.
+	Containers []string `json:"containers,omitempty"`
+}
+
+// IsPending reports whether [Settle] has yet to decide on the pods.
+func (r Reconfiguration) IsPending() bool { return len(r.Containers) == 0 }
+
+// restartPolicyOf returns the value of [RestartAnnotation] on a workload, or else on its pod template, which is
+// all that many charts let their users annotate.
+func restartPolicyOf(d manifest.Document) string {
+	var inTemplate string
+	if pod, _ := d.Pod(); pod != nil {
+		inTemplate = pod.Annotations[RestartAnnotation]
+	}
+	return cmp.Or(d.Meta().GetAnnotations()[RestartAnnotation], inTemplate)
+}
+
+// restartsForConfig reports whether the edit replaces the pods of a workload because of their configuration.
+func (e Edit) restartsForConfig(d manifest.Document) bool {
+	policy := restartPolicyOf(d)
+	return (policy == "true" || e.RestartOnChange && policy != "false") && len(e.changedUses(d)) > 0
+}
+
+// changedUses returns the places at which the pods of a server get values that the edit changes. An object or a
+// key that the pods require and that the edit removes is retained for them, and so does not count.
+func (e Edit) changedUses(d manifest.Document) []podvolumes.Use {
+	pod, _ := d.Pod()
+	if pod == nil || !IsServer(d.Key) {
+		return nil
+	}
+	pod.Namespace = d.Key.Namespace
+
+	return slices.DeleteFunc(podvolumes.Uses(pod), func(u podvolumes.Use) bool {
+		old, wasDefined := Find(e.Before, keyOf(u.Object))
+		definition, isDefined := Find(e.After, keyOf(u.Object))
+		if !isDefined || (!wasDefined && !u.Optional) {
+			return true
+		}
+		return !changesValues(u, DataOf(old.Object), DataOf(definition.Object))
+	})
+}
+
+func changesValues(u podvolumes.Use, before, after Data) bool {
+	if len(u.Items) == 0 {
+		return !maps.EqualFunc(before, after, bytes.Equal)
+	}
+	return slices.ContainsFunc(u.Items, func(item v1.KeyToPath) bool {
+		old, existed := before[item.Key]
+		value, exists := after[item.Key]
+		return (exists || u.Optional) && (existed != exists || !bytes.Equal(old, value))
+	})
+}
+
+// Reconfigure returns earlier together with the reconfigurations of an edit that is being activated. from is
+// [Reconfiguration.From].
+func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time) []Reconfiguration {
+	all := slices.Clone(earlier)
+	for _, effect := range e.effects() {
+		d := effect.doc
+		uses := e.changedUses(d)
+		if len(uses) == 0 || restartPolicyOf(d) == "false" {
+			continue
+		}
+
+		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: e.restartsForConfig(d)}
+		if old, existed := Find(e.Before, d.Key); !effect.foreign {
+			r.NewTemplate = !existed || changesTemplate(manifest.Edit{Old: old, New: d})
+		}
+		mounted := sets.New[string]()
+		for _, u := range uses {
+			if u.AsFiles {
+				mounted.Insert(string(u.Object.Kind) + " " + u.Object.Name)
+			}
+		}
+		if i := slices.IndexFunc(all, func(o Reconfiguration) bool { return o.Workload == d.Key && o.IsPending() }); i >= 0 {
+			r.From = all[i].From
+			mounted.Insert(all[i].Mounted...)
+			all = slices.Delete(all, i, i+1)
+		}
+		r.Mounted = sets.List(mounted)
+		all = append(all, r)
+	}
+	return all
+}
+
+// A Settlement is what remains to be done about reconfigurations.
+type Settlement struct {
+	// Replace are those whose pods must be replaced now, and Remaining those to remember after that.
+	Replace, Remaining []Reconfiguration
+	// Waiting is set while a controller has yet to see its workload.
+	Waiting bool
+}
+
+// Settle decides on reconfigurations whose objects have been applied. The workloads in paused are not changed.
+func Settle(all []Reconfiguration, s *Snapshot, paused sets.Set[manifest.Key]) Settlement {
+	var result Settlement
+	recorded := sets.New[string]() // a container belongs to the first change that it has missed
+	for _, r := range all {
+		object := ObjectOf(r.Workload)
+		w := s.workloads[object]
+		switch {
+		case w == nil:
+			continue
+		case !r.IsPending():
+			r.Containers = sets.List(runningContainers(w.pods()).Intersection(sets.New(r.Containers...)))
+		case w.created.After(r.Time) && !w.created.After(s.now):
+			// The workload was created after its configuration, as at the start of a stopped application.
+		case w.stale:
+			result.Waiting = true
+			result.Remaining = append(result.Remaining, r)
+			continue
+		case !r.Replace || w.manual || paused.Has(r.Workload):
+			r.Containers = sets.List(runningContainers(r.outdatedPods(w)).Difference(recorded))
+		case s.Stamp(object) != "":
+			// The new stamp has replaced the pods.
+		case !r.NewTemplate || len(r.outdatedPods(w)) > 0:
+			result.Replace = append(result.Replace, r)
+		}
+
+		if len(r.Containers) > 0 && len(r.Mounted) > 0 {
+			recorded.Insert(r.Containers...)
+			result.Remaining = append(result.Remaining, r)
+		}
+	}
+	return result
+}
+
+// outdatedPods returns the pods that may have read the old values, and that their controller retains. Even a new
+// template has such pods if it is that of a ReplicaSet which a failed rollout has left running.
+func (r Reconfiguration) outdatedPods(w *workload) []*v1.Pod {
+	pods := slices.Clone(w.current)
+	if w.manual {
+		pods = w.pods()
+	}
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
+		isNew := !pod.CreationTimestamp.Time.Before(r.Time.Truncate(time.Second))
+		return !isActive(pod) || (r.NewTemplate && isNew)
+	})
+}
+
+func runningContainers(pods []*v1.Pod) sets.Set[string] {
+	ids := sets.New[string]()
+	for _, pod := range pods {
+		for _, status := range containerStatuses(pod) {
+			if status.State.Running != nil {
+				ids.Insert(status.ContainerID)
+			}
+		}
+	}
+	return ids
+}
