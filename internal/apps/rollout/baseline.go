@@ -28,15 +28,22 @@ func (w *workload) starts() map[string]int32 {
 func (w *workload) keepsCrashing(since, now time.Time) bool {
 	loops := func(status v1.ContainerStatus) bool {
 		exit := status.LastTerminationState.Terminated
-		if exit == nil || diagnosis.WasLost(exit) || !exit.StartedAt.After(since) {
+		if exit == nil || diagnosis.WasLost(exit) {
+			return false
+		}
+		began := exit.StartedAt.Time
+		if diagnosis.NeverStarted(exit) {
+			began = exit.FinishedAt.Time
+		}
+		if began.Before(since) {
 			return false
 		}
 		if running := status.State.Running; running != nil {
 			// A container that has only just started may be between two crashes.
-			wasBrief := exit.FinishedAt.Sub(exit.StartedAt.Time) < flickerTime
+			wasBrief := exit.FinishedAt.Sub(began) < flickerTime
 			return status.RestartCount > 1 && wasBrief && now.Sub(running.StartedAt.Time) < flickerTime
 		}
-		return status.RestartCount > 0 && diagnosis.Container(&status).Kind == diagnosis.Crashed
+		return status.RestartCount > 0 && diagnosis.Container(&status).Exit != nil
 	}
 	mayWork := func(pod *v1.Pod) bool { return isActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops) }
 	return slices.ContainsFunc(w.current, isActive) && !slices.ContainsFunc(w.pods(), mayWork)

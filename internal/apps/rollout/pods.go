@@ -37,7 +37,7 @@ type symptom struct {
 	pod     string
 	log     health.Log
 
-	// runs is how often a crashed container has been started, and lastStart is when its crashed run began.
+	// runs is how often a container that is down has been started, and lastStart is when a crashed run began.
 	runs      int32
 	lastStart time.Time
 	// container is a key of [Member.Starts].
@@ -81,7 +81,11 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 		return symptom{}
 	}
 	if finding.Kind != diagnosis.Crashed {
-		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, finding.Cause)}
+		found := symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, finding.Cause)}
+		if finding.Exit != nil {
+			found.runs = s.RestartCount + 1
+		}
+		return found
 	}
 
 	exit := finding.Exit

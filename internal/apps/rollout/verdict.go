@@ -229,10 +229,10 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	}
 
 	found := s.symptomOf(w)
-	found.runs -= m.Starts[found.container]
-	if found.state == crashed && found.runs <= 0 {
+	if found.runs > 0 && found.runs <= m.Starts[found.container] {
 		return nil // the container is in the backoff of an earlier version, and has yet to run this one
 	}
+	found.runs -= m.Starts[found.container]
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	mayCompete := found.state == unplaced || (found.state != blocked && poddata.MayHoldLock(&w.template.Spec))
 	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
