@@ -58,6 +58,7 @@ func (a *simApp) onSave(r *revision.Record) {
 
 	// One round can accept a revision and apply the next.
 	if entry := r.Numbered(old.Active.Number); old.Trial != nil && !old.IsRestarting() && entry != nil && entry.Outcome == revision.Good {
+		old.Active.Pins = entry.Pins // that round may also have learnt them
 		a.checkAcceptance(old.Active)
 	}
 	switch {
