@@ -43,6 +43,14 @@ func iptables(h Host) Finding {
 			h.byEnvironment("load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
 				h.moduleRemedy("nf_tables")+"; "+h.privilegeRemedy(""), h.moduleRemedy("nf_tables")),
 		}
+	case h.Tries.Rules != nil:
+		const install = "install the kernel's netfilter modules (RHEL, Rocky, AlmaLinux: dnf install kernel-modules-extra-$(uname -r)), " +
+			"or reboot if the kernel has been upgraded"
+		return Finding{
+			"iptables", Error, "cannot add a rule: " + strings.Join(strings.Fields(h.Tries.Rules.Error()), " "),
+			"pods and Services need the modules nft_compat, xt_conntrack, xt_comment, xt_addrtype, xt_nat, xt_MASQUERADE and ipt_REJECT",
+			h.byEnvironment("", "on the host, ", "on the host, ") + install,
+		}
 	}
 	return ok("iptables", "%s", h.Iptables.Version)
 }

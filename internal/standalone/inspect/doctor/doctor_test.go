@@ -59,6 +59,7 @@ func TestEvaluate(t *testing.T) {
 		{"ZFS before 2.2", func(h *Host) { h.Tries.Overlay = unix.EINVAL }, "overlay", Error, "invalid argument"},
 		{"read-only cgroups", func(h *Host) { h.Tries.Controllers = unix.EROFS }, "cgroups", Error, "read-only"},
 		{"no nesting", func(h *Host) { h.Tries.Namespaces = unix.EPERM }, "namespaces", Error, "not permitted"},
+		{"no xt_ modules", func(h *Host) { h.Tries.Rules = unix.ENOENT }, "iptables", Error, "cannot add a rule"},
 		{"no veth", func(h *Host) { h.Tries.Network = unix.EOPNOTSUPP }, "pod-network", Error, "not supported"},
 		{"a read-only root filesystem", func(h *Host) { h.Tries.CNIState = unix.EROFS }, "cni-state", Error, "/var/lib/cni"},
 		{"confined by AppArmor", func(h *Host) { h.Tries.AppArmor = unix.EACCES }, "apparmor", Error, "cannot be loaded"},

@@ -133,6 +133,9 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	h.Iptables, h.ForwardPolicy = probeIptables(ctx, h.Iptables)
 	if cfg.Endpoint == "" {
 		h.Firewall = readFirewall(ctx, cfg)
+		if h.EUID == 0 && h.Iptables.Err == nil && h.Tries.Network == nil {
+			h.Tries.Rules = tryRules(ctx)
+		}
 	}
 	h.Neighbours = neighbours(cfg.Root)
 	return h

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // cniStateDir is where containerd's CNI library records the network of each pod.
@@ -26,6 +28,7 @@ type Tries struct {
 	Controllers error // creating a cgroup with controllers
 	Namespaces  error // mounting /proc and /sys in new namespaces
 	Network     error // creating a bridge and a veth pair, and enabling forwarding
+	Rules       error // adding the kinds of iptables rules that a node writes
 	CNIState    error // writing to cniStateDir
 	AppArmor    error // opening the interface through which profiles are loaded
 }
@@ -139,6 +142,26 @@ func tryNetwork() error {
 		return fmt.Errorf("create a veth pair: %w", err)
 	}
 	return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0)
+}
+
+// tryRules adds rules with the matches and targets of the pod network and of Services, in a network
+// namespace of its own. Each needs a kernel module that a mere listing of the rules does not.
+func tryRules(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 12*probeTimeout) // loading modules is slow on a small host
+	defer cancel()
+	return inNamespaces(unix.CLONE_NEWNET, func() error {
+		for _, rule := range []struct{ table, args string }{
+			{"filter", "-A FORWARD -m conntrack --ctstate NEW -m comment --comment doctor -j REJECT"},
+			{"nat", "-A POSTROUTING -j MASQUERADE"},
+			{"nat", "-A PREROUTING -p tcp -m tcp --dport 80 -m addrtype --dst-type LOCAL -j DNAT --to-destination 192.0.2.1"},
+		} {
+			// The process inherits the namespace of this thread.
+			if _, err := xtables.Run(ctx, rule.table, strings.Fields(rule.args)...); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // tryControllers creates a cgroup, and on cgroup v2 enables the required controllers in it.
