@@ -207,7 +207,7 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			}
 			failures.collect(Endpoint{URL: auth.GetServerAddress()}.host())
 		}
-		return failures.addTo(err)
+		return withRemedy(failures.addTo(err), reference.Domain(name))
 	}
 }
 

@@ -97,3 +97,17 @@ func parseFailure(line string, image reference.Named) (host, cause string) {
 	}
 	return fields["host"], cmp.Or(response, verbiage.ReplaceAllString(fields["error"], ""))
 }
+
+// withRemedy adds the setting that corrects the error of a pull, if there is one.
+func withRemedy(err error, registry string) error {
+	s := status.Convert(err)
+	switch {
+	case strings.HasSuffix(s.Message(), "HTTP response to HTTPS client") && strings.Contains(s.Message(), "https://"+registry+"/"):
+		return status.Errorf(s.Code(), `%s; to allow plain HTTP, add {registry: %q, endpoints: [{url: %q}]} to images.mirrors in the node's configuration`,
+			s.Message(), registry, "http://"+registry)
+	case strings.Contains(s.Message(), "certificate signed by unknown authority"):
+		return status.Errorf(s.Code(), "%s; to trust a private CA, set the endpoint's caFile under images.mirrors in the node's configuration", s.Message())
+	default:
+		return err
+	}
+}
