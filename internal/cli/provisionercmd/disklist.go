@@ -164,21 +164,6 @@ func stateOf(s diskprobe.DiskState) lifecycle.State {
 	}
 }
 
-// findDisk returns the one row that has name as its name, path, device or PersistentVolume.
-func findDisk(rows []DiskRow, name string) (DiskRow, error) {
-	found := slices.DeleteFunc(slices.Clone(rows), func(r DiskRow) bool {
-		return !slices.Contains([]string{r.Name, r.Path, r.Device, r.PV}, filepath.Clean(name))
-	})
-	switch len(found) {
-	case 0:
-		return DiskRow{}, fmt.Errorf("no disk or directory is named %q (\"holdfast disks\" lists them)", name)
-	case 1:
-		return found[0], nil
-	default:
-		return DiskRow{}, fmt.Errorf("%q may be %q or %q: name it by its path", name, found[0].Path, found[1].Path)
-	}
-}
-
 // printDisks writes rows in a format.
 func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, append([]DiskRow{}, rows...)); done {

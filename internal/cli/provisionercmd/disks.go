@@ -92,13 +92,13 @@ func newDisksWipe(h *host) *cobra.Command {
 		Use:   "wipe NAME",
 		Short: "Destroy the data on a disk or in a directory that no claim uses",
 		Long: `Destroys what "holdfast disks" shows as foreign data or trash, after confirmation. NAME is
-a name or a path from that table. A disk or directory that is mounted, part of the system,
-or used by a claim is rejected.
+a name or a path from that table, or the [NAMESPACE/]NAME of the claim that had the data.
+A disk or directory that is mounted, part of the system, or used by a claim is rejected.
 
 An entry of a discovery directory is wiped by its class's cleaner and then offered, and
 a directory volume is deleted; both continue if this command is interrupted. Any other disk
 is zeroed and verified by this command.`,
-		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe --yes /mnt/disks/ssd1",
+		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe default/db\n  holdfast disks wipe --yes /mnt/disks/ssd1",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			if rows, err := h.rows(cmd.Context()); err == nil && len(args) == 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -71,6 +70,9 @@ stopped. Otherwise the data waits for the claim to be created.`,
 			if err != nil {
 				return err
 			}
+			if u.Claim != "" {
+				u.Claim = qualifyClaim(u.Claim)
+			}
 			outcome, err := client.Undelete(cmd.Context(), u)
 			if err == nil {
 				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), outcome)
@@ -78,7 +80,7 @@ stopped. Otherwise the data waits for the claim to be created.`,
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&u.Claim, "claim", "", "give the data to this claim, as NAMESPACE/NAME (default: the one that had it)")
+	cmd.Flags().StringVar(&u.Claim, "claim", "", "give the data to this claim, as [NAMESPACE/]NAME (default: the one that had it)")
 	cmd.Flags().BoolVar(&u.Replace, "replace", false, "move the data that the claim has now to the trash")
 	return cmd
 }
@@ -90,24 +92,4 @@ func listTrash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.S
 		return nil, err
 	}
 	return slices.DeleteFunc(entries, func(e lifecycle.Status) bool { return e.State != lifecycle.StateTrash }), nil
-}
-
-// findDeleted returns the path of the one deleted volume that has name as its name, path or claim.
-// A claim without a namespace is in "default".
-func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error) {
-	var found []string
-	for _, e := range deleted {
-		if slices.Contains([]string{claimdata.VolumeAt(e.Path), e.Path, e.Owner}, name) || e.Owner == "default/"+name {
-			path = e.Path
-			found = append(found, fmt.Sprintf("%s (%s)", claimdata.VolumeAt(e.Path), e.Reason))
-		}
-	}
-	switch len(found) {
-	case 0:
-		return "", fmt.Errorf("the trash has no volume %q: it has expired, was erased to free space, or has another name", name)
-	case 1:
-		return path, nil
-	default:
-		return "", fmt.Errorf("the trash has several volumes of %q; name one of: %s", name, strings.Join(found, ", "))
-	}
 }

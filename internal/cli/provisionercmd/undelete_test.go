@@ -14,3 +14,18 @@ func TestFindDeleted(t *testing.T) {
 		}
 	}
 }
+
+func TestFindDiskByClaim(t *testing.T) {
+	rows := []DiskRow{
+		{Name: "sdb", Status: lifecycle.Status{Path: "/dev/sdb"}},
+		{Status: lifecycle.Status{Path: "/a", Owner: "default/sdb"}},
+		{Status: lifecycle.Status{Path: "/b", Owner: "default/db"}},
+		{Status: lifecycle.Status{Path: "/c", Owner: "shop/db"}},
+		{Status: lifecycle.Status{Path: "/d", Claim: "shop/db"}},
+	}
+	for name, want := range map[string]string{"sdb": "/dev/sdb", "default/sdb": "/a", "db": "/b", "default/db": "/b", "shop/db": "", "": ""} {
+		if got, err := findDisk(rows, name); got.Path != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v; want %q", name, got.Path, err, want)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package provisionercmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+var errNoDisk = errors.New("no disk or directory is named")
+
+// findDisk returns the one row that has name as its name, path, device or PersistentVolume. If there is
+// none, name is the claim that has or had the volume, as [NAMESPACE/]NAME.
+func findDisk(rows []DiskRow, name string) (DiskRow, error) {
+	var found, ofClaim []DiskRow
+	for _, r := range rows {
+		if slices.Contains([]string{r.Name, r.Path, r.Device, r.PV}, filepath.Clean(name)) {
+			found = append(found, r)
+		}
+		if cmp.Or(r.Claim, r.Owner) == qualifyClaim(name) {
+			ofClaim = append(ofClaim, r)
+		}
+	}
+	if len(found) == 0 {
+		found = ofClaim
+	}
+
+	switch len(found) {
+	case 0:
+		return DiskRow{}, fmt.Errorf(`%w %q, or belongs to such a claim ("holdfast disks" lists them)`, errNoDisk, name)
+	case 1:
+		return found[0], nil
+	}
+	// A claim may have a volume in use and others in the trash, and a guess could erase the wrong one.
+	var choices []string
+	for _, r := range found {
+		choices = append(choices, fmt.Sprintf("%q (%s)", r.Path, cmp.Or(r.Reason, string(r.State))))
+	}
+	return DiskRow{}, fmt.Errorf("%q names several volumes, %s: name it by its path", name, strings.Join(choices, " and "))
+}
+
+// findDeleted is findDisk for the trash. It returns the volume's path.
+func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error) {
+	row, err := findDisk(joinDisks(nil, deleted, nil, nil), name)
+	if errors.Is(err, errNoDisk) {
+		return "", fmt.Errorf("the trash has no volume %q: it has expired, was erased to free space, or has another name", name)
+	}
+	return row.Path, err
+}
+
+// qualifyClaim returns the argument [NAMESPACE/]NAME as NAMESPACE/NAME.
+func qualifyClaim(arg string) string {
+	if strings.Contains(arg, "/") {
+		return arg
+	}
+	return "default/" + arg
+}
