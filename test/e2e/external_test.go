@@ -159,11 +159,11 @@ func TestHostRuntime(t *testing.T) {
 	step(t, "a missing pause image is explained", func(t *testing.T) {
 		n.t = t
 		n.eventually("the event gives a remedy", func() error {
-			return containsAll(n.kubectl("get", "events"), "FailedCreatePodSandBox", "holdfast.local/pause:1", "holdfast export-image pause")
+			return containsAll(n.kubectl("get", "events"), "FailedCreatePodSandBox", "holdfast.local/pause:1", "holdfast image export pause")
 		})
 		for _, name := range []string{"pause", "demo"} {
 			file := filepath.Join(t.TempDir(), "image.tar")
-			n.holdfast("export-image", name, file)
+			n.holdfast("image", "export", name, file)
 			runtime.ctr(t, "", "images", "import", file)
 		}
 	})

@@ -1,7 +1,6 @@
 package holdfastcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -36,25 +36,14 @@ func openApplication(cmd *cobra.Command, g *global, name string) (*control.Clien
 	if err != nil {
 		return nil, control.Application{}, fmt.Errorf("list the applications: %w", err)
 	}
-	app, err := findApplication(apps, name)
+	app, err := objectname.Application(apps, name)
 	return client, app, err
-}
-
-// findApplication returns the application that an argument names, as NAME or as app/NAME.
-func findApplication(apps []control.Application, arg string) (control.Application, error) {
-	names := applicationNames(apps)
-	for _, name := range []string{arg, strings.TrimPrefix(arg, "app/")} {
-		if i := slices.Index(names, name); i >= 0 {
-			return apps[i], nil
-		}
-	}
-	return control.Application{}, fmt.Errorf("no application is named %q: the node has %s", arg, cmp.Or(strings.Join(names, ", "), "none"))
 }
 
 func findApplications(apps []control.Application, args []string) ([]control.Application, error) {
 	var found []control.Application
 	for _, arg := range args {
-		app, err := findApplication(apps, arg)
+		app, err := objectname.Application(apps, arg)
 		if err != nil {
 			return nil, err
 		}
@@ -63,12 +52,19 @@ func findApplications(apps []control.Application, args []string) ([]control.Appl
 	return found, nil
 }
 
-func applicationNames(apps []control.Application) []string {
-	var names []string
-	for _, app := range apps {
-		names = append(names, app.Name)
+// completeWorkload completes the first argument with an application, or with a workload as APP/NAME.
+func (g *global) completeWorkload(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return names
+	var names []string
+	for _, app := range g.applicationsToComplete(cmd) {
+		names = append(names, cobra.CompletionWithDesc(cli.Visible(app.Name), app.State))
+		for _, w := range app.Workloads {
+			names = append(names, cobra.CompletionWithDesc(cli.Visible(app.Name+"/"+w.Name), w.Kind))
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) }), cobra.ShellCompDirectiveNoFileComp
 }
 
 // completeApplication completes the first argument with the name of an application.

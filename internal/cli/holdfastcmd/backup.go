@@ -93,6 +93,9 @@ node's ID and the time. With "-", the backup is written to standard output.`,
 	flags.Lookup("scheduled").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("now", "claim", "exclude-claim")
 	cmd.MarkFlagsMutuallyExclusive("now", "volumes")
+	cmd.AddCommand(newBackupList(g))
+	// Cobra would otherwise complete only the subcommand, and no file.
+	cmd.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
 	return cmd
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
-func newExportImage() *cobra.Command {
+func newImageExport() *cobra.Command {
 	return &cobra.Command{
-		Use:   "export-image pause|demo [FILE]",
+		Use:   "export pause|demo [FILE]",
 		Short: "Write a bundled image as an OCI archive",
 		Long: `Writes the pause or the demo image as an OCI archive, to FILE or to standard
 output.
@@ -21,8 +21,8 @@ output.
 The private container runtime has both. An external runtime, used with
 "holdfast up --container-runtime-endpoint", needs a pause image from a registry
 or from this command.`,
-		Example: `  holdfast export-image pause | ctr --namespace k8s.io images import -
-  holdfast export-image demo demo.tar`,
+		Example: `  holdfast image export pause | ctr --namespace k8s.io images import -
+  holdfast image export demo demo.tar`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) < 1 || len(args) > 2 {
 				return errors.New("name one image, pause or demo, and optionally a file")

@@ -1,6 +1,8 @@
 package holdfastcmd
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
@@ -12,55 +14,57 @@ import (
 
 // addCommands adds every command to root, in the group in which --help lists it.
 func addCommands(root *cobra.Command, g *global) {
-	addGroup(root, "Run a node:",
-		newUp(g),
-		newDown(g),
-		newRestart(g),
-		newInstall(),
-		newUninstall(g),
-	)
-	addGroup(root, "Deploy workloads:",
-		newCheck(g),
-		newDiff(g),
-		newWait(g),
-		newSources(g),
-		newRun(g),
-		newKubectl(g),
-		newHelm(g),
-		newKubeconfig(g),
-		newImage(g),
-		newExportImage(),
-	)
-	addGroup(root, "Operate applications:",
-		newHistory(g),
-		newRollback(g),
-		newUpdate(g),
-		newStop(g),
-		newStart(g),
-		newPause(g),
-		newResume(g),
-	)
-	addGroup(root, "Monitor and troubleshoot:",
+	addGroup(root, "Everyday commands:",
 		newStatus(g),
 		newLogs(g),
 		newTop(g),
-		newDashboard(g),
+		newCheck(g),
+		newWait(g),
+		newRestart(g),
+		newUpdate(g),
+		newHistory(g),
+		newRollback(g),
+		newStop(g),
+		newStart(g),
+		newKubectl(g),
+	)
+	addGroup(root, "Node:",
+		newUp(g),
+		newDown(g),
 		newDoctor(g),
+		newInstall(),
+		newUninstall(g),
+		newKubeconfig(g),
+		newEncryption(g),
+	)
+	addGroup(root, "Applications and images:",
+		newDiff(g),
+		newSources(g),
+		newPause(g),
+		newResume(g),
+		newRun(g),
+		newHelm(g),
+		newImage(g),
+		formerly("export-image", newImageExport()),
+	)
+	addGroup(root, "Backups:",
+		newBackup(g),
+		newRestore(g),
+		newBackupFile(g),
+		newSnapshots(g),
+		newRestic(g),
+	)
+	addGroup(root, "Volumes:",
+		provisionercmd.NewDisks(g.open, nodeconfig.SavedGate),
+		newVolume(g),
+	)
+	addGroup(root, "Monitoring:",
+		newDashboard(g),
 		newNotify(g),
 		newMetrics(g),
 	)
-	addGroup(root, "Manage data:",
-		provisionercmd.NewDisks(g.open, nodeconfig.SavedGate),
-		newBackup(g),
-		newBackupFile(g),
-		newSnapshots(g),
-		newRestore(g),
-		newRestic(g),
-		newVolume(g),
-		newEncryption(g),
+	addGroup(root, "Clusters:",
 		newExport(g),
-	)
-	addGroup(root, "Run in a cluster:",
 		kubeletcmd.New("holdfast kubelet"),
 		provisionercmd.New("holdfast provisioner"),
 		nodecleanupcmd.New("holdfast node-cleanup"),
@@ -74,6 +78,13 @@ func addCommands(root *cobra.Command, g *global) {
 	)
 	root.SetHelpCommandGroupID(other)
 	root.SetCompletionCommandGroupID(other)
+}
+
+// formerly returns a command under the name that an earlier release has given it, hidden from the help.
+func formerly(name string, cmd *cobra.Command) *cobra.Command {
+	cmd.Use = name + strings.TrimPrefix(cmd.Use, cmd.Name())
+	cmd.Hidden = true
+	return cmd
 }
 
 func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {

@@ -32,7 +32,7 @@ func newImage(g *global) *cobra.Command {
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newImageLoad(g), newImageList(g), newImageRemove(g))
+	cmd.AddCommand(newImageLoad(g), newImageList(g), newImageRemove(g), newImageExport())
 	return cmd
 }
 

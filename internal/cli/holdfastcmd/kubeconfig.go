@@ -96,7 +96,7 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
 	flags.StringVar(&f.role, "role", "view", "cluster role of the account: view, edit, admin, cluster-admin, or a custom one")
 	flags.StringVarP(&f.namespace, "namespace", "n", "", "namespace in which the role is bound (default all namespaces)")
 	flags.StringVar(&f.serviceAccount, "service-account", "", "existing service account, as NAMESPACE/NAME")
-	flags.DurationVar(&f.expires, "expires", defaultExpires, "lifetime of the token, such as 24h")
+	cli.DurationVar(flags, &f.expires, "expires", defaultExpires, "lifetime of the token, such as 24h")
 	flags.StringVar(&f.server, "server", "auto", "address or name by which the other host reaches the API, with or without a port; auto picks one that the API listens on")
 	flags.StringVarP(&f.file, "file", "f", "", "file to write, with mode 0600 (default standard output)")
 	flags.BoolVar(&f.list, "list", false, "list the accounts")

@@ -40,17 +40,18 @@ until it is interrupted, or until the Job or pod that it follows has finished.
 NAME is a Deployment, StatefulSet, DaemonSet, Job, CronJob or pod. A static pod
 may be named as in its manifest. Without --namespace, a name that the default
 namespace lacks may be an application, or a workload of any other namespace.
-app/NAME always means all workloads of an application.
+app/NAME always means all workloads of an application. NAMESPACE/NAME and APP/NAME
+mean one workload there.
 
 On a standalone node's host, --since also reads rotated files, earlier runs and
 failed pods that are gone, in order of time. --previous shows the run that failed
 last, even after a reboot or a rollout.`,
 		Example: `  holdfast logs web
   holdfast logs web --previous                   # why it crashed
-  holdfast logs app/shop --since 24h             # what happened last night
+  holdfast logs app/shop --since 1d              # what happened last night
   holdfast logs cronjob/backup -n db --follow=false`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		ValidArgsFunction: g.completeWorkload,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if f.since < 0 {
 				return fmt.Errorf("--since %v: must be positive", f.since)
@@ -66,7 +67,7 @@ last, even after a reboot or a rollout.`,
 	flags.BoolVarP(&f.previous, "previous", "p", false, "show each container's previous run, and exit")
 	flags.BoolVar(&f.timestamps, "timestamps", false, "show the time of each line")
 	flags.Int64Var(&f.tail, "tail", 100, "earlier lines to show of each container; -1 for all, which --since implies")
-	flags.DurationVar(&f.since, "since", 0, "show only lines newer than this, such as 1h")
+	cli.DurationVar(flags, &f.since, "since", 0, "show only lines newer than this, such as 30m or 2d")
 	return cmd
 }
 

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -26,37 +26,49 @@ type logSearch struct {
 
 // find resolves the command's argument: in the selected namespace, else as an application, else in any namespace.
 func (f *logFlags) find(ctx context.Context, s logSearch, text string) (*podlogs.Workload, error) {
-	if kind, name, qualified := strings.Cut(text, "/"); qualified && (kind == "app" || strings.EqualFold(kind, "application")) {
-		return s.application(ctx, name)
+	if _, ok := objectname.CutApplication(text); ok {
+		apps, err := s.applications(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return s.application(apps, text)
 	}
-	workload, errNamespace := podlogs.Find(ctx, s.client, s.namespace, text, s.exits)
-	if !errors.Is(errNamespace, podlogs.ErrNoPods) || f.namespace != "" {
+	workload, errNamespace := podlogs.Find(ctx, s.client, s.namespace, text, s.exits, nil)
+	if !errors.Is(errNamespace, podlogs.ErrNoPods) {
 		return workload, errNamespace
 	}
-	if workload, err := s.application(ctx, text); err == nil {
+
+	apps, _ := s.applications(ctx) // a cluster has none, and only root can list a node's
+	if workload, err := s.application(apps, text); err == nil && f.namespace == "" {
 		return workload, nil
 	}
-	workload, err := podlogs.Find(ctx, s.client, "", text, s.exits)
+	workload, err := podlogs.Find(ctx, s.client, f.namespace, text, s.exits, apps)
 	if errors.Is(err, podlogs.ErrNoPods) || apierrors.IsForbidden(err) {
 		return nil, errNamespace
 	}
 	return workload, err
 }
 
-func (s logSearch) application(ctx context.Context, name string) (*podlogs.Workload, error) {
+func (s logSearch) applications(ctx context.Context) ([]control.Application, error) {
 	if s.node == nil {
 		return nil, errors.New("applications are known only on a standalone node's host: name a workload")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	applications, err := control.NewClient(s.node.ControlSocket()).Applications(ctx)
+	apps, err := control.NewClient(s.node.ControlSocket()).Applications(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list applications: %w", err)
 	}
-	for _, app := range applications {
-		if app.Name == name && len(app.Workloads) > 0 {
-			return podlogs.Of(s.client, app.Workloads), nil
-		}
+	return apps, nil
+}
+
+func (s logSearch) application(apps []control.Application, arg string) (*podlogs.Workload, error) {
+	app, err := objectname.Application(apps, arg)
+	if err != nil {
+		return nil, err
 	}
-	return nil, fmt.Errorf(`no application named %q has workloads: see "holdfast status"`, name)
+	if len(app.Workloads) == 0 {
+		return nil, fmt.Errorf(`application %s has no workloads: see "holdfast status"`, app.Name)
+	}
+	return podlogs.Of(s.client, app.Workloads), nil
 }

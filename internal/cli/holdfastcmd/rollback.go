@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -103,7 +104,7 @@ func (g *global) completeRollback(cmd *cobra.Command, args []string, prefix stri
 	if len(args) != 1 {
 		return g.completeApplication(cmd, args, prefix)
 	}
-	app, _ := findApplication(g.applicationsToComplete(cmd), args[0]) // An unknown application has no revisions.
+	app, _ := objectname.Application(g.applicationsToComplete(cmd), args[0]) // An unknown application has no revisions.
 	var numbers []string
 	for _, r := range app.History {
 		if r.Outcome == appstatus.Good && r.Number != app.Revision {

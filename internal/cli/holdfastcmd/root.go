@@ -100,7 +100,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		TraverseChildren: true, // flags before "kubectl" belong to holdfast
 		SilenceUsage:     true,
 		SilenceErrors:    true,
-		Args:             cli.NoCommand,
+		Args:             rejectUnknownCommand,
 		PersistentPreRunE: func(*cobra.Command, []string) error {
 			if g.rootDir == "" { // most likely an unset shell variable
 				return errors.New("--root-dir is empty: give the node's directory, or omit the flag")
@@ -116,6 +116,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
+	cmd.SetFlagErrorFunc(explainFlagError)
 	addCommands(cmd, g)
 	return cmd
 }

@@ -12,8 +12,12 @@ func TestCommandLineErrors(t *testing.T) {
 		args []string
 		want string
 	}{
-		"a command that is near":     {[]string{"stauts"}, `"stauts" is not a command of holdfast: did you mean "start" or "status"? (see "holdfast --help")`},
+		"a command that is near":     {[]string{"stauts"}, `"stauts" is not a command of holdfast: did you mean "status" or "start"? (see "holdfast --help")`},
 		"no command at all":          {[]string{"frobnicate"}, `"frobnicate" is not a command of holdfast (see "holdfast --help")`},
+		"a command of Docker":        {[]string{"pull"}, `"holdfast update"`},
+		"the same with its flags":    {[]string{"exec", "-it", "web", "sh"}, `"holdfast kubectl exec`},
+		"an unknown flag":            {[]string{"status", "web", "-z"}, "unknown shorthand flag"},
+		"a wrong duration":           {[]string{"logs", "web", "--since", "1y"}, "1h30m or 2d"},
 		"a wrong format":             {[]string{"status", "-o", "xml"}, "json, yaml or wide"},
 		"no image":                   {[]string{"export-image"}, "name one image, pause or demo"},
 		"no directory for an image":  {[]string{"export-image", "pause", "/nonexistent/pause.tar"}, "write /nonexistent/pause.tar: no such file"},

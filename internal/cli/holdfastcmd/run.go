@@ -114,7 +114,7 @@ last failed attempt, or:
 	flags.BoolVar(&f.wait, "wait", true, "wait for completion; --wait=false creates the workload on a running node and returns")
 	flags.BoolVarP(&f.stdin, "stdin", "i", false, "pass standard input to the main container")
 	flags.BoolVar(&f.raw, "raw", false, "copy the main container's standard output and standard error separately, byte for byte")
-	flags.DurationVar(&f.timeout, "timeout", 0, "stop the workload after this time, such as 10m (default none)")
+	cli.DurationVar(flags, &f.timeout, "timeout", 0, "stop the workload after this time, such as 10m (default none)")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitRunError, err} })
 	return cmd
 }

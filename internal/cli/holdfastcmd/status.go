@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -88,7 +89,7 @@ or has errors, and 3 if it is not running.`,
 }
 
 func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Report, name string, format cli.Format) error {
-	app, err := findApplication(r.Applications, name)
+	app, err := objectname.Application(r.Applications, name)
 	if err != nil {
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
 	}

@@ -182,7 +182,7 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 	}
 	flags.StringVar(&f.sortBy, "sort-by", orders[0], "sort key: "+strings.Join(orders, ", "))
 	flags.BoolVarP(&f.watch, "watch", "w", false, "refresh until interrupted")
-	flags.DurationVar(&f.interval, "interval", 10*time.Second, "refresh interval of --watch; a kubelet has new stats about every ten seconds")
+	cli.DurationVar(flags, &f.interval, "interval", 10*time.Second, "refresh interval of --watch; a kubelet has new stats about every ten seconds")
 	flags.VarP(&f.format, "output", "o", "output format")
 	flags.Var(&f.window, "window", "add the mean, peak and trend over this time, from 1m to 7d")
 	completeWords(cmd, "sort-by", orders...)

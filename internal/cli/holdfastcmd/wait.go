@@ -63,7 +63,7 @@ that has replaced the awaited one.`,
 		},
 	}
 	cmd.Flags().StringVar(&commit, "commit", "", "hash of the manifest repository's commit to wait for")
-	cmd.Flags().DurationVar(&timeout, "timeout", 15*time.Minute, "how long to wait; 0 means no limit")
+	cli.DurationVar(cmd.Flags(), &timeout, "timeout", 15*time.Minute, "how long to wait; 0 means no limit")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	return cmd
 }

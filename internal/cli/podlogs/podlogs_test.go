@@ -126,6 +126,7 @@ func TestFind(t *testing.T) {
 		{Namespace: "other", Pod: "db-1", Owners: []journal.Owner{{Kind: "StatefulSet", Name: "db"}}},
 	}
 	for text, want := range map[string]string{
+		"other/web anywhere": "web", "ns/proxy": "proxy-n1",
 		"gone": "gone-n1", "report anywhere": "report-a", "backup anywhere": "backup-1-a",
 		"web anywhere": `"web" is ambiguous: write deployment/web -n ns or pod/web -n other`,
 		"web":          "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
@@ -140,7 +141,7 @@ func TestFind(t *testing.T) {
 		if anywhere {
 			namespace = ""
 		}
-		w, err := Find(t.Context(), client, namespace, text, exits)
+		w, err := Find(t.Context(), client, namespace, text, exits, nil)
 		if err == nil {
 			pods, _, err = w.Pods(t.Context())
 			for _, exit := range w.Exits(exits, "") {

@@ -13,9 +13,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -35,42 +37,35 @@ func Of(client kubernetes.Interface, objects []health.Object) *Workload {
 	return &Workload{client: client, objects: objects}
 }
 
-// Find resolves NAME or KIND/NAME among the workloads and pods of a namespace, or of all if namespace is
-// empty. If no current pod matches, it searches the pods of exits.
-func Find(ctx context.Context, client kubernetes.Interface, namespace, text string, exits []journal.Exit) (*Workload, error) {
-	w := &Workload{client: client, namespace: namespace}
-	objects, err := w.list(ctx)
+// Find resolves an argument, as package objectname describes it, among the workloads and pods of a namespace,
+// or of all if namespace is empty. If no current pod matches, it searches the pods of exits. apps may be nil.
+func Find(ctx context.Context, client kubernetes.Interface, namespace, text string, exits []journal.Exit, apps []control.Application) (*Workload, error) {
+	objects, err := (&Workload{client: client, namespace: namespace}).list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	kind, name := splitName(text)
-	matches := sets.New[health.Object]()
-	match := func(candidates []health.Object, manifestName bool) {
-		for _, o := range candidates {
-			if (o.Name == name || manifestName) && (kind == "" || isKind(kind, o.Kind)) && (namespace == "" || o.Namespace == namespace) {
-				matches.Insert(o)
-			}
-		}
-	}
 
+	index := objectname.Index{Applications: apps}
 	owners := objects.Owners()
 	known := sets.New[string]()
 	for _, pod := range objects.Pods {
-		known.Insert(nameOf(owners.OfPod(pod)))
-		match(namesOf(pod, owners), staticpod.IsMirror(pod) && pod.Name == staticpod.Name(name, pod.Spec.NodeName))
-	}
-	if matches.Len() == 0 {
-		for _, exit := range exits {
-			match(namesOfExit(exit), slices.Contains(exit.Owners, journal.Owner{Kind: "Pod", Name: name}))
+		known.Insert(objectname.Of(owners.OfPod(pod)))
+		index.Add(namesOf(pod, owners)...)
+		if staticpod.IsMirror(pod) {
+			index.AddAs(strings.TrimSuffix(pod.Name, staticpod.Name("", pod.Spec.NodeName)), workloads.Ref("Pod", pod))
 		}
 	}
+	found, err := index.Find(text, namespace)
+	if errors.Is(err, objectname.ErrNotFound) {
+		addExits(&index, exits)
+		found, err = index.Find(text, namespace)
+	}
 
-	switch w.objects = matches.UnsortedList(); {
-	case len(w.objects) > 1:
-		return nil, fmt.Errorf("%q is ambiguous: write %s", text, w.alternatives())
-	case len(w.objects) == 1:
-		w.namespace = w.objects[0].Namespace
-		return w, nil
+	switch {
+	case err == nil:
+		return &Workload{client: client, namespace: found.Namespace, objects: []health.Object{found}}, nil
+	case !errors.Is(err, objectname.ErrNotFound):
+		return nil, err
 	case known.Len() == 0:
 		return nil, fmt.Errorf("%q %w in namespace %s, nor has any other workload there", text, ErrNoPods, namespace)
 	default:
@@ -78,18 +73,16 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	}
 }
 
-// alternatives returns the arguments that select each of the objects.
-func (w *Workload) alternatives() string {
-	var names []string
-	for _, o := range w.objects {
-		name := nameOf(o)
-		if w.namespace == "" {
-			name += " -n " + o.Namespace
+// addExits adds the pods of exits and their workloads. The owner of a static pod has the name in its manifest.
+func addExits(index *objectname.Index, exits []journal.Exit) {
+	for _, exit := range exits {
+		index.Add(namesOfExit(exit)...)
+		for _, owner := range exit.Owners {
+			if owner.Kind == "Pod" {
+				index.AddAs(owner.Name, health.Pod(exit.Namespace, exit.Pod))
+			}
 		}
-		names = append(names, name)
 	}
-	slices.Sort(names)
-	return strings.Join(names, " or ")
 }
 
 // Exits returns those of all that belong to the workload and, unless it is empty, to the container.
@@ -176,22 +169,4 @@ func namesOfExit(exit journal.Exit) []health.Object {
 		}
 	}
 	return names
-}
-
-// splitName splits NAME or KIND/NAME.
-func splitName(text string) (kind, name string) {
-	if kind, name, qualified := strings.Cut(text, "/"); qualified {
-		return kind, name
-	}
-	return "", text
-}
-
-func nameOf(o health.Object) string { return strings.ToLower(o.Kind) + "/" + o.Name }
-
-// isKind reports whether text names a kind as it does for kubectl.
-func isKind(text, kind string) bool {
-	short := map[string]string{
-		"Pod": "po", "Deployment": "deploy", "StatefulSet": "sts", "DaemonSet": "ds", "ReplicaSet": "rs", "ReplicationController": "rc", "CronJob": "cj",
-	}
-	return strings.EqualFold(text, kind) || strings.EqualFold(text, kind+"s") || text == short[kind]
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -18,7 +19,11 @@ type Window time.Duration
 
 // Set parses a window from the command line.
 func (w *Window) Set(text string) error {
-	window, err := v1alpha1.ParseWindow(text)
+	d, err := cli.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	window, err := v1alpha1.ParseWindow(d.String())
 	*w = Window(window)
 	return err
 }

@@ -10,7 +10,7 @@ import (
 
 // noPauseImage is the hint for an external runtime that cannot pull its pause image.
 const noPauseImage = "without a registry, set sandbox_image in the runtime's configuration to holdfast.local/pause:1, " +
-	"restart the runtime, and import that image: holdfast export-image pause | ctr --namespace k8s.io images import -"
+	"restart the runtime, and import that image: holdfast image export pause | ctr --namespace k8s.io images import -"
 
 // noHandler is the hint for a RuntimeClass whose handler the runtime lacks.
 const noHandler = "the RuntimeClass names a handler that this node's runtime lacks; available handlers are listed in the Node's status.runtimeHandlers, " +
