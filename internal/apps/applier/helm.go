@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -32,6 +33,14 @@ const (
 // NAMESPACE/NAME, separated by commas.
 const claimsAnnotation = "holdfast.dev/release-claims"
 
+// hostData is an entry in a list of claims. It stands for the host directories that a release writes. Nothing tells
+// the node when their data is given up, so what they may need is retained until the owner deletes it.
+const hostData = "hostPath"
+
+func writesHostData(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), poddata.Location("hostPath /").Overlaps)
+}
+
 func isHandedOver(obj *object) bool {
 	return metav1.HasAnnotation(obj.ObjectMeta, claimsAnnotation)
 }
@@ -43,8 +52,8 @@ func ReleaseOf(obj metav1.Object) types.NamespacedName {
 }
 
 // ReleaseClaims returns the claims of a Helm release as NAMESPACE/NAME: those that it
-// created, directly or through its objects, and those that its pods mount. It is safe
-// for concurrent use.
+// created, directly or through its objects, and those that its pods mount. A release that writes
+// host directories has the further entry "hostPath". It is safe for concurrent use.
 func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedName) ([]string, error) {
 	s, err := a.newSession(ctx)
 	if err != nil {
@@ -91,10 +100,24 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 		}
 	}
 	for _, pod := range pods {
+		if writesHostData(&pod) && isMember(&pod) {
+			names.Insert(hostData)
+		}
 		for _, v := range pod.Spec.Volumes {
 			if v.PersistentVolumeClaim != nil && isMember(&pod) {
 				names.Insert(pod.Namespace + "/" + v.PersistentVolumeClaim.ClaimName)
 			}
+		}
+	}
+
+	// A release that is installed again has no pods yet.
+	secrets, err := s.list(ctx, secretKind, release.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	for _, secret := range secrets {
+		if ReleaseOf(&secret) == release && slices.Contains(strings.Split(secret.Annotations[claimsAnnotation], ","), hostData) {
+			names.Insert(hostData)
 		}
 	}
 	return sets.List(names), errors.Join(errs...) // the objects are independent
@@ -268,6 +291,9 @@ func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object)
 		return "", err
 	}
 	releaseClaims := strings.Split(obj.Annotations[claimsAnnotation], ",")
+	if slices.Contains(releaseClaims, hostData) {
+		return fmt.Sprintf("Helm release %s has left data in a host directory", release), nil
+	}
 	for _, claim := range claims {
 		name := claim.Namespace + "/" + claim.Name
 		if slices.Contains(releaseClaims, name) {

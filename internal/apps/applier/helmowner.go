@@ -30,6 +30,9 @@ func isInstallHook(obj *object) bool {
 // claims of a StatefulSet may not name their release. So a claim also counts if it has no other owner and
 // is not older than the Secret.
 func (s session) hasDataSince(ctx context.Context, secret *object, d HelmDeletion) (bool, error) {
+	if slices.Contains(d.Claims, hostData) {
+		return true, nil
+	}
 	claims, err := s.list(ctx, claimKind, secret.Namespace)
 	if err != nil {
 		return false, err

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 )
@@ -63,4 +65,29 @@ func TestDefaultStrategy(t *testing.T) {
 		sync("replicas: 2", true)
 		c.await("deployments.apps/chart", strategy, "RollingUpdate 1")
 	})
+}
+
+func TestHostDataRetainsPasswords(t *testing.T) {
+	const member = "name: shop, annotations: {meta.helm.sh/release-name: shop, meta.helm.sh/release-namespace: default}"
+	_, cfg := api(t)
+	c, r := newCluster(t, cfg), start(t, cfg)
+	r.update(nil)
+	c.create("secrets", "{apiVersion: v1, kind: Secret, metadata: {"+member+"}}")
+	c.create("deployments.apps", strings.Replace(database("shop", ""), "name: shop", member, 1))
+	c.await("pods", "{.items[*].metadata.labels.app}", "shop")
+	password := c.awaitPresent("secrets/shop")
+
+	shop := types.NamespacedName{Namespace: "default", Name: "shop"}
+	deletion := applier.HelmDeletion{Namespace: "default", Name: "shop", Release: shop, Claims: must(r.ReleaseClaims(t.Context(), shop)), Uninstall: true}
+	for _, resource := range []string{"deployments.apps", "secrets"} {
+		deletion.Resource = schema.ParseGroupResource(resource)
+		if err := r.DeleteForHelm(t.Context(), deletion); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.awaitIdle(t)
+	c.want("secrets/shop", identity, password)
+	if got := must(r.ReleaseClaims(t.Context(), shop)); len(got) != 1 {
+		t.Errorf("the data that a new installation finds: got %q, want the host directories", got)
+	}
 }
