@@ -87,12 +87,12 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		return 0, fmt.Errorf("application %s is unchanged: %s", name, p.problems[0].Summary())
 	}
 
-	return p.to.Number, c.with(ctx, name, func(_ context.Context, a *application) error {
+	return p.to.Number, c.with(ctx, name, func(ctx context.Context, a *application) error {
 		if !p.startsFrom(a.Active) || a.desired == nil {
 			return errors.New("it has changed meanwhile; try again")
 		}
 		c.cfg.Log.Info("rolling back at the operator's request", "name", name, "revision", a.Active.Number, "to", p.to.Number)
-		c.noteReconfigurations(a, p)
+		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
 		a.onActivated()
 		return nil

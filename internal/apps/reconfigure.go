@@ -19,7 +19,7 @@ const reconfiguredAnnotation = "holdfast.dev/reconfigured-at"
 
 // noteReconfigurations records the workloads, in any application, whose configuration a plan changes. It must be
 // called when the plan is activated.
-func (c *Controller) noteReconfigurations(a *application, p plan) {
+func (c *Controller) noteReconfigurations(ctx context.Context, a *application, p plan) {
 	p.edit.Others = nil
 	for _, other := range c.sorted() {
 		if other != a {
@@ -27,6 +27,7 @@ func (c *Controller) noteReconfigurations(a *application, p plan) {
 		}
 	}
 	a.Reconfigurations = p.edit.Reconfigure(a.Reconfigurations, p.from.Digest(), time.Now())
+	rollout.ReadSecrets(ctx, a.Reconfigurations, c.cfg.Cluster.Data)
 }
 
 // reconfigure replaces the pods that have outdated values. The active revision must have been applied. The result
@@ -44,7 +45,8 @@ func (c *Controller) reconfigure(ctx context.Context, a *application, s *rollout
 		}
 	}
 
-	settlement := rollout.Settle(a.Reconfigurations, s, paused)
+	changed := rollout.WithoutUnchanged(ctx, a.Reconfigurations, c.cfg.Cluster.Data)
+	settlement := rollout.Settle(changed, s, paused)
 	for _, r := range settlement.Replace {
 		c.cfg.Log.Info("replacing pods because their configuration has changed", "name", a.name, "object", r.Workload.String())
 		c.publishPins()

@@ -81,7 +81,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		a.Resume()
 	case revision.RollBack:
 		log.Error("rolling back a revision", "revision", a.Active.Number, "to", a.Fallback.Number)
-		c.noteReconfigurations(a, a.back.plan)
+		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
 		a.onActivated()
 	case revision.Finish:
@@ -256,7 +256,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	if p.undoes {
 		a.RejectImages(a.Active, &p.to)
 	}
-	c.noteReconfigurations(a, p)
+	c.noteReconfigurations(ctx, a, p)
 	a.Apply(&p.to, trial, time.Now())
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.

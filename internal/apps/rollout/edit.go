@@ -122,7 +122,7 @@ func (e Edit) effects() []effect {
 		}
 		found := effect{doc: d, replaces: true, changesConfig: usesEdited(d)}
 		if old, existed := Find(e.Before, d.Key); existed {
-			restarts := (found.changesConfig && RestartsOnChange(d)) || e.restartsForConfig(d)
+			restarts := (found.changesConfig && RestartsOnChange(d)) || len(e.RestartCauses(d)) > 0
 			isNewVersion := changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
 			found.replaces = restarts || isNewVersion
 			found.keepsImages = restarts && !isNewVersion

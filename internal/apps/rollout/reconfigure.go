@@ -33,6 +33,9 @@ type Reconfiguration struct {
 	Mounted []string `json:"mounted,omitempty"`
 	// Containers are the IDs of the containers that were left running. It is empty while the change is pending.
 	Containers []string `json:"containers,omitempty"`
+
+	// secrets is set if the change may turn out to be none; see [WithoutUnchanged].
+	secrets []secretUse
 }
 
 // IsPending reports whether [Settle] has yet to decide on the pods.
@@ -48,10 +51,18 @@ func restartPolicyOf(d manifest.Document) string {
 	return cmp.Or(d.Meta().GetAnnotations()[RestartAnnotation], inTemplate)
 }
 
-// restartsForConfig reports whether the edit replaces the pods of a workload because of their configuration.
-func (e Edit) restartsForConfig(d manifest.Document) bool {
-	policy := restartPolicyOf(d)
-	return (policy == "true" || e.RestartOnChange && policy != "false") && len(e.changedUses(d)) > 0
+// RestartCauses returns the ConfigMaps and Secrets for whose change the edit replaces the pods of a workload.
+func (e Edit) RestartCauses(d manifest.Document) []manifest.Key {
+	if policy := restartPolicyOf(d); policy == "false" || (policy != "true" && !e.RestartOnChange) {
+		return nil
+	}
+	var keys []manifest.Key
+	for _, u := range e.changedUses(d) {
+		if key := keyOf(u.Object); !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 // changedUses returns the places at which the pods of a server get values that the edit changes. An object or a
@@ -95,7 +106,7 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 			continue
 		}
 
-		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: e.restartsForConfig(d)}
+		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: len(e.RestartCauses(d)) > 0, secrets: e.onlyRenderedSecrets(uses)}
 		if old, existed := Find(e.Before, d.Key); !effect.foreign {
 			r.NewTemplate = !existed || changesTemplate(manifest.Edit{Old: old, New: d})
 		}
@@ -107,6 +118,7 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 		}
 		if i := slices.IndexFunc(all, func(o Reconfiguration) bool { return o.Workload == d.Key && o.IsPending() }); i >= 0 {
 			r.From = all[i].From
+			r.secrets = nil
 			mounted.Insert(all[i].Mounted...)
 			all = slices.Delete(all, i, i+1)
 		}

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -102,6 +103,25 @@ func TestReconfigurationEndsWithItsContainers(t *testing.T) {
 	for pod, want := range map[string]int{"old": 1, "new": 0} {
 		if got := Settle(left, snapshotOf(1, podIn("ready", pod, epoch), epoch), nil); len(got.Remaining) != want || len(got.Replace) > 0 {
 			t.Errorf("with the %s pod: got %+v, want %d remaining", pod, got, want)
+		}
+	}
+}
+
+func TestRetainedPasswordReplacesNothing(t *testing.T) {
+	rendering := func(password string) []manifest.Document {
+		return parse(t, "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: "+password+"}}", web("app", "envFrom: [{secretRef: {name: db}}]", ""))
+	}
+	applied := func(password string) DataFunc {
+		return func(context.Context, manifest.Key) (Data, error) { return Data{"password": []byte(password)}, nil }
+	}
+	e := Edit{Before: rendering("random"), After: rendering("another"), RestartOnChange: true}
+	e.Rendered = sets.New(e.After[0].Key)
+
+	for password, want := range map[string]int{"first": 0, "chosen": 1} {
+		all := e.Reconfigure(nil, "one", epoch)
+		ReadSecrets(t.Context(), all, applied("first"))
+		if got := WithoutUnchanged(t.Context(), all, applied(password)); len(got) != want {
+			t.Errorf("with the %s password: got %+v, want %d", password, got, want)
 		}
 	}
 }

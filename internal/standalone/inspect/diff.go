@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
@@ -102,6 +103,8 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
+	restartOnChange := ptr.Deref(complete.RestartOnChange, in.Defaults >= instance.RestartDefaults)
+	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: restartOnChange})
 	before := manifestdir.Set{Documents: active, Roots: savedRoots(in, settings, parser)}
 	after := set
 	if !wholeDir {

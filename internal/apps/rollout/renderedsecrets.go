@@ -1,0 +1,61 @@
+package rollout
+
+import (
+	"context"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// A chart may render a new random password each time, while the node retains the applied password. So the edit
+// does not show whether a rendered Secret changes, and the functions of this file compare it in the API instead.
+// The values stay in memory. After a crash or a failed read, the Secret counts as changed.
+
+// A secretUse is the use of a rendered Secret, with the content before the edit. before is nil until it is read.
+type secretUse struct {
+	podvolumes.Use
+	before Data
+}
+
+// onlyRenderedSecrets returns the uses if all of them are of rendered Secrets, and otherwise nil.
+func (e Edit) onlyRenderedSecrets(uses []podvolumes.Use) []secretUse {
+	var secrets []secretUse
+	for _, u := range uses {
+		if u.Object.Kind != podvolumes.RefSecret || !e.Rendered.Has(keyOf(u.Object)) {
+			return nil
+		}
+		secrets = append(secrets, secretUse{Use: u})
+	}
+	return secrets
+}
+
+// A DataFunc is [Cluster.Data].
+type DataFunc func(context.Context, manifest.Key) (Data, error)
+
+// ReadSecrets completes new reconfigurations. It must be called before their edit is applied.
+func ReadSecrets(ctx context.Context, all []Reconfiguration, read DataFunc) {
+	for i, r := range all {
+		for j, u := range r.secrets {
+			if u.before != nil {
+				continue
+			}
+			data, err := read(ctx, keyOf(u.Object))
+			if err != nil || data == nil {
+				all[i].secrets = nil
+			}
+			r.secrets[j].before = data
+		}
+	}
+}
+
+// WithoutUnchanged returns the reconfigurations that have changed a value. Their edit must have been applied.
+func WithoutUnchanged(ctx context.Context, all []Reconfiguration, read DataFunc) []Reconfiguration {
+	hasChanged := func(u secretUse) bool {
+		after, err := read(ctx, keyOf(u.Object))
+		return err != nil || changesValues(u.Use, u.before, after)
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(r Reconfiguration) bool {
+		return len(r.secrets) > 0 && !slices.ContainsFunc(r.secrets, hasChanged)
+	})
+}
