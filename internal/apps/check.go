@@ -34,6 +34,8 @@ type plan struct {
 	// rejected has the digests of each tag that the plan must not move to, and skipped those that it has met.
 	rejected map[string][]string
 	skipped  revision.Pins
+	// fallbackPins replace a rejected digest if the active revision has no pin for its tag yet.
+	fallbackPins revision.Pins
 	// undoes is set if the owner has undone the edit that is on trial.
 	undoes bool
 

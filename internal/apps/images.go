@@ -71,6 +71,9 @@ func (c *Controller) resolveTag(ctx context.Context, p *plan, image rollout.Imag
 // unlessRejected returns the digest that a tag has resolved to, or the active revision's if that was rolled back.
 func (p *plan) unlessRejected(image rollout.Image, digest string) string {
 	active := p.from.Pins.Of(image.Container.Image)
+	if len(active) == 0 {
+		active = p.fallbackPins.Of(image.Container.Image)
+	}
 	if len(active) == 0 || slices.Contains(active, digest) || !slices.Contains(p.rejected[image.Container.Image], digest) {
 		return digest
 	}
@@ -178,7 +181,8 @@ func (c *Controller) observeImages(ctx context.Context, a *application, s *rollo
 		}
 
 		id := revision.WorkloadID(d.Key)
-		stamp := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, a.Active.Pins[id], a.Restarts[id])))
+		// The stamp differs at each activation, because an earlier attempt at these pins may have left its own.
+		stamp := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, a.Active.Pins[id], a.Restarts[id], a.Active.Number, a.ReturnedAt.UnixMilli())))
 		if outdated && a.Phase != revision.Good && template.Annotations[pinsAnnotation] != stamp {
 			c.publishPins()
 			if err := c.replacePods(ctx, d, pinsAnnotation, stamp); err != nil {

@@ -50,14 +50,15 @@ func (w *world) startAgent() {
 			DryRun:  func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
 			LogTail: func(context.Context, health.Problem) string { return "" },
 		},
-		Applier:     simApplier{g},
-		Pins:        pins,
-		Metadata:    simMetadata{w: w},
-		Parser:      w.parser,
-		StateDir:    w.dir,
-		AppliedFile: filepath.Join(w.dir, "applied.json"),
-		Automatic:   w.automatic,
-		Log:         log,
+		Applier:         simApplier{g},
+		Pins:            pins,
+		Metadata:        simMetadata{w: w},
+		Parser:          w.parser,
+		StateDir:        w.dir,
+		AppliedFile:     filepath.Join(w.dir, "applied.json"),
+		Automatic:       w.automatic,
+		RestartOnChange: w.restartOnChange,
+		Log:             log,
 		Report: func(_ []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
 			g.problems = problems

@@ -73,8 +73,8 @@ type simulation struct {
 // A world is the node of one history.
 type world struct {
 	*simulation
-	t         *testing.T
-	automatic bool
+	t                          *testing.T
+	automatic, restartOnChange bool
 
 	// mu guards the fields below. The test's goroutine holds it except while it waits for the agent.
 	mu           sync.Mutex
@@ -122,6 +122,8 @@ func (f *files) correct() {
 func (s *simulation) newWorld(t *testing.T, random *rand.Rand) *world {
 	w := &world{simulation: s, t: t, rand: random, applied: map[manifest.Key][]byte{}}
 	w.automatic = !w.chance(6)
+	w.restartOnChange = w.chance(2)
+	w.logf("restartOnChange %t", w.restartOnChange)
 	for _, name := range []string{"shop", "wiki"} {
 		a := &simApp{w: w, name: name, tag: name + oneOf(w, ":latest", ":stable"), stateful: w.chance(2)}
 		a.policy = oneOf(w, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.Always, rollout.Never)

@@ -148,6 +148,9 @@ func planEdit(a *application) plan {
 	if !a.asksForRetry() {
 		p.rejected = a.RejectedImages
 	}
+	if a.Fallback != nil {
+		p.fallbackPins = a.Fallback.Pins
+	}
 	if a.Fallback != nil && a.Fallback.Digest() == p.to.Digest() {
 		p.to.Pins = a.Fallback.Pins
 		p.to.Restored = true
