@@ -32,9 +32,14 @@ webhook:
   securityContext: {runAsUser: 1000}
 `
 
+// sampleMemory records the available memory every second until the next boot.
+const sampleMemory = "systemd-run --property StandardOutput=append:/var/log/memory free --seconds 1"
+
 // memoryReport prints where the memory goes, in KiB, and how often files had to be read again.
 const memoryReport = `grep -E '^(MemTotal|MemAvailable|AnonPages|Cached|Shmem|SUnreclaim|KernelStack|PageTables):' /proc/meminfo
 grep workingset_refault_file /proc/vmstat
+echo "lowest MemAvailable since the last report: $(awk '/^Mem:/ { print $7 }' /var/log/memory | sort -n | head -1)"; : >/var/log/memory
+journalctl --boot --unit holdfast --output cat | grep -E 'pressure|evicting|child program' || true
 grep -hsE '^(Name|RssAnon|RssFile):' /proc/[0-9]*/status | awk '
 	$1 == "Name:" { name = $2 } $1 == "RssAnon:" { anon[name] += $2; count[name]++ } $1 == "RssFile:" { file[name] += $2 }
 	END { for (name in anon) printf "%7d anonymous %7d mapped  %d x %s\n", anon[name], file[name], count[name], name }' | sort -rn | head -12`
@@ -50,6 +55,7 @@ func TestSmallMachine(t *testing.T) {
 	})
 	n := &node{t: t, m: m}
 	bootDebian(t, m)
+	sh(t, m, sampleMemory)
 	n.dumpOnFailure(memoryReport + "; dmesg | grep -i 'killed process'")
 	const helm = " cert-manager /srv/chart/*.tgz --namespace cert-manager --values /srv/values.yaml"
 
@@ -88,6 +94,7 @@ func TestSmallMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	bootDebian(t, m)
+	sh(t, m, sampleMemory)
 	n.expectStack()
 
 	t.Log("issue the site's certificate again")
@@ -120,10 +127,10 @@ func (n *node) expectEnoughMemory() {
 	n.t.Helper()
 	n.t.Log("\n" + sh(n.t, n.m, memoryReport))
 	if got := sh(n.t, n.m, "grep '^oom_kill ' /proc/vmstat; tail -n +2 /proc/swaps"); got != "oom_kill 0\n" {
-		n.t.Fatalf("OOM kills and swap devices: %q, want none", got)
+		n.t.Errorf("OOM kills and swap devices: %q, want none", got)
 	}
 	if got := sh(n.t, n.m, "holdfast kubectl get events -A --field-selector reason=Evicted --no-headers"); got != "" {
-		n.t.Fatalf("pods were evicted:\n%s", got)
+		n.t.Errorf("pods were evicted:\n%s", got)
 	}
 }
 
