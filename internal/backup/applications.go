@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/readers"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -25,17 +26,6 @@ func listApplications(ctx context.Context, in *instance.Instance) ([]control.App
 	return control.NewClient(in.ControlSocket()).Applications(ctx)
 }
 
-// volumesOf returns the names of an application's claims, and the paths of its host directories.
-func volumesOf(app control.Application) []string { return slices.Concat(app.Claims, hostPathsOf(app)) }
-
-// hostPathsOf returns an application's host directories as a backup names them.
-func hostPathsOf(app control.Application) (paths []string) {
-	for _, path := range app.HostPaths {
-		paths = append(paths, filepath.Clean(path))
-	}
-	return paths
-}
-
 // VolumesOfApplication returns the claims and host directories of an application of a running node.
 func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) ([]string, error) {
 	apps, err := listApplications(ctx, in)
@@ -43,34 +33,37 @@ func VolumesOfApplication(ctx context.Context, in *instance.Instance, name strin
 		return nil, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
 	}
 	i := slices.IndexFunc(apps, func(app control.Application) bool { return app.Name == name })
-	switch {
-	case i < 0:
+	if i < 0 {
 		return nil, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
-	case len(volumesOf(apps[i])) == 0:
-		return nil, fmt.Errorf("application %s has neither claims nor hostPath volumes", name)
-	default:
-		return volumesOf(apps[i]), nil
 	}
+	volumes := coverage.OfApplication(apps[i], apps)
+	if len(volumes) == 0 {
+		return nil, fmt.Errorf("application %s has neither claims nor host directories of its own", name)
+	}
+	return volumes, nil
 }
 
 // fillApplications fills claims of a running node. Where possible, it writes the new data first, and stops
 // the applications that use the claims only for the swap.
 func (f filling) fillApplications(ctx context.Context, a access, session *claimdata.Session) (err error) {
-	users := f.runningUsers(ctx)
-	if len(users) == 0 {
-		return f.fillUnused(ctx, a, session)
-	}
-
 	ahead := f
 	ahead.ignoreOwnPods = true
-	if f.DryRun {
-		f.Progress.Step("These applications would be stopped meanwhile: " + strings.Join(users, ", "))
-		return ahead.fill(ctx, a, session)
-	}
 	// A restore that is rejected stops nothing.
 	plan, unbound, err := ahead.plan(ctx, a, session)
 	if err != nil {
 		return err
+	}
+	if err := f.Confirm.ask(ctx, plan); err != nil {
+		return err
+	}
+
+	users := f.runningUsers(ctx, plan)
+	if len(users) == 0 {
+		return f.fillUnused(ctx, a, session)
+	}
+	if f.DryRun {
+		f.Progress.Step("These applications would be stopped meanwhile: " + strings.Join(users, ", "))
+		return ahead.fill(ctx, a, session)
 	}
 	if len(unbound) > 0 || !plan.CanWriteAhead() {
 		return f.whileStopped(ctx, users, func() error { return f.fillUnused(ctx, a, session) })
@@ -86,19 +79,21 @@ func (f filling) fillApplications(ctx context.Context, a access, session *claimd
 			if err := plan.AwaitUnmounted(ctx); err != nil {
 				return err
 			}
-			return applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
+			return f.apply(ctx, a, plan)
 		})
 	})
 }
 
-// runningUsers returns the applications that use any of the claims and are not stopped.
-func (f filling) runningUsers(ctx context.Context) (names []string) {
+// runningUsers returns the applications that are not stopped, and that use the data through a claim or can
+// write to it.
+func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (names []string) {
 	apps, err := listApplications(ctx, f.Instance)
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so none is stopped: %v", err))
 	}
+	isAffected := func(name string) bool { return slices.Contains(f.names(), name) || plan.Affects(name) }
 	for _, app := range apps {
-		if !sets.New(volumesOf(app)...).HasAny(f.names()...) {
+		if !slices.ContainsFunc(slices.Concat(app.Claims, app.HostPaths), isAffected) {
 			continue
 		}
 		if app.Stopped {
@@ -139,4 +134,17 @@ func (f filling) start(ctx context.Context, agent *control.Client, name string) 
 		return fmt.Errorf(`start application %s: %w: run "%s start %[1]s"`, name, err, f.Instance.Command())
 	}
 	return nil
+}
+
+// restartReaders restarts the pods that have kept running on replaced data. The data is in place, so a failure
+// is only a warning.
+func (f filling) restartReaders(ctx context.Context, a access, plan *claimdata.Plan) {
+	client, err := a.client()
+	if err == nil {
+		agent := control.NewClient(f.Instance.ControlSocket())
+		err = readers.Restart(ctx, readers.Config{Client: client, Affects: plan.Affects, RestartPod: agent.RestartPod, Step: f.Progress.Step})
+	}
+	if err != nil {
+		f.Progress.Step(fmt.Sprintf("Warning: a pod may still see the former data: %v", err))
+	}
 }

@@ -18,6 +18,8 @@
 // own: see upload.go, commit.go, maintain.go and download.go. The directories are:
 //
 //	catalog    the layout of a repository, and which backup is restored or removed
+//	coverage   what a backup covers, and so what a restore replaces
+//	readers    restarts the pods that read replaced data
 //	offsite    the agent's schedule, and the problems of scheduled backups
 //	restic     runs restic
 //	storefile  reads and edits a copy of the store
@@ -34,12 +36,15 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -154,6 +159,20 @@ func (i Index) follow(run catalog.Run) {
 
 // Has reports whether the backup has the data of a claim or a host directory.
 func (i Index) Has(name string) bool { return i.volume(name) != nil || i.part(name) != nil }
+
+// Enclosing returns the innermost host directory of the backup that has the files of a path, or "".
+func (i Index) Enclosing(path string) (dir string) {
+	for _, p := range i.Parts {
+		if !p.isHostPath() || !isWithin(path, p.Name) || len(p.Name) < len(dir) {
+			continue
+		}
+		omits := func(relative string) bool { return isWithin(path, filepath.Join(p.Name, relative)) }
+		if !slices.ContainsFunc(coverage.Uncovered(p.Volume, i.Omitted), omits) {
+			dir = p.Name
+		}
+	}
+	return dir
+}
 
 // TimeOf returns the instant at which the data of a claim was copied.
 func (i Index) TimeOf(claim string) time.Time {

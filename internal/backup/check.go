@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -152,7 +153,7 @@ func (u *upload) repair(ctx context.Context) error {
 		// The damage may be anywhere, so only a check of all data can end the error.
 		u.updateStatus(ctx, func(s *offsite.Status) {
 			s.Subset = 0
-			s.Check.Failure = offsite.Failure{Message: damage.Error(), Hint: u.repairHint()}
+			s.Check.Failure = offsite.Failure{Message: damage.Error(), Hint: repairHint(u.in)}
 		})
 		if err := u.dropDamagedData(ctx, brokenPacks); err != nil {
 			return err
@@ -178,8 +179,8 @@ func (u *upload) dropDamagedData(ctx context.Context, brokenPacks []string) (err
 	return u.withLock(ctx, func() error { return u.restic.Repair(ctx, brokenPacks, dir) })
 }
 
-func (u *upload) repairHint() string {
-	return fmt.Sprintf(`run "%s backup --now --repair", which loses nothing; no backup expires until a check has passed`, u.in.Command())
+func repairHint(in *instance.Instance) string {
+	return fmt.Sprintf(`run "%s backup --now --repair", which loses nothing; no backup expires until a check has passed`, in.Command())
 }
 
 // checkHint returns the remedy for a check that has failed.
@@ -190,7 +191,7 @@ func (u *upload) checkHint(failure error) string {
 			prefix, u.in.Command())
 	}
 	if !u.Repair {
-		return u.repairHint()
+		return repairHint(u.in)
 	}
 	return fmt.Sprintf(`earlier backups lack data that the node no longer has; to give that data up for good, `+
 		`run "%[1]s restic repair snapshots --forget", which names the files, and then "%[1]s backup --now"`, u.in.Command())

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -29,9 +30,14 @@ type ClaimConfig struct {
 	Overwrite bool
 	// AnyClaim restores those of the claims that the backup has, and does not reject the others.
 	AnyClaim bool
+	// Exclude names host directories that are left unchanged, even inside a volume that is restored.
+	Exclude []string
 	// DryRun makes all checks, and changes nothing.
-	DryRun   bool
-	Progress claimdata.Progress
+	DryRun  bool
+	Confirm Confirm
+	// UndoCommand is printed once data is replaced, if an undo can bring that data back.
+	UndoCommand string
+	Progress    claimdata.Progress
 }
 
 // Export writes the data of the claim NAMESPACE/NAME to w as a tar archive. The archive has its end
@@ -119,15 +125,32 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 	}
 	for _, v := range backup.Volumes {
 		if slices.Contains(claims, v.Claim) {
-			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, need: needOf(v)})
+			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, data: backup.target(v)})
 		}
 	}
 	for _, p := range backup.Parts {
-		if source.remote != nil && p.isHostPath() && slices.Contains(claims, p.Name) {
-			f.claims = append(f.claims, fillingClaim{name: p.Name, hostDir: p.Volume, need: needOf(p.Volume)})
+		if source.remote == nil || !p.isHostPath() {
+			continue
+		}
+		f.hostDirs = append(f.hostDirs, p.Volume)
+		if slices.Contains(claims, p.Name) {
+			f.claims = append(f.claims, fillingClaim{name: p.Name, data: backup.target(p.Volume)})
 		}
 	}
-	return backup.Index, f.run(ctx)
+	for _, name := range c.Exclude {
+		if filepath.IsAbs(name) {
+			f.hostDirs = append(f.hostDirs, claimdata.HostDirectory(name))
+		}
+	}
+	return backup.Index, f.withExcludeHint(f.run(ctx))
+}
+
+// withExcludeHint says how to go on if only some of the claims were rejected.
+func (f filling) withExcludeHint(err error) error {
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok && len(refused.Claims) < len(f.claims) {
+		return fmt.Errorf("%w\n%s", err, excludeHint(refused))
+	}
+	return err
 }
 
 func errNotInBackup(index Index, claim string) error {
@@ -136,6 +159,9 @@ func errNotInBackup(index Index, claim string) error {
 		if isWholeClaim && index.Version == volumesVersion {
 			return fmt.Errorf("the backup omits %s", o)
 		}
+	}
+	if filepath.IsAbs(claim) {
+		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
 	}
 	if len(index.Volumes) == 0 {
 		return errors.New(`the backup holds the data of no claim; only "holdfast backup --volumes" includes it`)
@@ -147,15 +173,20 @@ func errNotInBackup(index Index, claim string) error {
 	return fmt.Errorf("the backup lacks claim %s, and holds only the claims %s", claim, strings.Join(names, ", "))
 }
 
-// A filling is one import or restore of some claims. It gives the claims new data, and does not replace
+// A filling is one import, restore or undo of some claims. It gives the claims new data, and does not replace
 // the node's store.
 type filling struct {
 	ClaimConfig
 	claims []fillingClaim // in the order of the source
+	// Either source or undo has the new data.
 	source dataSource
+	undo   *claimdata.Undo
+	// hostDirs are the host directories of the backup and of Exclude. One that is not restored is left unchanged,
+	// even inside a volume that is restored.
+	hostDirs []*claimdata.Volume
 	// backups are the paths of backup files, which are not replaced if they are inside a volume.
 	backups []string
-	// isRestore indicates that the source is a backup, which the next backup might replace.
+	// isRestore indicates a restore or an undo, which stops applications and is recorded while it is unfinished.
 	isRestore bool
 	// unverified indicates that the source is a backup whose checksum is known only at its end.
 	unverified bool
@@ -169,10 +200,8 @@ type fillingClaim struct {
 	name string
 	// spec is used to create the claim if the node lacks it. If spec is nil, the claim must exist.
 	spec *corev1.PersistentVolumeClaimSpec
-	// hostDir is set if name is a directory of the host, and not a claim.
-	hostDir *claimdata.Volume
-	// need is what the new data occupies. It is zero for an import, whose size is unknown.
-	need claimdata.Usage
+	// data describes the volume in the backup. It is zero for an import, whose size is unknown.
+	data claimdata.Target
 }
 
 func (f filling) names() (names []string) {
@@ -206,6 +235,9 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		return err
 	}
 
+	if f.undo != nil {
+		return f.applyUndo(ctx, a, plan)
+	}
 	if f.DryRun {
 		announce(f.Progress, plan, true)
 		for _, claim := range unbound {
@@ -230,15 +262,35 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		}
 	}
 
+	if err := f.Confirm.ask(ctx, plan); err != nil {
+		return err
+	}
 	announce(f.Progress, plan, false)
 	if plan.Early { // A volume is changed before the source has been read to its end.
 		if err := f.source.Verify(ctx, filledClaims(plan)); err != nil {
 			return err
 		}
 	}
+	return f.apply(ctx, a, plan)
+}
+
+// apply applies a plan while no pod can write to its volumes.
+func (f filling) apply(ctx context.Context, a access, plan *claimdata.Plan) (err error) {
 	if f.isRestore {
-		return applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
+		err = applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
+	} else {
+		err = f.applyImport(ctx, a, plan)
 	}
+	if a.running && plan.HasChanged() {
+		f.restartReaders(ctx, a, plan)
+	}
+	if err == nil && f.UndoCommand != "" && plan.CanBeUndone() {
+		f.Progress.Step("To undo this, run: " + f.UndoCommand)
+	}
+	return err
+}
+
+func (f filling) applyImport(ctx context.Context, a access, plan *claimdata.Plan) error {
 	if err := plan.Apply(ctx, f.source); err != nil {
 		return err
 	}
@@ -276,11 +328,18 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		return nil, nil, err
 	}
 	session.SetObjects(objects)
+	if f.undo != nil {
+		plan, err := session.PlanUndo(ctx, f.undo, objects, f.ignoreOwnPods)
+		return plan, nil, err
+	}
+	for _, dir := range f.hostDirs {
+		session.AddHostDirectory(dir)
+	}
+
 	var targets []claimdata.Target
 	for _, claim := range f.claims {
-		if claim.hostDir != nil {
-			session.AddHostDirectory(claim.hostDir)
-			targets = append(targets, claimdata.Target{Volume: claim.hostDir, Need: claim.need})
+		if filepath.IsAbs(claim.name) {
+			targets = append(targets, claim.data)
 			continue
 		}
 		v, err := objects.Find(claim.name)
@@ -288,7 +347,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
 		switch {
 		case err == nil:
-			targets = append(targets, claimdata.Target{Volume: v, Need: claim.need})
+			targets = append(targets, claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded})
 			continue
 		case hasNoVolume && !a.running:
 			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)

@@ -7,13 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
-	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -97,9 +98,8 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	}
 
 	objects := c.state.objects
-	var covered []*claimdata.Volume
-	for _, t := range targetsOf(objects, c.state.hostPaths, c.config.Backups.HostPaths) {
-		covered = append(covered, t.Volume)
+	covered := c.coverageOf(objects, c.state.hostPaths)
+	for _, t := range covered.Targets {
 		if err := c.addVolume(ctx, t); err != nil {
 			return err
 		}
@@ -113,10 +113,11 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
 		}
 	}
-	for _, p := range c.state.omitHostPaths(covered) {
-		if !isSystemPath(p.Path, c.in.Root) && claimdata.MayBeDirectory(p.Path) {
-			c.parts = append(c.parts, offsite.Part{Name: p.Path, Undecided: wellknown.BackupVolumePrefix + p.Name})
-		}
+	for _, gap := range covered.Gaps {
+		c.omit(gap.Omission())
+	}
+	for _, gap := range slices.Concat(covered.Gaps, covered.DiskGaps(c.state.index.Omitted)) {
+		c.parts = append(c.parts, offsite.PartOfGap(gap))
 	}
 	return nil
 }
@@ -167,13 +168,16 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 	return status, nil
 }
 
-func (c *commit) addVolume(ctx context.Context, t target) error {
-	if t.mode == wellknown.BackupExclude {
-		c.omit(claimdata.Omission{Claim: t.Claim, Reason: "its annotation " + t.annotation + " excludes it"})
+func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
+	if t.IsExcluded() {
+		c.omit(t.Omissions()...)
+		if filepath.IsAbs(t.Claim) {
+			c.parts = append(c.parts, offsite.Part{Name: t.Claim, Mode: t.Mode})
+		}
 		return nil
 	}
 	status, o := c.statusOf(t.Claim, string(t.ClaimUID))
-	status.Mode = t.mode
+	status.Mode = t.Mode
 	run, _, hasBackup := c.content.LastWith(c.in.ID, status.Name, status.UID)
 	switch {
 	case o != nil && o.Snapshot != "":

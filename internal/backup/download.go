@@ -61,18 +61,27 @@ func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 }
 
 // WithRepository runs use with the backup in a repository that a query selects. If use succeeds although
-// some data was not restored, the error names that data; see [Source.Partial].
-func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, progress claimdata.Progress, use func(Source) error) error {
+// some data was not restored, the error names that data; see [Source.Partial]. Damage to the repository becomes a
+// problem of the node in root, if there is one.
+func WithRepository(ctx context.Context, root string, settings nodeconfig.Backups, q catalog.Query, progress claimdata.Progress, use func(Source) error) error {
 	progress.Step("opening the repository " + settings.Repository)
 	return withRemote(ctx, settings, progress.Step, func(r *remote) error {
 		if err := r.choose(q, progress); err != nil {
 			return err
 		}
+		hasState := false
 		// The root directory may not exist yet, and a dry run must not create it.
 		err := withState(ctx, r.restic, r.run, os.TempDir(), func(source Source) error {
+			hasState = true
 			source.remote = r
 			return use(source)
 		})
+		if failure, ok := errors.AsType[*restic.Error](err); ok && failure.Cause == nil && !hasState {
+			r.noteDamage("the node's state", err)
+		}
+		if err := r.recordDamage(ctx, root); err != nil {
+			progress.Step(fmt.Sprintf("Warning: cannot record the damage to the repository: %v", err))
+		}
 		if err != nil || len(r.losses) == 0 {
 			return err
 		}
@@ -142,6 +151,8 @@ type remote struct {
 	run      catalog.Run
 	// losses describes the data that was not restored.
 	losses []string
+	// damage is the first damage that the restore has found in the repository, or nil.
+	damage error
 }
 
 func (r *remote) name() string {
@@ -173,6 +184,7 @@ func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress 
 		return s.salvage(claim, dir, unreadable)
 	}
 	if err != nil && strings.Contains(err.Error(), "Unknown blob") {
+		s.noteDamage(claim, err)
 		return fmt.Errorf(`%w: the repository has lost data: run restic's "repair snapshots --forget", and then restore with --partial`, err)
 	}
 	return err
@@ -297,12 +309,12 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 	var parts []Part
 	emptyDirs := map[string]string{}
 	for _, p := range r.backup.Parts {
-		if r.remote == nil || !p.isHostPath() {
+		if r.remote == nil || !p.isHostPath() || slices.Contains(r.Exclude, p.Name) {
 			continue
 		}
 		parts = append(parts, p)
 		// restoreHostPath reports an error that persists.
-		if plan, err := planHostPath(ctx, session, p.Volume, claimdata.Reject); err == nil {
+		if plan, err := r.planHostPath(ctx, session, p.Volume, claimdata.Reject); err == nil {
 			emptyDirs[p.Name] = plan.Changes[0].Dir()
 		}
 	}
@@ -326,17 +338,17 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 	return nil
 }
 
-func planHostPath(ctx context.Context, session *claimdata.Session, v *claimdata.Volume, conflict claimdata.Conflict) (*claimdata.Plan, error) {
-	target := claimdata.Target{Volume: v, Need: needOf(v)}
+func (r *restoration) planHostPath(ctx context.Context, session *claimdata.Session, v *claimdata.Volume, conflict claimdata.Conflict) (*claimdata.Plan, error) {
+	target := r.backup.target(v)
 	return session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: conflict, IgnoreOwnPods: true})
 }
 
 // restoreHostPath fills one host directory. It returns an error if the directory has files, unless it is
 // emptyDir, which had none before the restore. A restored symlink may have redirected the path since.
 func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume, emptyDir string) error {
-	plan, err := planHostPath(ctx, session, v, claimdata.Preserve)
+	plan, err := r.planHostPath(ctx, session, v, claimdata.Preserve)
 	if err == nil && plan.Changes[0].Dir() == emptyDir {
-		plan, err = planHostPath(ctx, session, v, claimdata.Overwrite)
+		plan, err = r.planHostPath(ctx, session, v, claimdata.Overwrite)
 	}
 	if err != nil {
 		return err

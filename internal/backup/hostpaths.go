@@ -54,7 +54,7 @@ func (a access) allHostPaths(ctx context.Context, inStore []hostvolume.Volume) (
 		all = append(all, recorded...)
 	}
 	slices.SortFunc(all, func(a, b hostvolume.Volume) int {
-		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode))
+		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Excluded, b.Excluded))
 	})
 	return slices.Compact(all), nil
 }

@@ -30,11 +30,12 @@ type RestoreConfig struct {
 	NewIdentity bool
 	// Conflict says what happens to a claim that already has data on this host.
 	Conflict claimdata.Conflict
-	// Exclude names the claims whose data is not restored, as NAMESPACE/NAME.
+	// Exclude names the claims, as NAMESPACE/NAME, and the host directories whose data is not restored.
 	Exclude []string
 	// DryRun makes all checks, and changes nothing. The node may be running.
 	DryRun bool
 
+	Confirm  Confirm
 	Progress claimdata.Progress
 }
 
@@ -172,6 +173,9 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := r.Confirm.ask(ctx, plan); err != nil {
+		return err
+	}
 	announce(r.Progress, plan, r.DryRun)
 	source := r.data(r.backup, r.Progress)
 	defer source.Close()
@@ -273,7 +277,7 @@ func (r *restoration) presentObjects() claimdata.Objects {
 // check verifies the backup, and that all of its volumes can be restored.
 func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*claimdata.Plan, error) {
 	for _, claim := range r.Exclude {
-		if r.backup.volume(claim) == nil {
+		if !r.backup.Has(claim) {
 			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
 		}
 	}
@@ -310,7 +314,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 // mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
 func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
 	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
-		isHostPath := r.remote != nil && r.backup.part(m.Path) != nil
+		isHostPath := r.remote != nil && r.backup.part(m.Path) != nil && !slices.Contains(r.Exclude, m.Path)
 		isPlanned := slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
 		return isHostPath || isPlanned
 	})

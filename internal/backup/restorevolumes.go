@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -21,12 +23,17 @@ func needOf(v *claimdata.Volume) claimdata.Usage {
 	return claimdata.Usage{Space: v.Bytes, Files: 1} // 0.3.0 recorded only this estimate
 }
 
+// target returns a volume of the backup as the target of a restore.
+func (i Index) target(v *claimdata.Volume) claimdata.Target {
+	return claimdata.Target{Volume: v, Need: needOf(v), Excluded: coverage.Uncovered(v, i.Omitted)}
+}
+
 // planVolumes checks that the selected volumes of a backup can be restored along with its store.
 func planVolumes(ctx context.Context, session *claimdata.Session, backup *reader, claims Selection, options claimdata.PlanOptions) (*claimdata.Plan, error) {
 	var targets []claimdata.Target
 	for _, v := range backup.Volumes {
 		if claims.Has(v.Claim) {
-			targets = append(targets, claimdata.Target{Volume: v, Need: needOf(v)})
+			targets = append(targets, backup.target(v))
 		}
 	}
 	plan, err := session.Plan(ctx, targets, options)
@@ -34,10 +41,27 @@ func planVolumes(ctx context.Context, session *claimdata.Session, backup *reader
 		return nil, fmt.Errorf("%w: give --keep-volumes to retain it, or --overwrite to replace it by that of the backup", hasData)
 	}
 	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
-		flags := "--exclude-claim " + strings.Join(refused.Claims, " --exclude-claim ")
-		return nil, fmt.Errorf("%w\nNothing was changed. To restore the rest, add %s", refused, flags)
+		return nil, fmt.Errorf("%w\n%s", refused, excludeHint(refused))
 	}
 	return plan, err
+}
+
+func excludeHint(refused *claimdata.RefusedError) string {
+	words := []string{"Nothing was changed. To restore the rest, add"}
+	for _, claim := range refused.Claims {
+		words = append(words, "--exclude-claim", shellword.Quote(claim))
+	}
+	return strings.Join(words, " ")
+}
+
+// A Confirm returns an error unless the operator accepts that data is erased. A nil Confirm accepts that.
+type Confirm func(ctx context.Context, erasures []string) error
+
+func (confirm Confirm) ask(ctx context.Context, plan *claimdata.Plan) error {
+	if erasures := plan.Erasures(); confirm != nil && len(erasures) > 0 {
+		return confirm(ctx, erasures)
+	}
+	return nil
 }
 
 // announce prints the notes of a plan, which the operator must see before the plan is applied. For a dry

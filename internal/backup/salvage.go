@@ -15,8 +15,11 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -30,6 +33,37 @@ func (r *remote) lose(part, what string) {
 	if line := "  " + part + ": " + what; !slices.Contains(r.losses, line) {
 		r.losses = append(r.losses, line)
 	}
+}
+
+func (r *remote) noteDamage(part string, err error) {
+	if r.damage == nil {
+		r.damage = fmt.Errorf("a restore could not read %s: %w", part, err)
+	}
+}
+
+// recordDamage reports the damage that a restore has found as a failed check, if the node in root backs up to that
+// repository. Only a check of all data ends that problem.
+func (r *remote) recordDamage(ctx context.Context, root string) error {
+	if r.damage == nil || ctx.Err() != nil {
+		return nil
+	}
+	in, err := instance.Open(root)
+	if errors.Is(err, instance.ErrNone) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	config, err := nodeconfig.LoadSaved(in)
+	if err != nil || filepath.Clean(config.Backups.Repository) != filepath.Clean(r.settings.Repository) {
+		return err
+	}
+	return withFileLock(ctx, in, statusLock, func() error {
+		status := offsite.LoadStatus(in, config.Backups.Repository)
+		status.Subset = 0
+		status.Check.Failure = offsite.Failure{Message: FailureOf(r.damage, in).Message, Hint: repairHint(in)}
+		return status.Save(in)
+	})
 }
 
 // accept records damage to a part if the restore is partial, and otherwise returns it.
@@ -58,6 +92,7 @@ func (s *remoteSource) checkUnrepaired(ctx context.Context, part *Part) error {
 func (s *remoteSource) dump(ctx context.Context, part *Part, w io.Writer) error {
 	err := s.restic.Dump(ctx, part.Snapshot, part.path(), w)
 	if failure, ok := errors.AsType[*restic.Error](err); ok && failure.Cause == nil {
+		s.noteDamage(part.Name, err)
 		return s.accept(part, err)
 	}
 	return err
@@ -65,6 +100,7 @@ func (s *remoteSource) dump(ctx context.Context, part *Part, w io.Writer) error 
 
 // salvage handles the files that restic could not restore into dir.
 func (s *remoteSource) salvage(claim, dir string, unreadable *restic.UnreadableError) error {
+	s.noteDamage(claim, unreadable)
 	if !s.partial {
 		return fmt.Errorf("%w; %w", unreadable, errPartial)
 	}

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -117,22 +118,16 @@ func (s *state) omit(path, reason string) {
 	s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Path: path, Reason: reason})
 }
 
-// omitHostPaths names the pods' own hostPath volumes as omitted, unless they are in one of the directories.
-func (s *state) omitHostPaths(covered []*claimdata.Volume) (omitted []hostvolume.Volume) {
-	for _, p := range s.hostPaths {
-		if !isCovered(p.Path, covered) {
-			omitted = append(omitted, p)
-		}
+// omitHostPaths names the pods' own hostPath volumes as omitted from a file that has all data of those volumes.
+func (s *state) omitHostPaths(volumes []*claimdata.Volume) {
+	var targets []coverage.Target
+	for _, v := range volumes {
+		targets = append(targets, coverage.Target{Volume: v})
 	}
-	omitted = slices.CompactFunc(omitted, func(a, b hostvolume.Volume) bool { return a.Path == b.Path })
-	for _, p := range omitted {
-		s.omit(p.Path, "it is a pod's own hostPath volume; only scheduled backups include those, on request")
+	node := coverage.Node{HostVolumes: s.hostPaths, RootDir: s.index.RootDir, Host: claimdata.Host{}}
+	for _, gap := range node.Gaps(targets) {
+		s.index.Omitted = append(s.index.Omitted, gap.Omission())
 	}
-	return omitted
-}
-
-func isCovered(path string, volumes []*claimdata.Volume) bool {
-	return slices.ContainsFunc(volumes, func(v *claimdata.Volume) bool { return isWithin(path, v.Path) })
 }
 
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the

@@ -37,6 +37,9 @@ func isRestoreUnfinished(root string) bool {
 // reported afterwards.
 func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source) error {
 	file := filepath.Join(root, instance.UnfinishedRestore)
+	if exists(file) {
+		plan.Unfinished = filledClaims(plan)
+	}
 	if !plan.TouchesVolumes() || exists(file) {
 		return plan.Apply(ctx, source)
 	}
@@ -63,6 +66,7 @@ func markFinished(root string) error {
 // applyClaims is applyVolumes for the restore of some claims.
 func applyClaims(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source, progress claimdata.Progress) error {
 	earlier := unfinishedClaims(root)
+	plan.Unfinished = slices.DeleteFunc(filledClaims(plan), func(claim string) bool { return !slices.Contains(earlier, claim) })
 	added := slices.DeleteFunc(filledClaims(plan), func(claim string) bool { return slices.Contains(earlier, claim) })
 	if err := editUnfinishedClaims(root, added, nil); err != nil {
 		// A full root directory must not prevent the restore of a claim on another disk.
@@ -137,7 +141,7 @@ func claimRestoreProblems(root string) []health.Problem {
 		Object:   health.Object{Kind: "Host"},
 		Since:    info.ModTime(),
 		Message:  "the restore of these claims has not finished, and backups replace no file meanwhile: " + strings.Join(unfinishedClaims(root), ", "),
-		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite; `+
+		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite, or repeat the undo; `+
 			"or accept the claims as they are, and remove %s; then start any application that the restore has left Stopped", shellword.Quote(file)),
 	}}
 }

@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
@@ -89,9 +89,9 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 	u.session.SetObjects(objects)
 
 	var all, readable []*claimdata.Volume
-	for _, t := range targetsOf(objects, u.store.HostPaths, u.config.Backups.HostPaths) {
+	for _, t := range u.coverageOf(objects, u.store.HostPaths).Targets {
 		all = append(all, t.Volume)
-		if t.mode == wellknown.BackupExclude {
+		if t.IsExcluded() {
 			continue
 		}
 		o := &outcome{Part: Part{Name: t.Claim, Identity: string(t.ClaimUID), Volume: t.Volume}}
@@ -101,7 +101,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case err == nil:
-			u.modes[t.Claim] = t.mode
+			u.modes[t.Claim] = t.Mode
 			u.outcomes[t.Claim] = o
 			readable = append(readable, t.Volume)
 			continue
@@ -129,27 +129,16 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 }
 
 // survey checks a volume and its annotations, and returns what is inside it and will not be read.
-func (u *volumeUpload) survey(ctx context.Context, t target) ([]claimdata.Omission, error) {
-	if !slices.Contains(modes, t.mode) {
-		return nil, fmt.Errorf("its annotation %s has the value %q: want one of %s", t.annotation, t.mode, strings.Join(modes, ", "))
-	}
-	excluded, err := parseExcludePaths(t.excludePaths)
-	if err != nil {
-		return nil, err
-	}
-	if len(excluded) > 0 && t.Kind == claimdata.Block {
-		return nil, fmt.Errorf("a raw device has no paths: remove its annotation %s", wellknown.BackupExcludePaths)
+func (u *volumeUpload) survey(ctx context.Context, t coverage.Target) ([]claimdata.Omission, error) {
+	if t.Err != nil {
+		return nil, t.Err
 	}
 	if slices.Contains(unfinishedClaims(u.in.Root), t.Claim) {
 		return nil, errors.New("its restore is unfinished: repeat the restore")
 	}
 
-	t.Omit(excluded)
 	omitted, err := u.session.Survey(ctx, t.Volume)
-	for _, relative := range excluded {
-		omitted = append(omitted, claimdata.Omission{Claim: t.Claim, Path: relative, Reason: "the annotation " + wellknown.BackupExcludePaths + " excludes it"})
-	}
-	return omitted, err
+	return append(omitted, t.Omissions()...), err
 }
 
 // groups returns the volumes that are stored as of one instant, the smallest group first: those of an
@@ -162,8 +151,9 @@ func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) 
 			u.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so only the volumes of each pod are of one instant: %v", err))
 		}
 		for _, app := range apps {
-			related = append(related, volumesOf(app))
-			for _, name := range volumesOf(app) {
+			own := coverage.OfApplication(app, apps)
+			related = append(related, own)
+			for _, name := range own {
 				if o := u.outcomes[name]; o != nil {
 					o.Application = cmp.Or(o.Application, app.Name)
 				}

@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
@@ -82,7 +81,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
 		CheckLocalVolume:   storage.checkMount,
-		CheckHostPath:      claimdata.CheckHostPath,
+		CheckHostPath:      storage.gate.CheckHostPath,
 		APIFailed:          api.store.isDamaged,
 		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),
 

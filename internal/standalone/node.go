@@ -138,6 +138,9 @@ func (n *node) run(ctx context.Context) error {
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))
+	if !n.isFallback() { // With its last good settings, the node erases nothing.
+		g.Add("trash", func(ctx context.Context) error { return n.storage.gate.ExpireTrash(ctx, n.logger("trash")) })
+	}
 	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
 	g.Add("image pins", after(n.kubelet.Ready(), n.sources.pins.Run))

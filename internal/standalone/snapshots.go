@@ -1,6 +1,8 @@
 package standalone
 
 import (
+	"context"
+
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 )
@@ -23,7 +25,10 @@ func newFreezeServer(env *environment, kubelet *nodeKubelet, storage *storage) *
 		Freezer:  kubelet.Freezer(),
 		Ready:    kubelet.Synced(),
 		Sweep:    storage.gate.Sweep,
-		Refresh:  storage.provisioner.Refresh,
-		Log:      env.logger("freezes"),
+		Refresh: func(ctx context.Context) error {
+			storage.gate.TrashChanged()
+			return storage.provisioner.Refresh(ctx)
+		},
+		Log: env.logger("freezes"),
 	})
 }

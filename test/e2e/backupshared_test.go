@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -100,10 +99,6 @@ func undoReplacement(n *node, claim, backup, note string) {
 	wantNote("dry run", "friday")
 	out := n.holdfast("restore", "--claim", claim, "--overwrite", backup)
 	wantNote("restore", "monday")
-	undo := regexp.MustCompile(`to get it back, .* run "(.*)"`).FindStringSubmatch(out)
-	if undo == nil {
-		n.t.Fatalf("the restore names no undo:\n%s", out)
-	}
-	n.mustShell(undo[1])
+	n.mustShell(printedCommand(n.t, out, "To undo this, run: "))
 	wantNote("undo", "friday")
 }

@@ -61,7 +61,7 @@ func TestApplicationData(t *testing.T) {
 		n.fails("holdfast restore --latest --application tyop", "no application")
 		n.wantOutput(n.holdfast("restore", "--latest", "--application", "vault", "--overwrite"), "stopping application vault", "starting application vault")
 		n.readsNote("deployment/vault", "good")
-		n.mustShell("grep good " + files + "/note; rmdir " + data + "/cache")
+		n.mustShell("grep good " + files + "/note; grep x " + data + "/cache/page")
 	})
 	n.subtest("what is readable is restored", func(*testing.T) {
 		setNotes("bad")
@@ -69,6 +69,7 @@ func TestApplicationData(t *testing.T) {
 		if out, err := n.try("restore", "--latest", "--claim", "vault", "--overwrite"); err == nil || strings.Contains(out, "stopping") || !strings.Contains(out, "--partial") {
 			n.t.Errorf("got %v, want a failure that stops nothing:\n%s", err, out)
 		}
+		n.wantBackupProblems(health.BackupCheckFailed)
 		out, err := n.try("restore", "--latest", "--claim", "vault", "--overwrite", "--partial")
 		if err == nil || !strings.Contains(out, `default/vault: "/photo"`) || strings.Contains(out, `"/note"`) {
 			n.t.Errorf("got %v, want a failure that names the photo and not the note:\n%s", err, out)
@@ -109,8 +110,13 @@ func TestHostDirectories(t *testing.T) {
 	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
 
 	setNotes("survivor")
-	n.holdfast("restore", "--latest", "--overwrite")
+	// The snapshots have other IDs in a copy of the repository.
+	out := n.mustShell(fmt.Sprintf(`export RESTIC_FROM_REPOSITORY=%[1]s RESTIC_FROM_PASSWORD_FILE=%[2]s
+		holdfast restic --repo %[1]s.copy init --copy-chunker-params; holdfast restic --repo %[1]s.copy copy
+		holdfast restore --overwrite --repository %[1]s.copy --password-file %[2]s`, repo.dir, repo.passwordFile))
 	n.mustShell("grep survivor " + outer + "/note && grep survivor " + inner + "/note")
+	n.mustShell("cd " + t.TempDir() + "; " + printedCommand(t, out, "To copy its files elsewhere: ") + "; grep good DIR/note")
+	n.mustShell(printedCommand(t, out, "To restore it: ") + "; grep good " + outer + "/note; grep survivor " + inner + "/note")
 }
 
 // TestSlowUploadDelaysOnlyItself has a claim whose upload would take an hour.

@@ -95,14 +95,8 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 // partProblem reports a part that the last run, which began at lastRun, has not stored, or has stored at a high cost.
 func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Problem, bool) {
 	switch {
-	case p.Undecided != "":
-		return health.Problem{
-			Code:     health.HostPathNotBackedUp,
-			Severity: health.Warning,
-			Message:  "a pod can write to this hostPath volume, and scheduled backups omit it",
-			Hint: fmt.Sprintf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup; "+
-				"the next backup then ends this warning", p.Undecided),
-		}, true
+	case p.isGap():
+		return gapProblem(p), true
 	case p.Skipped != "":
 		return health.Problem{
 			Code:     health.BackupIncomplete,
@@ -218,7 +212,7 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 	}
 	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
 	for _, p := range status.Parts {
-		if strings.HasPrefix(p.Name, "/") && p.Undecided == "" { // The part is a host directory.
+		if strings.HasPrefix(p.Name, "/") && (p.Mode != "" || !p.isGap()) { // The part is a path of the host.
 			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: cmp.Or(p.Mode, wellknown.BackupLive), Last: p.Time})
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -71,6 +72,8 @@ type Part struct {
 	Waiting time.Time `json:"waiting,omitzero"`
 	// Undecided is set for a hostPath volume that is neither included nor excluded. It is the annotation that would decide.
 	Undecided string `json:"undecided,omitempty"`
+	// Gap is set for a path of the host that backups omit. 0.5.0 set only Undecided.
+	Gap coverage.GapKind `json:"gap,omitempty"`
 }
 
 // A Task is the status of work that only some runs do: the check of the repository, or the retention.

@@ -33,10 +33,10 @@ type Backup struct {
 	Parent string
 	// InUse indicates that files may vanish while they are read, which is then no error.
 	InUse bool
-	// Omit lists paths relative to Mount, and OmitName a name, that are left out. A directory in Omit is
+	// Omit lists paths relative to Mount, and OmitNames names, that are left out. A directory in Omit is
 	// stored empty.
-	Omit     []string
-	OmitName string
+	Omit      []string
+	OmitNames []string
 
 	// Progress, if set, is called with each amount of data that has been processed.
 	Progress func(bytes int64)
@@ -117,8 +117,8 @@ func (b Backup) args() []string {
 		}
 		args = append(args, "--exclude", pattern)
 	}
-	if b.OmitName != "" {
-		args = append(args, "--exclude", escapePattern(b.OmitName))
+	for _, name := range b.OmitNames {
+		args = append(args, "--exclude", escapePattern(name))
 	}
 	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
 	// paths.

@@ -122,6 +122,8 @@ type repositoryFlags struct {
 	// selectedFlags is the part of a command line that selects the same backup again, for use in hints.
 	// It is set once the backup has been found.
 	selectedFlags string
+	// resticFlags select the same repository for restic, because snapshots have other IDs in a copy of it.
+	resticFlags string
 }
 
 func (f *repositoryFlags) add(cmd *cobra.Command) {
@@ -201,13 +203,14 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 		}
 		return printBackupList(cmd.OutOrStdout(), entries, f.format)
 	}
-	return backup.WithRepository(ctx, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
+	return backup.WithRepository(ctx, g.rootDir, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
 		node, at := source.Selected()
 		flags.selectedFlags = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
 		if settings.EnvironmentFile != "" {
 			flags.selectedFlags += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
 		}
 		flags.selectedFlags += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
+		flags.resticFlags = fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
 		source.KeyFile = f.keyFile
 		source.Partial = flags.partial
 		return f.restore(cmd, g, source, claims)

@@ -32,6 +32,8 @@ type restoreFlags struct {
 	overwrite   bool
 	keepVolumes bool
 	dryRun      bool
+	undo        bool
+	yes         bool
 	application string
 	format      cli.Format
 	claims      claimFlags
@@ -42,7 +44,7 @@ type restoreFlags struct {
 func newRestore(g *global) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:   "restore (FILE | - | --repository ADDRESS | --latest | --at TIME | --list | --empty)",
+		Use:   "restore (FILE | - | --repository ADDRESS | --latest | --at TIME | --list | --undo | --empty)",
 		Short: "Restore a node, an application or claims from a repository, a backup file or a snapshot",
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
 of a stopped node. With "-", it is read from standard input. Nothing is changed
@@ -61,12 +63,15 @@ line of the output is the command that starts the node with its configuration.
 
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
-Data that is replaced goes to the trash; where it cannot, the command says so
-first.
+Paths that the backup has excluded are left unchanged.
 
 --application restores the data of one application, and --claim that of single
-claims. The node stops the applications that use the data, swaps it, and starts
-them again, while all others serve. A claim that is missing is created.
+claims or host directories. The node stops the applications that use the data,
+swaps it, and starts them again, while all others serve. A claim that is missing
+is created.
+
+Data that is replaced goes to the trash, and --undo brings it back. If there is
+no room to retain it, the command says so first, and asks on a terminal.
 
 --partial restores what is readable of a damaged repository, names the rest, and
 exits with 1. It replaces only data that can stay in the trash.
@@ -76,6 +81,8 @@ an empty store and applies the manifest directory to it.`,
 		Example: `  holdfast restore --repository s3:https://s3.example.com/edge-1 --password-file pw --environment-file s3.env
   holdfast restore --list
   holdfast restore --latest --application shop --overwrite
+  holdfast restore --undo --application shop
+  holdfast restore --latest --claim /srv/shop/config --overwrite
   holdfast restore --at "2027-01-05 14:00" --claim shop/db --overwrite
   holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
   holdfast restore --dry-run --overwrite node.tar.zst
@@ -87,8 +94,11 @@ an empty store and applies the manifest directory to it.`,
 			if cmd.Flags().Changed("output") && !f.repository.list {
 				return errors.New("--output needs --list")
 			}
+			if f.undo && (len(args) > 0 || f.repository.isSet()) {
+				return errors.New("--undo reads no backup: select the restore with --application or --claim, or with neither for the last one")
+			}
 			want := 1
-			if f.empty || f.repository.isSet() {
+			if f.empty || f.undo || f.repository.isSet() {
 				want = 0
 			}
 			if len(args) != want {
@@ -104,19 +114,24 @@ an empty store and applies the manifest directory to it.`,
 	flags.BoolVar(&f.overwrite, "overwrite", false, "replace the data that claims have by that of the backup")
 	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
-	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME; can be repeated")
-	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim; can be repeated")
+	flags.BoolVar(&f.undo, "undo", false, "bring back the data that the last restore or import has replaced")
+	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased for lack of room")
+	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME, or of this host directory; can be repeated")
+	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim or host directory; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
 	flags.StringVar(&f.application, "application", "", "restore only the data of this application of the running node")
 	flags.VarP(&f.format, "output", "o", "output format of --list")
 	f.repository.add(cmd)
-	for _, other := range []string{"empty", "claim", "exclude-claim", "keep-volumes", "new-identity"} {
+	for _, other := range []string{"empty", "claim", "keep-volumes", "new-identity"} {
 		cmd.MarkFlagsMutuallyExclusive("application", other)
+	}
+	for _, other := range []string{"empty", "keep-volumes", "new-identity", "encryption-key-file"} {
+		cmd.MarkFlagsMutuallyExclusive("undo", other)
 	}
 	cmd.MarkFlagsMutuallyExclusive("empty", "encryption-key-file")
 	cmd.MarkFlagsMutuallyExclusive("empty", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity", "claim")
-	cmd.MarkFlagsMutuallyExclusive("empty", "claim", "exclude-claim")
+	cmd.MarkFlagsMutuallyExclusive("empty", "exclude-claim")
 	cmd.MarkFlagsMutuallyExclusive("empty", "overwrite", "keep-volumes")
 	cmd.MarkFlagsMutuallyExclusive("claim", "keep-volumes")
 	return cmd
@@ -132,19 +147,12 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		}
 		return emptyStore(cmd, g)
 	}
-	claims, err := f.claims.selection()
+	claims, err := f.selection(cmd, g)
 	if err != nil {
 		return err
 	}
-	if cmd.Flags().Changed("application") {
-		in, err := g.open()
-		if err != nil {
-			return err
-		}
-		claims.Only, err = backup.VolumesOfApplication(cmd.Context(), in, f.application)
-		if err != nil {
-			return fmt.Errorf("--application: %w", err)
-		}
+	if f.undo {
+		return f.undoRestore(cmd, g, claims)
 	}
 	if f.repository.isSet() {
 		return f.restoreFromRepository(cmd, g, claims)
@@ -156,9 +164,56 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	return f.restore(cmd, g, source, claims)
 }
 
+// selection returns the claims and host directories that the flags select.
+func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s backup.Selection, err error) {
+	s.Only, err = volumeKeys(f.claims.only)
+	if err != nil {
+		return s, fmt.Errorf("--claim: %w", err)
+	}
+	s.Except, err = volumeKeys(f.claims.except)
+	if err != nil {
+		return s, fmt.Errorf("--exclude-claim: %w", err)
+	}
+	if cmd.Flags().Changed("application") {
+		in, err := g.open()
+		if err != nil {
+			return s, err
+		}
+		s.Only, err = backup.VolumesOfApplication(cmd.Context(), in, f.application)
+		if err != nil {
+			return s, fmt.Errorf("--application: %w", err)
+		}
+	}
+	if len(s.Only) == 0 {
+		return s, nil
+	}
+
+	for _, name := range s.Except {
+		if !slices.Contains(s.Only, name) {
+			return s, fmt.Errorf("--exclude-claim: %s is not one of %s", name, strings.Join(s.Only, ", "))
+		}
+	}
+	s.Only = slices.DeleteFunc(s.Only, func(name string) bool { return slices.Contains(s.Except, name) })
+	if len(s.Only) == 0 {
+		return s, errors.New("--exclude-claim leaves nothing to restore")
+	}
+	return s, nil
+}
+
+// volumeKeys is claimKeys for a list that may also have the absolute paths of host directories.
+func volumeKeys(names []string) ([]string, error) {
+	keys, err := claimKeys(slices.DeleteFunc(slices.Clone(names), filepath.IsAbs))
+	for _, name := range names {
+		if dir := filepath.Clean(name); filepath.IsAbs(dir) && !slices.Contains(keys, dir) {
+			keys = append(keys, dir)
+		}
+	}
+	return keys, err
+}
+
 func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source backup.Source, claims backup.Selection) error {
 	if len(claims.Only) > 0 {
-		return f.restoreClaims(cmd, g, source, claims.Only)
+		return f.restoreClaims(cmd, g, source, claims)
 	}
 	if !f.dryRun {
 		if err := stopIfStoreDamaged(cmd, g); err != nil {
@@ -194,6 +249,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 		NewIdentity: f.newIdentity,
 		Exclude:     exclude,
 		DryRun:      f.dryRun,
+		Confirm:     f.confirmation(cmd),
 		Progress:    out,
 	}
 	switch {
@@ -221,15 +277,16 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	printInstants(out, done.Index.Parts)
 	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
-		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
+		out.Step("Not restored: the data of " + claimdata.Describe(claim) + ", which is excluded")
 		// The hint names this exact backup, because --latest would select a newer backup of the restored node.
 		if f.repository.isSet() {
 			out.Step(fmt.Sprintf("  To restore it later: %s restore%s --claim %s", in.Command(), f.repository.selectedFlags, shellword.Quote(claim)))
 		}
 	}
 	for _, left := range done.LeftHostPaths {
-		out.Step(fmt.Sprintf(`Not restored: the host directory %s: %v. "%s restic restore %s --target DIR" gets its files.`,
-			left.Path, left.Cause, in.Command(), shellword.Quote(left.Snapshot)))
+		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Path, left.Cause))
+		out.Step(fmt.Sprintf("  To restore it: %s restore%s --claim %s --overwrite", in.Command(), f.repository.selectedFlags, shellword.Quote(left.Path)))
+		out.Step(fmt.Sprintf("  To copy its files elsewhere: %s restic%s restore %s --target DIR", in.Command(), f.repository.resticFlags, shellword.Quote(left.Snapshot)))
 	}
 	if f.dryRun {
 		out.Step(dryRunEnd)
@@ -265,7 +322,8 @@ func printInstants(out *meter, parts []backup.Part) {
 	}
 }
 
-func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backup.Source, claims []string) error {
+func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backup.Source, selection backup.Selection) error {
+	claims := selection.Only
 	in, err := g.open()
 	if err != nil {
 		return err
@@ -274,7 +332,16 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	cfg := backup.ClaimConfig{Instance: in, Overwrite: f.overwrite, AnyClaim: f.application != "", DryRun: f.dryRun, Progress: out}
+	cfg := backup.ClaimConfig{
+		Instance:    in,
+		Overwrite:   f.overwrite,
+		AnyClaim:    f.application != "",
+		Exclude:     selection.Except,
+		DryRun:      f.dryRun,
+		Confirm:     f.confirmation(cmd),
+		UndoCommand: f.undoCommand(in, claims),
+		Progress:    out,
+	}
 	index, err := backup.RestoreClaims(ctx, cfg, claims, source)
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
@@ -291,7 +358,11 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 			subject = "Directory " + claim
 		}
 		instant := index.TimeOf(claim).Local().Format(time.DateTime)
-		switch {
+		switch outer := index.Enclosing(claim); {
+		case !index.Has(claim) && slices.Contains(claims, outer):
+		// It is restored as a part of that directory.
+		case !index.Has(claim) && outer != "":
+			out.Step(fmt.Sprintf("%s retains its present data. The backup has it only as a part of %s, all of which --claim %s restores.", subject, outer, shellword.Quote(outer)))
 		case !index.Has(claim):
 			out.Step(subject + " is not in the backup, and retains its present data.")
 		case f.dryRun:

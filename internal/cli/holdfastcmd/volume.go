@@ -72,7 +72,8 @@ pod may use its directory; new pods wait for the import.
 
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
-goes to the trash; where it cannot, the command says so first.`,
+goes to the trash, and "holdfast restore --undo" brings it back. If there is no
+room to retain it, the command says so first.`,
 		Example: `  holdfast volume import db < db.tar
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args:              cobra.ExactArgs(1),
@@ -89,7 +90,7 @@ goes to the trash; where it cannot, the command says so first.`,
 			}
 			ctx, stop := interruptible(cmd)
 			defer stop()
-			cfg := backup.ClaimConfig{Instance: in, Overwrite: overwrite, Progress: progress}
+			cfg := backup.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
 			if err := backup.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
 				return fmt.Errorf("import claim %s: %w", claim, err)
 			}

@@ -8,26 +8,16 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
-// A Volume is a hostPath volume that is mounted writable, and survives a reboot.
+// A Volume is a hostPath volume that survives a reboot.
 type Volume struct {
 	Path string `json:"path"`
 	Name string `json:"volume"` // in the pod
 	// Mode is the value of the pod's annotation that says how the volume is backed up, or "".
 	Mode string `json:"mode"`
-}
-
-// Of returns the volumes of a pod or a template.
-func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
-	for _, v := range spec.Volumes {
-		if v.HostPath != nil && isPersistent(v.HostPath) && isMountedWritable(spec, v.Name) {
-			volumes = append(volumes, Volume{Path: path.Clean(v.HostPath.Path), Name: v.Name, Mode: annotations[wellknown.BackupVolumePrefix+v.Name]})
-		}
-	}
-	return volumes
+	// Excluded has the relative paths of the volumes inside this one that the same pod excludes, one on each line.
+	Excluded string `json:"excluded,omitempty"`
 }
 
 // isPersistent reports whether a volume is a file or a directory that survives a reboot.

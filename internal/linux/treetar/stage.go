@@ -12,8 +12,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -43,6 +41,9 @@ const (
 
 	lostAndFound = "lost+found" // every ext4 has one
 )
+
+// TrashName is the name of a directory with replaced data. Like a stage, it is not part of the tree that it is in.
+const TrashName = ".holdfast-trash"
 
 // ErrBusy is returned for a tree whose content another process is replacing.
 var ErrBusy = errors.New("another import or restore of it is in progress")
@@ -166,14 +167,6 @@ func (s *Stage) remove(name string) error {
 // elsewhere. Whatever remains in the stage afterwards is deleted.
 type Rescue func(old string) error
 
-// SetAside is a Rescue's last resort: it moves the directory old out of the stage, to a new name at the
-// top of the same tree. It returns the new path.
-func SetAside(old string) (string, error) {
-	top := strings.TrimSuffix(old, "/"+oldDir)
-	aside := filepath.Join(top, fmt.Sprintf(".holdfast-replaced-%d", time.Now().UnixNano()))
-	return aside, os.Rename(old, aside)
-}
-
 // Commit replaces the content of the tree by that of the stage. If it fails or is interrupted, the
 // tree may be incomplete until Recover is called.
 func (s *Stage) Commit(rescue Rescue) error {
@@ -182,6 +175,35 @@ func (s *Stage) Commit(rescue Rescue) error {
 		err = s.complete(rescue)
 	}
 	return errors.Join(err, s.close())
+}
+
+// CommitFrom is Commit for an empty stage, with the content of dir, which it consumes. dir must be on the same
+// mount. After a crash, either dir and the tree are unchanged, or Recover completes the replacement.
+func (s *Stage) CommitFrom(dir string, rescue Rescue) error {
+	if err := s.adopt(dir); err != nil {
+		return errors.Join(err, s.Discard())
+	}
+	err := s.lock.Sync()
+	if err == nil {
+		err = s.complete(rescue)
+	}
+	return errors.Join(err, s.close())
+}
+
+// adopt commits the stage and only then moves dir into it, because Recover deletes the content of a stage that is
+// not committed. Recover moves nothing for a committed stage without new content.
+func (s *Stage) adopt(dir string) error {
+	if err := s.root.Remove(newDir); err != nil {
+		return err
+	}
+	if err := s.begin(); err != nil {
+		return err
+	}
+	err := os.Rename(dir, s.Dir())
+	if exists(s.root, newDir) {
+		return nil // A file server may report an error for a rename that it has done.
+	}
+	return err
 }
 
 // begin durably records the decision to replace the content.
@@ -430,7 +452,7 @@ func (m mover) movableNames(at, dir string) (names []string, _ error) {
 	ancestors := m.foreignAncestorsIn(dir)
 	stays := func(name string) bool {
 		switch {
-		case slices.Contains(m.foreign, path.Join(dir, name)):
+		case slices.Contains(m.foreign, path.Join(dir, name)), path.Join(dir, name) == TrashName:
 			return true
 		case slices.Contains(ancestors, name):
 			return m.isDir(path.Join(at, name))

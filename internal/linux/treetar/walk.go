@@ -126,7 +126,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 		return context.Cause(ctx)
 	}
 	// stageDir contains the files of an unfinished replacement, which are not part of the tree.
-	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir {
+	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir || path.Base(e.path) == TrashName {
 		return nil
 	}
 

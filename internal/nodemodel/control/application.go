@@ -38,7 +38,7 @@ type Application struct {
 	Claims []string `json:"claims,omitempty"`
 	// HostPaths are the hostPath volumes that its pods can write to.
 	HostPaths []string `json:"hostPaths,omitempty"`
-	// HostVolumes are those of HostPaths that can store data, with their backup annotations.
+	// HostVolumes are those of HostPaths that can store data, and all hostPath volumes with a backup annotation.
 	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
 	// Outdated are the containers that were left running when the application changed their configuration.
 	Outdated []OutdatedConfig `json:"-"`

@@ -76,7 +76,7 @@ type Backups struct {
 // A VolumeBackup is the last good backup of a claim or a host directory.
 type VolumeBackup struct {
 	Name string    `json:"name"` // NAMESPACE/NAME, or an absolute path
-	Mode string    `json:"mode"` // consistent, live or exclude
+	Mode string    `json:"mode"` // consistent, frozen, live or exclude; none for a path that backups omit
 	Last time.Time `json:"last,omitzero"`
 }
 

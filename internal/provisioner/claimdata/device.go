@@ -46,15 +46,19 @@ func (f filesystem) close() {
 // hostDirs returns the directories through which a container may have access to the filesystem's
 // files. The mount that openFilesystem creates is in no mount table, so for a device the result is
 // the device's other mounts.
-func (f filesystem) hostDirs() (dirs []string, _ error) {
+func (f filesystem) hostDirs() ([]string, error) {
 	if f.mount == nil {
 		return []string{f.dir}, nil
 	}
+	return mountPointsOf(realPath(f.mount.Name()))
+}
+
+// mountPointsOf returns the mount points of a device, whose path has no symlinks.
+func mountPointsOf(device string) (dirs []string, _ error) {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
 		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
-	device := realPath(f.mount.Name())
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Source, "/dev/") && realPath(m.Source) == device {
 			dirs = append(dirs, m.Mountpoint)

@@ -20,12 +20,14 @@
 //	mountcheck.go  the kubelet mounts a volume
 //	instant.go     volumes are read as of one instant: into a tar stream (read.go) or a repository (store.go)
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
-//	replace.go     it writes the new data beside the old, swaps them, and retains the old in the trash
+//	replace.go     it writes the new data beside the old, and commit.go swaps them
+//	retain.go      the old data stays on its own filesystem, until expire.go or the provisioner erases it
+//	undo.go        the old data is swapped back
 //	pools.go       an operator takes a directory over, moves a pool, or uninstalls the node
 //	unbind.go      an operator deletes a PersistentVolume that has no data
 //
 // A Gate is safe for concurrent use. A Session, through which a command reads and replaces data, is
-// not. The package starts no goroutines.
+// not. Only ExpireTrash starts a goroutine.
 package claimdata
 
 import (
@@ -36,6 +38,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
@@ -76,7 +79,8 @@ type Config struct {
 
 // A Gate guards the data of one node's claims.
 type Gate struct {
-	cfg Config
+	cfg          Config
+	trashChanged notify.Signal
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
 	mu      sync.Mutex
@@ -87,7 +91,7 @@ type Gate struct {
 
 // New returns a Gate. It does no I/O.
 func New(cfg Config) *Gate {
-	return &Gate{cfg: cfg, missing: map[string]missingDisk{}, incomplete: map[string]string{}}
+	return &Gate{cfg: cfg, trashChanged: notify.NewSignal(), missing: map[string]missingDisk{}, incomplete: map[string]string{}}
 }
 
 // pools returns every directory that may contain directory volumes, sorted.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 )
 
 // A missingDisk is the finding that the disk of a claim is not mounted.
@@ -65,14 +66,24 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 	return g.recoverTree(v, filesystem{dir: dir}, false)
 }
 
-// CheckHostPath returns an error if a pod's own hostPath volume is in the directory of a claim whose
-// swap is unfinished. Only an operation on that claim can complete the swap, because the old data goes
-// to the claim's trash.
-func CheckHostPath(path string) error {
-	for dir := resolveIfLocal(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+// CheckHostPath completes the interrupted swaps that a pod would see through its own hostPath volume. It returns
+// an error for a swap that the undo log lacks, because only an operation on its claim knows where the old data goes.
+func (g *Gate) CheckHostPath(path string) error {
+	path = resolveIfLocal(path)
+	entries, _ := g.undoLog().Read() // A damaged log must not keep a pod from its data.
+	for _, e := range entries {
+		if e.State != undolog.Pending || !shows(path, e.Path) || !treetar.IsCommitted(e.Path) {
+			continue
+		}
+		if err := g.recoverTree(HostDirectory(e.Path), filesystem{dir: e.Path}, false); err != nil {
+			return err
+		}
+	}
+
+	for dir := path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if treetar.IsCommitted(dir) && !treetar.HasLegacyStage(dir) {
 			return fmt.Errorf("%s has only a part of its files, because an import or a restore is unfinished: "+
-				`start a pod of its claim, or run "holdfast backup --volumes", either of which completes it`, dir)
+				"repeat that command, or start a pod of its claim, either of which completes it", dir)
 		}
 	}
 	return nil

@@ -50,7 +50,28 @@ func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
 	return found
 }
 
-const anotherMount = "another mount"
+// The descriptions of the enclaves that have rules of their own.
+const (
+	anotherMount = "another mount"
+	notInBackup  = "not in the backup"
+)
+
+// excludedIn returns those of the relative paths that exist in dir. A backup follows no symlink, so it has not
+// omitted what a symlink leads to.
+func excludedIn(dir string, paths []string) (found []enclave) {
+	for _, relative := range paths {
+		path := filepath.Join(dir, relative)
+		isPresent := exists(path) && realPath(filepath.Dir(path)) == filepath.Dir(path)
+		if filepath.IsLocal(relative) && (isPresent || isDevice(dir)) {
+			found = append(found, enclave{path: relative, description: notInBackup})
+		}
+	}
+	return found
+}
+
+// shows reports whether a mount of path shows any of dir. A mount of the host's root directory does not count,
+// because its purpose is to inspect the host.
+func shows(path, dir string) bool { return path != "/" && (within(path, dir) || within(dir, path)) }
 
 // mountsIn returns the mount points below dir.
 func mountsIn(dir string) (found []enclave, _ error) {
@@ -98,6 +119,13 @@ func treeOf(dir string, enclaves []enclave) treetar.Tree {
 type neighbor struct {
 	claim string
 	dir   string // without symlinks
+}
+
+func (n neighbor) description() string {
+	if filepath.IsAbs(n.claim) {
+		return "a volume of its own"
+	}
+	return "the directory of claim " + n.claim
 }
 
 // neighbors returns the other claims whose directories are dir, inside it or above it. A directory

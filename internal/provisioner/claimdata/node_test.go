@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
@@ -49,6 +50,9 @@ func wantFiles(t *testing.T, dir string, want files) {
 	t.Helper()
 	got := files{}
 	must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+		if name == treetar.TrashName {
+			return fs.SkipDir
+		}
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -79,9 +83,14 @@ type testNode struct {
 
 func newTestNode(t *testing.T) *testNode {
 	t.Helper()
-	n := &testNode{t: t, host: realPath(t.TempDir())}
+	return newTestNodeIn(t, realPath(t.TempDir()))
+}
+
+func newTestNodeIn(t *testing.T, host string) *testNode {
+	t.Helper()
+	n := &testNode{t: t, host: host}
 	root := n.path("root")
-	must(t, os.Mkdir(root, 0o755))
+	must(t, os.MkdirAll(root, 0o755))
 	n.cfg = Config{
 		Owner:             dirpool.Node{ID: "own", Root: root, StateDir: filepath.Join(root, "disk-records"), New: true},
 		DefaultClass:      "local",
@@ -219,7 +228,7 @@ func (a archive) Finish(context.Context) error { return a.damage }
 
 func (a archive) targets(volumes ...*Volume) (targets []Target) {
 	for _, v := range volumes {
-		target := Target{Volume: v}
+		target := Target{Volume: v, Excluded: v.Uncovered}
 		target.Need.Add(0, true)
 		for _, content := range a.claims[v.Claim] {
 			target.Need.Add(int64(len(content)), false)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
@@ -36,6 +37,8 @@ type Target struct {
 	// Need is the space that the new data occupies. It is zero for a stream of unknown size. Such a
 	// stream is rejected if it turns out to be empty and the volume has data.
 	Need Usage
+	// Excluded lists the paths inside the volume that the new data does not cover. They are left unchanged.
+	Excluded []string
 }
 
 // An Action is what a Plan does with a volume.
@@ -77,10 +80,14 @@ type Change struct {
 	newVolume bool
 	size      int64
 	quota     dirpool.Quota
-	// trash is the pool in whose trash the present data is retained, or "" if it is erased.
-	trash dirpool.Pool
-	// retained indicates that the present data will also stay in the trash.
-	retained bool
+	// entry says where the present data is retained.
+	entry undolog.Entry
+	// erasure is the note that says why the present data will not stay in the trash, or "".
+	erasure string
+	// undoes is set if the new data is the former data of that entry.
+	undoes *undolog.Entry
+	// ahead, if not nil, has the data that [Plan.WriteAhead] has written for a stage.
+	ahead *scratch
 
 	// staged is set from [Plan.write] until the new data is committed or discarded.
 	staged *staged
@@ -102,6 +109,8 @@ type Plan struct {
 	// Early indicates that a volume is changed before the end of the stream is read, so the caller must
 	// have verified the stream.
 	Early bool
+	// Unfinished may be set to the claims whose restore the plan repeats. One undo then reverses both attempts.
+	Unfinished []string
 
 	session  *Session
 	conflict Conflict
@@ -200,7 +209,7 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 		if p.sequential || isRawWrite {
 			p.Early = true
 		}
-		if options.RetainOld && c.Action == Replace && !c.retained {
+		if options.RetainOld && c.erasure != "" {
 			refused.add(c.Volume.Claim, errNotRetained)
 		}
 	}
@@ -213,6 +222,36 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 // TouchesVolumes reports whether the plan replaces or renames any data.
 func (p *Plan) TouchesVolumes() bool {
 	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.writes() || c.successor != nil })
+}
+
+// Erasures returns a sentence for each volume whose present data cannot be retained.
+func (p *Plan) Erasures() (notes []string) {
+	for _, c := range p.Changes {
+		if c.erasure != "" {
+			notes = append(notes, c.Volume.Claim+": "+c.erasure)
+		}
+	}
+	return notes
+}
+
+// CanBeUndone reports whether the plan replaces data, and retains all of that data.
+func (p *Plan) CanBeUndone() bool { return len(p.Claims(Replace)) > 0 && len(p.Erasures()) == 0 }
+
+// Affects reports whether a pod that mounts a claim, or a path of the host, sees data that the plan replaces.
+func (p *Plan) Affects(name string) bool {
+	return slices.ContainsFunc(p.Changes, func(c *Change) bool {
+		switch {
+		case !c.writes():
+			return false
+		case name == c.Volume.Claim:
+			return true
+		case filepath.IsAbs(name):
+			dir := resolveIfLocal(p.session.confine(name))
+			return shows(dir, c.at.path) && !c.isInEnclave(neighbor{dir: dir})
+		default:
+			return slices.ContainsFunc(c.neighbors, func(n neighbor) bool { return n.claim == name && !c.isInEnclave(n) })
+		}
+	})
 }
 
 // HasChanged reports whether Apply has replaced the data of any volume, or has begun to.
@@ -309,7 +348,7 @@ func (p *Plan) findShared() {
 			isInOtherVolume := other.Volume.Kind == Directory && within(c.at.path, other.at.path)
 			if isEarlierDuplicate || isInOtherVolume {
 				c.Action = Share
-				c.notef("it shares the directory of claim %s, and so has whatever data that claim has", other.Volume.Claim)
+				c.notef("it shares the directory of %s, and so has the same data", Describe(other.Volume.Claim))
 				break
 			}
 		}
@@ -351,6 +390,7 @@ func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error
 // findEnclaves finds what a change must leave alone inside its volume.
 func (p *Plan) findEnclaves(c *Change) error {
 	if isDevice(c.at.path) {
+		c.enclaves = outermost(excludedIn(c.at.path, c.Excluded))
 		return nil
 	}
 	s := p.session
@@ -360,10 +400,13 @@ func (p *Plan) findEnclaves(c *Change) error {
 	}
 
 	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts)
+	if !c.damaged {
+		enclaves = append(enclaves, excludedIn(c.at.path, c.Excluded)...)
+	}
 	for _, n := range c.neighbors {
 		relative, inside := below(n.dir, c.at.path)
 		if inside && relative != "." && p.mustExclude(n) {
-			enclaves = append(enclaves, enclave{path: relative, description: "the directory of claim " + n.claim, claim: n.claim})
+			enclaves = append(enclaves, enclave{path: relative, description: n.description(), claim: n.claim})
 		}
 	}
 	c.enclaves = outermost(enclaves)
@@ -485,7 +528,7 @@ func (p *Plan) addNotes(c *Change) {
 	for _, n := range c.neighbors {
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
 		if within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
-			c.notef("claim %s shares its directory, and sees the new data too", n.claim)
+			c.notef("%s shares its files, and has the new data too", Describe(n.claim))
 		}
 	}
 

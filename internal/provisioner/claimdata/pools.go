@@ -94,6 +94,9 @@ func (g *Gate) PoolsWithData() (dirs []string) {
 // Release frees the pools of a node that is being uninstalled for the next node. It retains the data
 // of claims, and empties the trash. It returns a note for each pool that remains the node's.
 func (g *Gate) Release(ctx context.Context) (notes []string) {
+	if err := g.emptyTrashes(); err != nil {
+		notes = append(notes, fmt.Sprintf("data that a restore has replaced was not erased: %v", err))
+	}
 	for _, pool := range g.pools() {
 		err := g.cfg.Owner.Check(pool)
 		if held, ok := errors.AsType[*dirpool.HeldError](err); ok {

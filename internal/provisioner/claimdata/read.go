@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,6 +96,9 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 		path := filepath.Join(at.path, e.path)
 		if _, err := os.Lstat(path); err == nil && !isTempFile(e) {
 			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.description})
+			if e.path != legacyStage && !slices.Contains(v.Uncovered, e.path) {
+				v.Uncovered = append(v.Uncovered, e.path)
+			}
 		}
 	}
 	return omitted, nil

@@ -42,19 +42,7 @@ func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
 		}
 	}
 
-	// A failed rescue would leave the old data in the volume, so it is tried only where it can work.
-	at := place{path: dir}
-	if v.Kind == Directory {
-		at.record, _ = g.poolOf(v).Record(v.dirName()) // a damaged record is the provisioner's to report
-	}
-	trash := g.trashFor(v, at)
-	err = treetar.Recover(tree, func(old string) error {
-		if trash == "" || g.trashPeriod(v.storageClass()) == 0 {
-			return nil
-		}
-		noReport := func(string) {}
-		return g.rescue(v, trash, old, noReport)
-	})
+	err = treetar.Recover(tree, func(old string) error { return g.retainInterrupted(v, top, old) })
 	if err != nil && !errors.Is(err, treetar.ErrBusy) {
 		return fmt.Errorf("complete an interrupted import or restore: %w", err)
 	}

@@ -1,7 +1,6 @@
 package claimdata
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,9 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -87,26 +84,48 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 
 // CanWriteAhead reports whether all new data is written outside the volumes, where no pod sees it.
 func (p *Plan) CanWriteAhead() bool {
-	return !p.Early && !slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.Action != Replace || !c.newVolume })
+	return !p.Early && !slices.ContainsFunc(p.Changes, func(c *Change) bool {
+		// Files can be renamed from a pool into one of its volumes, unless the volume has a limit.
+		canMoveIn := c.Volume.Kind == Directory && c.entry.Pool == string(c.at.pool)
+		return c.Action != Replace || c.undoes != nil || (!c.newVolume && !canMoveIn)
+	})
 }
 
 // WriteAhead writes the new data while pods still use the old data, so that Apply only swaps them. The caller
 // has checked CanWriteAhead, and calls Discard in the end.
 func (p *Plan) WriteAhead(ctx context.Context, source Source) error {
 	for _, c := range p.Changes {
-		if err := p.write(ctx, c, source); err != nil {
+		if err := p.writeAhead(ctx, c, source); err != nil {
 			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
 		}
 	}
 	return nil
 }
 
-// AwaitUnmounted waits until the pods that were stopped after WriteAhead have released the volumes.
+func (p *Plan) writeAhead(ctx context.Context, c *Change, source Source) error {
+	if c.newVolume {
+		return p.write(ctx, c, source)
+	}
+	fill, err := p.filler(ctx, c, source)
+	if err != nil {
+		return err
+	}
+	c.ahead, err = p.session.newScratch(ctx, c.at.pool)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(c.ahead.data(), 0o700); err != nil {
+		return err
+	}
+	return fill(c.ahead.data())
+}
+
+// AwaitUnmounted waits until the pods that were stopped have released the volumes that are replaced as a whole.
 func (p *Plan) AwaitUnmounted(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, c := range p.Changes {
-		for {
+		for c.newVolume {
 			err := c.at.pool.CheckUnmounted(c.Volume.dirName())
 			if err == nil {
 				break
@@ -124,6 +143,10 @@ func (p *Plan) AwaitUnmounted(ctx context.Context) error {
 func (p *Plan) Discard() (err error) {
 	for _, c := range slices.Backward(p.Changes) {
 		err = errors.Join(err, c.discard())
+		if c.ahead != nil {
+			err = errors.Join(err, c.ahead.remove())
+			c.ahead = nil
+		}
 	}
 	return err
 }
@@ -168,8 +191,10 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 		}
 	}
 
-	if err := source.Finish(ctx); err != nil {
-		return done, err
+	if source != nil {
+		if err := source.Finish(ctx); err != nil {
+			return done, err
+		}
 	}
 
 	pending := slices.DeleteFunc(slices.Clone(p.Changes), func(c *Change) bool { return c.staged == nil })
@@ -194,8 +219,21 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 	if err == nil {
 		err = p.checkUnused(c, false)
 	}
+	if err == nil {
+		err = c.checkExcluded()
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w; the volume is unchanged", Describe(c.Volume.Claim), err)
+	}
+	return nil
+}
+
+// checkExcluded returns an error if a pod has created an excluded path since the plan, which would replace it.
+func (c *Change) checkExcluded() error {
+	for _, e := range excludedIn(c.at.path, c.Excluded) {
+		if !c.damaged && !slices.ContainsFunc(c.enclaves, func(known enclave) bool { return within(e.path, known.path) }) {
+			return fmt.Errorf("the excluded path %s has just been created: repeat the command", e.path)
+		}
 	}
 	return nil
 }
@@ -205,7 +243,7 @@ func (p *Plan) assignExistingData() error {
 	for _, c := range p.Changes {
 		var err error
 		switch {
-		case c.Action != Leave && c.Action != Share:
+		case c.Action != Leave && c.Action != Share, c.at.path == "":
 			continue
 		case c.successor != nil:
 			err = p.session.rename(c.Volume, c.successor)
@@ -223,6 +261,9 @@ func (p *Plan) assignExistingData() error {
 func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 	s := p.session
 	v := c.Volume
+	if c.undoes != nil {
+		return p.stageUndo(ctx, c)
+	}
 	if err := p.markUnfilled(c); err != nil {
 		return err
 	}
@@ -231,27 +272,16 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		if err != nil {
 			return err
 		}
-		p.changed = true
+		p.begin()
 		// If the size of the new data was known, the plan has already checked the device for data.
 		isChecked := c.Need.Space > 0
 		mayOverwrite := p.conflict == Overwrite || isChecked
 		return s.writeDevice(ctx, v, c.at.path, from, mayOverwrite)
 	}
 
-	extract, err := s.extractor(ctx, source, v.Claim, c.Need)
+	fill, err := p.filler(ctx, c, source)
 	if err != nil {
 		return err
-	}
-	fill := func(dir string) error {
-		s.progress.Begin(v.Claim, c.Need.Space)
-		warnings, err := extract(dir)
-		if err != nil {
-			return err
-		}
-		for _, warning := range warnings {
-			s.progress.Step(fmt.Sprintf("Warning: %s: %s", v.Claim, warning))
-		}
-		return c.checkNotEmptied(dir)
 	}
 	if c.newVolume {
 		err = p.build(ctx, c, fill)
@@ -266,6 +296,31 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		return fmt.Errorf("%w; the volume is unchanged", err)
 	}
 	return nil
+}
+
+// filler returns the function that puts the new data of a volume into an empty directory.
+func (p *Plan) filler(ctx context.Context, c *Change, source Source) (func(dir string) error, error) {
+	if c.ahead != nil {
+		// os.Rename does not replace a directory.
+		return func(dir string) error { return os.NewSyscallError("rename", unix.Rename(c.ahead.data(), dir)) }, nil
+	}
+	s := p.session
+	v := c.Volume
+	extract, err := s.extractor(ctx, source, v.Claim, c.Need)
+	if err != nil {
+		return nil, err
+	}
+	return func(dir string) error {
+		s.progress.Begin(v.Claim, c.Need.Space)
+		warnings, err := extract(dir)
+		if err != nil {
+			return err
+		}
+		for _, warning := range warnings {
+			s.progress.Step(fmt.Sprintf("Warning: %s: %s", v.Claim, warning))
+		}
+		return c.checkNotEmptied(dir)
+	}, nil
 }
 
 // extractor returns the function that creates the files of a claim in an empty directory. need is what the
@@ -476,158 +531,4 @@ func (c *Change) discard() error {
 		_ = os.Remove(dir) // it fails if the directory has been filled
 	}
 	return nil
-}
-
-// commit puts the written data of a volume in its place.
-func (p *Plan) commit(ctx context.Context, c *Change) error {
-	p.changed = true
-	var err error
-	if c.newVolume {
-		err = p.swapVolume(ctx, c)
-	} else {
-		err = p.swapContent(c)
-	}
-	// The scratch directory or stage is removed whether or not the swap has succeeded.
-	return errors.Join(err, c.discard())
-}
-
-// swapVolume replaces a whole Directory by the new volume that build has written.
-func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
-	s := p.session
-	v := c.Volume
-	pool := c.at.pool
-	if c.successor != nil {
-		if err := s.rename(v, c.successor); err != nil {
-			return err
-		}
-	}
-	if !v.fromBackup() && !c.lost {
-		// The provisioner may have updated the record while the data was written.
-		present, err := pool.Record(v.dirName())
-		if err != nil {
-			return err
-		}
-		c.at.record = present
-	}
-
-	record := withStorage(c.record(), c.staged.record)
-	replaced, err := pool.Swap(v.dirName(), c.staged.scratch.volume(), record, s.trashPeriod(v.storageClass()))
-	if err != nil {
-		return err
-	}
-	// A pod that waits for the volume need not wait for the provisioner to mount its image file.
-	if _, err := s.attach(pool, v.dirName()); err != nil {
-		return err
-	}
-
-	if replaced == "" {
-		return nil
-	}
-	if c.trash == "" {
-		return s.erase(ctx, pool, replaced)
-	}
-	s.progress.Step(s.undoHint(v, pool, replaced))
-	return nil
-}
-
-// erase purges a replaced volume from the trash, so that its space is free for the next claim.
-func (s *Session) erase(ctx context.Context, pool dirpool.Pool, name string) error {
-	s.progress.Step("erasing " + pool.DeletedPath(name))
-	err := pool.Expire(name)
-	if err == nil {
-		err = pool.Purge(ctx, name)
-	}
-	// The provisioner of a running node may have been quicker.
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filelock.ErrLocked) {
-		return nil
-	}
-	return err
-}
-
-// swapContent replaces the files in a volume's directory by the files in its stage.
-func (p *Plan) swapContent(c *Change) error {
-	s := p.session
-	v := c.Volume
-	stage := c.staged.stage
-	// From here on, discard must touch neither the stage nor the directories that were created for it.
-	c.staged.stage = nil
-	c.staged.created = nil
-
-	isOnDevice := c.staged.filesystem.mount != nil
-	if isOnDevice {
-		// A backup may have removed the note that [Plan.stage] wrote, before the stage existed.
-		if err := s.noteDeviceSwap(v); err != nil {
-			return errors.Join(err, stage.Discard())
-		}
-	}
-
-	err := stage.Commit(func(old string) error {
-		if c.trash == "" {
-			return nil
-		}
-		return s.rescue(v, c.trash, old, s.progress.Step)
-	})
-	if err != nil {
-		return fmt.Errorf("%w; no pod gets the volume until the node has completed the replacement", err)
-	}
-
-	switch {
-	case isOnDevice:
-		return s.forgetDeviceSwap(v)
-	case v.Kind == Path:
-		return s.acceptDisk(s.confine(v.Path))
-	case c.successor != nil:
-		return s.rename(v, c.successor)
-	case v.Kind == Directory:
-		return updateRecord(c.at.pool, v.dirName(), func(present *dirpool.Record) {
-			c.at.record = *present // the provisioner may have updated it since the plan
-			*present = withStorage(c.record(), *present)
-		})
-	default:
-		return nil
-	}
-}
-
-// rescue moves the directory old, with the replaced files of a volume, to the trash of a pool. If that
-// fails, it retains them inside the volume. It calls report with a message that says where they
-// are.
-func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(string)) error {
-	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
-		return nil //nolint:nilerr // an interrupted call has already moved the files
-	}
-	// The backups of 0.3.0 lack the claim's UID.
-	name := dirpool.Prefix + cmp.Or(string(v.ClaimUID), "path")
-	if v.Kind == Directory {
-		name = v.dirName()
-	}
-
-	record := dirpool.Record{Claim: v.Claim, Bytes: max(v.Spec.Resources.Requests.Storage().Value(), 1)}
-	err := g.cfg.Owner.Register(pool)
-	if err == nil {
-		name, err = pool.Receive(old, name, record, g.trashPeriod(v.storageClass()))
-	}
-	if err == nil {
-		report(g.undoHint(v, pool, name))
-		return nil
-	}
-
-	aside, errAside := treetar.SetAside(old)
-	if errAside != nil {
-		return errors.Join(err, errAside)
-	}
-	report(fmt.Sprintf("Warning: %s: its former data is in %s, because it cannot go to the trash: %v", v.Claim, aside, err))
-	return nil
-}
-
-// undoHint says how a claim gets back the data that a pool's trash has under that name.
-func (g *Gate) undoHint(v *Volume, pool dirpool.Pool, name string) string {
-	if filepath.IsAbs(v.Claim) { // a host directory
-		return fmt.Sprintf("%s: its former data is in the trash, in %s", v.Claim, pool.DeletedPath(name))
-	}
-	command := fmt.Sprintf("%s disks undelete %s --replace", g.cfg.Command, name)
-	if v.Kind != Directory {
-		command = fmt.Sprintf("tar --acls --xattrs --sparse -cC %s . | %s volume import --overwrite %s",
-			shellword.Quote(pool.DeletedPath(name)), g.cfg.Command, v.Claim)
-	}
-	return fmt.Sprintf(`%s: its former data is in the trash; to get it back, stop the claim's application and run "%s"`, v.Claim, command)
 }

@@ -67,7 +67,7 @@ func TestReplace(t *testing.T) {
 				}
 				if test.trashed {
 					wantFiles(t, trash[0], oldFiles())
-					n.wantStep("to get it back")
+					n.wantStep("is in the trash")
 				}
 				if left, _ := filepath.Glob(filepath.Join(string(n.pool()), scratchPrefix+"*")); len(left) > 0 {
 					t.Errorf("left behind: %q", left)
@@ -409,12 +409,12 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 	t.Run("the hostPath of a pod waits", func(t *testing.T) {
 		n := newTestNode(t)
 		v := n.hostPath("db", "srv/db", halfMoved)
-		wantError(t, CheckHostPath(v.Path), "only a part of its files")
-		wantError(t, CheckHostPath(n.path("srv/db/wal")), "only a part of its files")
-		must(t, CheckHostPath(n.path("srv/media")))
+		wantError(t, New(n.cfg).CheckHostPath(v.Path), "only a part of its files")
+		wantError(t, New(n.cfg).CheckHostPath(n.path("srv/db/wal")), "only a part of its files")
+		must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
 
 		must(t, n.checkMount(New(n.cfg), v))
-		must(t, CheckHostPath(v.Path))
+		must(t, New(n.cfg).CheckHostPath(v.Path))
 	})
 	t.Run("the files of a container are not moved", func(t *testing.T) {
 		n := newTestNode(t)

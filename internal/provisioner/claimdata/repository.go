@@ -50,10 +50,10 @@ type Upload struct {
 
 	// Mount is a mount of the files that is attached nowhere. It is nil for a raw device.
 	Mount *os.File
-	// Omit lists paths, relative to Mount, that are not the volume's data. Neither is anything with the
-	// name OmitName.
-	Omit     []string
-	OmitName string
+	// Omit lists paths, relative to Mount, that are not the volume's data. Neither is anything with a
+	// name in OmitNames.
+	Omit      []string
+	OmitNames []string
 	// Device is the content of a raw device.
 	Device *os.File
 
@@ -103,7 +103,7 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 	}
 	// The view shows the files that a mount hides, which no pod sees.
 	u.Omit = slices.Concat(treeOf(path, mounts).Foreign, u.Volume.omittedPaths)
-	u.OmitName = treetar.StageName
+	u.OmitNames = []string{treetar.StageName, treetar.TrashName}
 	u.Progress = s.advance
 	s.progress.Begin(u.Volume.Claim, u.Volume.Bytes)
 	return repository.Upload(ctx, u)

@@ -11,11 +11,13 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
@@ -33,6 +35,8 @@ type disk struct {
 	size int64
 	// compresses indicates that data may fit although its size exceeds the free space.
 	compresses bool
+	// lacksInodes indicates that less than a twentieth of the inodes is free.
+	lacksInodes bool
 }
 
 // A diskID is equal for the directories of one disk. The device number alone would not do, because
@@ -60,12 +64,13 @@ func diskOf(dir string) (disk, error) {
 
 	block := uint64(stat.Bsize)
 	d := disk{
-		id:         diskID{filesystem: name, blocks: stat.Blocks},
-		dir:        dir,
-		free:       int64(stat.Bfree * block),
-		available:  int64(stat.Bavail * block),
-		size:       int64((stat.Blocks - stat.Bfree + stat.Bavail) * block),
-		compresses: strings.HasPrefix(name, "btrfs") || strings.HasPrefix(name, "zfs") || stat.Blocks == 0,
+		id:          diskID{filesystem: name, blocks: stat.Blocks},
+		dir:         dir,
+		free:        int64(stat.Bfree * block),
+		available:   int64(stat.Bavail * block),
+		size:        int64((stat.Blocks - stat.Bfree + stat.Bavail) * block),
+		compresses:  strings.HasPrefix(name, "btrfs") || strings.HasPrefix(name, "zfs") || stat.Blocks == 0,
+		lacksInodes: stat.Ffree < stat.Files/20,
 	}
 	if strings.HasPrefix(name, "type") {
 		var file unix.Stat_t
@@ -114,6 +119,10 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 		return 0 // the write reports it
 	}
 	reserve, hasTrash := g.trashReserve(d)
+	if !hasTrash {
+		reserve = g.ownTrashReserve(d)
+		hasTrash = exists(filepath.Join(topOf(realPath(d.dir)), treetar.TrashName))
+	}
 	if !hasTrash {
 		return 0
 	}
@@ -210,6 +219,8 @@ func errDiskFull(c *Change, bytes, left int64) error {
 		remedy = "delete files of the claim; or " + wipeRemedy
 	case c.Volume.Kind == Disk:
 		remedy = "use a larger disk"
+	case !c.newVolume && c.at.record.Limit != "":
+		remedy = "expand the claim, or delete files of it"
 	case c.damaged && c.at.record.Limit == dirpool.ImageFile:
 		remedy += ", or give the damaged data up by removing disk.img from " + filepath.Dir(c.at.pool.Path(c.Volume.dirName()))
 	}
@@ -314,38 +325,51 @@ func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 	return c.Action == Replace && fitsTwice
 }
 
-// chooseTrash decides whether the old data of a volume goes to the trash, and says so if it does not.
+// chooseTrash decides where the old data of a volume is retained, and says so if it is not.
 // written is the number of bytes that the whole plan writes to the volume's disk d.
 func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
+	s := p.session
+	e := &c.entry
+	*e = s.newEntry(c.Volume, c.at)
+	e.Unchanged = sets.List(sets.New(treeOf(c.at.path, c.enclaves).Foreign...).Insert(c.Excluded...))
+	e.Whole = c.newVolume
+	if c.newVolume {
+		e.Pool = string(c.at.pool)
+	}
+	if c.successor != nil {
+		e.Path = realPath(c.at.pool.Path(c.Volume.dirName()))
+	}
 	if c.Action != Replace {
+		e.WasEmpty = true
+		e.Period = 0
 		return
 	}
-	const erased = "its present data cannot go to the trash, and is ERASED "
-	s := p.session
-	pool := s.trashFor(c.Volume, c.at)
-	if c.newVolume {
-		pool = c.at.pool
-	}
 
+	const erased = "its present data cannot go to the trash, and is ERASED "
 	switch {
 	case c.Volume.Kind == Block:
-		c.notef(erased + "as far as the new data reaches, while that is written, because it is a raw device")
-	case s.trashPeriod(c.Volume.storageClass()) == 0:
-		c.notef(erased + "once the new data is complete, because the trashPeriod of its class is 0")
+		e.Period = 0
+		c.erasure = erased + "as far as the new data reaches, while that is written, because it is a raw device"
+	case e.Period == 0:
+		c.erasure = erased + "once the new data is complete, because the trashPeriod of its class is 0"
 	case p.sequential && written > d.free:
-		c.notef(erased + "once the new data is complete, because the disk has no room for the old and the new data of all claims")
-	case pool == "" && c.Volume.Kind == Directory:
-		c.notef(erased + "once the new data is complete, because the volume cannot be replaced as a whole")
-	case pool == "":
-		c.notef(erased + "once the new data is complete, because no pool is on the same mount")
+		e.Period = 0
+		c.erasure = erased + "once the new data is complete, because the disk has no room for the old and the new data of all claims"
+	case s.erasesEarly(*e, d, written):
+		c.erasure = "its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full"
 	default:
-		c.trash = pool
-		reserve, _ := s.trashReserve(d)
-		c.retained = d.available-written >= reserve
-		if !c.retained {
-			c.notef("its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full")
-		}
+		return
 	}
+	c.Notes = append(c.Notes, c.erasure)
+}
+
+// erasesEarly reports whether the node erases the data of an entry once that many bytes are written to its disk.
+func (g *Gate) erasesEarly(e undolog.Entry, d disk, written int64) bool {
+	reserve := g.ownTrashReserve(d)
+	if e.Pool != "" {
+		reserve, _ = g.trashReserve(d)
+	}
+	return d.lacksInodes || d.available-written < reserve
 }
 
 // trashFor returns a pool to whose trash files can be renamed from the directory of a volume, or "".

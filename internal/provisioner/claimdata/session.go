@@ -64,6 +64,7 @@ type Session struct {
 	activity atomic.Uint64   // counts the files and chunks that were copied
 	attached []poolVolume    // the image files that this session has mounted
 	frozen   map[string]bool // the claims whose pods this session has frozen or excluded
+	restore  int64           // identifies the plans of this session in the undo log
 }
 
 // A poolVolume names a directory volume.

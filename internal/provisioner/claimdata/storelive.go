@@ -23,16 +23,6 @@ func Describe(name string) string {
 	return "claim " + name
 }
 
-// MayBeDirectory reports whether a path of the host is a directory. It assumes so for a path on a file server,
-// which might not respond.
-func MayBeDirectory(path string) bool {
-	if remoteMountOf(path) != "" {
-		return true
-	}
-	info, err := os.Stat(path)
-	return err == nil && info.IsDir()
-}
-
 // ErrReplaced is returned, along with the snapshot, for a volume that was replaced or deleted while it
 // was read. The snapshot may lack any of its files.
 var ErrReplaced = errors.New("its data was replaced or deleted while it was read")

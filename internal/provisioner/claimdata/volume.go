@@ -64,6 +64,10 @@ type Volume struct {
 	// distinguishes the directory from another directory that was created in its place.
 	Created time.Time `json:"created,omitzero"`
 
+	// Uncovered lists the paths inside the volume that the backup has not read, and that a restore therefore leaves
+	// unchanged. It is nil, and not merely empty, in the backups of releases before 0.6.0.
+	Uncovered []string `json:"uncovered,omitzero"`
+
 	// Top has the attributes of the volume's top directory. Store and StoreLive set it, except for a
 	// raw device.
 	Top *treetar.Attributes `json:"top,omitempty"`
@@ -89,6 +93,7 @@ func (v *Volume) ID() string {
 func (v *Volume) Omit(paths []string) {
 	v.excludedPaths = paths
 	v.omittedPaths = paths
+	v.Uncovered = append([]string{}, paths...)
 }
 
 // dirName returns the name of a Directory in its pool.

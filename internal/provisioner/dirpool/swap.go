@@ -67,25 +67,24 @@ func Unbuild(dir string) error {
 
 // Swap moves the volume that Build has created in the directory built into the pool, under that name
 // and with the record r. If the pool already has a volume of that name, the old volume goes to the trash
-// for period, and Swap returns its name there. Otherwise Swap returns "". An interrupted call is
-// completed by FinishSwaps.
-func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced string, _ error) {
+// for period, under the name as. An interrupted call is completed by FinishSwaps.
+func (p Pool) Swap(name, built string, r Record, as string, period time.Duration) error {
 	r.Version = recordVersion
 	if err := r.write(built); err != nil {
-		return "", err
+		return err
 	}
 	if !exists(p.volume(name)) {
-		return "", p.rename(built, p.volume(name))
+		return p.rename(built, p.volume(name))
 	}
 	if err := p.CheckUnmounted(name); err != nil {
-		return "", err
+		return err
 	}
 	if err := image(p.volume(name)).unmount(); err != nil {
-		return "", err
+		return err
 	}
 
-	plan := swapPlan{Version: recordVersion, As: p.replacedName(name), Period: period}
-	err := p.withSwapLock(func() error {
+	plan := swapPlan{Version: recordVersion, As: as, Period: period}
+	return p.withSwapLock(func() error {
 		if err := os.MkdirAll(p.swap(name), 0o700); err != nil {
 			return err
 		}
@@ -97,7 +96,28 @@ func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced
 		}
 		return p.finishSwap(name)
 	})
-	return plan.As, err
+}
+
+// SwapDeleted is Swap for a volume in the trash, which retains its own limit. It grows to the size in r.
+func (p Pool) SwapDeleted(name, deleted string, r Record, as string, period time.Duration) error {
+	own, err := readRecord(p.deleted(deleted))
+	if err != nil {
+		return err
+	}
+	size := r.Bytes
+	r.Bytes, r.Limit, r.Project = own.Bytes, own.Limit, own.Project
+	// The record still has its expiry, so that a crash leaves a valid volume in the trash.
+	r.Deleted, r.Expires = own.Deleted, own.Expires
+	if err := p.Swap(name, p.deleted(deleted), r, as, period); err != nil {
+		return err
+	}
+
+	_ = os.Remove(filepath.Join(p.volume(name), ageFile)) // If it remains, it matches no later deletion.
+	r.Deleted, r.Expires = time.Time{}, time.Time{}
+	if err := p.Update(name, r); err != nil || size <= r.Bytes {
+		return err
+	}
+	return p.Resize(name, size)
 }
 
 // replacedName returns an unused name among the deleted volumes for the replaced data of a volume.
@@ -193,15 +213,13 @@ func (p Pool) retire(dir, as string, period time.Duration) error {
 	return p.rename(dir, p.deleted(as))
 }
 
-// Receive moves a directory on the pool's filesystem to the trash, as the former data of the volume
-// name with the record r. It returns the name that the data has in the trash.
-func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as string, _ error) {
-	as = p.replacedName(name)
+// Receive moves a directory on the pool's filesystem to the trash, under the name as and with the record r.
+func (p Pool) Receive(dir, as string, r Record, period time.Duration) error {
 	r.Version = recordVersion
 	r.Deleted = time.Now().UTC()
 	r.Expires = r.Deleted.Add(period)
 	if err := os.MkdirAll(p.deleted(as), 0o700); err != nil {
-		return "", err
+		return err
 	}
 
 	err := r.write(p.deleted(as))
@@ -209,14 +227,14 @@ func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as stri
 		err = p.rename(dir, p.DeletedPath(as))
 	}
 	if err == nil {
-		return as, nil
+		return nil
 	}
 
 	// If the data has moved, only the sync has failed, and the directory must not be removed.
 	if exists(p.DeletedPath(as)) {
-		return as, err
+		return err
 	}
-	return "", errors.Join(err, filetree.Remove(p.deleted(as)))
+	return errors.Join(err, filetree.Remove(p.deleted(as)))
 }
 
 // Has reports whether the pool has a volume of that name.

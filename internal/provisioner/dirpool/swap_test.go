@@ -15,7 +15,7 @@ func TestSwapWritesAReadableRecordForALostVolume(t *testing.T) {
 	if _, err := Build(built, record, QuotaNever, func(string) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pool.Swap(name, built, record, time.Hour); err != nil {
+	if err := pool.Swap(name, built, record, pool.replacedName(name), time.Hour); err != nil {
 		t.Fatal(err)
 	}
 

@@ -37,9 +37,7 @@ func Of(r *control.Report, app control.Application) Details {
 		Silenced:    filter(r.Silenced, concerns),
 	}
 	if r.Backups != nil {
-		d.Backups = filter(r.Backups.Volumes, func(b control.VolumeBackup) bool {
-			return slices.ContainsFunc(volumesOf(app), func(volume string) bool { return covers(b, volume) })
-		})
+		d.Backups = backupsOf(app, r.Backups.Volumes)
 	}
 	return d
 }

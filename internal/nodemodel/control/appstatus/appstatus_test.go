@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -35,11 +36,16 @@ func TestSummary(t *testing.T) {
 			r.Problems = []health.Problem{{Object: health.ParseObject("Deployment b/web")}, {File: "wiki.yaml"}, {Message: "of the node"}}
 		},
 		"the oldest backup counts": func(_ *control.Report, app *control.Application, want *Summary) {
-			app.Claims, app.HostPaths = []string{"a/db", "a/cache"}, []string{"/srv/shop/uploads"}
+			app.Claims, app.HostVolumes = []string{"a/db", "a/cache"}, []hostvolume.Volume{{Path: "/srv/shop/uploads"}, {Path: "/films", Mode: "exclude"}}
 			want.Backup = Backup{Oldest: monday}
 		},
 		"a volume has no backup": func(_ *control.Report, app *control.Application, want *Summary) {
-			app.HostPaths = []string{"/srv/shop", "/srv/shop2"}
+			app.HostVolumes = []hostvolume.Volume{{Path: "/srv/shop"}, {Path: "/srv/shop2"}}
+			want.Backup = Backup{Oldest: monday, Incomplete: true}
+		},
+		"a disk inside a volume has no backup": func(r *control.Report, app *control.Application, want *Summary) {
+			app.HostVolumes = []hostvolume.Volume{{Path: "/srv/shop"}}
+			r.Backups.Volumes = append(r.Backups.Volumes, control.VolumeBackup{Name: "/srv/shop/disk", Mode: "none"})
 			want.Backup = Backup{Oldest: monday, Incomplete: true}
 		},
 		"backups are not scheduled": func(r *control.Report, app *control.Application, want *Summary) {

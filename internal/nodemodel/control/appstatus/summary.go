@@ -99,11 +99,11 @@ func (d Details) addresses() []string {
 
 func (d Details) backup() Backup {
 	var result Backup
+	backups := slices.Clone(d.Backups)
 	for _, volume := range volumesOf(d.Application) {
-		var b control.VolumeBackup
-		if i := slices.IndexFunc(d.Backups, func(b control.VolumeBackup) bool { return covers(b, volume) }); i >= 0 {
-			b = d.Backups[i]
-		}
+		backups = append(backups, backupOf(volume, d.Backups))
+	}
+	for _, b := range backups {
 		switch {
 		case b.Mode == wellknown.BackupExclude:
 		case b.Last.IsZero():
@@ -115,10 +115,39 @@ func (d Details) backup() Backup {
 	return result
 }
 
-// volumesOf returns an application's claims and host directories, named as in backups.
-func volumesOf(app control.Application) []string { return slices.Concat(app.Claims, app.HostPaths) }
+// volumesOf returns an application's claims, and the host directories that it does not exclude from backups.
+func volumesOf(app control.Application) []string {
+	volumes := slices.Clone(app.Claims)
+	for _, v := range app.HostVolumes {
+		if v.Mode != wellknown.BackupExclude {
+			volumes = append(volumes, v.Path)
+		}
+	}
+	return volumes
+}
 
-// covers reports whether a backup is that of a volume, or of a directory above it.
-func covers(b control.VolumeBackup, volume string) bool {
-	return strings.HasPrefix(volume+"/", b.Name+"/")
+// backupOf returns the entry of a volume, or else the entry of the nearest directory above it that is backed up.
+func backupOf(volume string, backups []control.VolumeBackup) (nearest control.VolumeBackup) {
+	for _, b := range backups {
+		isAbove := strings.HasPrefix(volume, b.Name+"/") && b.Mode != wellknown.BackupExclude
+		if (b.Name == volume || isAbove) && len(b.Name) > len(nearest.Name) {
+			nearest = b
+		}
+	}
+	return nearest
+}
+
+// backupsOf returns the entries of an application's volumes, and of the directories and disks inside them.
+func backupsOf(app control.Application, backups []control.VolumeBackup) []control.VolumeBackup {
+	names := map[string]bool{}
+	for _, volume := range volumesOf(app) {
+		own := backupOf(volume, backups)
+		names[own.Name] = true
+		for _, b := range backups {
+			if own.Mode != wellknown.BackupExclude && strings.HasPrefix(b.Name, volume+"/") {
+				names[b.Name] = true
+			}
+		}
+	}
+	return filter(backups, func(b control.VolumeBackup) bool { return names[b.Name] })
 }

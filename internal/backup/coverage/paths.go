@@ -1,0 +1,41 @@
+package coverage
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+)
+
+// parseExcludePaths parses paths inside a volume, which commas or line breaks separate.
+func parseExcludePaths(text string) (paths []string, _ error) {
+	for field := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == '\n' }) {
+		field = strings.TrimSpace(field)
+		if field == "" {
+			continue
+		}
+		if !filepath.IsLocal(field) || filepath.Clean(field) == "." || strings.ContainsAny(field, "*?") {
+			return nil, fmt.Errorf(`its annotation %s has %q: want paths relative to the top of the volume, without wildcards, such as "cache, media/thumbs"`,
+				wellknown.BackupExcludePaths, field)
+		}
+		paths = append(paths, filepath.Clean(field))
+	}
+	return paths, nil
+}
+
+// isSystemPath reports whether pods mount a path to reach the host or the node in root, and not to store data.
+func isSystemPath(path, root string) bool {
+	parents := []string{"/", "/etc", "/tmp", "/var", "/var/lib", "/var/tmp", root}
+	trees := []string{
+		"/bin", "/boot", "/etc/cni", "/etc/kubernetes", "/etc/pki", "/etc/ssl", "/etc/systemd", "/lib", "/lib64", "/opt/cni", "/sbin",
+		"/tmp/.X11-unix", "/usr", "/var/cache", "/var/lib/cni", "/var/lib/containerd", "/var/lib/kubelet", "/var/log",
+		root + "/kubelet", root + "/logs", root + "/manifests",
+	}
+	return !hostvolume.IsData(&corev1.HostPathVolumeSource{Path: path}) ||
+		slices.Contains(parents, path) || slices.ContainsFunc(trees, func(tree string) bool { return within(path, tree) })
+}

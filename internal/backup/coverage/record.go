@@ -1,0 +1,81 @@
+package coverage
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// excludedSuffix ends the reason of an omission that the operator has chosen, in the backups of all releases.
+const excludedSuffix = " excludes it"
+
+// Omissions returns what the operator has excluded of a target, for the index of a backup.
+func (t Target) Omissions() (omitted []claimdata.Omission) {
+	if t.IsExcluded() {
+		return []claimdata.Omission{{Claim: t.Claim, Reason: "its annotation " + t.Annotation + excludedSuffix}}
+	}
+	if filepath.IsAbs(t.Claim) {
+		return nil // Each path that is excluded of a host directory is a target itself.
+	}
+	for _, relative := range t.Excluded {
+		omitted = append(omitted, claimdata.Omission{Claim: t.Claim, Path: relative, Reason: "the annotation " + wellknown.BackupExcludePaths + excludedSuffix})
+	}
+	return omitted
+}
+
+// Omission describes the gap of a hostPath volume, for the index of a backup.
+func (g Gap) Omission() claimdata.Omission {
+	if g.Kind == File {
+		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume of one file; scheduled backups include only directories"}
+	}
+	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, on request"}
+}
+
+// Uncovered returns the paths inside a volume of a backup that a restore must leave unchanged. For a backup of a
+// release before 0.6.0, it derives them from the omissions in the index.
+func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) (paths []string) {
+	if v.Uncovered != nil {
+		return v.Uncovered
+	}
+	for _, o := range omitted {
+		isExcluded := strings.HasSuffix(o.Reason, excludedSuffix)
+		var path string
+		switch {
+		case o.Claim == v.Claim && o.IsMount():
+			path = o.Path
+		case o.Claim == v.Claim && isExcluded:
+			path = filepath.Join(v.Path, o.Path)
+		case isExcluded && o.Path == "":
+			path = o.Claim // It may be a host directory inside the volume.
+		}
+		if relative, ok := strings.CutPrefix(path, filepath.Clean(v.Path)+"/"); ok {
+			paths = append(paths, relative)
+		}
+	}
+	return paths
+}
+
+// OfApplication returns the claims and host directories that the restore of an application replaces, if the
+// backup has them. all are the node's applications. A directory is not the application's own if the application
+// excludes it, or if only other applications request its backup.
+func OfApplication(app control.Application, all []control.Application) []string {
+	dirs := sets.New[string]()
+	for _, v := range app.HostVolumes {
+		requests := func(a control.Application) bool {
+			return slices.ContainsFunc(a.HostVolumes, func(other hostvolume.Volume) bool {
+				return other.Path == v.Path && other.Mode != "" && other.Mode != wellknown.BackupExclude
+			})
+		}
+		if requests(app) || (v.Mode == "" && !slices.ContainsFunc(all, requests)) {
+			dirs.Insert(v.Path)
+		}
+	}
+	return slices.Concat(app.Claims, sets.List(dirs))
+}

@@ -1,0 +1,52 @@
+// Package readers restarts the pods that still run after their data was replaced. Those pods mount the data
+// read-only, so they did not have to stop for the swap. Their open files, and their mounts of subdirectories,
+// still show the former data.
+package readers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+)
+
+// Config says how pods are found and restarted. All fields are required.
+type Config struct {
+	Client kubernetes.Interface
+	// Affects reports whether the data at a path of the host was replaced.
+	Affects func(path string) bool
+	// RestartPod restarts the containers of a pod.
+	RestartPod func(ctx context.Context, namespace, name string) error
+	Step       func(text string)
+}
+
+// Restart restarts the pods whose hostPath volumes show replaced data. No pod of a claim runs during a swap.
+func Restart(ctx context.Context, cfg Config) error {
+	pods, err := cfg.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list the pods: %w", err)
+	}
+	var errs []error
+	for i := range pods.Items {
+		pod := &pods.Items[i]
+		if !reads(pod, cfg.Affects) {
+			continue
+		}
+		cfg.Step(fmt.Sprintf("restarting pod %s/%s, which reads the replaced data", pod.Namespace, pod.Name))
+		if err := cfg.RestartPod(ctx, pod.Namespace, pod.Name); err != nil {
+			errs = append(errs, fmt.Errorf("restart pod %s/%s: %w", pod.Namespace, pod.Name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func reads(pod *corev1.Pod, affects func(path string) bool) bool {
+	if pod.DeletionTimestamp != nil || pod.Status.Phase != corev1.PodRunning {
+		return false
+	}
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil && affects(v.HostPath.Path) })
+}

@@ -1,0 +1,67 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// Undone is the result of Undo.
+type Undone struct {
+	// Restored is the time of the restore that was undone.
+	Restored time.Time
+	// Earlier is the time of the restore that the same command would undo next, or zero.
+	Earlier time.Time
+}
+
+// Undo gives the selected claims and host directories the data that they had before their last restore or import.
+// It stops and starts their applications as RestoreClaims does.
+func Undo(ctx context.Context, c ClaimConfig, selection Selection) (Undone, error) {
+	gate, err := nodeconfig.SavedGate(c.Instance)
+	if err != nil {
+		return Undone{}, err
+	}
+	undo, err := gate.LastRestore(selection.Has)
+	if err != nil {
+		return Undone{}, err
+	}
+	f := filling{ClaimConfig: c, isRestore: true, undo: undo}
+	for _, name := range undo.Claims() {
+		f.claims = append(f.claims, fillingClaim{name: name})
+	}
+
+	done := Undone{Restored: undo.Time()}
+	c.Progress.Step(fmt.Sprintf("undoing the restore of %s: %s", done.Restored.Format(time.DateTime), strings.Join(f.names(), ", ")))
+	if err := f.run(ctx); err != nil || c.DryRun {
+		return done, f.withExcludeHint(err)
+	}
+	if err := editUnfinishedClaims(c.Instance.Root, nil, f.names()); err != nil {
+		return done, err
+	}
+	if err := undo.Finish(); err != nil {
+		return done, err
+	}
+	if earlier, err := gate.LastRestore(selection.Has); err == nil {
+		done.Earlier = earlier.Time()
+	}
+	return done, nil
+}
+
+// applyUndo applies the plan of an undo while no pod can write to its volumes.
+func (f filling) applyUndo(ctx context.Context, a access, plan *claimdata.Plan) error {
+	if err := f.Confirm.ask(ctx, plan); err != nil {
+		return err
+	}
+	announce(f.Progress, plan, false)
+	if f.DryRun {
+		return nil
+	}
+	if err := plan.AwaitUnmounted(ctx); err != nil {
+		return err
+	}
+	return f.apply(ctx, a, plan)
+}

@@ -1,0 +1,40 @@
+package hostvolume
+
+import (
+	"path"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+)
+
+// Of returns the volumes of a pod or a template that concern backups: those that it can write to, and those for
+// which it has an annotation.
+func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
+	for _, v := range spec.Volumes {
+		if v.HostPath == nil || (!isPersistent(v.HostPath) && !IsData(v.HostPath)) {
+			continue
+		}
+		mode := annotations[wellknown.BackupVolumePrefix+v.Name]
+		if mode != "" || isMountedWritable(spec, v.Name) {
+			volumes = append(volumes, Volume{Path: path.Clean(v.HostPath.Path), Name: v.Name, Mode: mode})
+		}
+	}
+
+	for i, outer := range volumes {
+		var excluded []string
+		for _, inner := range volumes {
+			if relative, ok := strings.CutPrefix(inner.Path, outer.Path+"/"); ok && inner.Mode == wellknown.BackupExclude {
+				excluded = append(excluded, relative)
+			}
+		}
+		volumes[i].Excluded = strings.Join(excluded, "\n")
+	}
+	return volumes
+}
+
+// ExcludedPaths returns the paths in Excluded.
+func (v Volume) ExcludedPaths() []string {
+	return strings.FieldsFunc(v.Excluded, func(r rune) bool { return r == '\n' })
+}

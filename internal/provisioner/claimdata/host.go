@@ -1,0 +1,32 @@
+package claimdata
+
+import (
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// Host describes the paths of this host. It touches no path on a file server, which might not respond.
+type Host struct{}
+
+// FileType returns the type bits of a file, and whether it exists. A path on a file server counts as a directory.
+func (Host) FileType(path string) (fs.FileMode, bool) {
+	if remoteMountOf(path) != "" {
+		return fs.ModeDir, true
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0, false
+	}
+	return info.Mode().Type(), true
+}
+
+// MountPoint returns the mount point above a path, and whether that filesystem stores data across a reboot.
+func (Host) MountPoint(path string) (point string, isDisk bool) {
+	m, _ := mountOf(resolveIfLocal(path)) // Without a mount table, the backup itself fails.
+	if m == nil {
+		return "/", true
+	}
+	virtual := []string{"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "nsfs", "overlay", "squashfs", "cgroup", "cgroup2"}
+	return m.Mountpoint, !slices.Contains(virtual, m.FSType)
+}

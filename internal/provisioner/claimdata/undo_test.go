@@ -1,0 +1,145 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func (n *testNode) undo() error {
+	s := n.open(SessionConfig{})
+	undo, err := s.LastRestore(allUsed)
+	if err != nil {
+		return err
+	}
+	plan, err := s.PlanUndo(n.t.Context(), undo, n.objects, false)
+	if err != nil {
+		return err
+	}
+	if err := plan.Apply(n.t.Context(), nil); err != nil {
+		return err
+	}
+	return undo.Finish()
+}
+
+func TestUndo(t *testing.T) {
+	for name, create := range map[string]func(*testNode) *Volume{
+		"directory": func(n *testNode) *Volume { return n.directory("db", files{}) },
+		"hostPath":  func(n *testNode) *Volume { return n.hostPath("db", "srv", files{}) },
+		"second disk": func(n *testNode) *Volume {
+			smallDisk(n.t, n.path("disk"), "8m")
+			return n.hostPath("db", "disk/a/b", files{})
+		},
+		"mount point": func(n *testNode) *Volume {
+			smallDisk(n.t, n.path("disk"), "8m")
+			return HostDirectory(n.path("disk"))
+		},
+		"image file": func(n *testNode) *Volume {
+			testenv.Need(n.t, "root", "loop", "mkfs.ext4")
+			n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: dirpool.QuotaImage})
+			v := n.directory("db", files{})
+			must(n.t, n.open(SessionConfig{}).Check(n.t.Context(), v))
+			n.t.Cleanup(func() { must(n.t, n.pool().DetachAll()) })
+			return v
+		},
+	} {
+		for _, excluded := range []files{{}, {"a/media/film": "the only copy"}} {
+			t.Run(fmt.Sprintf("%s with %d excluded", name, len(excluded)), func(t *testing.T) {
+				n := newTestNode(t)
+				v := create(n)
+				v.Omit([]string{"a/media"})
+				version := func(name string) files { return files{name: name, "a/" + name: name} }
+				want := func(name string) {
+					t.Helper()
+					all := version(name)
+					maps.Copy(all, excluded)
+					wantFiles(t, v.Path, all)
+					if names, _, err := n.read(v, SessionConfig{}); err != nil || len(names) != 2 {
+						t.Errorf("a backup has %q, %v; want neither the trash nor what is excluded", names, err)
+					}
+				}
+				version("friday").write(t, v.Path)
+				excluded.write(t, v.Path)
+
+				for _, day := range []string{"tuesday", "monday"} {
+					must(t, n.restore(archive{claims: map[string]files{v.Claim: version(day)}}, Overwrite, v))
+					want(day)
+				}
+				for _, day := range []string{"tuesday", "friday"} {
+					must(t, n.undo())
+					want(day)
+				}
+				if err := n.undo(); !errors.Is(err, ErrNothingToUndo) {
+					t.Errorf("a third undo: got %v", err)
+				}
+			})
+		}
+	}
+}
+
+func TestUndoOnDevice(t *testing.T) {
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeFilesystem)
+	onDisk(t, v, func(dir string) { files{"old": "friday", "media/film": "x"}.write(t, dir) })
+	must(t, n.overwrite(Target{Volume: v, Excluded: []string{"media"}}, archiveOf(v)))
+	onDisk(t, v, func(dir string) { wantFiles(t, dir, files{"new": "monday", "media/film": "x"}) })
+
+	s := n.open(SessionConfig{Agent: &recordingAgent{}})
+	undo, err := s.LastRestore(allUsed)
+	must(t, err)
+	plan, err := s.PlanUndo(t.Context(), undo, n.objects, false)
+	must(t, err)
+	must(t, plan.Apply(t.Context(), nil))
+	onDisk(t, v, func(dir string) { wantFiles(t, dir, files{"old": "friday", "media/film": "x"}) })
+}
+
+func TestTrashOfSecondDiskExpires(t *testing.T) {
+	for name, expire := range map[string]func(n *testNode, run func(time.Duration)){
+		"after its period": func(_ *testNode, run func(time.Duration)) { run(31 * time.Minute) },
+		"when the disk is full": func(n *testNode, run func(time.Duration)) {
+			files{"film": strings.Repeat("x", 1000<<10)}.write(n.t, n.path("disk"))
+			run(time.Minute)
+		},
+		"with the node": func(n *testNode, _ func(time.Duration)) { New(n.cfg).Release(n.t.Context()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.setClass(dirpool.Class{HostDir: string(n.pool()), TrashPeriod: &metav1.Duration{Duration: time.Hour}})
+			smallDisk(t, n.path("disk"), "1m")
+			volumes := []*Volume{n.directory("db", oldFiles()), n.hostPath("uploads", "disk/uploads", oldFiles())}
+			must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
+			run := func(d time.Duration) {
+				synctest.Test(t, func(t *testing.T) {
+					ctx, cancel := context.WithTimeout(t.Context(), d+time.Second)
+					defer cancel()
+					must(t, New(n.cfg).ExpireTrash(ctx, slog.New(slog.DiscardHandler)))
+				})
+			}
+
+			trash := n.path("disk/" + treetar.TrashName)
+			if run(30 * time.Minute); !exists(trash) {
+				t.Fatal("the data has expired early")
+			}
+			if expire(n, run); exists(trash) {
+				t.Error("the data has not expired")
+			}
+			if n.undo() == nil {
+				t.Error("a part of the restore was undone")
+			}
+			wantFiles(t, volumes[0].Path, newFiles())
+		})
+	}
+}
