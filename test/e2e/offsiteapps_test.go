@@ -203,7 +203,7 @@ func TestCorruptMetadata(t *testing.T) {
 	flipBit(t, glob(t, repo.dir+"/index/*")[0])
 	const restore = "holdfast restore --latest --claim vault --overwrite"
 	n.fails(restore, "repair index --no-cache")
-	n.mustShell("holdfast restic repair index --no-cache; " + restore)
+	n.mustShell("cd " + data + "; rm -r cache thumbs; holdfast restic repair index --no-cache; " + restore)
 	n.mustShell("cd " + data + "; grep good note; rmdir cache; test ! -e thumbs")
 }
 

@@ -84,6 +84,8 @@ type Change struct {
 	entry undolog.Entry
 	// erasure is the note that says why the present data will not stay in the trash, or "".
 	erasure string
+	// evicts is the older data in the trash that is erased to make room.
+	evicts undolog.Entries
 	// undoes is set if the new data is the former data of that entry.
 	undoes *undolog.Entry
 	// ahead, if not nil, has the data that [Plan.WriteAhead] has written for a stage.
@@ -224,9 +226,13 @@ func (p *Plan) TouchesVolumes() bool {
 	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.writes() || c.successor != nil })
 }
 
-// Erasures returns a sentence for each volume whose present data cannot be retained.
+// Erasures returns a sentence for each volume whose present data cannot be retained, and for all that the
+// plan erases from the trash.
 func (p *Plan) Erasures() (notes []string) {
 	for _, c := range p.Changes {
+		for _, e := range c.evicts {
+			notes = append(notes, c.Volume.Claim+": "+evictionNote(e))
+		}
 		if c.erasure != "" {
 			notes = append(notes, c.Volume.Claim+": "+c.erasure)
 		}
@@ -235,7 +241,9 @@ func (p *Plan) Erasures() (notes []string) {
 }
 
 // CanBeUndone reports whether the plan replaces data, and retains all of that data.
-func (p *Plan) CanBeUndone() bool { return len(p.Claims(Replace)) > 0 && len(p.Erasures()) == 0 }
+func (p *Plan) CanBeUndone() bool {
+	return len(p.Claims(Replace)) > 0 && !slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.erasure != "" })
+}
 
 // Affects reports whether a pod that mounts a claim, or a path of the host, sees data that the plan replaces.
 func (p *Plan) Affects(name string) bool {

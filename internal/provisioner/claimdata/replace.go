@@ -481,6 +481,9 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		}
 	}
 
+	if err := c.evict(filesystem.dir); err != nil {
+		return err
+	}
 	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func (g *Gate) newEntry(v *Volume, at place) undolog.Entry {
 	case v.Kind == Directory:
 		e.Volume = dirpool.VolumeName(v.dirName())
 	case v.Kind == Path && e.Pool == "" && g.cfg.ConfineDir == "":
-		e.Top = topOf(at.path)
+		e.Top = topOf(nearestExisting(at.path))
 	}
 	return e
 }

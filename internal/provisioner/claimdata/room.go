@@ -169,6 +169,9 @@ func (p *Plan) planSpace(ctx context.Context) error {
 	for _, d := range demands {
 		total[d.disk.id] += d.bytes
 	}
+	if err := p.planEvictions(ctx, demands, total); err != nil {
+		return err
+	}
 	for _, d := range demands {
 		if total[d.disk.id] > d.disk.free && !d.disk.compresses {
 			p.sequential = true

@@ -143,3 +143,18 @@ func TestTrashOfSecondDiskExpires(t *testing.T) {
 		})
 	}
 }
+
+func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
+	large := func(fill string) files { return files{"f": strings.Repeat(fill, 3<<20)} }
+	n := newTestNode(t)
+	smallDisk(t, n.path("disk"), "8m")
+	v := n.hostPath("db", "disk/db", large("a"))
+	for _, fill := range []string{"b", "c"} {
+		must(t, n.restore(archive{claims: map[string]files{v.Claim: large(fill)}}, Overwrite, v))
+	}
+	n.wantStep("is ERASED from the trash")
+
+	must(t, n.undo())
+	wantError(t, n.undo(), "erased to free space")
+	wantFiles(t, v.Path, large("b"))
+}
