@@ -143,7 +143,7 @@ func TestScheduledBackups(t *testing.T) {
 		n.fails("holdfast restore --latest --claim app", "--overwrite")
 		n.fails("holdfast restore --at 2001-01-01 --claim app", "no backup is as old")
 		n.wantOutput(n.holdfast("restore", "--latest", "--claim", "app", "--overwrite", "--dry-run"), "verifying its data", "dry run")
-		n.wantOutput(n.holdfast("restore", "--latest", "--claim", "app", "--overwrite"), "disks undelete")
+		n.wantOutput(n.holdfast("restore", "--latest", "--claim", "app", "--overwrite"), "restore --undo --claim default/app")
 		if got := n.fingerprint(data); got != want {
 			n.t.Errorf("the claim has\n%s\nwant\n%s", got, want)
 		}
