@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -34,7 +35,7 @@ const claim = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: da
 func BenchmarkBackup(b *testing.B) {
 	testenv.Need(b, "root", "tar", "zstd")
 	head, err := page.Head("backup", fmt.Sprintf("One claim of cached, compressible files; median of %d", *rounds))
-	must(b, err)
+	testkit.Must(b, err)
 	root, out := b.TempDir(), filepath.Join(b.TempDir(), "out.tar.zst")
 	holdfast := *program + " --root-dir " + root
 	b.Cleanup(func() { run(b, holdfast+" uninstall --yes") })
@@ -64,7 +65,7 @@ func BenchmarkBackup(b *testing.B) {
 	}
 	fmt.Print(text.String())
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "backup", text.String()))
+		testkit.Must(b, page.Replace(*pageFile, "backup", text.String()))
 	}
 }
 
@@ -82,20 +83,20 @@ func run(b *testing.B, command string) (time.Duration, int64) {
 // fill replaces dir by files of about size bytes, which hold rows as in a database's dump.
 func fill(b *testing.B, dir string, files, size int) {
 	b.Helper()
-	must(b, os.RemoveAll(dir))
+	testkit.Must(b, os.RemoveAll(dir))
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range files {
 		path := filepath.Join(dir, fmt.Sprint(i/1000), fmt.Sprint(i))
-		must(b, os.MkdirAll(filepath.Dir(path), 0o755))
+		testkit.Must(b, os.MkdirAll(filepath.Dir(path), 0o755))
 		f, err := os.Create(path)
-		must(b, err)
+		testkit.Must(b, err)
 		w := bufio.NewWriter(f)
 		for row, written := 0, 0; written < size; row++ {
 			n, err := fmt.Fprintf(w, "%d\tcustomer-%d@example.com\t%016x\tshipped\t%d\n", row, random.IntN(50_000), random.Uint64(), random.IntN(1000))
-			must(b, err)
+			testkit.Must(b, err)
 			written += n
 		}
-		must(b, errors.Join(w.Flush(), f.Close()))
+		testkit.Must(b, errors.Join(w.Flush(), f.Close()))
 	}
 	run(b, "sync -f "+dir)
 }
@@ -104,7 +105,7 @@ func fill(b *testing.B, dir string, files, size int) {
 func takeSize(b *testing.B, path string) int64 {
 	b.Helper()
 	info, err := os.Stat(path)
-	must(b, errors.Join(err, os.Remove(path)))
+	testkit.Must(b, errors.Join(err, os.Remove(path)))
 	return info.Size()
 }
 
@@ -112,9 +113,3 @@ func median(times []time.Duration) (seconds float64) {
 	return slices.Sorted(slices.Values(times))[len(times)/2].Seconds()
 }
 
-func must(b *testing.B, err error) {
-	if err != nil {
-		b.Helper()
-		b.Fatal(err)
-	}
-}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/fakes/restserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -70,18 +71,18 @@ func (s *distantStorage) measure(b *testing.B, command string) string {
 func BenchmarkDistant(b *testing.B) {
 	testenv.Need(b, "root")
 	head, err := page.Head("distant-backup", fmt.Sprintf("%d directories of 100 small files, and a file of %d MiB; %v of latency; single", *directories, *busyMiB, latency))
-	must(b, err)
+	testkit.Must(b, err)
 	dir := b.TempDir()
 	own, plain := newDistantStorage(b), newDistantStorage(b)
-	must(b, os.WriteFile(dir+"/password", []byte("bench"), 0o600))
+	testkit.Must(b, os.WriteFile(dir+"/password", []byte("bench"), 0o600))
 	holdfast, data := startWithClaim(b, dir, fmt.Sprintf("repository: %q, passwordFile: %s/password, appendOnly: true", own.address, dir))
 	restic := fmt.Sprintf("%s/runtime/restic --repo %s --password-file %[3]s/password --cache-dir %[3]s/cache", filepath.Dir(*program), plain.address, dir)
 	run(b, restic+" init")
 
 	for i := range 100 * *directories {
 		name := filepath.Join(data, fmt.Sprint(i/5000), fmt.Sprint(i/100), fmt.Sprint(i))
-		must(b, os.MkdirAll(filepath.Dir(name), 0o755))
-		must(b, os.WriteFile(name, fmt.Appendln(nil, i), 0o644))
+		testkit.Must(b, os.MkdirAll(filepath.Dir(name), 0o755))
+		testkit.Must(b, os.WriteFile(name, fmt.Appendln(nil, i), 0o644))
 	}
 	run(b, fmt.Sprintf("mkdir %[1]s/db && head -c %[2]dM /dev/urandom >%[1]s/db/0", data, *busyMiB))
 
@@ -92,7 +93,7 @@ func BenchmarkDistant(b *testing.B) {
 		fmt.Fprintf(&text, "| | restic | %s |\n", plain.measure(b, restic+" "+plainArgs))
 	}
 	compare("the first", "backup --now", "backup "+data)
-	must(b, os.WriteFile(data+"/0/0/0", []byte("changed"), 0o644))
+	testkit.Must(b, os.WriteFile(data+"/0/0/0", []byte("changed"), 0o644))
 	compare("one small file has changed", "backup --now", "backup "+data)
 	stop := keepChanging(b, data+"/db", 1)
 	compare("the big file is being written", "backup --now", "backup "+data)
@@ -102,6 +103,6 @@ func BenchmarkDistant(b *testing.B) {
 
 	fmt.Print(text.String())
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "distant-backup", text.String()))
+		testkit.Must(b, page.Replace(*pageFile, "distant-backup", text.String()))
 	}
 }

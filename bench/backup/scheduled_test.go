@@ -35,12 +35,12 @@ const pod = `{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {terminati
 func BenchmarkScheduled(b *testing.B) {
 	testenv.Need(b, "root", "weed")
 	head, err := page.Head("scheduled-backup", fmt.Sprintf("One claim of %d random files of 1 MiB; SeaweedFS on the same host; single", *claimMiB))
-	must(b, err)
+	testkit.Must(b, err)
 	dir := b.TempDir()
 	root, password, environment := filepath.Join(dir, "root"), filepath.Join(dir, "password"), filepath.Join(dir, "s3.env")
 	const repository = "s3:http://127.0.0.1:8333/bench"
-	must(b, os.WriteFile(password, []byte("bench"), 0o600))
-	must(b, os.WriteFile(environment, []byte("AWS_DEFAULT_REGION=us-east-1\nAWS_ACCESS_KEY_ID=bench-key\nAWS_SECRET_ACCESS_KEY=bench-secret\n"), 0o600))
+	testkit.Must(b, os.WriteFile(password, []byte("bench"), 0o600))
+	testkit.Must(b, os.WriteFile(environment, []byte("AWS_DEFAULT_REGION=us-east-1\nAWS_ACCESS_KEY_ID=bench-key\nAWS_SECRET_ACCESS_KEY=bench-secret\n"), 0o600))
 	serveS3(b)
 	holdfast, data := startWithClaim(b, dir, fmt.Sprintf("repository: %q, passwordFile: %s, environmentFile: %s", repository, password, environment))
 
@@ -48,9 +48,9 @@ func BenchmarkScheduled(b *testing.B) {
 	write := func(files int) {
 		for i := range files {
 			f, err := os.OpenFile(filepath.Join(data, fmt.Sprint(i)), os.O_WRONLY|os.O_CREATE, 0o644)
-			must(b, err)
+			testkit.Must(b, err)
 			_, err = io.CopyN(f, random, 1<<20)
-			must(b, errors.Join(err, f.Close()))
+			testkit.Must(b, errors.Join(err, f.Close()))
 		}
 	}
 
@@ -76,14 +76,14 @@ func BenchmarkScheduled(b *testing.B) {
 
 	fmt.Print(text.String())
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "scheduled-backup", text.String()))
+		testkit.Must(b, page.Replace(*pageFile, "scheduled-backup", text.String()))
 	}
 }
 
 // startWithClaim starts a node in dir/root with settings for its backups, and a pod with a claim. It returns the
 // node's command and the claim's directory.
 func startWithClaim(b *testing.B, dir, backups string) (holdfast, data string) {
-	must(b, os.WriteFile(dir+"/node.yaml", fmt.Appendf(nil, `{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, nodeName: bench, apiPort: 0, kubeletPort: 0,
+	testkit.Must(b, os.WriteFile(dir+"/node.yaml", fmt.Appendf(nil, `{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, nodeName: bench, apiPort: 0, kubeletPort: 0,
   backups: {%s, schedule: "@every 8760h", uploadLimit: 0}}`, backups), 0o600))
 	holdfast = *program + " --root-dir " + dir + "/root"
 	b.Cleanup(func() { run(b, holdfast+" uninstall --yes") })
@@ -119,7 +119,7 @@ func backUp(b *testing.B, holdfast, name string) string {
 	freeze := "none"
 	if match := freezeText.FindSubmatch(out); match != nil {
 		frozen, err := time.ParseDuration(string(match[1]))
-		must(b, err)
+		testkit.Must(b, err)
 		freeze = fmt.Sprintf("%.2f s", frozen.Seconds())
 	}
 	state := cmd.ProcessState
@@ -161,13 +161,13 @@ func keepChanging(b *testing.B, dir string, files int) (stop func()) {
 func serveS3(b *testing.B) {
 	dir := b.TempDir()
 	const config = `{"identities": [{"name": "bench", "credentials": [{"accessKey": "bench-key", "secretKey": "bench-secret"}], "actions": ["Admin"]}]}`
-	must(b, os.WriteFile(dir+"/s3.json", []byte(config), 0o600))
+	testkit.Must(b, os.WriteFile(dir+"/s3.json", []byte(config), 0o600))
 	cmd := exec.Command("weed", "server", "-dir="+dir, "-ip=127.0.0.1", "-master.telemetry=false", "-volume.max=100", "-volume.minFreeSpace=0",
 		"-filer.localSocket="+dir+"/filer.sock", "-s3", "-s3.config="+dir+"/s3.json", "-s3.localSocket="+dir+"/s3.sock", "-s3.port.iceberg=0")
 	cmd.Dir = dir
-	must(b, cmd.Start())
+	testkit.Must(b, cmd.Start())
 	b.Cleanup(func() {
-		must(b, cmd.Process.Kill())
+		testkit.Must(b, cmd.Process.Kill())
 		_ = cmd.Wait() // it was killed
 	})
 	testkit.Eventually(b, "the S3 server listens", func() error {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -22,9 +23,9 @@ var smallFiles = flag.Int("files", 100_000, "the number of files in the claim of
 func BenchmarkSmallFiles(b *testing.B) {
 	testenv.Need(b, "root")
 	head, err := page.Head("small-files-backup", fmt.Sprintf("%d random files of 1 KiB; local repositories; single", *smallFiles))
-	must(b, err)
+	testkit.Must(b, err)
 	dir := b.TempDir()
-	must(b, os.WriteFile(dir+"/password", []byte("bench"), 0o600))
+	testkit.Must(b, os.WriteFile(dir+"/password", []byte("bench"), 0o600))
 	restic := fmt.Sprintf("%s/runtime/restic --repo %[2]s/plain --password-file %[2]s/password --cache-dir %[2]s/cache", filepath.Dir(*program), dir)
 	// restic calibrates the cost of a new key by the clock, so both repositories get the same key.
 	run(b, fmt.Sprintf("%s init && cp -a %[2]s/plain %[2]s/own", restic, dir))
@@ -36,10 +37,10 @@ func BenchmarkSmallFiles(b *testing.B) {
 		content := make([]byte, 1<<10)
 		for i := range files {
 			_, err := random.Read(content)
-			must(b, err)
+			testkit.Must(b, err)
 			name := filepath.Join(data, fmt.Sprint(i/100), fmt.Sprint(i))
-			must(b, os.MkdirAll(filepath.Dir(name), 0o755))
-			must(b, os.WriteFile(name, content, 0o644))
+			testkit.Must(b, os.MkdirAll(filepath.Dir(name), 0o755))
+			testkit.Must(b, os.WriteFile(name, content, 0o644))
 		}
 		run(b, "sync -f "+data)
 	}
@@ -62,7 +63,7 @@ func BenchmarkSmallFiles(b *testing.B) {
 
 	fmt.Print(text.String())
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "small-files-backup", text.String()))
+		testkit.Must(b, page.Replace(*pageFile, "small-files-backup", text.String()))
 	}
 }
 

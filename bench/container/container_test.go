@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/podman"
 )
@@ -28,12 +29,12 @@ var (
 // Deployment through its LoadBalancer.
 func BenchmarkFirstResponse(b *testing.B) {
 	head, err := page.Head("container", fmt.Sprintf("A new node with examples/hello.yaml; median of %d", *rounds))
-	must(b, err)
+	testkit.Must(b, err)
 	engine := podman.New(b, filepath.Join(*bin, "images", "node.tar"), "")
 	manifests := b.TempDir()
 	hello, err := os.ReadFile(filepath.Join(*examples, "hello.yaml"))
-	must(b, err)
-	must(b, os.WriteFile(filepath.Join(manifests, "hello.yaml"), hello, 0o644))
+	testkit.Must(b, err)
+	testkit.Must(b, os.WriteFile(filepath.Join(manifests, "hello.yaml"), hello, 0o644))
 
 	var onHost, inContainer, engineOnly []float64
 	for range *rounds {
@@ -56,7 +57,7 @@ func BenchmarkFirstResponse(b *testing.B) {
 		fmt.Sprintf("| a new node | %.2f s | %.2f s | %.2f | %.2f s |\n", median(inContainer), median(onHost), median(inContainer)/median(onHost), median(engineOnly))
 	fmt.Print(text)
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "container", text))
+		testkit.Must(b, page.Replace(*pageFile, "container", text))
 	}
 }
 
@@ -86,9 +87,3 @@ func holdfast(b *testing.B, root string, args ...string) {
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
-func must(b *testing.B, err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
@@ -38,24 +39,24 @@ func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node
 	n := &node{b: b, api: c.Admin(), name: name, dir: b.TempDir(), volumes: volumes}
 	meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}
 	_, err := n.api.CoreV1().Nodes().Create(b.Context(), &v1.Node{ObjectMeta: meta}, metav1.CreateOptions{})
-	must(b, err)
+	testkit.Must(b, err)
 	_, err = n.api.StorageV1().StorageClasses().Create(b.Context(), &storagev1.StorageClass{ObjectMeta: meta, Provisioner: "kubernetes.io/no-provisioner"}, metav1.CreateOptions{})
-	must(b, err)
+	testkit.Must(b, err)
 	w, err := n.api.CoreV1().PersistentVolumes().Watch(b.Context(), metav1.ListOptions{LabelSelector: "node=" + name})
-	must(b, err)
+	testkit.Must(b, err)
 	b.Cleanup(w.Stop)
 	n.changes = w.ResultChan()
 
 	// Each provisioner has its own mount namespace into which only this directory propagates, so
 	// that it does not see the mounts of later nodes.
 	disktest.Tmpfs(b, n.dir)
-	must(b, syscall.Mount("", n.dir, "", syscall.MS_SHARED, ""))
+	testkit.Must(b, syscall.Mount("", n.dir, "", syscall.MS_SHARED, ""))
 	for i := range volumes {
-		must(b, disktest.MountTmpfs(filepath.Join(n.dir, fmt.Sprint("disk-", i))))
+		testkit.Must(b, disktest.MountTmpfs(filepath.Join(n.dir, fmt.Sprint("disk-", i))))
 	}
 	config := b.TempDir()
-	must(b, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", name, n.dir), 0o644))
-	must(b, os.WriteFile(config+"/labelsForPV", []byte("node: "+name), 0o644))
+	testkit.Must(b, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", name, n.dir), 0o644))
+	testkit.Must(b, os.WriteFile(config+"/labelsForPV", []byte("node: "+name), 0o644))
 	n.cmd = exec.CommandContext(b.Context(), *program, "--kubeconfig", c.Kubeconfig(), "--config-dir", config,
 		"--state-dir", b.TempDir(), "--listen-address=127.0.0.1:0", "--control-socket=")
 	n.cmd.Env = append(os.Environ(), "MY_NODE_NAME="+name)
@@ -66,11 +67,11 @@ func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node
 // start returns the time from starting the provisioner until all PVs exist.
 func (n *node) start() time.Duration {
 	log, err := os.Create(n.b.TempDir() + "/log")
-	must(n.b, err)
+	testkit.Must(n.b, err)
 	defer log.Close()
 	n.cmd.Stderr = log
 	start := time.Now()
-	must(n.b, n.cmd.Start())
+	testkit.Must(n.b, n.cmd.Start())
 	n.b.Cleanup(func() {
 		_ = n.cmd.Wait() // it was killed
 		if text, _ := os.ReadFile(log.Name()); n.b.Failed() {
@@ -104,20 +105,20 @@ func (n *node) await(change watch.EventType, match func(*v1.PersistentVolume) bo
 // mountAndUnmount returns how long a new mount takes to get its PV, and to lose it.
 func (n *node) mountAndUnmount() (offer, withdrawal time.Duration) {
 	path, err := os.MkdirTemp(n.dir, "new-")
-	must(n.b, err)
+	testkit.Must(n.b, err)
 	start := time.Now()
-	must(n.b, disktest.MountTmpfs(path))
+	testkit.Must(n.b, disktest.MountTmpfs(path))
 	pv := n.await(watch.Added, func(pv *v1.PersistentVolume) bool { return localpv.Path(pv) == path })
 	offer = time.Since(start)
 
 	start = time.Now()
-	must(n.b, syscall.Unmount(path, syscall.MNT_DETACH))
+	testkit.Must(n.b, syscall.Unmount(path, syscall.MNT_DETACH))
 	n.await(watch.Modified, func(now *v1.PersistentVolume) bool { return now.UID == pv.UID && now.DeletionTimestamp != nil })
 	withdrawal = time.Since(start)
 
-	must(n.b, os.Remove(path))
+	testkit.Must(n.b, os.Remove(path))
 	_, err = n.api.CoreV1().PersistentVolumes().Patch(n.b.Context(), pv.Name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{})
-	must(n.b, err) // in place of the controller manager
+	testkit.Must(n.b, err) // in place of the controller manager
 	return offer, withdrawal
 }
 
@@ -132,11 +133,11 @@ func (n *node) turnaround() time.Duration {
 			Resources: v1.VolumeResourceRequirements{Requests: old.Spec.Capacity},
 		},
 	}, metav1.CreateOptions{})
-	must(n.b, err)
+	testkit.Must(n.b, err)
 	n.await(watch.Modified, func(pv *v1.PersistentVolume) bool { return pv.UID == old.UID && pv.Status.Phase == v1.VolumeBound })
 
 	start := time.Now()
-	must(n.b, claims.Delete(n.b.Context(), claim.Name, metav1.DeleteOptions{}))
+	testkit.Must(n.b, claims.Delete(n.b.Context(), claim.Name, metav1.DeleteOptions{}))
 	n.free = n.await(watch.Modified, func(pv *v1.PersistentVolume) bool {
 		return pv.Name == old.Name && pv.UID != old.UID && pv.Status.Phase == v1.VolumeAvailable
 	})
@@ -145,7 +146,7 @@ func (n *node) turnaround() time.Duration {
 
 func (n *node) usage() procfs.Usage {
 	usage, err := procfs.ReadUsage(n.cmd.Process.Pid)
-	must(n.b, err)
+	testkit.Must(n.b, err)
 	return usage
 }
 
@@ -153,7 +154,7 @@ func (n *node) usage() procfs.Usage {
 func createForeignPVs(b *testing.B, c *controlplane.Test, count int) {
 	pvs := c.Admin().CoreV1().PersistentVolumes()
 	existing, err := pvs.List(b.Context(), metav1.ListOptions{Limit: 1})
-	must(b, err)
+	testkit.Must(b, err)
 	var group errgroup.Group
 	group.SetLimit(16)
 	for i := range count {
@@ -166,5 +167,5 @@ func createForeignPVs(b *testing.B, c *controlplane.Test, count int) {
 			return err
 		})
 	}
-	must(b, group.Wait())
+	testkit.Must(b, group.Wait())
 }

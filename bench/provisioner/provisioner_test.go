@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
@@ -36,7 +37,7 @@ func TestMain(m *testing.M) {
 func BenchmarkProvisioner(b *testing.B) {
 	testenv.Need(b, "root", *program)
 	head, err := page.Head("provisioner", fmt.Sprintf("One start, %v idle, claims in %d and mounts in %d", *idle, *claims, *mounts))
-	must(b, err)
+	testkit.Must(b, err)
 	c := controlplane.Start(b, controlplane.Config{})
 
 	var nodes []*node
@@ -86,7 +87,7 @@ func BenchmarkProvisioner(b *testing.B) {
 		row("resident memory"+among, memory...)
 	fmt.Print(text)
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "provisioner", text))
+		testkit.Must(b, page.Replace(*pageFile, "provisioner", text))
 	}
 }
 
@@ -109,9 +110,3 @@ func spread(samples podlife.Series, q float64) string {
 	return fmt.Sprintf("%.0f / %.0f ms", 1000*samples.Quantile(0.5).Seconds(), 1000*samples.Quantile(q).Seconds())
 }
 
-func must(b *testing.B, err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -28,14 +29,14 @@ var (
 func BenchmarkWipe(b *testing.B) {
 	testenv.Need(b, "root", "loop", "blkdiscard", "dd")
 	head, err := page.Head("wipe", fmt.Sprintf("Loop devices of %d MiB; median of %d", *wipeMiB, *wipeRounds))
-	must(b, err)
+	testkit.Must(b, err)
 	builtIn := func(spec cleaner.Spec) func(string) {
 		return func(path string) {
 			inv := diskprobe.New()
 			_, err := cleaner.New(cleaner.Config{Inventory: inv}).Clean(b.Context(), cleaner.Request{
 				Path: path, Identity: inv.Inspect(b.Context(), path).Identity, Spec: spec,
 			})
-			must(b, err)
+			testkit.Must(b, err)
 		}
 	}
 	wipers := []struct {
@@ -79,21 +80,21 @@ func BenchmarkWipe(b *testing.B) {
 	}
 	fmt.Print(text.String())
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "wipe", text.String()))
+		testkit.Must(b, page.Replace(*pageFile, "wipe", text.String()))
 	}
 }
 
 // fill durably overwrites a device with data.
 func fill(b *testing.B, path string) {
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
-	must(b, err)
+	testkit.Must(b, err)
 	defer file.Close()
 	data := slices.Repeat([]byte{1}, 1<<20)
 	for range *wipeMiB {
 		_, err := file.Write(data)
-		must(b, err)
+		testkit.Must(b, err)
 	}
-	must(b, file.Sync())
+	testkit.Must(b, file.Sync())
 }
 
 func median(samples podlife.Series) string {

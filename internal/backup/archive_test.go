@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var created = time.Date(2027, 1, 2, 15, 4, 5, 0, time.UTC)
@@ -23,8 +25,8 @@ func writeBackup(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	tree(t, dir, map[string]string{"store": strings.Repeat("store ", 10_000), "web": "kind: Pod\n", "empty": ""})
-	must(t, os.Chmod(filepath.Join(dir, "web"), 0o644))
-	must(t, os.Chmod(filepath.Join(dir, "empty"), 0o640))
+	testkit.Must(t, os.Chmod(filepath.Join(dir, "web"), 0o644))
+	testkit.Must(t, os.Chmod(filepath.Join(dir, "empty"), 0o640))
 	s := &state{
 		index: Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"},
 		store: filepath.Join(dir, "store"),
@@ -35,11 +37,11 @@ func writeBackup(t *testing.T) string {
 		},
 	}
 	file, err := newTempFile(dir, reserve{})
-	must(t, err)
-	must(t, s.withContent(dir, reserve{}, func(content io.Reader) error { return writeArchive(file, s.index, content) }))
+	testkit.Must(t, err)
+	testkit.Must(t, s.withContent(dir, reserve{}, func(content io.Reader) error { return writeArchive(file, s.index, content) }))
 	path := filepath.Join(dir, "node.tar.gz")
-	must(t, file.commit(path))
-	must(t, file.remove())
+	testkit.Must(t, file.commit(path))
+	testkit.Must(t, file.remove())
 	return path
 }
 

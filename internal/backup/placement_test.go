@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -116,16 +117,16 @@ func TestPlace(t *testing.T) {
 			dir := t.TempDir()
 			path := filepath.Join(dir, name)
 			if test.former != nil {
-				must(t, os.WriteFile(path, test.former, 0o600))
-				must(t, os.Chtimes(path, created, created))
+				testkit.Must(t, os.WriteFile(path, test.former, 0o600))
+				testkit.Must(t, os.Chtimes(path, created, created))
 			}
 			temp, err := newTempFile(dir, reserve{})
-			must(t, err)
+			testkit.Must(t, err)
 			_, err = temp.WriteString("new")
-			must(t, err)
+			testkit.Must(t, err)
 			_, err = place(temp, path, successor{Index: Index{Created: created}}, "")
-			must(t, err)
-			must(t, temp.remove())
+			testkit.Must(t, err)
+			testkit.Must(t, temp.remove())
 
 			got := readTree(t, dir)
 			if got[test.newName] != "new" {
@@ -142,7 +143,7 @@ func TestBackupsBeside(t *testing.T) {
 	dir := t.TempDir()
 	want := []string{"node.tar.zst", tempPrefix + "1", "holdfast-0a1b2c-20270102T150405Z.tar.gz", "node-20270102T150405Z.tar.zst"}
 	for _, name := range append([]string{"node-notes.txt", "photo-20270102T150405Z.jpg"}, want...) {
-		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
 	var got []string
 	for _, path := range backupsBeside(filepath.Join(dir, want[0])) {

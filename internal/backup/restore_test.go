@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -24,7 +25,7 @@ import (
 func (n *testNode) snapshot() Source {
 	n.t.Helper()
 	s := n.snapshotter(nodeconfig.Snapshots{})
-	must(n.t, s.write(1, ""))
+	testkit.Must(n.t, s.write(1, ""))
 	snapshot, _ := NewestSnapshot(n.Instance)
 	return Source{File: snapshot.Path, KeyFile: KeyFileOf(n.Root)}
 }
@@ -33,7 +34,7 @@ func (n *testNode) restore(cfg RestoreConfig) Restored {
 	n.t.Helper()
 	cfg.Progress = quiet{}
 	done, err := Restore(n.t.Context(), cfg)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return done
 }
 
@@ -44,11 +45,11 @@ func TestRestoreLeavesGitAndLinks(t *testing.T) {
 	tree(t, n.ManifestDir(), map[string]string{".git/HEAD": "monday", "sub/.git": "gitdir"})
 	links := map[string]string{"linked.yaml": filepath.Join(outside, "linked.yaml"), "dir": filepath.Join(outside, "dir"), "alias.yaml": "web.yaml"}
 	for name, target := range links {
-		must(t, os.Symlink(target, filepath.Join(n.ManifestDir(), name)))
+		testkit.Must(t, os.Symlink(target, filepath.Join(n.ManifestDir(), name)))
 	}
 	source := n.snapshot()
 	tree(t, n.ManifestDir(), map[string]string{".git/HEAD": "friday", "web.yaml": "friday", "later.yaml": "friday"})
-	must(t, os.Symlink("later.yaml", filepath.Join(n.ManifestDir(), "later-alias.yaml")))
+	testkit.Must(t, os.Symlink("later.yaml", filepath.Join(n.ManifestDir(), "later-alias.yaml")))
 
 	done := n.restore(RestoreConfig{RootDir: n.Root, Source: source})
 	if slices.ContainsFunc(done.Index.Files, func(e Entry) bool { return strings.Contains(e.Name, gitDir) }) {
@@ -72,8 +73,8 @@ func TestRestoreLeavesGitAndLinks(t *testing.T) {
 func TestRestoreLeavesLinkedManifestDir(t *testing.T) {
 	n := newTestNode(t, nodeconfig.Config{})
 	checkout := filepath.Join(t.TempDir(), "checkout")
-	must(t, os.Rename(n.ManifestDir(), checkout))
-	must(t, os.Symlink(checkout, n.ManifestDir()))
+	testkit.Must(t, os.Rename(n.ManifestDir(), checkout))
+	testkit.Must(t, os.Symlink(checkout, n.ManifestDir()))
 	source := n.snapshot()
 	tree(t, checkout, map[string]string{"web.yaml": "friday"})
 
@@ -105,7 +106,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 func TestRestoreFromStream(t *testing.T) {
 	n := newTestNode(t, nodeconfig.Config{})
 	whole, err := os.ReadFile(n.snapshot().File)
-	must(t, err)
+	testkit.Must(t, err)
 	root := t.TempDir()
 	truncated := Source{Input: bytes.NewReader(whole[:len(whole)-4])}
 	if _, err := Restore(t.Context(), RestoreConfig{RootDir: root, Source: truncated, Progress: quiet{}}); !errors.Is(err, ErrDamaged) {
@@ -123,15 +124,15 @@ func TestRestoreFromStream(t *testing.T) {
 func (n *testNode) encrypt() (keyFile string) {
 	n.t.Helper()
 	keyFile = filepath.Join(n.t.TempDir(), "key")
-	must(n.t, keyring.Create(keyFile))
-	must(n.t, keyring.WriteSettings(n.Path("state"), keyring.Settings{KeyFile: keyFile}))
+	testkit.Must(n.t, keyring.Create(keyFile))
+	testkit.Must(n.t, keyring.WriteSettings(n.Path("state"), keyring.Settings{KeyFile: keyFile}))
 	return keyFile
 }
 
 func TestCopyHasItsOwnKey(t *testing.T) {
 	n := newTestNode(t, nodeconfig.Config{})
 	want, err := os.ReadFile(n.encrypt())
-	must(t, err)
+	testkit.Must(t, err)
 	root := t.TempDir()
 	start := n.restore(RestoreConfig{RootDir: root, Source: n.snapshot(), NewIdentity: true}).Start
 
@@ -154,14 +155,14 @@ func TestRestoreRetainsReclaimPolicy(t *testing.T) {
 	source := n.snapshot()
 	putVolume(corev1.PersistentVolumeReclaimRetain)
 	database := etcdstore.DatabaseFile(n.Path("etcd"))
-	must(t, os.MkdirAll(filepath.Dir(database), 0o700))
+	testkit.Must(t, os.MkdirAll(filepath.Dir(database), 0o700))
 	var present bytes.Buffer
-	must(t, n.store.Snapshot(&present))
-	must(t, os.WriteFile(database, present.Bytes(), 0o600))
+	testkit.Must(t, n.store.Snapshot(&present))
+	testkit.Must(t, os.WriteFile(database, present.Bytes(), 0o600))
 
 	n.restore(RestoreConfig{RootDir: n.Root, Source: source})
 	store, err := readStore(database)
-	must(t, err)
+	testkit.Must(t, err)
 	if len(store.Volumes) != 1 || store.Volumes[0].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
 		t.Errorf("got %v", store.Volumes)
 	}
@@ -178,7 +179,7 @@ func TestInspectEncryptedBackup(t *testing.T) {
 		t.Errorf("Verify: got %q, %v", index.ID, err)
 	}
 	var names []string
-	must(t, List(t.Context(), source, "/manifests/", func(f File) error {
+	testkit.Must(t, List(t.Context(), source, "/manifests/", func(f File) error {
 		names = append(names, f.Name)
 		return nil
 	}))
@@ -194,8 +195,8 @@ func TestInspectEncryptedBackup(t *testing.T) {
 	}
 
 	info, err := os.Stat(source.File)
-	must(t, err)
-	must(t, os.Truncate(source.File, info.Size()-1))
+	testkit.Must(t, err)
+	testkit.Must(t, os.Truncate(source.File, info.Size()-1))
 	if err := ExtractFile(t.Context(), source, names[0], io.Discard); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a truncated backup: got %v", err)
 	}

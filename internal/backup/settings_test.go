@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -19,17 +20,17 @@ func TestRestoredSettings(t *testing.T) {
 	restore := func(root string, newIdentity bool) (Start, nodeconfig.Config) {
 		t.Helper()
 		done, err := Restore(t.Context(), RestoreConfig{RootDir: root, Source: Source{File: snapshot.Path}, NewIdentity: newIdentity, Progress: quiet{}})
-		must(t, err)
+		testkit.Must(t, err)
 		saved, err := nodeconfig.LoadSaved(&instance.Instance{Root: root})
-		must(t, err)
+		testkit.Must(t, err)
 		return done.Start, saved
 	}
 
 	t.Run("the same node retains its current flags", func(t *testing.T) {
 		current, err := nodeconfig.LoadSaved(n.Instance)
-		must(t, err)
+		testkit.Must(t, err)
 		current.ManifestDir, current.Invocation = "/srv/git", nodeconfig.Invocation{Flags: []string{"--manifest-dir=/srv/git"}, Unit: "holdfast.service"}
-		must(t, nodeconfig.Save(n.Instance, current))
+		testkit.Must(t, nodeconfig.Save(n.Instance, current))
 		start, saved := restore(n.Root, false)
 		if want := (Start{Unit: "holdfast.service", ManifestDir: "/srv/git", RestoredManifests: n.ManifestDir()}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
 			t.Errorf("got %+v with the flags %q, want %+v", start, saved.Invocation.Flags, want)
@@ -46,9 +47,9 @@ func TestRestoredSettings(t *testing.T) {
 			root := t.TempDir()
 			start, saved := restore(root, test.newIdentity)
 			cfg, err := nodeconfig.Load(start.Config)
-			must(t, err)
+			testkit.Must(t, err)
 			cfg, err = cfg.Complete()
-			must(t, err)
+			testkit.Must(t, err)
 			if cfg.NodeName != "edge-1" || !slices.Equal(cfg.APINames, []string{"backed-up.example"}) || *cfg.APIPort != test.port || cfg.ManifestDir != filepath.Join(root, "manifests") {
 				t.Errorf("got %+v", cfg)
 			}

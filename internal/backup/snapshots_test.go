@@ -69,35 +69,29 @@ func newTestNode(t *testing.T, cfg nodeconfig.Config) *testNode {
 		"state/applied.json": "{}",
 	})
 	in, err := instance.Open(root)
-	must(t, err)
+	testkit.Must(t, err)
 	cfg.RootDir, cfg.NodeName = in.Root, "edge-1"
 	cfg, err = cfg.Complete()
-	must(t, err)
-	must(t, nodeconfig.Save(in, cfg))
+	testkit.Must(t, err)
+	testkit.Must(t, nodeconfig.Save(in, cfg))
 	runDir, err := os.MkdirTemp("", "store-") //nolint:usetesting // the path of a socket must be short
-	must(t, err)
+	testkit.Must(t, err)
 	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Dir: filepath.Join(runDir, "data"), RunDir: runDir, Log: slog.New(slog.DiscardHandler)})
-	must(t, err)
-	t.Cleanup(func() { must(t, errors.Join(store.Close(), os.RemoveAll(runDir))) })
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, errors.Join(store.Close(), os.RemoveAll(runDir))) })
 	return &testNode{in, t, store}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func (n *testNode) put(key, value string) {
 	n.t.Helper()
 	_, err := n.store.Client().Put(n.t.Context(), etcdstore.KeyPrefix+"/"+key, value)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 }
 
 func (n *testNode) snapshotter(settings nodeconfig.Snapshots) *Snapshotter {
 	gate, err := nodeconfig.SavedGate(n.Instance)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return NewSnapshotter(SnapshotterConfig{Instance: n.Instance, Settings: settings, Store: n.store.Snapshot, Gate: gate, Log: slog.New(slog.DiscardHandler)})
 }
 
@@ -105,9 +99,9 @@ func (n *testNode) snapshotter(settings nodeconfig.Snapshots) *Snapshotter {
 func (n *testNode) sequences() (numbers []int) {
 	n.t.Helper()
 	all, err := Snapshots(n.Instance)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	for _, s := range all {
-		must(n.t, s.Err)
+		testkit.Must(n.t, s.Err)
 		numbers = append(numbers, s.Sequence)
 	}
 	return numbers
@@ -150,7 +144,7 @@ func TestSnapshotter(t *testing.T) {
 	}
 
 	latest, _ := NewestSnapshot(n.Instance)
-	must(t, os.Truncate(latest.Path, latest.Size-4))
+	testkit.Must(t, os.Truncate(latest.Path, latest.Size-4))
 	if got, ok := NewestSnapshot(n.Instance); !ok || got.Sequence != 2 {
 		t.Errorf("NewestSnapshot: got %d, %t; want the intact one, 2", got.Sequence, ok)
 	}
@@ -169,7 +163,7 @@ func TestSnapshotOverdue(t *testing.T) {
 	if p := s.Problems()[0]; p.Code != health.SnapshotOverdue || p.Since.IsZero() || !strings.Contains(p.Message, disk) {
 		t.Errorf("got %+v", p)
 	}
-	must(t, os.Mkdir(disk, 0o700))
+	testkit.Must(t, os.Mkdir(disk, 0o700))
 	testkit.Until(t, "the problem ends", func() bool { return len(s.Problems()) == 0 })
 	if got := n.sequences(); !slices.Equal(got, []int{1}) {
 		t.Errorf("got snapshots %v, want one", got)
@@ -179,20 +173,20 @@ func TestSnapshotOverdue(t *testing.T) {
 func TestAbandonedTempFiles(t *testing.T) {
 	dir := t.TempDir()
 	killed, err := newTempFile(dir, reserve{})
-	must(t, err)
-	must(t, killed.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, killed.Close())
 	slow, err := newTempFile(dir, reserve{})
-	must(t, err)
+	testkit.Must(t, err)
 	defer slow.Close()
 	yesterday := time.Now().Add(-24 * time.Hour)
-	must(t, os.Chtimes(killed.Name(), yesterday, yesterday))
-	must(t, os.Chtimes(slow.Name(), yesterday, yesterday))
+	testkit.Must(t, os.Chtimes(killed.Name(), yesterday, yesterday))
+	testkit.Must(t, os.Chtimes(slow.Name(), yesterday, yesterday))
 	tooLarge, err := newTempFile(dir, reserve{node: 1 << 62})
-	must(t, err)
+	testkit.Must(t, err)
 	if _, err := io.WriteString(tooLarge.writer(), "x"); err == nil || !strings.Contains(err.Error(), "no space left") {
 		t.Errorf("a write into the reserve: got %v", err)
 	}
-	must(t, tooLarge.remove())
+	testkit.Must(t, tooLarge.remove())
 	if diff := cmp.Diff(readTree(t, dir), map[string]string{filepath.Base(slow.Name()): ""}); diff != "" {
 		t.Error(diff)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -22,7 +23,7 @@ func TestBackupRetainsFileWhileRestoreIsUnfinished(t *testing.T) {
 			file := source.File
 			tree(t, n.Root, map[string]string{marker: "shop/db\n"})
 			done, err := Create(t.Context(), CreateConfig{Instance: n.Instance, File: file, Progress: quiet{}})
-			must(t, err)
+			testkit.Must(t, err)
 			if done.Former != file || done.File == file {
 				t.Errorf("got %+v, want a backup beside %s", done.Placement, file)
 			}
@@ -44,11 +45,11 @@ func (failingSource) Finish(context.Context) error { return nil }
 
 func TestUnfinishedRestoreOfClaims(t *testing.T) {
 	n := newTestNode(t, nodeconfig.Config{})
-	must(t, editUnfinishedClaims(n.Root, []string{"shop/media"}, nil))
+	testkit.Must(t, editUnfinishedClaims(n.Root, []string{"shop/media"}, nil))
 	session := nodeconfig.Config{}.Gate(n.Instance).Open(claimdata.SessionConfig{Progress: quiet{}})
 	v := &claimdata.Volume{Claim: "shop/db", Kind: claimdata.Path, Path: filepath.Join(t.TempDir(), "db")}
 	plan, err := session.Plan(t.Context(), []claimdata.Target{{Volume: v}}, claimdata.PlanOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 
 	source := failingSource{observe: func() {
 		// This is the state that a kill leaves.
@@ -63,8 +64,8 @@ func TestUnfinishedRestoreOfClaims(t *testing.T) {
 		t.Errorf("after a failure that changed nothing: got %q", got)
 	}
 
-	must(t, editUnfinishedClaims(n.Root, []string{"shop/db"}, []string{"shop/media"}))
-	must(t, markClaimsFinished(n.Root, plan))
+	testkit.Must(t, editUnfinishedClaims(n.Root, []string{"shop/db"}, []string{"shop/media"}))
+	testkit.Must(t, markClaimsFinished(n.Root, plan))
 	if isRestoreUnfinished(n.Root) {
 		t.Error("the restore is unfinished although it was repeated")
 	}

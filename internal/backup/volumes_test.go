@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // quiet discards progress.
@@ -20,11 +22,11 @@ func TestTruncatedExport(t *testing.T) {
 	var whole bytes.Buffer
 	w := tar.NewWriter(&whole)
 	for _, name := range []string{"a", "b"} {
-		must(t, w.WriteHeader(&tar.Header{Name: name, Size: 600}))
+		testkit.Must(t, w.WriteHeader(&tar.Header{Name: name, Size: 600}))
 		_, err := w.Write(make([]byte, 600))
-		must(t, err)
+		testkit.Must(t, err)
 	}
-	must(t, w.Close())
+	testkit.Must(t, w.Close())
 	for size := range whole.Len() + 1 {
 		stream := newExportStream(bytes.NewReader(whole.Bytes()[:size]))
 		var err error
@@ -46,13 +48,13 @@ func TestTruncatedExport(t *testing.T) {
 func TestDataAfterTheEndOfAnExport(t *testing.T) {
 	var one bytes.Buffer
 	w := tar.NewWriter(&one)
-	must(t, w.WriteHeader(&tar.Header{Name: "a"}))
-	must(t, w.Close())
+	testkit.Must(t, w.WriteHeader(&tar.Header{Name: "a"}))
+	testkit.Must(t, w.Close())
 	padded := append(one.Bytes(), make([]byte, 10240)...)
 	for want, input := range map[error][]byte{io.EOF: padded, errTrailingData: bytes.Repeat(padded, 2)} {
 		stream := newExportStream(bytes.NewReader(input))
 		_, err := stream.Next()
-		must(t, err)
+		testkit.Must(t, err)
 		if _, err := stream.Next(); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}

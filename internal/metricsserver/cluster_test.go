@@ -25,6 +25,7 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	metricsv1beta1 "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
@@ -80,7 +81,7 @@ metadata: {name: %[2]s.%[1]s}
 spec: {group: %[1]s, version: %[2]s, groupPriorityMinimum: 100, versionPriority: 100, caBundle: %[3]s,
   service: {namespace: kube-system, name: metrics-server, port: %[4]d}}
 `, group, version, base64.StdEncoding.EncodeToString(ca), c.server.Port()), "apply --server-side --validate=false -f -")
-	must(t, err)
+	testkit.Must(t, err)
 	awaitText(t, page(c.admin, "/apis/"+group+"/"+version), "200 OK")
 }
 
@@ -104,7 +105,7 @@ func (c *cluster) runPod(t *testing.T, node string, p kubeletsim.Pod) {
 		return fmt.Sprint(err)
 	}, "<nil>")
 	_, err := pods.Patch(t.Context(), p.Name, types.MergePatchType, []byte(`{"status":{"phase":"Running"}}`), metav1.PatchOptions{}, "status")
-	must(t, err)
+	testkit.Must(t, err)
 }
 
 const serviceName = "metrics-server.kube-system.svc"
@@ -119,11 +120,11 @@ func TestCluster(t *testing.T) {
 	var err error
 	c.client = c.Admin()
 	c.admin, err = c.Config(c.Kubeconfig())
-	must(t, err)
+	testkit.Must(t, err)
 	kubeconfig, err := c.Client("metrics-server", "metrics-server")
-	must(t, err)
+	testkit.Must(t, err)
 	api, err := c.Config(kubeconfig)
-	must(t, err)
+	testkit.Must(t, err)
 	api.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return transport(func(r *http.Request) (*http.Response, error) {
 			if c.cutOff.Load() {
@@ -139,7 +140,7 @@ func TestCluster(t *testing.T) {
 	cfg := testConfig(t, api, ca)
 	cfg.Kubelets.REST, cfg.History = &rest.Config{}, true
 	certFile, keyFile, err := c.Serving("metrics-serving", "metrics", serviceName)
-	must(t, err)
+	testkit.Must(t, err)
 	cfg.Serving.Certificates = serving.Certificates{CertFile: certFile, KeyFile: keyFile}
 	c.cutOff.Store(true)
 	c.server = startServer(t, cfg)
@@ -188,12 +189,12 @@ func (c *cluster) testStart(t *testing.T) {
 	awaitText(t, page(anonymous, "/readyz"), "allow this server to list and watch nodes")
 
 	_, err := c.tryKubectl(t, "", "create --validate=false -f testdata/cluster.yaml")
-	must(t, err)
+	testkit.Must(t, err)
 	for _, k := range c.kubelets {
 		node := k.Node()
 		node.Status.NodeInfo.Swap = &corev1.NodeSwapStatus{Capacity: new(int64(4 * kubeletsim.NodeSwap))}
 		_, err := c.client.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	c.runPod(t, "n1", simulated("web"))
 	c.runPod(t, "n2", database())
@@ -236,7 +237,7 @@ func (c *cluster) testDiscovery(t *testing.T) {
 		client := discovery.NewDiscoveryClientForConfigOrDie(direct(c.server, c.admin))
 		client.UseLegacyDiscovery = legacy
 		groups, resources, err := client.ServerGroupsAndResources()
-		must(t, err)
+		testkit.Must(t, err)
 		if len(resources) != 3 || groups[len(groups)-2].PreferredVersion.GroupVersion != "metrics.k8s.io/v1" {
 			t.Errorf("legacy %v: got %v and %v", legacy, groups, resources)
 		}
@@ -274,7 +275,7 @@ func (c *cluster) testAutoscalers(t *testing.T) {
 
 func (c *cluster) testAccess(t *testing.T) {
 	token, err := c.client.CoreV1().ServiceAccounts("shop").CreateToken(t.Context(), "reader", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	reader := rest.AnonymousClientConfig(c.admin)
 	reader.BearerToken = token.Status.Token
 	const own = metricsV1 + "/namespaces/shop/pods?labelSelector=app"
@@ -312,7 +313,7 @@ func (c *cluster) testOutage(t *testing.T) {
 	c.cutOff.Store(true)
 	lists := c.podLists.Load()
 	// A new watch cache starts at etcd's revision; advance that beyond every watch.
-	must(t, c.client.CoreV1().ServiceAccounts("shop").Delete(t.Context(), "reader", metav1.DeleteOptions{}))
+	testkit.Must(t, c.client.CoreV1().ServiceAccounts("shop").Delete(t.Context(), "reader", metav1.DeleteOptions{}))
 	cp.Kill(controlplane.APIServer)
 	scrapes := c.kubelets["n1"].Scrapes()
 	awaitText(t, func() string { return fmt.Sprint(c.kubelets["n1"].Scrapes() > scrapes+1) }, "true")
@@ -321,8 +322,8 @@ func (c *cluster) testOutage(t *testing.T) {
 
 	cp.Resume(controlplane.APIServer)
 	c.runPod(t, "n1", simulated("late"))
-	must(t, c.client.CoreV1().Pods("default").Delete(t.Context(), "web", metav1.DeleteOptions{}))
-	must(t, c.client.CoreV1().Nodes().Delete(t.Context(), "n3", metav1.DeleteOptions{}))
+	testkit.Must(t, c.client.CoreV1().Pods("default").Delete(t.Context(), "web", metav1.DeleteOptions{}))
+	testkit.Must(t, c.client.CoreV1().Nodes().Delete(t.Context(), "n3", metav1.DeleteOptions{}))
 	c.cutOff.Store(false)
 	awaitText(t, page(c.admin, metricsV1+"/pods"), `"name":"late"`, `"name":"db"`, `!"name":"web"`)
 	awaitText(t, page(admin, "/metrics"), `node="n1"`, `!node="n3"`)
@@ -333,12 +334,12 @@ func (c *cluster) testOutage(t *testing.T) {
 
 func (c *cluster) testCertificate(t *testing.T) {
 	ca, err := pki.Open(pki.Config{Dir: t.TempDir()})
-	must(t, err)
+	testkit.Must(t, err)
 	leaf, err := ca.Issue(pki.Request{File: "next", User: "metrics", Names: []string{serviceName}})
-	must(t, err)
+	testkit.Must(t, err)
 	files := c.server.cfg.Serving.Certificates
-	must(t, os.WriteFile(files.CertFile, leaf.Pair().Cert, 0o600))
-	must(t, os.WriteFile(files.KeyFile, leaf.Pair().Key, 0o600))
+	testkit.Must(t, os.WriteFile(files.CertFile, leaf.Pair().Cert, 0o600))
+	testkit.Must(t, os.WriteFile(files.KeyFile, leaf.Pair().Key, 0o600))
 	strict := direct(c.server, c.admin)
 	strict.Insecure, strict.CAData, strict.ServerName = false, ca.CertPEM(), serviceName
 	awaitText(t, page(strict, "/livez"), "200 OK")

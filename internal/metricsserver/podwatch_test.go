@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
@@ -26,16 +27,16 @@ func TestCollectsForReaders(t *testing.T) {
 	}})}
 	c.client = c.Admin()
 	admin, err := c.Config(c.Kubeconfig())
-	must(t, err)
+	testkit.Must(t, err)
 
 	ca := kubeletsim.NewAuthority()
 	web := simulated("web")
 	web.Claim = "uploads"
 	_, err = c.client.CoreV1().Nodes().Create(t.Context(), startKubelet(t, ca, "n1", web).Node(), metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	c.runPod(t, "n1", web)
 	_, err = c.client.CoreV1().Pods("default").Create(t.Context(), podOn("n1", simulated("starting")), metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 
 	for _, metadataOnly := range []bool{false, true} {
 		for path, want := range map[string]string{

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -25,12 +26,12 @@ kind: VerticalPodAutoscaler
 metadata: {name: web}
 spec: {targetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}
 `, "create --validate=false -f -")
-	must(t, err)
+	testkit.Must(t, err)
 
 	recommender := exec.CommandContext(t.Context(), "vpa-recommender", "--kubeconfig", c.Kubeconfig(), "--address=127.0.0.1:0", "--recommender-interval=1s",
 		"--recommendation-margin-fraction=0", "--pod-recommendation-min-cpu-millicores=1", "--pod-recommendation-min-memory-mb=1")
 	recommender.Stderr = t.Output()
-	must(t, recommender.Start())
+	testkit.Must(t, recommender.Start())
 	t.Cleanup(func() { _ = recommender.Wait() }) // it was killed
 
 	// The recommender uses histograms and reports a bucket's upper bound.

@@ -32,12 +32,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // awaitText waits until the result of get contains all texts, and lacks those prefixed with "!".
 // Runs of white space count as one space.
@@ -57,7 +51,7 @@ func awaitText(t *testing.T, get func() string, texts ...string) {
 func testConfig(t *testing.T, api *rest.Config, kubelets *kubeletsim.Authority) Config {
 	t.Helper()
 	caFile := t.TempDir() + "/ca.crt"
-	must(t, os.WriteFile(caFile, kubelets.PEM(), 0o600))
+	testkit.Must(t, os.WriteFile(caFile, kubelets.PEM(), 0o600))
 	return Config{
 		PipelineConfig: PipelineConfig{
 			API: api, Kubelets: nodeclient.Config{UseNodeStatusPort: true, CAFile: caFile},
@@ -71,7 +65,7 @@ func testConfig(t *testing.T, api *rest.Config, kubelets *kubeletsim.Authority) 
 func startServer(t *testing.T, cfg Config) *Server {
 	t.Helper()
 	s, err := New(t.Context(), cfg)
-	must(t, err)
+	testkit.Must(t, err)
 	testkit.Run(t, s.Run)
 	return s
 }
@@ -79,7 +73,7 @@ func startServer(t *testing.T, cfg Config) *Server {
 func startKubelet(t *testing.T, ca *kubeletsim.Authority, name string, pods ...kubeletsim.Pod) *kubeletsim.Kubelet {
 	t.Helper()
 	k, err := kubeletsim.Start(t.Context(), kubeletsim.Config{Name: name, Pods: pods, Certificate: ca.Issue(name)})
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(k.Close)
 	return k
 }
@@ -145,9 +139,9 @@ func startAlone(t *testing.T, kubelets *kubeletsim.Authority, nodes, pods []meta
 	}))
 	t.Cleanup(api.Close)
 	ca, err := pki.Open(pki.Config{Dir: t.TempDir()})
-	must(t, err)
+	testkit.Must(t, err)
 	admin, err := ca.Issue(pki.Request{File: "admin", User: "admin", Groups: []string{"system:masters"}})
-	must(t, err)
+	testkit.Must(t, err)
 	cfg, pair := testConfig(t, &rest.Config{Host: api.URL}, kubelets), admin.Pair()
 	cfg.SkipLookup, cfg.Trust.ClientCAFile = true, ca.CertFile()
 	cfg.Serving.Certificates = serving.Certificates{CertFile: pair.CertFile, KeyFile: pair.KeyFile}
@@ -190,7 +184,7 @@ func TestHundredClients(t *testing.T) {
 	for i := range 100 {
 		admin.AcceptContentTypes = []string{runtime.ContentTypeProtobuf, runtime.ContentTypeJSON}[i%2]
 		client, err := metricsclient.NewForConfig(admin)
-		must(t, err)
+		testkit.Must(t, err)
 		clients.Go(func() {
 			for more := true; more; more = k.Scrapes() < until && lists.Add(1) < 5000 {
 				if err := listWhole(t.Context(), client); err != nil {

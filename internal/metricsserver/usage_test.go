@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/dynamic/dynamicinformer"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
@@ -34,10 +35,10 @@ func (c *cluster) testUsage(t *testing.T) {
 	awaitText(t, keys, "default/web")
 	pods := c.client.CoreV1().Pods("default")
 	_, err := pods.Create(t.Context(), podOn("n1", simulated("late")), metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	awaitText(t, keys, "default/late")
 	c.kubectl(t, "get podusages late -o wide", "200Mi", "Pending")
 	c.kubectl(t, "top pods", "web", "!late")
-	must(t, pods.Delete(t.Context(), "late", metav1.DeleteOptions{}))
+	testkit.Must(t, pods.Delete(t.Context(), "late", metav1.DeleteOptions{}))
 	awaitText(t, keys, "default/web", "!default/late")
 }

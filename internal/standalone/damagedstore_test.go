@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
@@ -38,7 +39,7 @@ func TestDamagedStoreDoesNotStopTheNode(t *testing.T) {
 		}
 
 		cancel()
-		must(t, <-returned)
+		testkit.Must(t, <-returned)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -20,7 +21,7 @@ import (
 func testEnvironment(t *testing.T) *environment {
 	t.Helper()
 	in := &instance.Instance{Root: t.TempDir(), ID: "abcdef"}
-	must(t, os.Mkdir(in.Path("state"), 0o700))
+	testkit.Must(t, os.Mkdir(in.Path("state"), 0o700))
 	return &environment{
 		cfg:    nodeconfig.Config{RootDir: in.Root, NodeName: "n", Progress: func(string) {}},
 		in:     in,
@@ -29,12 +30,6 @@ func testEnvironment(t *testing.T) *environment {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // expectCodes fails unless the problems have exactly these codes, in this order.
 func expectCodes(t *testing.T, problems []health.Problem, want ...health.Code) {
@@ -61,10 +56,10 @@ func TestSaveSettings(t *testing.T) {
 			e.cfg.ManifestDir = "/present"
 			e.cfg.APIPort = new(0)
 			e.cfg.Fallback = test.fallback
-			must(t, e.saveSettings(6443, 10250))
+			testkit.Must(t, e.saveSettings(6443, 10250))
 
 			saved, err := nodeconfig.LoadSaved(e.in)
-			must(t, err)
+			testkit.Must(t, err)
 			if saved.ManifestDir != test.want {
 				t.Errorf("saved the manifest directory %q, want %q", saved.ManifestDir, test.want)
 			}
@@ -98,7 +93,7 @@ func TestOmittedFlagWarnings(t *testing.T) {
 			if !test.unchanged {
 				e.last.ManifestDir = "/old"
 			}
-			must(t, e.reportChangedSettings())
+			testkit.Must(t, e.reportChangedSettings())
 
 			warnings := e.status.Problems()
 			if test.want == "" {
@@ -143,7 +138,7 @@ func TestBypassProxy(t *testing.T) {
 				t.Setenv(strings.ToLower(variable), test.env[strings.ToLower(variable)])
 			}
 			var noIPv6 netip.Prefix
-			must(t, bypassProxy(netip.MustParsePrefix("10.1.0.1/24"), noIPv6))
+			testkit.Must(t, bypassProxy(netip.MustParsePrefix("10.1.0.1/24"), noIPv6))
 
 			for _, variable := range []string{"NO_PROXY", "no_proxy"} {
 				if got := os.Getenv(variable); got != test.want {
@@ -164,7 +159,7 @@ func TestHasReservation(t *testing.T) {
 		`{"enforceNodeAllocatable":["pods"]}`: true,
 	} {
 		var settings nodeconfig.KubeletSettings
-		must(t, json.Unmarshal([]byte(text), &settings))
+		testkit.Must(t, json.Unmarshal([]byte(text), &settings))
 		if got := hasReservation(settings); got != want {
 			t.Errorf("%s: got %v, want %v", text, got, want)
 		}

@@ -28,11 +28,11 @@ func TestCredentialsAsSaved(t *testing.T) {
 						continue
 					}
 					clean, err := os.ReadFile(*path)
-					must(t, err)
+					testkit.Must(t, err)
 					*path = filepath.Join(t.TempDir(), "file")
-					must(t, os.WriteFile(*path, []byte(testkit.Pasted(string(clean))[form]), 0o600))
+					testkit.Must(t, os.WriteFile(*path, []byte(testkit.Pasted(string(clean))[form]), 0o600))
 				}
-				must(t, checkKeys(t, settings))
+				testkit.Must(t, checkKeys(t, settings))
 				follow(t, settings).accepts(commit, "a")
 			}
 		})
@@ -42,9 +42,9 @@ func TestCredentialsAsSaved(t *testing.T) {
 func TestAllowedSignersAsSaved(t *testing.T) {
 	testenv.Need(t, "ssh-keygen")
 	key := filepath.Join(t.TempDir(), "id")
-	must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", key).Run())
+	testkit.Must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", key).Run())
 	public, err := os.ReadFile(key + ".pub")
-	must(t, err)
+	testkit.Must(t, err)
 	s := gitserver.Start(t)
 	s.Git("config", "gpg.format", "ssh")
 	commit := s.Commit("first", files{"a.yaml": configMap("a")}, "--gpg-sign="+key)
@@ -53,8 +53,8 @@ func TestAllowedSignersAsSaved(t *testing.T) {
 		t.Run(form, func(t *testing.T) {
 			settings := overHTTPS(s)
 			settings.AllowedSignersFile = filepath.Join(t.TempDir(), "signers")
-			must(t, os.WriteFile(settings.AllowedSignersFile, []byte(text), 0o600))
-			must(t, checkKeys(t, settings))
+			testkit.Must(t, os.WriteFile(settings.AllowedSignersFile, []byte(text), 0o600))
+			testkit.Must(t, checkKeys(t, settings))
 			follow(t, settings).accepts(commit, "a")
 		})
 	}
@@ -80,7 +80,7 @@ func TestCheckKeys(t *testing.T) {
 		{signers, "# team", "lists no key"},
 		{signers, "ann@example.com", "line 1: want an SSH public key"},
 	} {
-		must(t, os.WriteFile(file, []byte(tt.content), 0o600))
+		testkit.Must(t, os.WriteFile(file, []byte(tt.content), 0o600))
 		if err := checkKeys(t, tt.settings); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%q: got %v, want %q", tt.content, err, tt.want)
 		}

@@ -41,12 +41,6 @@ func configMap(name string) string {
 	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}}\n"
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func overHTTPS(s *gitserver.Server) gitconfig.Settings {
 	return gitconfig.Settings{URL: s.URL, TokenFile: s.TokenFile, CAFile: s.CAFile}
@@ -77,7 +71,7 @@ func (f *follower) stateFile() string { return filepath.Join(f.dir, "state.json"
 func (f *follower) restart(settings gitconfig.Settings) {
 	f.t.Helper()
 	f.stop()
-	must(f.t, settings.Validate())
+	testkit.Must(f.t, settings.Validate())
 	binary := filepath.Join(testenv.RuntimeDir(f.t), gitrepo.BinaryName)
 	parser := manifest.New()
 	f.Repository = gitrepo.New(gitrepo.Config{
@@ -96,7 +90,7 @@ func (f *follower) restart(settings gitconfig.Settings) {
 
 func (f *follower) fetch() gitrepo.Status {
 	f.t.Helper()
-	must(f.t, f.Fetch(f.t.Context(), ""))
+	testkit.Must(f.t, f.Fetch(f.t.Context(), ""))
 	status, _ := f.Status()
 	return status
 }
@@ -211,13 +205,13 @@ func TestAccess(t *testing.T) {
 	other := gitserver.Start(t)
 	write := func(text string) string {
 		path := filepath.Join(t.TempDir(), "file")
-		must(t, os.WriteFile(path, []byte(text), 0o600))
+		testkit.Must(t, os.WriteFile(path, []byte(text), 0o600))
 		return path
 	}
 	knownHosts, err := os.ReadFile(s.KnownHostsFile)
-	must(t, err)
+	testkit.Must(t, err)
 	otherHosts, err := os.ReadFile(other.KnownHostsFile)
-	must(t, err)
+	testkit.Must(t, err)
 	host, _, _ := strings.Cut(string(knownHosts), " ")
 	_, otherKey, _ := strings.Cut(string(otherHosts), " ")
 	webPage := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>Log in") }))
@@ -305,9 +299,9 @@ func TestRejections(t *testing.T) {
 	settings.Paths = []string{"common", "nodes/{node}"}
 	settings.MaxBytes = new(resource.MustParse("1Mi"))
 	const lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"
-	link := func(name, target string) { must(t, os.Symlink(target, filepath.Join(s.Work, name))) }
+	link := func(name, target string) { testkit.Must(t, os.Symlink(target, filepath.Join(s.Work, name))) }
 	outside := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(outside, "kustomization.yaml"), []byte("configMapGenerator: [{name: host}]\n"), 0o644))
+	testkit.Must(t, os.WriteFile(filepath.Join(outside, "kustomization.yaml"), []byte("configMapGenerator: [{name: host}]\n"), 0o644))
 
 	// What is outside the node's paths does not matter.
 	link("outside", "/etc")
@@ -389,7 +383,7 @@ func TestInvalidFiles(t *testing.T) {
 
 	// Without the stored revision, nothing would retain the documents.
 	f.stop()
-	must(t, os.WriteFile(f.stateFile(), nil, 0o600))
+	testkit.Must(t, os.WriteFile(f.stateFile(), nil, 0o600))
 	f.restart(overHTTPS(s))
 	if status := f.fetch(); status.Rejected == nil || !f.published.Load().Lost {
 		t.Errorf("got %+v, want a rejection", status)
@@ -408,7 +402,7 @@ func TestLimitsCountOnlyThePaths(t *testing.T) {
 	for i := range 10_001 {
 		content["docs/"+strconv.Itoa(i)] = "text"
 	}
-	must(t, os.Symlink("apps", filepath.Join(s.Work, "link")))
+	testkit.Must(t, os.Symlink("apps", filepath.Join(s.Work, "link")))
 	commit := s.Commit("first", content)
 
 	for _, settings := range []gitconfig.Settings{overHTTPS(s), overSSH(s)} {
@@ -432,10 +426,10 @@ func TestRemovalOfEverything(t *testing.T) {
 
 	older := s.Commit("remove", files{"a.yaml": ""})
 	empty := s.Commit("again", nil)
-	must(t, f.Fetch(t.Context(), older[:7]))
+	testkit.Must(t, f.Fetch(t.Context(), older[:7]))
 	f.provides("a")
 	f.rejects(empty, "would remove all objects")
-	must(t, f.Fetch(t.Context(), empty[:7]))
+	testkit.Must(t, f.Fetch(t.Context(), empty[:7]))
 	f.accepts(empty)
 
 	f.accepts(s.Commit("a", files{"a.yaml": configMap("a")}), "a")
@@ -449,9 +443,9 @@ func TestSignatures(t *testing.T) {
 	dir := t.TempDir()
 	public := map[string]string{}
 	for _, kind := range []string{"ed25519", "ecdsa", "rsa"} {
-		must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", kind, "-f", filepath.Join(dir, kind)).Run())
+		testkit.Must(t, exec.CommandContext(t.Context(), "ssh-keygen", "-q", "-N", "", "-t", kind, "-f", filepath.Join(dir, kind)).Run())
 		key, err := os.ReadFile(filepath.Join(dir, kind+".pub"))
-		must(t, err)
+		testkit.Must(t, err)
 		public[kind] = string(key)
 	}
 	signedBy := func(kind string) string {
@@ -460,23 +454,23 @@ func TestSignatures(t *testing.T) {
 	settings := overHTTPS(s)
 	settings.AllowedSignersFile = filepath.Join(dir, "signers")
 	signers := public["ed25519"] + `ann@example.com namespaces="git" ` + public["rsa"]
-	must(t, os.WriteFile(settings.AllowedSignersFile, []byte(signers), 0o644))
+	testkit.Must(t, os.WriteFile(settings.AllowedSignersFile, []byte(signers), 0o644))
 	f := follow(t, settings)
 
 	f.accepts(signedBy("ed25519"), "ed25519")
 	f.accepts(signedBy("rsa"), "rsa")
 	forged := filepath.Join(dir, "forged")
-	must(t, os.WriteFile(forged, []byte(s.Git("cat-file", "commit", "HEAD")+" and more\n"), 0o644))
+	testkit.Must(t, os.WriteFile(forged, []byte(s.Git("cat-file", "commit", "HEAD")+" and more\n"), 0o644))
 	s.Git("reset", "--hard", s.Git("hash-object", "-w", "-t", "commit", forged))
 	f.rejects(s.Push(), "signature is invalid")
 	f.rejects(s.Commit("unsigned", nil), "not signed")
 
 	unlisted := signedBy("ecdsa")
 	f.rejects(unlisted, "does not list")
-	must(t, os.WriteFile(settings.AllowedSignersFile, []byte("bob@example.com "+public["ecdsa"]), 0o644))
+	testkit.Must(t, os.WriteFile(settings.AllowedSignersFile, []byte("bob@example.com "+public["ecdsa"]), 0o644))
 	f.accepts(unlisted, "ecdsa")
 
-	must(t, os.Remove(settings.AllowedSignersFile))
+	testkit.Must(t, os.Remove(settings.AllowedSignersFile))
 	f.fails("allowedSignersFile")
 }
 
@@ -493,9 +487,9 @@ func TestStoredRevision(t *testing.T) {
 
 	f.stop()
 	stored, err := os.ReadFile(f.stateFile())
-	must(t, err)
+	testkit.Must(t, err)
 	for _, damaged := range [][]byte{nil, stored[:len(stored)/2], bytes.Replace(stored, []byte("apple"), []byte("ample"), 1)} {
-		must(t, os.WriteFile(f.stateFile(), damaged, 0o600))
+		testkit.Must(t, os.WriteFile(f.stateFile(), damaged, 0o600))
 		f.restart(settings)
 		if got := f.published.Load(); !got.Unknown || !got.Lost {
 			t.Fatalf("got %+v from a damaged file, want a lost revision", got)
@@ -513,7 +507,7 @@ func TestStoredRevision(t *testing.T) {
 	if status, _ := f.Status(); !health.Has(status.Problems, health.RepositoryDetached) {
 		t.Errorf("got %v, want RepositoryDetached", status.Problems)
 	}
-	must(t, f.Forget(t.Context()))
+	testkit.Must(t, f.Forget(t.Context()))
 	f.provides()
 	if _, exists := f.Status(); exists {
 		t.Error("a forgotten repository has a status")
@@ -547,13 +541,13 @@ func TestPolls(t *testing.T) {
 	}
 	testkit.Until(t, "the commit is applied", func() bool { return !f.published.Load().Unknown })
 	before, err := os.Stat(f.stateFile())
-	must(t, err)
+	testkit.Must(t, err)
 
 	awaitPolls(2)
 	s.Commit("remove all", files{"a.yaml": ""})
 	awaitPolls(4)
 	after, err := os.Stat(f.stateFile())
-	must(t, err)
+	testkit.Must(t, err)
 	if got := s.Downloads.Load(); got != 2 || !os.SameFile(before, after) {
 		t.Errorf("got %d downloads, want 2; the state file is the same: %t", got, os.SameFile(before, after))
 	}

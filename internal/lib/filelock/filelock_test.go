@@ -9,20 +9,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func open(t *testing.T, path string) *os.File {
 	t.Helper()
 	f, err := os.Open(path)
-	must(t, err)
+	testkit.Must(t, err)
 	return f
 }
 
@@ -32,7 +27,7 @@ func TestOneAtATime(t *testing.T) {
 		t.Error("held before it was taken")
 	}
 	lock, err := filelock.Take(open(t, dir))
-	must(t, err)
+	testkit.Must(t, err)
 	second := open(t, dir)
 	if _, err := filelock.Take(second); !errors.Is(err, filelock.ErrLocked) || !filelock.IsLocked(dir) {
 		t.Errorf("while it is taken: %v, held %v", err, filelock.IsLocked(dir))
@@ -40,7 +35,7 @@ func TestOneAtATime(t *testing.T) {
 	if err := second.Close(); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("the file that could not be locked is still open: %v", err)
 	}
-	must(t, lock.Close())
+	testkit.Must(t, lock.Close())
 	if filelock.IsLocked(dir) {
 		t.Error("held after Close")
 	}
@@ -50,11 +45,11 @@ func TestOneAtATime(t *testing.T) {
 func TestNotLeftWithAChild(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := filelock.Take(open(t, dir))
-	must(t, err)
+	testkit.Must(t, err)
 	inherited, err := unix.Dup(int(lock.Fd()))
-	must(t, err)
-	defer func() { must(t, unix.Close(inherited)) }()
-	must(t, lock.Close())
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, unix.Close(inherited)) }()
+	testkit.Must(t, lock.Close())
 	if filelock.IsLocked(dir) {
 		t.Error("held after Close")
 	}
@@ -68,7 +63,7 @@ func TestTakeWaitsForSharedLocks(t *testing.T) {
 				dir := t.TempDir()
 				reader, f := open(t, dir), open(t, dir)
 				defer reader.Close()
-				must(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
+				testkit.Must(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
 				taken := make(chan error, 1)
 				go func() {
 					lock, err := filelock.Take(f)
@@ -80,7 +75,7 @@ func TestTakeWaitsForSharedLocks(t *testing.T) {
 				synctest.Wait()
 				want := filelock.ErrLocked
 				if released {
-					must(t, unix.Flock(int(reader.Fd()), unix.LOCK_UN))
+					testkit.Must(t, unix.Flock(int(reader.Fd()), unix.LOCK_UN))
 					want = nil
 				}
 				if err := <-taken; !errors.Is(err, want) {

@@ -12,28 +12,23 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func writeFile(t *testing.T, path string) {
 	t.Helper()
-	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
-	must(t, os.WriteFile(path, nil, 0o644))
+	testkit.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	testkit.Must(t, os.WriteFile(path, nil, 0o644))
 }
 
 // list returns the paths below dir, separated by spaces.
 func list(t *testing.T, dir string) string {
 	t.Helper()
 	var paths []string
-	must(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, _ fs.DirEntry, err error) error {
+	testkit.Must(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, _ fs.DirEntry, err error) error {
 		paths = append(paths, path)
 		return err
 	}))
@@ -63,8 +58,8 @@ func TestRemove(t *testing.T) {
 			t.Chdir(t.TempDir())
 			writeFile(t, "tree/sub/file")
 			writeFile(t, "other/file")
-			must(t, os.Symlink("other", "link"))
-			must(t, os.Symlink("../other", "tree/link"))
+			testkit.Must(t, os.Symlink("other", "link"))
+			testkit.Must(t, os.Symlink("../other", "tree/link"))
 
 			if err := Remove(test.path); !errors.Is(err, test.wantErr) {
 				t.Errorf("got %v, want %v", err, test.wantErr)
@@ -82,12 +77,12 @@ func TestRemoveThroughADescriptor(t *testing.T) {
 	for i := range 3 * namesPerRead {
 		writeFile(t, fmt.Sprint(dir, "/tree/", i))
 	}
-	must(t, os.Mkdir(dir+"/tree/unreadable", 0))
+	testkit.Must(t, os.Mkdir(dir+"/tree/unreadable", 0))
 	parent, err := os.Open(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	defer parent.Close()
 
-	must(t, Remove(fmt.Sprintf("/proc/self/fd/%d/tree", parent.Fd())))
+	testkit.Must(t, Remove(fmt.Sprintf("/proc/self/fd/%d/tree", parent.Fd())))
 	if left := list(t, dir); left != "" {
 		t.Errorf("left: %s", left)
 	}
@@ -106,8 +101,8 @@ func TestRemoveStopsAtAMount(t *testing.T) {
 			writeFile(t, dir+"/data/file")
 			writeFile(t, dir+"/tree/sub/file")
 			target := filepath.Join(dir, mount.target)
-			must(t, unix.Mount(filepath.Join(dir, mount.source), target, "", unix.MS_BIND, ""))
-			defer func() { must(t, unix.Unmount(target, 0)) }()
+			testkit.Must(t, unix.Mount(filepath.Join(dir, mount.source), target, "", unix.MS_BIND, ""))
+			defer func() { testkit.Must(t, unix.Unmount(target, 0)) }()
 
 			err := Remove(dir + "/tree")
 			if !errors.Is(err, ErrMounted) || !strings.Contains(err.Error(), `"`+mount.target+`"`) {
@@ -128,5 +123,5 @@ func TestRemoveLeavesTheParentProtected(t *testing.T) {
 	if err := Remove(dir + "/parent/file"); !errors.Is(err, unix.EPERM) {
 		t.Errorf("in an immutable parent: got %v, want %v", err, unix.EPERM)
 	}
-	must(t, Remove(dir+"/parent"))
+	testkit.Must(t, Remove(dir+"/parent"))
 }

@@ -12,26 +12,22 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func load(t testing.TB, file string) *Keyring {
 	t.Helper()
 	keys, err := Load(file)
-	must(t, err)
+	testkit.Must(t, err)
 	return keys
 }
 
 func newKeyFile(t testing.TB) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "key")
-	must(t, Create(file))
+	testkit.Must(t, Create(file))
 	return file
 }
 
@@ -41,10 +37,10 @@ func TestRotateAndRemove(t *testing.T) {
 	sealed := first.Seal([]byte("password"))
 
 	link := filepath.Join(t.TempDir(), "link")
-	must(t, os.Symlink(file, link))
+	testkit.Must(t, os.Symlink(file, link))
 	active, err := Rotate(link)
-	must(t, err)
-	must(t, Create(file))
+	testkit.Must(t, err)
+	testkit.Must(t, Create(file))
 	second := load(t, file)
 	if diff := cmp.Diff(second.IDs(), []ID{active, first.Active()}); diff != "" {
 		t.Fatalf("keys after a rotation (-got +want):\n%s", diff)
@@ -53,7 +49,7 @@ func TestRotateAndRemove(t *testing.T) {
 		t.Errorf("a value of the old key: got %q, %v", got, err)
 	}
 
-	must(t, Remove(file, second.IDs()))
+	testkit.Must(t, Remove(file, second.IDs()))
 	third := load(t, file)
 	if got := third.IDs(); !slices.Equal(got, []ID{active}) {
 		t.Errorf("after removing all keys: got %v, want the active one", got)

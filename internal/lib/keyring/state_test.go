@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -18,16 +20,16 @@ const (
 // encryptedState writes plainState in a directory whose settings name a new key file.
 func encryptedState(t testing.TB) (path, keyFile string) {
 	dir, keyFile := t.TempDir(), newKeyFile(t)
-	must(t, WriteSettings(dir, Settings{KeyFile: keyFile}))
+	testkit.Must(t, WriteSettings(dir, Settings{KeyFile: keyFile}))
 	path = filepath.Join(dir, "manifests.json")
-	must(t, WriteState(path, []byte(plainState)))
+	testkit.Must(t, WriteState(path, []byte(plainState)))
 	return path, keyFile
 }
 
 func content(t testing.TB, read func(string) ([]byte, error), path string) string {
 	t.Helper()
 	data, err := read(path)
-	must(t, err)
+	testkit.Must(t, err)
 	return string(data)
 }
 
@@ -47,7 +49,7 @@ func TestStateRoundTrip(t *testing.T) {
 
 func TestStateWithoutSettingsIsPlain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "manifests.json")
-	must(t, WriteState(path, []byte(plainState)))
+	testkit.Must(t, WriteState(path, []byte(plainState)))
 	if got := content(t, os.ReadFile, path); got != plainState || !HasPlaintext([]byte(got)) {
 		t.Errorf("got %s", got)
 	}
@@ -55,7 +57,7 @@ func TestStateWithoutSettingsIsPlain(t *testing.T) {
 
 func TestStateWithoutKey(t *testing.T) {
 	path, keyFile := encryptedState(t)
-	must(t, os.Rename(keyFile, keyFile+".away"))
+	testkit.Must(t, os.Rename(keyFile, keyFile+".away"))
 	partial := content(t, ReadState, path)
 	if want := `{"documents":[` + podEntry + `],"signed":[],"version":1}` + "\n"; partial != want {
 		t.Errorf("got %s, want %s", partial, want)
@@ -66,7 +68,7 @@ func TestStateWithoutKey(t *testing.T) {
 	if load(t, newKeyFile(t)).RewriteState(path, true) == nil {
 		t.Error("a rewrite with another key succeeded")
 	}
-	must(t, os.Rename(keyFile+".away", keyFile))
+	testkit.Must(t, os.Rename(keyFile+".away", keyFile))
 	if got := content(t, ReadState, path); got != plainState {
 		t.Errorf("with the key back: got %s", got)
 	}
@@ -76,13 +78,13 @@ func TestRewriteState(t *testing.T) {
 	path, keyFile := encryptedState(t)
 	old := load(t, keyFile).Active()
 	_, err := Rotate(keyFile)
-	must(t, err)
+	testkit.Must(t, err)
 	keys := load(t, keyFile)
-	must(t, keys.RewriteState(path, true))
+	testkit.Must(t, keys.RewriteState(path, true))
 	if got := content(t, os.ReadFile, path); strings.Contains(got, string(old)) || !strings.Contains(got, string(keys.Active())) {
 		t.Errorf("want only key %s, got %s", keys.Active(), got)
 	}
-	must(t, keys.RewriteState(path, false))
+	testkit.Must(t, keys.RewriteState(path, false))
 	if got := content(t, os.ReadFile, path); got != plainState {
 		t.Errorf("decrypted: got %s", got)
 	}
@@ -97,14 +99,14 @@ func FuzzState(f *testing.F) {
 			return
 		}
 		before, err := s.encode()
-		must(t, err)
+		testkit.Must(t, err)
 		s.seal(keys)
 		if s.hasPlaintext() {
 			t.Error("a Secret was not sealed")
 		}
-		must(t, s.open(keys))
+		testkit.Must(t, s.open(keys))
 		after, err := s.encode()
-		must(t, err)
+		testkit.Must(t, err)
 		if !bytes.Equal(before, after) {
 			t.Errorf("%s became %s", before, after)
 		}

@@ -28,12 +28,6 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func kindsOf(found []Hazard) []HazardKind {
 	var kinds []HazardKind
@@ -54,7 +48,7 @@ func slowHostInventory() *Inventory {
 func usable(t *testing.T, path string) Entry {
 	t.Helper()
 	e := slowHostInventory().Inspect(t.Context(), path)
-	must(t, e.Err)
+	testkit.Must(t, e.Err)
 	return e
 }
 
@@ -70,7 +64,7 @@ func TestDiscoveryDirectoryIsTheDisk(t *testing.T) {
 	dir := t.TempDir()
 	for name, want := range map[string]string{"lost+found": "mount it on a subdirectory", "disk1": "mount a filesystem on it"} {
 		path := filepath.Join(dir, name)
-		must(t, os.Mkdir(path, 0o700))
+		testkit.Must(t, os.Mkdir(path, 0o700))
 		if err := slowHostInventory().Inspect(t.Context(), path).Err; !errors.Is(err, ErrNotMountPoint) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want the remedy %q", name, err, want)
 		}
@@ -91,27 +85,27 @@ func TestScan(t *testing.T) {
 	disktest.Tmpfs(t, entry("\xff", ErrBadName))
 	disktest.Tmpfs(t, entry("parent", ErrNotMountPoint)+"/nested")
 	disktest.Tmpfs(t, entry("read-only", ErrReadOnly))
-	must(t, unix.Mount("", dir+"/read-only", "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+	testkit.Must(t, unix.Mount("", dir+"/read-only", "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
 	disktest.Bind(t, dir+"/plain/\xfe", entry("bind", nil))
 	disktest.Mount(t, "none", entry("ramfs", ErrNoCapacity), "ramfs")
 	disktest.Mount(t, "none", entry("proc", ErrUnsupported), "proc")
-	must(t, unix.Mkfifo(entry("fifo", ErrUnsupported), 0o600))
-	must(t, os.WriteFile(entry("file", ErrUnsupported), nil, 0o600))
-	must(t, os.WriteFile(dir+"/unmatched", nil, 0o600))
-	must(t, os.Symlink("plain", entry("link to a mount", ErrUnsupported)))
-	must(t, os.Symlink("/dev/null", entry("character device", ErrUnsupported)))
-	must(t, os.Symlink("nowhere", entry("dangling", fs.ErrNotExist)))
-	must(t, os.Symlink("circle", entry("circle", unix.ELOOP)))
-	must(t, os.Symlink(disktest.Loop(t, 64*mib).Path, entry("loop", nil)))
-	must(t, os.Symlink(disktest.Loop(t, 0).Path, entry("no medium", ErrNoCapacity)))
-	must(t, os.Symlink(disktest.Zram(t, 64*mib), entry("zram", nil)))
+	testkit.Must(t, unix.Mkfifo(entry("fifo", ErrUnsupported), 0o600))
+	testkit.Must(t, os.WriteFile(entry("file", ErrUnsupported), nil, 0o600))
+	testkit.Must(t, os.WriteFile(dir+"/unmatched", nil, 0o600))
+	testkit.Must(t, os.Symlink("plain", entry("link to a mount", ErrUnsupported)))
+	testkit.Must(t, os.Symlink("/dev/null", entry("character device", ErrUnsupported)))
+	testkit.Must(t, os.Symlink("nowhere", entry("dangling", fs.ErrNotExist)))
+	testkit.Must(t, os.Symlink("circle", entry("circle", unix.ELOOP)))
+	testkit.Must(t, os.Symlink(disktest.Loop(t, 64*mib).Path, entry("loop", nil)))
+	testkit.Must(t, os.Symlink(disktest.Loop(t, 0).Path, entry("no medium", ErrNoCapacity)))
+	testkit.Must(t, os.Symlink(disktest.Zram(t, 64*mib), entry("zram", nil)))
 	dead := disktest.Loop(t, mib)
 	dead.Break()
-	must(t, os.Symlink(dead.Path, entry("dead", unix.EIO)))
+	testkit.Must(t, os.Symlink(dead.Path, entry("dead", unix.EIO)))
 	mountedLoop(t, "ext4", entry("dead mount", unix.EIO)).Break()
 
 	entries, err := slowHostInventory().Scan(t.Context(), dir+"/", func(name string) bool { return name != "unmatched" })
-	must(t, err)
+	testkit.Must(t, err)
 	if len(entries) != len(want) {
 		t.Errorf("got %d entries, want %d", len(entries), len(want))
 	}
@@ -139,7 +133,7 @@ func TestScan(t *testing.T) {
 func TestRescanSeesEveryChange(t *testing.T) {
 	dir, home, inv := t.TempDir(), t.TempDir(), slowHostInventory()
 	path := dir + "/volume"
-	remount := func(flags uintptr, options string) { must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options)) }
+	remount := func(flags uintptr, options string) { testkit.Must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options)) }
 	d := mountedLoop(t, "ext4", home)
 	for i, change := range []func(){
 		func() { disktest.Tmpfs(t, path) },
@@ -151,12 +145,12 @@ func TestRescanSeesEveryChange(t *testing.T) {
 		func() { disktest.Unmount(t, path) },
 		func() { disktest.Bind(t, home+"/a", path) },
 		func() { disktest.Unmount(t, path); disktest.Bind(t, home+"/b", path) },
-		func() { must(t, os.Rename(home+"/b", home+"/c")); inv.mounts.readAt = time.Time{} },
+		func() { testkit.Must(t, os.Rename(home+"/b", home+"/c")); inv.mounts.readAt = time.Time{} },
 		d.Break,
 	} {
 		change()
 		got, err := inv.Scan(t.Context(), dir, nil)
-		must(t, err)
+		testkit.Must(t, err)
 		if want := slowHostInventory().Inspect(t.Context(), path); got[0].Identity != want.Identity {
 			t.Errorf("after change %d: got %v, want %v", i, got[0], want)
 		}
@@ -166,7 +160,7 @@ func TestRescanSeesEveryChange(t *testing.T) {
 func TestHangingMountDoesNotHoldUpTheOthers(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	must(t, os.Mkdir(dir+"/a", 0o755))
+	testkit.Must(t, os.Mkdir(dir+"/a", 0o755))
 	hanging := hangingfs.Mount(t, dir+"/a")
 	disktest.Tmpfs(t, dir+"/b")
 	inv := New()
@@ -207,8 +201,8 @@ func TestIdentityOfRealVolumes(t *testing.T) {
 		d.Reattach()
 		wantMatch(t, recorded, d.Path, Same)
 		d.Detach()
-		must(t, os.Remove(d.Backing))
-		must(t, os.WriteFile(d.Backing, make([]byte, 8*mib), 0o600))
+		testkit.Must(t, os.Remove(d.Backing))
+		testkit.Must(t, os.WriteFile(d.Backing, make([]byte, 8*mib), 0o600))
 		d.Reattach()
 		wantMatch(t, recorded, d.Path, Different)
 	})
@@ -244,7 +238,7 @@ func TestIdentityOfRealVolumes(t *testing.T) {
 		mbr := make([]byte, 512)
 		copy(mbr[440:], "\x78\x56\x34\x12")
 		copy(mbr[510:], "\x55\xaa")
-		must(t, os.WriteFile(d.Path, mbr, 0))
+		testkit.Must(t, os.WriteFile(d.Path, mbr, 0))
 		second := usable(t, d.Partition(2, 2*mib, mib)).Identity
 		if got, want := second.PartitionUUID, "12345678-02"; got != want {
 			t.Errorf("partition UUID: got %q, want %q", got, want)
@@ -260,7 +254,7 @@ func TestOverlaps(t *testing.T) {
 	first, second := d.Partition(1, mib, mib), d.Partition(2, 2*mib, mib)
 	disktest.Tmpfs(t, dir+"/fs")
 	disktest.Tmpfs(t, dir+"/other")
-	must(t, unix.Mknod(dir+"/other/node", unix.S_IFBLK|0o600, int(usable(t, d.Path).Identity.Device)))
+	testkit.Must(t, unix.Mknod(dir+"/other/node", unix.S_IFBLK|0o600, int(usable(t, d.Path).Identity.Device)))
 	disktest.Bind(t, dir+"/fs/a", dir+"/a")
 	disktest.Bind(t, dir+"/fs/ab", dir+"/ab")
 	for pair, want := range map[[2]string]bool{
@@ -315,14 +309,14 @@ func TestHazards(t *testing.T) {
 		}},
 		{"opened exclusively", InUse, func(t *testing.T, _ string) string {
 			file, err := os.OpenFile(disktest.Loop(t, mib).Path, os.O_EXCL, 0)
-			must(t, err)
+			testkit.Must(t, err)
 			t.Cleanup(func() { file.Close() })
 			return file.Name()
 		}},
 		{"being cleaned", InUse, func(t *testing.T, dir string) string {
 			disktest.Tmpfs(t, dir)
 			volume, err := slowHostInventory().Acquire(t.Context(), dir, usable(t, dir).Identity, nil)
-			must(t, err)
+			testkit.Must(t, err)
 			t.Cleanup(volume.Release)
 			return dir
 		}},
@@ -338,7 +332,7 @@ func TestHazards(t *testing.T) {
 			inv := slowHostInventory()
 			e := inv.Inspect(t.Context(), tc.setUp(t, t.TempDir()))
 			found, err := inv.Probe(t.Context(), e)
-			must(t, err)
+			testkit.Must(t, err)
 			if got := kindsOf(found.Hazards); len(got) > 1 || append(got, "")[0] != tc.want {
 				t.Errorf("got %v, want %q", found.Hazards, tc.want)
 			}
@@ -381,14 +375,14 @@ func TestContent(t *testing.T) {
 	}
 	check(mountedLoop(t, "ext4", dir).Path, "ext4")
 	check(dir, "nothing")
-	must(t, os.WriteFile(dir+"/lost+found/#12", nil, 0o600))
+	testkit.Must(t, os.WriteFile(dir+"/lost+found/#12", nil, 0o600))
 	check(dir, "files")
 
 	odd := disktest.Loop(t, 3*mib+512).Path
 	check(odd, "nothing")
-	must(t, os.WriteFile(odd, []byte("rows"), 0))
+	testkit.Must(t, os.WriteFile(odd, []byte("rows"), 0))
 	check(odd, "data of an unknown kind")
-	must(t, os.WriteFile(odd, []byte("LABELONE"), 0))
+	testkit.Must(t, os.WriteFile(odd, []byte("LABELONE"), 0))
 	check(odd, "LVM2_member")
 }
 
@@ -401,7 +395,7 @@ func TestDisks(t *testing.T) {
 		mountedLoop(t, "ext4", t.TempDir()).Path: DiskInUse, disktest.Zram(t, mib): DiskFree,
 	}
 	disks, err := slowHostInventory().Disks(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	for _, d := range disks {
 		if state, ours := want[d.Path]; ours && (d.State != state || d.Reason == "" || (d.Parent != "") != (d.Path == boot.Path+"p1")) {
 			t.Errorf("got %+v, want %s", d, state)

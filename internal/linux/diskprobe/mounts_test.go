@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -24,9 +26,9 @@ const (
 
 func TestHazardsSeenFromAContainer(t *testing.T) {
 	own, err := parseMounts(containerTable)
-	must(t, err)
+	testkit.Must(t, err)
 	host, err := parseMounts(hostTable)
-	must(t, err)
+	testkit.Must(t, err)
 	for _, tc := range []struct {
 		point  string
 		tables []*mountTable

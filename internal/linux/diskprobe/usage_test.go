@@ -26,7 +26,7 @@ func configured(cfg Config) *Inventory {
 func TestPodsDirectory(t *testing.T) {
 	pods, d := t.TempDir(), disktest.Loop(t, 4*mib)
 	inv, whole, partition := configured(Config{PodsDir: pods}), usable(t, d.Path), usable(t, d.Partition(1, mib, mib))
-	must(t, os.WriteFile(pods+"/stray", nil, 0o600))
+	testkit.Must(t, os.WriteFile(pods+"/stray", nil, 0o600))
 	stop := disktest.PodWithDevice(t, pods, "uid", "pv", d.Path)
 	for _, e := range []Entry{whole, partition} {
 		usage, err := inv.Usage(t.Context(), e, "pv")
@@ -41,7 +41,7 @@ func TestPodsDirectory(t *testing.T) {
 	// A probe that shares an older scan does not report a pod that has left.
 	inv.Inspect(t.Context(), d.Path)
 	_, err := inv.ScannedUsage(t.Context(), whole, "")
-	must(t, err)
+	testkit.Must(t, err)
 	stop()
 	if found, err := inv.Probe(t.Context(), whole); err != nil || len(found.Hazards) > 0 {
 		t.Errorf("after the pod: got %+v, %v", found.Hazards, err)
@@ -61,15 +61,15 @@ func TestMountInAnotherNamespace(t *testing.T) {
 	for script, want := range map[string]error{"true": nil, `mount --bind "$0/volume" "$0/data"`: ErrUnsafe} {
 		dir := t.TempDir()
 		disktest.Tmpfs(t, dir+"/volume")
-		must(t, os.Mkdir(dir+"/data", 0o755))
+		testkit.Must(t, os.Mkdir(dir+"/data", 0o755))
 		container := exec.Command("unshare", "--mount", "sh", "-ec", script+"; echo ready; read -r _", dir)
 		stdin, err := container.StdinPipe()
-		must(t, err)
+		testkit.Must(t, err)
 		stdout, err := container.StdoutPipe()
-		must(t, err)
-		must(t, container.Start())
+		testkit.Must(t, err)
+		testkit.Must(t, container.Start())
 		_, err = bufio.NewReader(stdout).ReadString('\n')
-		must(t, err)
+		testkit.Must(t, err)
 
 		volume, err := slowHostInventory().Acquire(t.Context(), dir+"/volume", usable(t, dir+"/volume").Identity, nil)
 		if err == nil {
@@ -90,17 +90,17 @@ func TestIdleDisksAreNotRead(t *testing.T) {
 	reads := func() (counts [2]uint64) {
 		for i, d := range []*disktest.Device{raw, mounted} {
 			var stat unix.Stat_t
-			must(t, unix.Stat(d.Path, &stat))
+			testkit.Must(t, unix.Stat(d.Path, &stat))
 			counts[i], _ = ioStat(stat.Rdev, 0)
 		}
 		return counts
 	}
 	scan := func() (Entry, Findings) {
 		entries, err := inv.Scan(t.Context(), dir, nil)
-		must(t, err)
-		must(t, entries[0].Err)
+		testkit.Must(t, err)
+		testkit.Must(t, entries[0].Err)
 		found, err := inv.Recheck(t.Context(), entries[1])
-		must(t, err)
+		testkit.Must(t, err)
 		return entries[1], found
 	}
 	idle, blank := scan()
@@ -114,7 +114,7 @@ func TestIdleDisksAreNotRead(t *testing.T) {
 		return reads() == before
 	})
 
-	must(t, os.WriteFile(raw.Path, append(make([]byte, 4*mib), 1), 0))
+	testkit.Must(t, os.WriteFile(raw.Path, append(make([]byte, 4*mib), 1), 0))
 	if e, found := scan(); e.Activity == idle.Activity || found.Writes == blank.Writes || found.Writes.Epoch != blank.Writes.Epoch {
 		t.Errorf("a write to the middle went unnoticed: %+v, %+v", e.Activity, found)
 	}
@@ -134,10 +134,10 @@ func TestLocate(t *testing.T) {
 	disktest.Tmpfs(t, dir+"/fs")
 	disktest.Bind(t, dir+"/fs/a b", dir+"/share")
 	disktest.Bind(t, dir+"/fs", dir+"/again")
-	must(t, os.Mkdir(dir+"/fs/a b/sub", 0o755))
-	must(t, os.Mkdir(dir+"/fs/a", 0o755))
-	must(t, os.Symlink("fs/a b/sub", dir+"/link"))
-	must(t, os.Symlink(d.Path, dir+"/by-id"))
+	testkit.Must(t, os.Mkdir(dir+"/fs/a b/sub", 0o755))
+	testkit.Must(t, os.Mkdir(dir+"/fs/a", 0o755))
+	testkit.Must(t, os.Symlink("fs/a b/sub", dir+"/link"))
+	testkit.Must(t, os.Symlink(d.Path, dir+"/by-id"))
 	stacked := disktest.Run(t, "losetup", "--find", "--show", d.Path)
 	t.Cleanup(func() { disktest.Run(t, "losetup", "--detach", stacked) })
 	share, device := usable(t, dir+"/share"), usable(t, d.Path)
@@ -205,7 +205,7 @@ func TestFilesystemsOnDisksWithOneSerialNumber(t *testing.T) {
 func TestVeryLongMountRoot(t *testing.T) {
 	deep := strings.Repeat(`/a\040b`, 20000)
 	table, err := parseMounts(hostTable + "6 1 8:16 " + deep + " /k/pods/p/volume-subpaths/v/c/0 rw - xfs /dev/sdb rw\n")
-	must(t, err)
+	testkit.Must(t, err)
 	if found := mountHazards(table.byID[3], []*mountTable{table}); len(found) != 1 || !found[0].Pod {
 		t.Errorf("got %v, want the pod", found)
 	}

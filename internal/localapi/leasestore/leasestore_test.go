@@ -28,17 +28,11 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func startEtcd(t *testing.T) *kubernetes.Client {
 	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Dir: t.TempDir(), RunDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
-	must(t, err)
-	t.Cleanup(func() { must(t, store.Close()) })
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, store.Close()) })
 	client := &kubernetes.Client{Client: store.Client()}
 	client.Kubernetes = client
 	t.Cleanup(func() { _ = client.Close() })
@@ -50,8 +44,8 @@ func TestContract(t *testing.T) {
 	etcd := startEtcd(t)
 	scheme := runtime.NewScheme()
 	metav1.AddToGroupVersion(scheme, metav1.SchemeGroupVersion)
-	must(t, example.AddToScheme(scheme))
-	must(t, examplev1.AddToScheme(scheme))
+	testkit.Must(t, example.AddToScheme(scheme))
+	testkit.Must(t, examplev1.AddToScheme(scheme))
 	codec := apitesting.TestCodec(serializer.NewCodecFactory(scheme), examplev1.SchemeGroupVersion)
 
 	for name, test := range map[string]func(context.Context, *testing.T, storage.Interface){
@@ -81,7 +75,7 @@ func TestContract(t *testing.T) {
 				func() runtime.Object { return &example.Pod{} }, func() runtime.Object { return &example.PodList{} },
 				"/"+name, "/pods/", schema.GroupResource{Resource: "pods"}, identity.NewEncryptCheckTransformer(),
 				etcd3.NewDefaultLeaseManagerConfig(), etcd3.NewDefaultDecoder(codec, versioner), versioner)
-			must(t, err)
+			testkit.Must(t, err)
 			t.Cleanup(pods.Close)
 			test(t.Context(), t, pods)
 		})
@@ -99,7 +93,7 @@ func lease(holder, renewal int) []byte {
 func get(t *testing.T, c *kubernetes.Client) kubernetes.GetResponse {
 	t.Helper()
 	resp, err := c.Kubernetes.Get(t.Context(), key, kubernetes.GetOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	return resp
 }
 
@@ -115,7 +109,7 @@ func TestRenewalsStayInMemory(t *testing.T) {
 	before, first := get(t, etcd).Revision, get(t, client).Revision
 	for renewal := range span + 1 {
 		_, err := update(t, client, lease(1, renewal))
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	if got := get(t, etcd).Revision - before; got != span/maxRenewals {
 		t.Errorf("%d renewals made %d writes", span, got)
@@ -127,7 +121,7 @@ func TestRenewalsStayInMemory(t *testing.T) {
 		t.Errorf("a watch from before the history got %v", resp.Err())
 	}
 
-	must(t, s.Flush(t.Context()))
+	testkit.Must(t, s.Flush(t.Context()))
 	if got := get(t, etcd).KV.Value; string(got) != string(lease(1, span)) {
 		t.Errorf("after a flush, etcd has %s", got)
 	}

@@ -49,7 +49,7 @@ var queryTypes = []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV, dns.TypeCNAME, d
 // the same API server with generated Services and endpoints.
 func TestSameAnswersAsCoreDNS(t *testing.T) {
 	binary, err := filepath.Abs("../../../bin/tools/coredns")
-	must(t, err)
+	testkit.Must(t, err)
 	testenv.Need(t, binary)
 	cluster := controlplane.Start(t, controlplane.Config{Arguments: map[controlplane.Component][]string{
 		controlplane.APIServer: {"--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112"},
@@ -161,7 +161,7 @@ func (g *generator) generate() {
 		"kubernetes.default.svc.cluster.local.", "example.test.", "missing.test.", "9.2.0.192.in-addr.arpa.")
 	for _, namespace := range []string{"shop", "empty"} {
 		_, err := g.client.CoreV1().Namespaces().Create(g.t.Context(), &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
-		must(g.t, err)
+		testkit.Must(g.t, err)
 	}
 	for _, namespace := range []string{"shop", "empty", "missing"} {
 		svc, pod := namespace+".svc.cluster.local.", namespace+".pod.cluster.local."
@@ -185,7 +185,7 @@ func (g *generator) generate() {
 // create creates a Service and returns its name in DNS.
 func (g *generator) create(namespace, name string, spec v1.ServiceSpec) string {
 	service, err := g.client.CoreV1().Services(namespace).Create(g.t.Context(), &v1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}, metav1.CreateOptions{})
-	must(g.t, err)
+	testkit.Must(g.t, err)
 	name += "." + namespace + ".svc.cluster.local."
 	g.add(name, strings.ToUpper(name))
 	for _, ip := range service.Spec.ClusterIPs {
@@ -241,7 +241,7 @@ func (g *generator) endpoint(service string, family v1.IPFamily, hostname string
 		address = fmt.Sprintf(pick(g, "fd00:77::%x", "fd00:77:%x::"), host)
 	}
 	reverse, err := dns.ReverseAddr(address)
-	must(g.t, err)
+	testkit.Must(g.t, err)
 	g.add(reverse, hostname+"."+service, addressLabel(address)+"."+service)
 	return discoveryv1.Endpoint{
 		Addresses:  []string{address},
@@ -255,20 +255,14 @@ func (g *generator) createSlice(namespace, service string, family discoveryv1.Ad
 		ObjectMeta:  metav1.ObjectMeta{GenerateName: service + "-", Labels: map[string]string{discoveryv1.LabelServiceName: service}},
 		AddressType: family, Ports: ports, Endpoints: endpoints,
 	}, metav1.CreateOptions{})
-	must(g.t, err)
+	testkit.Must(g.t, err)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // startUpstream runs a resolver at which only example.test exists, with one A record.
 func startUpstream(t *testing.T) string {
 	conn, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	started := make(chan struct{})
 	server := &dns.Server{PacketConn: conn, NotifyStartedFunc: func() { close(started) }}
 	server.Handler = dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
@@ -301,7 +295,7 @@ func startHoldfast(t *testing.T, client kubernetes.Interface, upstream string) s
 		Report:         func(error) {},
 		Log:            log,
 	})
-	must(t, err)
+	testkit.Must(t, err)
 	factory.Start(t.Context().Done())
 	t.Cleanup(factory.Shutdown)
 	testkit.Run(t, publisher.Run)
@@ -313,7 +307,7 @@ func startHoldfast(t *testing.T, client kubernetes.Interface, upstream string) s
 		ResolvConf:   filepath.Join(dir, "unused"),
 		Log:          log,
 	})
-	must(t, err)
+	testkit.Must(t, err)
 	testkit.Run(t, server.Serve)
 	return server.Address().String()
 }
@@ -321,10 +315,10 @@ func startHoldfast(t *testing.T, client kubernetes.Interface, upstream string) s
 // startCoreDNS runs CoreDNS and returns its address.
 func startCoreDNS(t *testing.T, binary, kubeconfig, upstream string) string {
 	free, err := net.Listen("tcp4", "127.0.0.1:0")
-	must(t, err)
-	must(t, free.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, free.Close())
 	file := filepath.Join(t.TempDir(), "Corefile")
-	must(t, os.WriteFile(file, fmt.Appendf(nil, corefile, free.Addr().(*net.TCPAddr).Port, kubeconfig, upstream), 0o600))
+	testkit.Must(t, os.WriteFile(file, fmt.Appendf(nil, corefile, free.Addr().(*net.TCPAddr).Port, kubeconfig, upstream), 0o600))
 	cmd := exec.Command(binary, "-conf", file)
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	testkit.StartChild(t, cmd)

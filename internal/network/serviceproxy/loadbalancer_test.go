@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func parseService(t *testing.T, i int, text string) *v1.Service {
@@ -19,7 +21,7 @@ func parseService(t *testing.T, i int, text string) *v1.Service {
 	service := newService(i)
 	service.UID, service.CreationTimestamp = types.UID(service.Name), metav1.NewTime(time.Unix(int64(i), 0))
 	service.Spec.Type = v1.ServiceTypeLoadBalancer
-	must(t, yaml.UnmarshalStrict([]byte("{"+text+"}"), service))
+	testkit.Must(t, yaml.UnmarshalStrict([]byte("{"+text+"}"), service))
 	return service
 }
 

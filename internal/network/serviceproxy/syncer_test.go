@@ -140,20 +140,14 @@ func enterPodNetwork(t *testing.T) {
 	testenv.Need(t, "root", "iptables")
 	testenv.EnterNewNetNS(t)
 	_, err := podnet.Net{ID: testNetwork.ID, Bridge: testNetwork.Bridge, Subnet: testNetwork.PodSubnet, SharedDir: t.TempDir()}.Ensure(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func kernelRules(t *testing.T) map[string]iptables.Table {
 	t.Helper()
 	tables, err := testNetwork.listTables(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	return tables
 }
 
@@ -184,7 +178,7 @@ func TestIncrementalSyncEqualsFullSync(t *testing.T) {
 	ctx, r := t.Context(), rand.New(rand.NewPCG(testkit.Seed(t), 0))
 	untouched := kernelRules(t)
 	f := newFixture()
-	must(t, f.inspect(ctx))
+	testkit.Must(t, f.inspect(ctx))
 	var services [6]*v1.Service
 	for round := range 4 {
 		for range 10 {
@@ -195,21 +189,21 @@ func TestIncrementalSyncEqualsFullSync(t *testing.T) {
 			}
 			f.set(services[i], service, endpoints...)
 			services[i] = service
-			must(t, f.apply(ctx, testDNS))
-			must(t, f.deleteStaleFlows(testDNS))
+			testkit.Must(t, f.apply(ctx, testDNS))
+			testkit.Must(t, f.deleteStaleFlows(testDNS))
 		}
 		incremental := kernelRules(t)
 
-		must(t, f.inspect(ctx))
+		testkit.Must(t, f.inspect(ctx))
 		if damaged := strings.Count(f.log.String(), "another process changed"); damaged != round {
 			t.Fatalf("round %d: %d reports of damage; the proxy's own rules must not count", round, damaged)
 		}
-		must(t, Remove(ctx, testNetwork))
+		testkit.Must(t, Remove(ctx, testNetwork))
 		if diff := cmp.Diff(kernelRules(t), untouched); diff != "" {
 			t.Fatalf("after Remove (-got +want):\n%s", diff)
 		}
-		must(t, f.inspect(ctx))
-		must(t, f.apply(ctx, testDNS))
+		testkit.Must(t, f.inspect(ctx))
+		testkit.Must(t, f.apply(ctx, testDNS))
 		if diff := cmp.Diff(sorted(incremental), sorted(kernelRules(t))); diff != "" {
 			t.Fatalf("round %d (-incremental +full):\n%s", round, diff)
 		}
@@ -228,18 +222,18 @@ func sorted(tables map[string]iptables.Table) map[string]iptables.Table {
 func TestRestartKeepsRulesUntilTheAPIIsRead(t *testing.T) {
 	enterPodNetwork(t)
 	f := newFixture()
-	must(t, f.inspect(t.Context()))
+	testkit.Must(t, f.inspect(t.Context()))
 	f.set(nil, newService(1), newEndpoint("10.77.0.2", true, true, false))
-	must(t, f.apply(t.Context(), testDNS))
+	testkit.Must(t, f.apply(t.Context(), testDNS))
 	before := kernelRules(t)
 
 	f = newFixture()
-	must(t, f.inspect(t.Context()))
-	must(t, f.applyBase(t.Context(), testDNS))
+	testkit.Must(t, f.inspect(t.Context()))
+	testkit.Must(t, f.applyBase(t.Context(), testDNS))
 	if diff := cmp.Diff(kernelRules(t), before); diff != "" {
 		t.Errorf("before the API is read (-got +want):\n%s", diff)
 	}
-	must(t, f.apply(t.Context(), testDNS))
+	testkit.Must(t, f.apply(t.Context(), testDNS))
 	if after := fmt.Sprint(kernelRules(t)); strings.Contains(after, "10.77.0.2") {
 		t.Errorf("the rules of a deleted Service remain: %s", after)
 	}
@@ -248,11 +242,11 @@ func TestRestartKeepsRulesUntilTheAPIIsRead(t *testing.T) {
 func TestAnotherClusterWithTheSameRange(t *testing.T) {
 	enterPodNetwork(t)
 	ctx, f := t.Context(), newFixture()
-	must(t, f.inspect(ctx))
-	must(t, f.apply(ctx, testDNS))
-	must(t, iptables.IPv4.Restore(ctx, "*nat\n:KUBE-SERVICES -\n:KUBE-SVC-X -\n-I PREROUTING -j KUBE-SERVICES\n-A KUBE-SERVICES -d 10.96.0.1/32 -j KUBE-SVC-X\nCOMMIT\n"))
-	must(t, f.inspect(ctx))
-	must(t, f.apply(ctx, testDNS))
+	testkit.Must(t, f.inspect(ctx))
+	testkit.Must(t, f.apply(ctx, testDNS))
+	testkit.Must(t, iptables.IPv4.Restore(ctx, "*nat\n:KUBE-SERVICES -\n:KUBE-SVC-X -\n-I PREROUTING -j KUBE-SERVICES\n-A KUBE-SERVICES -d 10.96.0.1/32 -j KUBE-SVC-X\nCOMMIT\n"))
+	testkit.Must(t, f.inspect(ctx))
+	testkit.Must(t, f.apply(ctx, testDNS))
 
 	if f.host.overlap == nil {
 		t.Error("the overlap was not found")
@@ -268,7 +262,7 @@ func TestAnotherClusterWithTheSameRange(t *testing.T) {
 		t.Errorf("the first rule is %v, want the jump to the proxy", first)
 	}
 	used, err := UsedRanges(ctx, "")
-	must(t, err)
+	testkit.Must(t, err)
 	if slices.ContainsFunc(used, func(u podnet.Used) bool { return u.Prefix == testNetwork.ServiceRange }) {
 		t.Error("the route to the range remains")
 	}
@@ -281,9 +275,9 @@ func TestInvalidPacketsAreDroppedUnlessConntrackIsLiberal(t *testing.T) {
 	enterPodNetwork(t)
 	f := newFixture()
 	for value, want := range map[string]int{"0": 2, "1": 0} {
-		must(t, os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte(value), 0o644))
-		must(t, f.inspect(t.Context()))
-		must(t, f.apply(t.Context(), testDNS))
+		testkit.Must(t, os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte(value), 0o644))
+		testkit.Must(t, f.inspect(t.Context()))
+		testkit.Must(t, f.apply(t.Context(), testDNS))
 		if got := strings.Count(fmt.Sprint(kernelRules(t)), "--ctstate INVALID -j DROP"); got != want {
 			t.Errorf("with nf_conntrack_tcp_be_liberal=%s: got %d rules, want %d", value, got, want)
 		}
@@ -300,19 +294,19 @@ func TestNativeRulesInTheTablesOfIPTables(t *testing.T) {
 	nft := func(command string) string {
 		t.Helper()
 		out, err := iptables.NFT(ctx, command)
-		must(t, err)
+		testkit.Must(t, err)
 		return out
 	}
-	must(t, f.inspect(ctx))
-	must(t, f.apply(ctx, testDNS))
+	testkit.Must(t, f.inspect(ctx))
+	testkit.Must(t, f.apply(ctx, testDNS))
 	for _, chain := range []string{"filter INPUT", "filter FORWARD", "nat PREROUTING", "nat POSTROUTING"} {
 		nft("insert rule ip " + chain + " ct state established accept")
 	}
 	nft("add chain ip nat DOCKER; insert rule ip nat PREROUTING jump DOCKER") // the hook must move before it
 	f.set(nil, newService(1), newEndpoint("10.77.0.2", true, true, false))
 	for range 2 {
-		must(t, f.inspect(ctx))
-		must(t, f.apply(ctx, testDNS))
+		testkit.Must(t, f.inspect(ctx))
+		testkit.Must(t, f.apply(ctx, testDNS))
 	}
 	nat := kernelRules(t)["nat"]
 	if got, want := fmt.Sprint(nat.ByChain()["PREROUTING"]), "[{PREROUTING [-j HOLDFAST-abc123-S-PRE]} {PREROUTING [-j DOCKER]} {PREROUTING [-m nftables]}]"; got != want {
@@ -322,9 +316,9 @@ func TestNativeRulesInTheTablesOfIPTables(t *testing.T) {
 		t.Errorf("the new Service is missing: %v", nat)
 	}
 
-	must(t, Remove(ctx, testNetwork))
+	testkit.Must(t, Remove(ctx, testNetwork))
 	_, err := podnet.Net{ID: testNetwork.ID, Bridge: testNetwork.Bridge, Subnet: testNetwork.PodSubnet, SharedDir: t.TempDir()}.Remove(ctx)
-	must(t, err)
+	testkit.Must(t, err)
 	if left := nft("list ruleset"); strings.Contains(left, "HOLDFAST") || strings.Count(left, "ct state established accept") != 4 {
 		t.Errorf("after the removal, want only the native rules:\n%s", left)
 	}

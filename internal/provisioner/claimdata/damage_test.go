@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -35,14 +36,14 @@ func TestDamagedVolumeIsReplaced(t *testing.T) {
 				n := newTestNode(t)
 				n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: test.quota})
 				v := n.directory("db", oldFiles())
-				must(t, test.damage(filepath.Dir(v.Path)))
+				testkit.Must(t, test.damage(filepath.Dir(v.Path)))
 
 				_, _, err := n.read(v, SessionConfig{})
 				wantError(t, err, "restore --claim shop/db --overwrite")
 				if err := n.restore(archiveOf(v), Reject, target(v)); !errors.Is(err, ErrHasData) {
 					t.Fatalf("without --overwrite: got %v, want %v", err, ErrHasData)
 				}
-				must(t, n.restore(archiveOf(v), Overwrite, target(v)))
+				testkit.Must(t, n.restore(archiveOf(v), Overwrite, target(v)))
 				wantFiles(t, v.Path, newFiles())
 				if trash := n.trash(); len(trash) != 1 {
 					t.Errorf("the trash has %q, want the damaged volume", trash)
@@ -57,8 +58,8 @@ func TestUnfinishedSwapInImageFile(t *testing.T) {
 	n := newTestNode(t)
 	n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: dirpool.QuotaImage})
 	v := n.directory("db", halfSwapped()) // its image file is not mounted, as after a reboot
-	t.Cleanup(func() { must(t, n.pool().DetachAll()) })
-	must(t, n.checkMount(New(n.cfg), v))
+	t.Cleanup(func() { testkit.Must(t, n.pool().DetachAll()) })
+	testkit.Must(t, n.checkMount(New(n.cfg), v))
 	wantFiles(t, v.Path, newFiles())
 }
 
@@ -74,14 +75,14 @@ func TestHasIntactCopy(t *testing.T) {
 		"emptied":      {func(_ *testNode, v *Volume) error { return os.Remove(filepath.Join(v.Path, "old")) }, false},
 		"damaged":      {func(_ *testNode, v *Volume) error { return os.RemoveAll(v.Path) }, false},
 		"only its former data is in the trash": {func(n *testNode, v *Volume) error {
-			must(n.t, n.restore(archiveOf(v), Overwrite, v))
+			testkit.Must(n.t, n.restore(archiveOf(v), Overwrite, v))
 			return os.RemoveAll(filepath.Dir(v.Path))
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
 			v := n.directory("db", oldFiles())
-			must(t, test.change(n, v))
+			testkit.Must(t, test.change(n, v))
 			if got := New(n.cfg).HasIntactCopy(fromBackup(v)); got != test.want {
 				t.Errorf("got %v, want %v", got, test.want)
 			}

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -21,7 +22,7 @@ func (n *testNode) device(name string, mode corev1.PersistentVolumeMode) *Volume
 	v := n.bind(name, corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: path}})
 	v.pv.Spec.VolumeMode = &mode
 	v, err := n.objects.Find(v.Claim)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return v
 }
 
@@ -39,7 +40,7 @@ func (n *testNode) overwrite(target Target, source Source) error {
 func onDisk(t *testing.T, v *Volume, use func(dir string)) {
 	t.Helper()
 	filesystem, err := openFilesystem(t.Context(), v, v.Path, true)
-	must(t, err)
+	testkit.Must(t, err)
 	defer filesystem.close()
 	use(filesystem.dir)
 }
@@ -61,9 +62,9 @@ func TestUnfinishedSwapOnDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
 			v := n.device("db", corev1.PersistentVolumeFilesystem)
-			must(t, New(n.cfg).noteDeviceSwap(v))
+			testkit.Must(t, New(n.cfg).noteDeviceSwap(v))
 			onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
-			must(t, use(n, v))
+			testkit.Must(t, use(n, v))
 			onDisk(t, v, func(dir string) { wantFiles(t, dir, newFiles()) })
 		})
 	}
@@ -73,7 +74,7 @@ func TestUnfinishedSwapOnDiskThatContainerUses(t *testing.T) {
 	testenv.Need(t, "root", "pivot_root")
 	n := newTestNode(t)
 	v := n.device("db", corev1.PersistentVolumeFilesystem)
-	must(t, New(n.cfg).noteDeviceSwap(v))
+	testkit.Must(t, New(n.cfg).noteDeviceSwap(v))
 	onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
 	disktest.Mount(t, v.Path, n.path("mnt"), "ext4")
 	startContainer(t, n.path("mnt"), "rw")
@@ -116,7 +117,7 @@ func TestKilledImportLeavesNoStageOnDisk(t *testing.T) {
 	wantError(t, n.overwrite(Target{Volume: v}, source), "the volume is unchanged")
 
 	onDisk(t, v, func(dir string) { files{"old": "friday", ".holdfast-import/new/new": "m"}.write(t, dir) })
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 	onDisk(t, v, func(dir string) { wantFiles(t, dir, oldFiles()) })
 }
 
@@ -144,13 +145,13 @@ func TestPartlyWrittenRawDevice(t *testing.T) {
 	}{
 		"nothing is done": {func(*testNode, *Volume) {}, false},
 		"the import is repeated": {func(n *testNode, v *Volume) {
-			must(n.t, n.overwrite(Target{Volume: v}, rawImage(v)))
+			testkit.Must(n.t, n.overwrite(Target{Volume: v}, rawImage(v)))
 			n.wantStep("whose last 5.0MiB are left unchanged")
 		}, true},
-		"it is accepted as it is":       {func(n *testNode, v *Volume) { must(n.t, New(n.cfg).Takeover(v.Path)) }, true},
+		"it is accepted as it is":       {func(n *testNode, v *Volume) { testkit.Must(n.t, New(n.cfg).Takeover(v.Path)) }, true},
 		"a new claim recovers the data": {func(_ *testNode, v *Volume) { recreate(v) }, false},
 		"it is wiped for a new claim": {func(n *testNode, v *Volume) {
-			must(n.t, os.WriteFile(v.Path, make([]byte, 8<<20), 0))
+			testkit.Must(n.t, os.WriteFile(v.Path, make([]byte, 8<<20), 0))
 			recreate(v)
 		}, true},
 	} {

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -21,8 +22,8 @@ func TestExportedVolumesAreProtectedAgain(t *testing.T) {
 	other := n.directory("other", oldFiles()).pv
 	gate := New(n.cfg)
 	volumes := fake.NewClientset(first, second, changed, other).CoreV1().PersistentVolumes()
-	must(t, gate.MarkExported(t.Context(), volumes, []string{first.Name, changed.Name}))
-	must(t, gate.MarkExported(t.Context(), volumes, []string{second.Name}))
+	testkit.Must(t, gate.MarkExported(t.Context(), volumes, []string{first.Name, changed.Name}))
+	testkit.Must(t, gate.MarkExported(t.Context(), volumes, []string{second.Name}))
 	if !gate.recordOfPV(first).Exported || gate.recordOfPV(other).Exported {
 		t.Errorf("got the records %+v and %+v", gate.recordOfPV(first), gate.recordOfPV(other))
 	}
@@ -30,10 +31,10 @@ func TestExportedVolumesAreProtectedAgain(t *testing.T) {
 	// An older store is restored, but for one volume whose policy the operator has set to Delete again.
 	changed.Annotations = map[string]string{AnnExported: "true"}
 	volumes = fake.NewClientset(first, second, changed, other).CoreV1().PersistentVolumes()
-	must(t, gate.ProtectExported(t.Context(), volumes))
+	testkit.Must(t, gate.ProtectExported(t.Context(), volumes))
 	for name, want := range map[string]corev1.PersistentVolumeReclaimPolicy{first.Name: retain, second.Name: retain, changed.Name: erase, other.Name: erase} {
 		pv, err := volumes.Get(t.Context(), name, metav1.GetOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 		if got := pv.Spec.PersistentVolumeReclaimPolicy; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -58,16 +59,16 @@ func TestVolumeThatClusterUses(t *testing.T) {
 	n := newTestNode(t)
 	v := n.directory("db", oldFiles())
 	gate := New(n.cfg)
-	must(t, gate.MarkExported(t.Context(), fake.NewClientset(v.pv).CoreV1().PersistentVolumes(), []string{v.pv.Name}))
+	testkit.Must(t, gate.MarkExported(t.Context(), fake.NewClientset(v.pv).CoreV1().PersistentVolumes(), []string{v.pv.Name}))
 	disktest.PodWithMount(t, n.cfg.PodsDir, "own", v.pv.Name, v.Path)
 	disktest.PodWithMount(t, t.TempDir(), "of-a-copy", v.pv.Name, t.TempDir())
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 
 	// The PersistentVolume of the test has no annotation, like one from an older backup.
 	stop := disktest.PodWithMount(t, t.TempDir(), "foreign", v.pv.Name, v.Path)
 	wantError(t, n.checkMount(gate, v), "a pod of the cluster has it")
-	must(t, os.Remove(n.cfg.ExportedFile))
+	testkit.Must(t, os.Remove(n.cfg.ExportedFile))
 	wantError(t, n.checkMount(gate, v), "a pod of the cluster has it")
 	stop()
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 }

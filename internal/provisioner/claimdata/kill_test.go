@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -51,15 +52,15 @@ func TestKillAtEveryStep(t *testing.T) {
 	}
 	if args := strings.SplitN(os.Getenv(killedEnv), ":", 3); len(args) == 3 {
 		step, err := strconv.Atoi(args[0])
-		must(t, err)
+		testkit.Must(t, err)
 		operation, host := args[1], args[2]
 		n := newTestNodeIn(t, host)
 		volumes := n.killedVolumes(nil)
 		dieAtStep(t, step)
 		if operation == "undo" {
-			must(t, n.undo())
+			testkit.Must(t, n.undo())
 		} else {
-			must(t, restore(n, volumes))
+			testkit.Must(t, restore(n, volumes))
 		}
 		return
 	}
@@ -84,23 +85,23 @@ func TestKillAtEveryStep(t *testing.T) {
 					wantFiles(t, v.Path, content)
 				}
 				if operation == "undo" {
-					must(t, restore(n, volumes))
+					testkit.Must(t, restore(n, volumes))
 				}
 
 				finished = runUntilStep(t, operation+":"+host, step)
 				if operation == "repeated restore" && !finished {
 					entries, err := New(n.cfg).undoLog().Read()
-					must(t, err)
+					testkit.Must(t, err)
 					if len(entries) == 0 || entries.Interrupted(entries.Claims()) != 0 {
-						must(t, restore(n, volumes))
+						testkit.Must(t, restore(n, volumes))
 					}
 				}
 				for _, v := range volumes {
 					if v.pv == nil {
-						must(t, New(n.cfg).CheckHostPath(v.Path))
-						must(t, filetree.Remove(filepath.Join(v.Path, treetar.StageName))) // as the next backup does
+						testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
+						testkit.Must(t, filetree.Remove(filepath.Join(v.Path, treetar.StageName))) // as the next backup does
 					} else {
-						must(t, n.checkMount(New(n.cfg), v))
+						testkit.Must(t, n.checkMount(New(n.cfg), v))
 					}
 					if exists(v.Path + "/b") {
 						want(v, before)
@@ -110,7 +111,7 @@ func TestKillAtEveryStep(t *testing.T) {
 				}
 
 				if err := n.undo(); !errors.Is(err, ErrNothingToUndo) {
-					must(t, err)
+					testkit.Must(t, err)
 				}
 				for _, v := range volumes {
 					want(v, before)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -53,9 +54,9 @@ func unmountedVolume(t *testing.T) (*testNode, *Volume) {
 	n := newTestNode(t)
 	disktest.Tmpfs(t, n.path("disk"))
 	v := n.hostPath("db", "disk/db", oldFiles())
-	must(t, n.checkMount(New(n.cfg), v))
+	testkit.Must(t, n.checkMount(New(n.cfg), v))
 	disktest.Unmount(t, n.path("disk"))
-	must(t, os.Mkdir(v.Path, 0o755)) // as DirectoryOrCreate does
+	testkit.Must(t, os.Mkdir(v.Path, 0o755)) // as DirectoryOrCreate does
 	return n, v
 }
 
@@ -75,11 +76,11 @@ func TestMissingDisk(t *testing.T) {
 		t.Errorf("got the problems %v", got)
 	}
 
-	must(t, New(n.cfg).Takeover(v.Path))
+	testkit.Must(t, New(n.cfg).Takeover(v.Path))
 	if got := gate.Problems(allUsed); len(got) > 0 {
 		t.Errorf("after the takeover: got %v", got)
 	}
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 	wantError(t, gate.Takeover(n.path("mistyped")), "is not the hostDir")
 }
 
@@ -87,7 +88,7 @@ func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
 	n, v := unmountedVolume(t)
 	n.cfg.WaitForDisks = false
 	gate := New(n.cfg)
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 	if got := gate.Problems(allUsed); len(got) != 1 || got[0].IsError() {
 		t.Errorf("got %v, want a warning", got)
 	}
@@ -102,9 +103,9 @@ func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
 func TestRestoredNodeWaitsForDisk(t *testing.T) {
 	n, v := unmountedVolume(t)
 	records, err := New(n.cfg).Mounts()
-	must(t, err)
-	must(t, os.RemoveAll(n.cfg.Owner.StateDir))
-	must(t, New(n.cfg).AddMounts(records))
+	testkit.Must(t, err)
+	testkit.Must(t, os.RemoveAll(n.cfg.Owner.StateDir))
+	testkit.Must(t, New(n.cfg).AddMounts(records))
 	if err := n.checkMount(New(n.cfg), v); !isMissingDisk(err) {
 		t.Errorf("got %v", err)
 	}
@@ -115,11 +116,11 @@ func TestMissingDestination(t *testing.T) {
 	n := newTestNode(t)
 	gate, dir := New(n.cfg), n.path("usb/snapshots")
 	disktest.Tmpfs(t, n.path("usb"))
-	must(t, gate.CheckDestination(dir))
+	testkit.Must(t, gate.CheckDestination(dir))
 	disktest.Unmount(t, n.path("usb"))
 	if err := gate.CheckDestination(dir); !isMissingDisk(err) {
 		t.Errorf("got %v", err)
 	}
-	must(t, gate.Takeover(dir))
-	must(t, gate.CheckDestination(dir))
+	testkit.Must(t, gate.Takeover(dir))
+	testkit.Must(t, gate.CheckDestination(dir))
 }

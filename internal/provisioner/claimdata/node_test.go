@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -27,29 +28,23 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // files is the content of a volume, by relative path.
 type files map[string]string
 
 func (f files) write(t *testing.T, dir string) {
 	t.Helper()
-	must(t, os.MkdirAll(dir, 0o755))
+	testkit.Must(t, os.MkdirAll(dir, 0o755))
 	for name, content := range f {
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
+		testkit.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		testkit.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
 	}
 }
 
 func wantFiles(t *testing.T, dir string, want files) {
 	t.Helper()
 	got := files{}
-	must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+	testkit.Must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if name == treetar.TrashName {
 			return fs.SkipDir
 		}
@@ -90,7 +85,7 @@ func newTestNodeIn(t *testing.T, host string) *testNode {
 	t.Helper()
 	n := &testNode{t: t, host: host}
 	root := n.path("root")
-	must(t, os.MkdirAll(root, 0o755))
+	testkit.Must(t, os.MkdirAll(root, 0o755))
 	n.cfg = Config{
 		Owner:             dirpool.Node{ID: "own", Root: root, StateDir: filepath.Join(root, "disk-records"), New: true},
 		DefaultClass:      "local",
@@ -120,7 +115,7 @@ func (n *testNode) open(cfg SessionConfig) *Session {
 	cfg.Progress = n
 	s := New(n.cfg).Open(cfg)
 	s.SetObjects(n.objects)
-	n.t.Cleanup(func() { must(n.t, s.Close()) })
+	n.t.Cleanup(func() { testkit.Must(n.t, s.Close()) })
 	return s
 }
 
@@ -147,7 +142,7 @@ func (n *testNode) bind(name string, source corev1.PersistentVolumeSource) *Volu
 	n.objects.Claims = append(n.objects.Claims, claim)
 	n.objects.Volumes = append(n.objects.Volumes, pv)
 	v, err := n.objects.Find("shop/" + name)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return v
 }
 
@@ -175,8 +170,8 @@ func (n *testNode) directory(name string, content files) *Volume {
 func (n *testNode) addVolume(name string, record dirpool.Record, content files) {
 	n.t.Helper()
 	record.Bytes = 8 << 20
-	must(n.t, n.cfg.Owner.Register(n.pool()))
-	must(n.t, n.pool().Import(n.t.Context(), name, record, n.cfg.Classes["local"].Quota, func(dir string) error {
+	testkit.Must(n.t, n.cfg.Owner.Register(n.pool()))
+	testkit.Must(n.t, n.pool().Import(n.t.Context(), name, record, n.cfg.Classes["local"].Quota, func(dir string) error {
 		content.write(n.t, dir)
 		return nil
 	}))
@@ -195,7 +190,7 @@ func fromBackup(v *Volume) *Volume {
 func (n *testNode) trash() (dirs []string) {
 	n.t.Helper()
 	contents, err := n.pool().Read()
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	for name := range contents.Deleted {
 		dirs = append(dirs, n.pool().DeletedPath(name))
 	}
@@ -266,8 +261,8 @@ func (n *testNode) read(v *Volume, cfg SessionConfig) (names []string, omitted [
 	}
 	var stream bytes.Buffer
 	w := s.NewWriter(&stream)
-	must(n.t, s.Read(n.t.Context(), []*Volume{v}, w, func(string) string { return "." }))
-	must(n.t, w.Close())
+	testkit.Must(n.t, s.Read(n.t.Context(), []*Volume{v}, w, func(string) string { return "." }))
+	testkit.Must(n.t, w.Close())
 	for r := tar.NewReader(&stream); ; {
 		h, err := r.Next()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -31,13 +32,13 @@ func TestSurvivingPool(t *testing.T) {
 			n.setClass(dirpool.Class{HostDir: n.path("pool")})
 			if test.hasVolume {
 				n.directory("db", oldFiles())
-				must(t, os.RemoveAll(n.cfg.Owner.StateDir))
+				testkit.Must(t, os.RemoveAll(n.cfg.Owner.StateDir))
 			}
-			must(t, dirpool.Node{ID: test.owner}.Register(n.pool()))
+			testkit.Must(t, dirpool.Node{ID: test.owner}.Register(n.pool()))
 			if test.isOnHost {
 				n.cfg.OtherNodes = map[string]string{test.owner: n.path("other")}
 			}
-			must(t, New(n.cfg).Succeeding("former", n.objects).Inherit())
+			testkit.Must(t, New(n.cfg).Succeeding("former", n.objects).Inherit())
 			if err := n.cfg.Owner.Check(n.pool()); (err == nil) != test.inherited {
 				t.Errorf("got %v, want the pool inherited: %t", err, test.inherited)
 			}
@@ -94,7 +95,7 @@ func TestRelease(t *testing.T) {
 		t.Fatal(notes)
 	}
 	contents, err := n.pool().Read()
-	must(t, err)
+	testkit.Must(t, err)
 	if len(contents.Volumes) != 1 || !contents.Volumes[v.dirName()].Kept || n.pool().Owner() != "" {
 		t.Errorf("got %+v of the node %q", contents.Volumes, n.pool().Owner())
 	}
@@ -123,7 +124,7 @@ func TestTrashReserve(t *testing.T) {
 	if got := reserves(); !slices.Equal(got, []uint64{0, 0}) {
 		t.Errorf("with an empty trash: got %v MiB", got)
 	}
-	must(t, n.pool().Delete(name, name, 0))
+	testkit.Must(t, n.pool().Delete(name, name, 0))
 	if got := reserves(); !slices.Equal(got, []uint64{19, 0}) {
 		t.Errorf("got %v MiB, want a reserve on the disk of the trash alone", got)
 	}

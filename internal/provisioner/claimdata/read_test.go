@@ -36,17 +36,17 @@ func TestHoldCoversSharedDirectories(t *testing.T) {
 	n.hostPath("parent", "srv", files{})
 	n.hostPath("child", "srv/db/wal", files{})
 	n.hostPath("sibling", "srv/db2", files{})
-	must(t, os.Symlink("srv/db", n.path("link")))
+	testkit.Must(t, os.Symlink("srv/db", n.path("link")))
 	n.hostPath("linked", "link", nil)
 	want := []string{"shop/db", "shop/child", "shop/linked", "shop/parent"}
 
 	agent := &recordingAgent{}
 	_, _, err := n.read(v, SessionConfig{Agent: agent})
-	must(t, err)
+	testkit.Must(t, err)
 	a := archiveOf(v)
 	plan, err := n.open(SessionConfig{Agent: agent}).Plan(t.Context(), a.targets(v), PlanOptions{Conflict: Overwrite})
-	must(t, err)
-	must(t, plan.Apply(t.Context(), a))
+	testkit.Must(t, err)
+	testkit.Must(t, plan.Apply(t.Context(), a))
 
 	if len(agent.requests) != 2 {
 		t.Fatalf("got the holds %+v, want one for each operation", agent.requests)
@@ -69,8 +69,8 @@ func startContainer(t *testing.T, dir, options string) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 	cmd.Stderr = t.Output()
 	stdin, err := cmd.StdinPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	testkit.Must(t, err)
+	testkit.Must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = stdin.Close()
 		_ = cmd.Wait() // read fails at the end of its input
@@ -99,7 +99,7 @@ func TestContainerOfAnotherEngine(t *testing.T) {
 			startContainer(t, n.path(test.dir), test.options)
 
 			_, _, err := n.read(v, SessionConfig{})
-			must(t, err)
+			testkit.Must(t, err)
 			if warned := strings.Contains(n.steps[0], "may change while it is read"); warned != test.inUse {
 				t.Errorf("a backup says %q", n.steps)
 			}
@@ -107,7 +107,7 @@ func TestContainerOfAnotherEngine(t *testing.T) {
 			if test.inUse {
 				wantError(t, err, "in use by a container on this host")
 			} else {
-				must(t, err)
+				testkit.Must(t, err)
 			}
 		})
 	}
@@ -119,14 +119,14 @@ func TestOnlyTheOwnerIsRead(t *testing.T) {
 		says  string
 	}{
 		"the record names a later claim": {func(n *testNode, v *Volume) {
-			must(n.t, updateRecord(n.pool(), v.dirName(), func(r *dirpool.Record) {
+			testkit.Must(n.t, updateRecord(n.pool(), v.dirName(), func(r *dirpool.Record) {
 				r.Claim = "blog/db"
 				r.ClaimUID = "later"
 				r.FormerClaims = []types.UID{v.ClaimUID}
 			}))
 		}, "holds the data of claim blog/db"},
 		"the pool is another node's": {func(n *testNode, _ *Volume) {
-			must(n.t, dirpool.Node{ID: "other"}.Register(n.pool()))
+			testkit.Must(n.t, dirpool.Node{ID: "other"}.Register(n.pool()))
 		}, "belongs to the node other"},
 		"the provisioner holds it": {func(_ *testNode, v *Volume) {
 			v.pv.Annotations = map[string]string{"holdfast.dev/condition": "VolumeStale"}
@@ -148,12 +148,12 @@ func TestOnlyTheOwnerIsRead(t *testing.T) {
 func TestSurveyRecordsWhenTheDirectoryWasCreated(t *testing.T) {
 	n := newTestNode(t)
 	v := n.hostPath("db", "srv/db", oldFiles())
-	must(t, os.Chtimes(v.Path, time.Unix(1, 0), time.Unix(1, 0)))
+	testkit.Must(t, os.Chtimes(v.Path, time.Unix(1, 0), time.Unix(1, 0)))
 	_, _, err := n.read(v, SessionConfig{})
-	must(t, err)
+	testkit.Must(t, err)
 
 	want, err := exec.CommandContext(t.Context(), "stat", "--format=%W", v.Path).Output()
-	must(t, err)
+	testkit.Must(t, err)
 	// stat prints 0 if the filesystem does not record the time.
 	if got := fmt.Sprintln(max(v.Created.Unix(), 0)); got != string(want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -167,7 +167,7 @@ func TestAllOtherDataIsNamed(t *testing.T) {
 	n.addVolume("pvc-2_shop_cart", dirpool.Record{Claim: "shop/cart", Kept: true}, oldFiles())
 	n.addVolume("pvc-3_shop_tmp", dirpool.Record{Claim: "shop/tmp", Ephemeral: true}, oldFiles())
 	n.addVolume("pvc-4_shop_gone", dirpool.Record{Claim: "shop/gone"}, oldFiles())
-	must(t, n.pool().Delete("pvc-4_shop_gone", "pvc-4_shop_gone", 0))
+	testkit.Must(t, n.pool().Delete("pvc-4_shop_gone", "pvc-4_shop_gone", 0))
 
 	volumes, omitted := n.objects.List()
 	omitted = append(omitted, New(n.cfg).Unbound(n.objects)...)
@@ -187,7 +187,7 @@ func TestConfinedNodeWritesInsideItsRoot(t *testing.T) {
 	v := n.hostPath("photos", "photos", oldFiles())
 	n.cfg.ConfineDir = n.path("root/host-volumes")
 	for _, target := range []*Volume{fromBackup(v), v} {
-		must(t, n.restore(archiveOf(v), Overwrite, target))
+		testkit.Must(t, n.restore(archiveOf(v), Overwrite, target))
 		wantFiles(t, v.Path, oldFiles())
 		wantFiles(t, filepath.Join(n.cfg.ConfineDir, v.Path), newFiles())
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -92,7 +93,7 @@ func TestOneClaimStopsAll(t *testing.T) {
 		},
 		"its volume was given to another claim": {
 			func(n *testNode, second *Volume, _ *archive) {
-				must(n.t, updateRecord(n.pool(), second.dirName(), func(r *dirpool.Record) { r.Claim = "blog/db" }))
+				testkit.Must(n.t, updateRecord(n.pool(), second.dirName(), func(r *dirpool.Record) { r.Claim = "blog/db" }))
 			},
 			"claim shop/second: its volume has since been given to claim blog/db",
 		},
@@ -118,7 +119,7 @@ func TestEmptyStreamReplacesNothing(t *testing.T) {
 	n := newTestNode(t)
 	for _, v := range []*Volume{n.directory("db", oldFiles()), n.hostPath("media", "srv", oldFiles())} {
 		plan, err := n.open(SessionConfig{}).Plan(t.Context(), []Target{{Volume: v}}, PlanOptions{Conflict: Overwrite})
-		must(t, err)
+		testkit.Must(t, err)
 		wantError(t, plan.Apply(t.Context(), archive{}), "the archive has no files")
 		onlyDirectories := archive{claims: map[string]files{v.Claim: {"a/b/": ""}}}
 		wantError(t, plan.Apply(t.Context(), onlyDirectories), "the archive has no files")
@@ -181,7 +182,7 @@ func TestSharedDirectories(t *testing.T) {
 				volumes = append(volumes, fromBackup(all[claim]))
 			}
 			a := archive{claims: map[string]files{"shop/outer": outer, "shop/twin": outer, "shop/inner": {"rows": "monday"}}}
-			must(t, n.restore(a, Overwrite, volumes...))
+			testkit.Must(t, n.restore(a, Overwrite, volumes...))
 			wantFiles(t, n.path("srv"), test.want)
 		})
 	}
@@ -208,8 +209,8 @@ func TestPoolAndBackupInsideVolume(t *testing.T) {
 
 	a := archiveOf(browser)
 	plan, err := n.open(cfg).Plan(t.Context(), a.targets(browser), PlanOptions{Conflict: Overwrite})
-	must(t, err)
-	must(t, plan.Apply(t.Context(), a))
+	testkit.Must(t, err)
+	testkit.Must(t, plan.Apply(t.Context(), a))
 	wantFiles(t, db.Path, oldFiles())
 	for name, want := range map[string]bool{"new": true, "node.tar": true, "old": false, "k8s/old": false} {
 		if _, err := os.Stat(filepath.Join(browser.Path, name)); (err == nil) != want {
@@ -231,13 +232,13 @@ func TestMountInsideVolume(t *testing.T) {
 	}
 	older := archive{claims: map[string]files{v.Claim: {"library/movies/film": "from before the disk"}}}
 	wantError(t, n.restore(older, Overwrite, v), "unmount it")
-	must(t, n.restore(archiveOf(v), Overwrite, v))
+	testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
 	wantFiles(t, v.Path, files{"new": "monday", "library/movies/film": "the only copy"})
 }
 
 func TestDirectoriesThatAreNeverReplaced(t *testing.T) {
 	n := newTestNode(t)
-	must(t, os.Symlink(n.path("unmounted/data"), n.path("link")))
+	testkit.Must(t, os.Symlink(n.path("unmounted/data"), n.path("link")))
 	for dir, says := range map[string]string{"root": "the node's root directory", "link": "a link to a directory that does not exist"} {
 		v := n.hostPath(dir, dir, nil)
 		wantError(t, n.restore(archiveOf(v), Overwrite, v), says)
@@ -248,7 +249,7 @@ func TestWithoutTrash(t *testing.T) {
 	n := newTestNode(t)
 	n.setClass(dirpool.Class{HostDir: string(n.pool()), TrashPeriod: &metav1.Duration{}})
 	volumes := []*Volume{n.directory("db", oldFiles()), n.hostPath("media", "srv", oldFiles())}
-	must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
+	testkit.Must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
 	if trash := n.trash(); len(trash) > 0 || !strings.Contains(n.steps[0], "cannot go to the trash") {
 		t.Errorf("got the trash %q and the steps %q, want a warning first", trash, n.steps)
 	}
@@ -257,9 +258,9 @@ func TestWithoutTrash(t *testing.T) {
 func smallDisk(t *testing.T, dir, size string) {
 	t.Helper()
 	testenv.Need(t, "root")
-	must(t, os.MkdirAll(dir, 0o755))
-	must(t, unix.Mount("small", dir, "tmpfs", 0, "size="+size))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	testkit.Must(t, os.MkdirAll(dir, 0o755))
+	testkit.Must(t, unix.Mount("small", dir, "tmpfs", 0, "size="+size))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 }
 
 func TestRoom(t *testing.T) {
@@ -286,7 +287,7 @@ func TestRoom(t *testing.T) {
 				wantError(t, err, "claim shop/a: its data needs 3.0Mi")
 				want = large("o")
 			} else {
-				must(t, err)
+				testkit.Must(t, err)
 				n.wantStep(test.says)
 			}
 			for _, v := range volumes {
@@ -310,7 +311,7 @@ func TestVolumeGetsTheSizeOfItsData(t *testing.T) {
 			n := newTestNode(t)
 			n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: dirpool.QuotaImage})
 			v := fromBackup(n.directory("photos", nil))
-			must(t, n.restore(archive{claims: map[string]files{v.Claim: content}}, Reject, v))
+			testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: content}}, Reject, v))
 			n.wantStep("which its data needs")
 			wantFiles(t, v.Path, content)
 		})
@@ -350,7 +351,7 @@ func TestRestoreOfClaimWithNewerVolume(t *testing.T) {
 				t.Errorf("the claim reads %q, want %q", got, test.want)
 			}
 			contents, err := n.pool().Read()
-			must(t, err)
+			testkit.Must(t, err)
 			if len(contents.Volumes) != test.volumes {
 				t.Errorf("got the volumes %v, want %d", contents.Volumes, test.volumes)
 			}
@@ -372,9 +373,9 @@ func TestUnfinishedSwap(t *testing.T) {
 			v := n.directory("db", files{"a": "old", "b": "old"})
 			swap := filepath.Join(string(n.pool()), ".swap", v.dirName())
 			files{"swap.json": `{"version":1,"as":"pvc-db-replaced-1","period":3600000000000}`}.write(n.t, swap)
-			must(n.t, os.Rename(filepath.Dir(v.Path), filepath.Join(swap, "old")))
+			testkit.Must(n.t, os.Rename(filepath.Dir(v.Path), filepath.Join(swap, "old")))
 			n.addVolume(v.dirName(), *fromBackup(v).Record, files{"a": "new", "c": "new"})
-			must(n.t, os.Rename(filepath.Dir(v.Path), filepath.Join(swap, "new")))
+			testkit.Must(n.t, os.Rename(filepath.Dir(v.Path), filepath.Join(swap, "new")))
 			return v
 		},
 	}
@@ -390,7 +391,7 @@ func TestUnfinishedSwap(t *testing.T) {
 			t.Run(crashName+" before a "+useName, func(t *testing.T) {
 				n := newTestNode(t)
 				v := crash(n)
-				must(t, use(n, v))
+				testkit.Must(t, use(n, v))
 				wantFiles(t, v.Path, files{"a": "new", "c": "new"})
 				if trash := n.trash(); len(trash) != 1 {
 					t.Fatalf("the trash has %q", trash)
@@ -411,10 +412,10 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 		v := n.hostPath("db", "srv/db", halfMoved)
 		wantError(t, New(n.cfg).CheckHostPath(v.Path), "only a part of its files")
 		wantError(t, New(n.cfg).CheckHostPath(n.path("srv/db/wal")), "only a part of its files")
-		must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
+		testkit.Must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
 
-		must(t, n.checkMount(New(n.cfg), v))
-		must(t, New(n.cfg).CheckHostPath(v.Path))
+		testkit.Must(t, n.checkMount(New(n.cfg), v))
+		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
 	})
 	t.Run("the files of a container are not moved", func(t *testing.T) {
 		n := newTestNode(t)
@@ -442,7 +443,7 @@ func TestInterruptedRestoreLeavesRoomForItsRepeat(t *testing.T) {
 			smallDisk(t, n.path("disk"), "8m")
 			n.setClass(dirpool.Class{HostDir: n.path("disk/volumes")})
 			v := interrupt(n)
-			must(t, n.restore(archive{claims: map[string]files{v.Claim: {"new": large}}}, Overwrite, v))
+			testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: {"new": large}}}, Overwrite, v))
 			wantFiles(t, v.Path, files{"new": large})
 		})
 	}
@@ -453,15 +454,15 @@ func TestUnfinishedSwapOfTheLastRelease(t *testing.T) {
 	present := files{"b": "written since", legacyStage + "/old/a": "old", legacyStage + "/new/a": "new"}
 	v := n.hostPath("db", "srv", present)
 	gate := New(n.cfg)
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.checkMount(gate, v))
 	_, omitted, err := n.read(v, SessionConfig{})
 	if problems := gate.Problems(allUsed); err != nil || len(omitted) != 1 || len(problems) != 1 {
 		t.Errorf("got %v, the omissions %v and the problems %v", err, omitted, problems)
 	}
 	wantFiles(t, v.Path, present)
 
-	must(t, n.restore(archiveOf(v), Overwrite, v))
-	must(t, n.checkMount(gate, v))
+	testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
+	testkit.Must(t, n.checkMount(gate, v))
 	wantFiles(t, v.Path, newFiles())
 	if problems := gate.Problems(allUsed); len(problems) > 0 {
 		t.Errorf("after the import: got %v", problems)

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -51,8 +52,8 @@ func TestUndo(t *testing.T) {
 			testenv.Need(n.t, "root", "loop", "mkfs.ext4")
 			n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: dirpool.QuotaImage})
 			v := n.directory("db", files{})
-			must(n.t, n.open(SessionConfig{}).Check(n.t.Context(), v))
-			n.t.Cleanup(func() { must(n.t, n.pool().DetachAll()) })
+			testkit.Must(n.t, n.open(SessionConfig{}).Check(n.t.Context(), v))
+			n.t.Cleanup(func() { testkit.Must(n.t, n.pool().DetachAll()) })
 			return v
 		},
 	} {
@@ -75,11 +76,11 @@ func TestUndo(t *testing.T) {
 				excluded.write(t, v.Path)
 
 				for _, day := range []string{"tuesday", "monday"} {
-					must(t, n.restore(archive{claims: map[string]files{v.Claim: version(day)}}, Overwrite, v))
+					testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: version(day)}}, Overwrite, v))
 					want(day)
 				}
 				for _, day := range []string{"tuesday", "friday"} {
-					must(t, n.undo())
+					testkit.Must(t, n.undo())
 					want(day)
 				}
 				if err := n.undo(); !errors.Is(err, ErrNothingToUndo) {
@@ -94,15 +95,15 @@ func TestUndoOnDevice(t *testing.T) {
 	n := newTestNode(t)
 	v := n.device("db", corev1.PersistentVolumeFilesystem)
 	onDisk(t, v, func(dir string) { files{"old": "friday", "media/film": "x"}.write(t, dir) })
-	must(t, n.overwrite(Target{Volume: v, Excluded: []string{"media"}}, archiveOf(v)))
+	testkit.Must(t, n.overwrite(Target{Volume: v, Excluded: []string{"media"}}, archiveOf(v)))
 	onDisk(t, v, func(dir string) { wantFiles(t, dir, files{"new": "monday", "media/film": "x"}) })
 
 	s := n.open(SessionConfig{Agent: &recordingAgent{}})
 	undo, err := s.LastRestore(allUsed)
-	must(t, err)
+	testkit.Must(t, err)
 	plan, err := s.PlanUndo(t.Context(), undo, n.objects, false)
-	must(t, err)
-	must(t, plan.Apply(t.Context(), nil))
+	testkit.Must(t, err)
+	testkit.Must(t, plan.Apply(t.Context(), nil))
 	onDisk(t, v, func(dir string) { wantFiles(t, dir, files{"old": "friday", "media/film": "x"}) })
 }
 
@@ -120,12 +121,12 @@ func TestTrashOfSecondDiskExpires(t *testing.T) {
 			n.setClass(dirpool.Class{HostDir: string(n.pool()), TrashPeriod: &metav1.Duration{Duration: time.Hour}})
 			smallDisk(t, n.path("disk"), "1m")
 			volumes := []*Volume{n.directory("db", oldFiles()), n.hostPath("uploads", "disk/uploads", oldFiles())}
-			must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
+			testkit.Must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
 			run := func(d time.Duration) {
 				synctest.Test(t, func(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), d+time.Second)
 					defer cancel()
-					must(t, New(n.cfg).ExpireTrash(ctx, slog.New(slog.DiscardHandler)))
+					testkit.Must(t, New(n.cfg).ExpireTrash(ctx, slog.New(slog.DiscardHandler)))
 				})
 			}
 
@@ -150,11 +151,11 @@ func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
 	smallDisk(t, n.path("disk"), "8m")
 	v := n.hostPath("db", "disk/db", large("a"))
 	for _, fill := range []string{"b", "c"} {
-		must(t, n.restore(archive{claims: map[string]files{v.Claim: large(fill)}}, Overwrite, v))
+		testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: large(fill)}}, Overwrite, v))
 	}
 	n.wantStep("is ERASED from the trash")
 
-	must(t, n.undo())
+	testkit.Must(t, n.undo())
 	wantError(t, n.undo(), "erased to free space")
 	wantFiles(t, v.Path, large("b"))
 }

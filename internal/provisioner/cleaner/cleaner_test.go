@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -25,19 +26,13 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func newCleaner() *Cleaner { return New(Config{Inventory: diskprobe.New()}) }
 
 func request(t *testing.T, path string, spec Spec) Request {
 	t.Helper()
 	e := diskprobe.New().Inspect(t.Context(), path)
-	must(t, e.Err)
+	testkit.Must(t, e.Err)
 	return Request{Path: path, Identity: e.Identity, Spec: spec}
 }
 
@@ -54,7 +49,7 @@ func soil(t *testing.T, path string, size int) {
 	t.Helper()
 	data := bytes.Repeat([]byte(secret), size/len(secret))
 	copy(data, "LABELONE")
-	must(t, os.WriteFile(path, data, 0o600))
+	testkit.Must(t, os.WriteFile(path, data, 0o600))
 }
 
 func soiled(t *testing.T) *disktest.Device {
@@ -67,7 +62,7 @@ func soiled(t *testing.T) *disktest.Device {
 func holdsSecret(t *testing.T, path string) bool {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	must(t, err)
+	testkit.Must(t, err)
 	return bytes.Contains(data, []byte(secret))
 }
 
@@ -91,7 +86,7 @@ func TestMethodsOnRealDevices(t *testing.T) {
 					t.Errorf("Verify before the wipe: got %v, want %v", err, ErrNotClean)
 				}
 				report, err := newCleaner().Clean(t.Context(), req)
-				must(t, err)
+				testkit.Must(t, err)
 				if got, want := holdsSecret(t, d.path), method == Reset && !d.discards; got != want {
 					t.Errorf("data is left: got %v, want %v", got, want)
 				}
@@ -102,7 +97,7 @@ func TestMethodsOnRealDevices(t *testing.T) {
 					t.Errorf("identity was %v, is %v, is reported as %v", req.Identity, now, report.Identity)
 				}
 				_, err = newCleaner().Verify(t.Context(), req)
-				must(t, err)
+				testkit.Must(t, err)
 			})
 		}
 	}
@@ -114,11 +109,11 @@ func TestMkfsThenReset(t *testing.T) {
 			testenv.Need(t, "mkfs."+fsType)
 			d, dir := inMemory(t, "tmpfs", 300*mib), t.TempDir()
 			_, err := newCleaner().Clean(t.Context(), request(t, d.Path, Spec{Method: Mkfs, FSType: fsType}))
-			must(t, err)
+			testkit.Must(t, err)
 			disktest.Mount(t, d.Path, dir, fsType)
 			disktest.Unmount(t, dir)
 			_, err = newCleaner().Clean(t.Context(), request(t, d.Path, Spec{Method: Reset}))
-			must(t, err)
+			testkit.Must(t, err)
 			if found := disktest.Run(t, "wipefs", d.Path); found != "" {
 				t.Errorf("wipefs finds:\n%s", found)
 			}
@@ -182,7 +177,7 @@ func TestWipeStaysWithTheOpenDevice(t *testing.T) {
 		}
 	}
 	_, err := newCleaner().Clean(t.Context(), req)
-	must(t, err)
+	testkit.Must(t, err)
 	if holdsSecret(t, ours.Path) || !holdsSecret(t, link) {
 		t.Error("the wrong device was wiped")
 	}
@@ -217,9 +212,9 @@ func TestThinDeviceRemainsThin(t *testing.T) {
 	d := inMemory(t, "tmpfs", 2*readBackSize)
 	soil(t, d.Path, 4*mib)
 	report, err := newCleaner().Clean(t.Context(), request(t, d.Path, Spec{}))
-	must(t, err)
+	testkit.Must(t, err)
 	var stat unix.Stat_t
-	must(t, unix.Stat(d.Backing, &stat))
+	testkit.Must(t, unix.Stat(d.Backing, &stat))
 	if report.Verified != VerifiedZeroedOut || stat.Blocks != 0 {
 		t.Errorf("got %+v and %d allocated sectors", report, stat.Blocks)
 	}

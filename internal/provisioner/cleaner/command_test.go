@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
@@ -89,9 +90,9 @@ func TestUnchangedDeviceIsNotClean(t *testing.T) {
 		} {
 			t.Run(tc.name+"/"+where, func(t *testing.T) {
 				path, inventory := soiled(t).Path, diskprobe.New()
-				must(t, exec.CommandContext(t.Context(), "sh", "-ec", tc.tenant, path).Run())
+				testkit.Must(t, exec.CommandContext(t.Context(), "sh", "-ec", tc.tenant, path).Run())
 				before, err := inventory.Recheck(t.Context(), inventory.Inspect(t.Context(), path))
-				must(t, err)
+				testkit.Must(t, err)
 				req := request(t, path, shell("true"))
 				req.Mounted, req.DirtyDigest = tc.mounted, before.Digest
 				if _, err := run(newCleaner(), t.Context(), req); !errors.Is(err, tc.want) {
@@ -133,15 +134,15 @@ func TestChildrenDie(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, w, err := os.Pipe()
-			must(t, err)
+			testkit.Must(t, err)
 			defer r.Close()
-			must(t, r.SetReadDeadline(time.Now().Add(time.Minute)))
+			testkit.Must(t, r.SetReadDeadline(time.Now().Add(time.Minute)))
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			ended := make(chan error, 1)
 			go func() { ended <- errors.Join(run(ctx, w), w.Close()) }()
 			_, err = r.Read(make([]byte, 1))
-			must(t, err)
+			testkit.Must(t, err)
 			cancel()
 			if rest, err := io.ReadAll(r); err != nil || len(rest) > 0 {
 				t.Errorf("a child lives on: %q, %v", rest, err)
@@ -159,7 +160,7 @@ func FuzzOutput(f *testing.F) {
 	f.Fuzz(func(t *testing.T, printed []byte) {
 		out := &output{log: slog.New(slog.DiscardHandler)}
 		_, err := out.Write(append(printed, "\nthe end"...))
-		must(t, err)
+		testkit.Must(t, err)
 		if tail := out.tail(); len(tail) > tailSize || !utf8.ValidString(tail) || !strings.HasSuffix(tail, "the end") {
 			t.Errorf("got %q", tail)
 		}

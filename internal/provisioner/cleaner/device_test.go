@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A fakeDevice is a device in memory that can misbehave in the ways that real ones do.
@@ -101,7 +103,7 @@ func TestDeviceIsNotBelieved(t *testing.T) {
 			}
 			// A discard makes this device read as zeros while it still holds the data.
 			f = &fakeDevice{data: bytes.Repeat([]byte{1}, size), ignoresZeroOut: true}
-			must(t, tc.wipe(f.device(newCleaner()), t.Context()))
+			testkit.Must(t, tc.wipe(f.device(newCleaner()), t.Context()))
 			if !f.blank() || f.written != tc.written {
 				t.Errorf("wrote %d bytes, want %d and only zeros left", f.written, tc.written)
 			}
@@ -134,7 +136,7 @@ func TestZeroOutOfALargeDevice(t *testing.T) {
 func TestFailedDiscardFallsBackToZeros(t *testing.T) {
 	for _, wipe := range []func(*device, context.Context) error{(*device).zero, (*device).reset} {
 		f := &fakeDevice{data: bytes.Repeat([]byte{1}, mib), err: syscall.EREMOTEIO}
-		must(t, wipe(f.device(newCleaner()), t.Context()))
+		testkit.Must(t, wipe(f.device(newCleaner()), t.Context()))
 		if !f.blank() {
 			t.Error("data is left")
 		}
@@ -144,7 +146,7 @@ func TestFailedDiscardFallsBackToZeros(t *testing.T) {
 func TestWritesAreConcurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeDevice{data: make([]byte, 12*mib), latency: time.Millisecond}
-		must(t, f.device(newCleaner()).shred(t.Context()))
+		testkit.Must(t, f.device(newCleaner()).shred(t.Context()))
 		if f.mostActive != inFlight {
 			t.Errorf("%d writes were in flight, want %d", f.mostActive, inFlight)
 		}
@@ -169,7 +171,7 @@ func TestResume(t *testing.T) {
 					}
 					snapshots[p] = slices.Clone(f.data)
 				}
-				must(t, tc.wipe(d, t.Context()))
+				testkit.Must(t, tc.wipe(d, t.Context()))
 				if len(snapshots) < 2*tc.passes {
 					t.Fatalf("got only %d checkpoints", len(snapshots))
 				}
@@ -177,7 +179,7 @@ func TestResume(t *testing.T) {
 					f := &fakeDevice{data: data}
 					d := f.device(newCleaner())
 					d.resume = p
-					must(t, tc.wipe(d, t.Context()))
+					testkit.Must(t, tc.wipe(d, t.Context()))
 					if got, want := f.written+f.zeroed, (tc.passes-p.pass)*size-int(p.offset); got != want || !f.blank() {
 						t.Errorf("from %v: wiped %d bytes (blank: %v), want %d", p, got, f.blank(), want)
 					}
@@ -191,7 +193,7 @@ func TestResumeStartsOverIfTheWipedPartHoldsData(t *testing.T) {
 	f := &fakeDevice{data: bytes.Repeat([]byte{1}, readBackSize+mib)}
 	d := f.device(newCleaner())
 	d.resume.offset = 8 * mib
-	must(t, d.zero(t.Context()))
+	testkit.Must(t, d.zero(t.Context()))
 	if !f.blank() {
 		t.Error("data is left")
 	}

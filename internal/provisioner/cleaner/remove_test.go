@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
@@ -24,13 +25,13 @@ func TestRemoveAfterAHostileTenant(t *testing.T) {
 				disktest.Mount(t, d.Path, dir, fsType)
 			}
 			soil(t, outside+"/file", 64)
-			must(t, os.Symlink(outside, dir+"/link"))
-			must(t, unix.Mkfifo(dir+"/fifo", 0))
-			must(t, unix.Setxattr(dir, "user.note", []byte(secret), 0))
+			testkit.Must(t, os.Symlink(outside, dir+"/link"))
+			testkit.Must(t, unix.Mkfifo(dir+"/fifo", 0))
+			testkit.Must(t, unix.Setxattr(dir, "user.note", []byte(secret), 0))
 			for i := range 600 {
-				must(t, os.WriteFile(fmt.Sprint(dir, "/\xff\n", i), nil, 0))
+				testkit.Must(t, os.WriteFile(fmt.Sprint(dir, "/\xff\n", i), nil, 0))
 			}
-			must(t, os.Mkdir(dir+"/locked", 0))
+			testkit.Must(t, os.Mkdir(dir+"/locked", 0))
 			soil(t, dir+"/locked/file", 64)
 			if fsType == "btrfs" {
 				disktest.Run(t, "btrfs", "subvolume", "create", dir+"/subvolume")
@@ -42,11 +43,11 @@ func TestRemoveAfterAHostileTenant(t *testing.T) {
 			disktest.Run(t, "chattr", "+a", dir)
 
 			var limit unix.Rlimit
-			must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
-			must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 128, Max: limit.Max}))
-			defer func() { must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)) }()
+			testkit.Must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
+			testkit.Must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 128, Max: limit.Max}))
+			defer func() { testkit.Must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)) }()
 			_, err := newCleaner().Clean(t.Context(), request(t, dir, Spec{}))
-			must(t, err)
+			testkit.Must(t, err)
 			if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
 				t.Errorf("left: %v, %v", left, err)
 			}
@@ -66,7 +67,7 @@ func TestRemoveWithTooManyAttributesToList(t *testing.T) {
 	disktest.Mount(t, d.Path, dir, "xfs")
 	soil(t, dir+"/file", 64)
 	for i := range 300 {
-		must(t, unix.Setxattr(dir, fmt.Sprintf("user.%0240d", i), []byte{1}, 0))
+		testkit.Must(t, unix.Setxattr(dir, fmt.Sprintf("user.%0240d", i), []byte{1}, 0))
 	}
 	if _, err := unix.Listxattr(dir, make([]byte, mib)); !errors.Is(err, unix.E2BIG) {
 		t.Fatalf("listing them: got %v, want E2BIG", err)
@@ -84,14 +85,14 @@ func TestRemoveWithTooManyAttributesToList(t *testing.T) {
 func burrow(t *testing.T, dir string, depth int) {
 	t.Helper()
 	root, err := os.OpenRoot(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	for range depth {
-		must(t, root.Mkdir("deeper", 0o755))
+		testkit.Must(t, root.Mkdir("deeper", 0o755))
 		next, err := root.OpenRoot("deeper")
-		must(t, errors.Join(err, root.Close()))
+		testkit.Must(t, errors.Join(err, root.Close()))
 		root = next
 	}
-	must(t, root.Close())
+	testkit.Must(t, root.Close())
 }
 
 // The mount comes after all checks, and has the volume's own device number.

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
@@ -20,10 +21,10 @@ const acl = "\x02\x00\x00\x00" + "\x01\x00\x07\x00\xff\xff\xff\xff" + "\x02\x00\
 func rootOf(t *testing.T, path string) *diskprobe.RootAttributes {
 	t.Helper()
 	dir, err := os.Open(path)
-	must(t, err)
+	testkit.Must(t, err)
 	defer dir.Close()
 	root, err := diskprobe.ReadRoot(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	return root
 }
 
@@ -34,9 +35,9 @@ func TestRootIsRestored(t *testing.T) {
 			disktest.Mkfs(t, fsType, d.Path)
 			disktest.Mount(t, d.Path, dir, fsType)
 			fresh := rootOf(t, dir)
-			must(t, os.Chown(dir, 1000, 1000))
-			must(t, unix.Chmod(dir, 0o770))
-			must(t, unix.Setxattr(dir, "user.operator", []byte("rack 4"), 0))
+			testkit.Must(t, os.Chown(dir, 1000, 1000))
+			testkit.Must(t, unix.Chmod(dir, 0o770))
+			testkit.Must(t, unix.Setxattr(dir, "user.operator", []byte("rack 4"), 0))
 			recorded := rootOf(t, dir)
 
 			for _, tc := range []struct {
@@ -49,28 +50,28 @@ func TestRootIsRestored(t *testing.T) {
 				{"nothing recorded", Spec{}, nil, fresh},
 			} {
 				soil(t, dir+"/file", 64)
-				must(t, os.Chown(dir, 1234, 5678))
-				must(t, unix.Chmod(dir, 0o3700))
-				must(t, os.Chtimes(dir, time.Unix(1234, 0), time.Unix(1234, 0)))
-				must(t, os.MkdirAll(dir+"/lost+found", 0o700))
-				must(t, unix.Setxattr(dir+"/lost+found", "user.note", []byte(secret), 0))
+				testkit.Must(t, os.Chown(dir, 1234, 5678))
+				testkit.Must(t, unix.Chmod(dir, 0o3700))
+				testkit.Must(t, os.Chtimes(dir, time.Unix(1234, 0), time.Unix(1234, 0)))
+				testkit.Must(t, os.MkdirAll(dir+"/lost+found", 0o700))
+				testkit.Must(t, unix.Setxattr(dir+"/lost+found", "user.note", []byte(secret), 0))
 				for name, value := range map[string]string{
 					"user.operator": secret, "user.empty": "", "trusted.note": secret, "security.note": secret,
 					"system.posix_acl_access": acl, "system.posix_acl_default": acl,
 				} {
-					must(t, unix.Setxattr(dir, name, []byte(value), 0))
+					testkit.Must(t, unix.Setxattr(dir, name, []byte(value), 0))
 				}
 				disktest.Run(t, "chattr", "+dA", dir)
 
 				req := request(t, dir, tc.spec)
 				req.Root = tc.root
 				_, err := newCleaner().Clean(t.Context(), req)
-				must(t, err)
+				testkit.Must(t, err)
 				if diff := cmp.Diff(rootOf(t, dir), tc.want); diff != "" {
 					t.Errorf("%s (-got +want):\n%s", tc.name, diff)
 				}
 				var stat unix.Stat_t
-				must(t, unix.Stat(dir, &stat))
+				testkit.Must(t, unix.Stat(dir, &stat))
 				if left, _ := os.ReadDir(dir); len(left) > 0 || stat.Atim.Sec == 1234 || stat.Mtim.Sec == 1234 {
 					t.Errorf("%s: left %v, atime %v, mtime %v", tc.name, left, stat.Atim, stat.Mtim)
 				}
@@ -82,7 +83,7 @@ func TestRootIsRestored(t *testing.T) {
 func TestResetRootDeletesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	disktest.Tmpfs(t, dir)
-	must(t, os.Mkdir(dir+"/lost+found", 0o700))
+	testkit.Must(t, os.Mkdir(dir+"/lost+found", 0o700))
 	soil(t, dir+"/lost+found/file", 64)
 	if err := newCleaner().ResetRoot(t.Context(), request(t, dir, Spec{})); !errors.Is(err, ErrNotClean) || !holdsSecret(t, dir+"/lost+found/file") {
 		t.Errorf("got %v, want %v and the file", err, ErrNotClean)

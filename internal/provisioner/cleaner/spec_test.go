@@ -88,7 +88,7 @@ func TestScripts(t *testing.T) {
 				t.Fatalf("%v\n%s", err, out)
 			}
 			_, err := newCleaner().Verify(t.Context(), req)
-			must(t, err)
+			testkit.Must(t, err)
 		})
 	}
 }
@@ -106,10 +106,10 @@ func TestDiscardScriptLeavesNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, bin := inMemory(t, tc.fsType, 4*mib), t.TempDir()
-			must(t, os.WriteFile(d.Path, append(make([]byte, 3*mib), secret...), 0o600))
+			testkit.Must(t, os.WriteFile(d.Path, append(make([]byte, 3*mib), secret...), 0o600))
 			overwrites := tc.blkdiscard != ""
 			if overwrites {
-				must(t, os.WriteFile(bin+"/blkdiscard", []byte("#!/bin/sh\n"+tc.blkdiscard), 0o700))
+				testkit.Must(t, os.WriteFile(bin+"/blkdiscard", []byte("#!/bin/sh\n"+tc.blkdiscard), 0o700))
 			}
 			cmd := exec.Command("scripts/blkdiscard.sh")
 			cmd.Env = []string{"LOCAL_PV_BLKDEVICE=" + d.Path, "PATH=" + bin + ":" + os.Getenv("PATH")}

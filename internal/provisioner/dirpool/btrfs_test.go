@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -31,8 +32,8 @@ func TestBtrfs(t *testing.T) {
 	create(t, p, 16*mib, QuotaAuto)
 	nested := filepath.Join(p.Path(name), "nested")
 	btrfs("subvolume", "create", nested)
-	must(t, os.WriteFile(filepath.Join(nested, "file"), nil, 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(nested, "file"), nil, 0o600))
 	btrfs("subvolume", "snapshot", "-r", nested, nested+"-snapshot")
-	must(t, p.Discard(name))
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Purge(t.Context(), name))
 }

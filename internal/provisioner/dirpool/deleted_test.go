@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A volume that is restored from a backup has the name under which it is still in the trash.
@@ -16,17 +18,17 @@ func TestDeleteRetainsEarlierVolumesOfTheSameName(t *testing.T) {
 	want := map[string]time.Duration{"first": time.Hour, "second": 2 * time.Hour, "third": 3 * time.Hour}
 	for _, content := range []string{"first", "second", "third"} {
 		_, err := p.Create(dir, "default/data", mib, QuotaNever)
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(p.Path(dir), "file"), []byte(content), 0o600))
-		must(t, p.Delete(dir, dir, want[content]))
+		testkit.Must(t, err)
+		testkit.Must(t, os.WriteFile(filepath.Join(p.Path(dir), "file"), []byte(content), 0o600))
+		testkit.Must(t, p.Delete(dir, dir, want[content]))
 	}
 
 	got := map[string]time.Duration{}
 	contentByVolume := map[string]string{}
 	for entry, v := range read(t, p).Deleted {
-		must(t, v.Err)
+		testkit.Must(t, v.Err)
 		content, err := os.ReadFile(filepath.Join(p.DeletedPath(entry), "file"))
-		must(t, err)
+		testkit.Must(t, err)
 		got[string(content)] = v.TrashPeriod()
 		contentByVolume[VolumeName(entry)] = string(content)
 	}
@@ -45,9 +47,9 @@ func TestDisplaceRenamesNothingInTheTrash(t *testing.T) {
 	contents := map[string]string{} // by entry
 	for _, content := range []string{"first", "second", "third"} {
 		_, err := p.Create(dir, "default/data", mib, QuotaNever)
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(p.Path(dir), "file"), []byte(content), 0o600))
-		must(t, p.Displace(dir, time.Hour))
+		testkit.Must(t, err)
+		testkit.Must(t, os.WriteFile(filepath.Join(p.Path(dir), "file"), []byte(content), 0o600))
+		testkit.Must(t, p.Displace(dir, time.Hour))
 
 		for entry := range read(t, p).Deleted {
 			if _, ok := contents[entry]; !ok {

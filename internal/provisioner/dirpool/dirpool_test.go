@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/test/faults/deathpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -26,24 +27,18 @@ const (
 	mib  = 1 << 20
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func read(t *testing.T, p Pool) Contents {
 	t.Helper()
 	c, err := p.Read()
-	must(t, err)
+	testkit.Must(t, err)
 	return c
 }
 
 func create(t *testing.T, p Pool, size int64, quota Quota) Record {
 	t.Helper()
 	r, err := p.Create(name, "default/data", size, quota)
-	must(t, err)
+	testkit.Must(t, err)
 	return r
 }
 
@@ -73,19 +68,19 @@ func TestLife(t *testing.T) {
 	}
 
 	outside := filepath.Join(string(p), "theirs", "file")
-	must(t, os.Mkdir(filepath.Dir(outside), 0o700))
-	must(t, os.WriteFile(outside, nil, 0o600))
-	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
-	must(t, confirm(p))
-	must(t, p.Resize(name, 2*mib))
-	must(t, p.Tidy(t.Context()))
+	testkit.Must(t, os.Mkdir(filepath.Dir(outside), 0o700))
+	testkit.Must(t, os.WriteFile(outside, nil, 0o600))
+	testkit.Must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
+	testkit.Must(t, confirm(p))
+	testkit.Must(t, p.Resize(name, 2*mib))
+	testkit.Must(t, p.Tidy(t.Context()))
 	want.Pending, want.Empty, want.Bytes = false, false, 2*mib
 	if got := *read(t, p).Volumes[name]; !cmp.Equal(got, want) {
 		t.Errorf("in use: got %+v, want %+v", got, want)
 	}
 
-	must(t, p.Discard(name))
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Purge(t.Context(), name))
 	if c := read(t, p); !c.Initialized || len(c.Volumes)+len(c.Purging) > 0 {
 		t.Errorf("deleted: %+v; want an empty pool", c)
 	}
@@ -100,7 +95,7 @@ func TestDirName(t *testing.T) {
 	}
 	p, longest := Pool(t.TempDir()), DirName(name, strings.Repeat("n", 63), strings.Repeat("c", 253))
 	_, err := p.Create(longest, "a/b", mib, QuotaNever)
-	must(t, err)
+	testkit.Must(t, err)
 	if got := VolumeAt(p.Path(longest)); got != name {
 		t.Errorf("VolumeAt = %q, want %q", got, name)
 	}
@@ -109,24 +104,24 @@ func TestDirName(t *testing.T) {
 func TestDamagedRecord(t *testing.T) {
 	p := Pool(t.TempDir())
 	create(t, p, mib, QuotaNever)
-	must(t, os.WriteFile(filepath.Join(p.volume(name), recordFile), []byte(`{"version":2,"bytes":1,"pending":true}`), 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(p.volume(name), recordFile), []byte(`{"version":2,"bytes":1,"pending":true}`), 0o600))
 	if v := read(t, p).Volumes[name]; v.Err == nil || v.Pending || v.Empty {
 		t.Errorf("got %+v; want an error, and nothing that makes it look abandoned", v)
 	}
-	must(t, p.Discard(name))
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Purge(t.Context(), name))
 }
 
 func TestPurgeLeavesWhatAnotherBuilds(t *testing.T) {
 	p := Pool(t.TempDir())
-	must(t, os.MkdirAll(p.purging(name), 0o700))
+	testkit.Must(t, os.MkdirAll(p.purging(name), 0o700))
 	other, err := lock(p.purging(name))
-	must(t, err)
+	testkit.Must(t, err)
 	if err := p.Purge(t.Context(), name); !errors.Is(err, filelock.ErrLocked) {
 		t.Errorf("got %v, want ErrHeld", err)
 	}
-	must(t, other.Close())
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, other.Close())
+	testkit.Must(t, p.Purge(t.Context(), name))
 }
 
 func TestMountedStays(t *testing.T) {
@@ -134,15 +129,15 @@ func TestMountedStays(t *testing.T) {
 	p, elsewhere := Pool(t.TempDir()), t.TempDir()
 	create(t, p, mib, QuotaNever)
 	sub := filepath.Join(p.Path(name), "sub")
-	must(t, os.Mkdir(sub, 0o700))
+	testkit.Must(t, os.Mkdir(sub, 0o700))
 	for source, point := range map[string]string{p.Path(name): elsewhere, sub: elsewhere, elsewhere: sub} {
-		must(t, unix.Mount(source, point, "", unix.MS_BIND, ""))
+		testkit.Must(t, unix.Mount(source, point, "", unix.MS_BIND, ""))
 		if err := p.Discard(name); !errors.Is(err, ErrMounted) {
 			t.Errorf("with %s on %s: %v, want ErrMounted", source, point, err)
 		}
-		must(t, unix.Unmount(point, unix.MNT_DETACH))
+		testkit.Must(t, unix.Unmount(point, unix.MNT_DETACH))
 	}
-	must(t, p.Discard(name))
+	testkit.Must(t, p.Discard(name))
 }
 
 // victimPool names the pool in the process that TestDiesAnywhere kills.
@@ -197,7 +192,7 @@ func TestDiesAnywhere(t *testing.T) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), victimPool+"="+string(p))
 		result, err := deathpoint.Run(deathpoint.Config{Cmd: cmd, Dir: string(p), Before: before})
-		must(t, err)
+		testkit.Must(t, err)
 		if !result.Died {
 			if before < 10 {
 				t.Errorf("the whole lifecycle had only the steps %q", result.Steps)
@@ -205,16 +200,16 @@ func TestDiesAnywhere(t *testing.T) {
 			return
 		}
 		if v := read(t, p).Deleted[name]; v != nil {
-			must(t, v.Err)
-			must(t, p.Undelete(name, name, v.Record))
+			testkit.Must(t, v.Err)
+			testkit.Must(t, p.Undelete(name, name, v.Record))
 		}
 		if v := read(t, p).Volumes[name]; v != nil {
 			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || (!v.Pending && len(files) != 2) {
 				t.Fatalf("after %q: %+v with %d files; want a whole volume", result.Steps, v, len(files))
 			}
-			must(t, p.Discard(name))
+			testkit.Must(t, p.Discard(name))
 		}
-		must(t, p.Purge(t.Context(), name))
+		testkit.Must(t, p.Purge(t.Context(), name))
 		if create(t, p, mib, QuotaNever); !read(t, p).Volumes[name].Empty {
 			t.Fatalf("after %q: the next volume is not empty", result.Steps)
 		}
@@ -252,7 +247,7 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		var written bytes.Buffer
-		must(t, json.NewEncoder(&written).Encode(r))
+		testkit.Must(t, json.NewEncoder(&written).Encode(r))
 		again, err := parseRecord(written.Bytes())
 		if rewritten, _ := json.Marshal(again); err != nil || !bytes.Equal(rewritten, bytes.TrimSpace(written.Bytes())) || r.Bytes <= 0 {
 			t.Errorf("%+v became %+v, %v", r, again, err)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -18,14 +19,14 @@ func imagePool(t *testing.T) Pool {
 	t.Helper()
 	testenv.Need(t, "root")
 	p := Pool(t.TempDir())
-	t.Cleanup(func() { must(t, p.DetachAll()) })
+	t.Cleanup(func() { testkit.Must(t, p.DetachAll()) })
 	return p
 }
 
 func TestImage(t *testing.T) {
 	p := imagePool(t)
 	create(t, p, mib, QuotaImage)
-	must(t, p.Attach(name))
+	testkit.Must(t, p.Attach(name))
 	if v := read(t, p).Volumes[name]; v.Err != nil || !v.Empty || !v.Enforced {
 		t.Errorf("got %+v, want an empty volume with a limit", v)
 	}
@@ -36,37 +37,37 @@ func TestImage(t *testing.T) {
 	}
 
 	t.Log("after a reboot there is nothing to mount until it is attached")
-	must(t, p.DetachAll())
+	testkit.Must(t, p.DetachAll())
 	if _, err := os.Stat(p.Path(name)); !errors.Is(err, fs.ErrNotExist) || !read(t, p).Volumes[name].Detached {
 		t.Errorf("the data directory of a detached volume: %v", err)
 	}
-	must(t, p.Attach(name))
+	testkit.Must(t, p.Attach(name))
 	if info, err := os.Stat(first); err != nil || info.Size() < written {
 		t.Errorf("got %v, %v; want %d bytes", info, err, written)
 	}
 
-	must(t, p.Resize(name, 16*mib))
+	testkit.Must(t, p.Resize(name, 16*mib))
 	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 12*mib || written > 16*mib {
 		t.Errorf("expanded to 16 MiB it took %d bytes", written)
 	}
-	must(t, p.Discard(name))
-	must(t, p.Tidy(t.Context()))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Tidy(t.Context()))
 }
 
 // A restarted provisioner in a container must find the loop device that pods still use.
 func TestImageInUse(t *testing.T) {
 	p, pod := imagePool(t), t.TempDir()
 	create(t, p, mib, QuotaImage)
-	must(t, p.Attach(name))
+	testkit.Must(t, p.Attach(name))
 	disktest.Bind(t, p.Path(name), pod)
 	if err := p.Discard(name); !errors.Is(err, ErrMounted) {
 		t.Errorf("got %v, want ErrMounted", err)
 	}
-	must(t, p.DetachAll())
-	must(t, p.Attach(name))
+	testkit.Must(t, p.DetachAll())
+	testkit.Must(t, p.Attach(name))
 	var used, attached unix.Stat_t
-	must(t, unix.Stat(pod, &used))
-	must(t, unix.Stat(p.Path(name), &attached))
+	testkit.Must(t, unix.Stat(pod, &used))
+	testkit.Must(t, unix.Stat(p.Path(name), &attached))
 	if used.Dev != attached.Dev {
 		t.Error("the file has two loop devices")
 	}
@@ -77,24 +78,24 @@ func TestImageIsAttachedConcurrently(t *testing.T) {
 	p := imagePool(t)
 	create(t, p, mib, QuotaImage)
 	for range 5 {
-		must(t, p.DetachAll())
+		testkit.Must(t, p.DetachAll())
 		errs := make([]error, 4)
 		var attach sync.WaitGroup
 		for i := range errs {
 			attach.Go(func() { errs[i] = p.Attach(name) })
 		}
 		attach.Wait()
-		must(t, errors.Join(errs...))
+		testkit.Must(t, errors.Join(errs...))
 	}
 }
 
 func TestImageIsMoved(t *testing.T) {
 	from, to := imagePool(t), imagePool(t)
 	create(t, from, 2*mib, QuotaImage)
-	must(t, from.Attach(name))
-	must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), nil, 0o600))
-	must(t, Node{ID: "a"}.Move(t.Context(), from, to, QuotaAuto, func(string, *Volume) {}))
-	must(t, to.Attach(name))
+	testkit.Must(t, from.Attach(name))
+	testkit.Must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), nil, 0o600))
+	testkit.Must(t, Node{ID: "a"}.Move(t.Context(), from, to, QuotaAuto, func(string, *Volume) {}))
+	testkit.Must(t, to.Attach(name))
 	if v := read(t, to).Volumes[name]; v.Limit != ImageFile || v.Empty || v.Err != nil {
 		t.Errorf("got %+v, want an image with a file", v)
 	}
@@ -105,8 +106,8 @@ func TestCopyHasLostItsQuota(t *testing.T) {
 		p := Pool(t.TempDir())
 		r := create(t, p, mib, QuotaNever)
 		r.Limit = limit
-		must(t, p.Update(name, r))
-		must(t, p.Resize(name, 2*mib))
+		testkit.Must(t, p.Update(name, r))
+		testkit.Must(t, p.Resize(name, 2*mib))
 		if v := read(t, p).Volumes[name]; v.Enforced || v.Bytes != 2*mib {
 			t.Errorf("%s: got %+v, want 2 MiB that nothing enforces", limit, v)
 		}

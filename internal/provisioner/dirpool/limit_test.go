@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -35,12 +36,12 @@ func checkUnlimited(t *testing.T, p Pool) {
 	if _, err := p.Create(name, "default/data", mib, QuotaRequired); !errors.Is(err, ErrNoQuota) {
 		t.Fatalf("with a quota required: %v, want ErrNoQuota", err)
 	}
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, p.Purge(t.Context(), name))
 	if r := create(t, p, mib, QuotaAuto); r.Limit != "" {
 		t.Errorf("the limit is %q, want none", r.Limit)
 	}
-	must(t, p.Discard(name))
-	must(t, p.Purge(t.Context(), name))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Purge(t.Context(), name))
 }
 
 // checkLimited tests that a volume is limited to its size, and that a full one can be expanded and
@@ -54,15 +55,15 @@ func checkLimited(t *testing.T, p Pool, want Limit) {
 	if written < 4*mib || written > 8*mib {
 		t.Errorf("a volume of 8 MiB took %d bytes", written)
 	}
-	must(t, p.Resize(name, 16*mib))
+	testkit.Must(t, p.Resize(name, 16*mib))
 	if v := read(t, p).Volumes[name]; !v.Counted || v.Used < 4*mib {
 		t.Errorf("got %+v, want about %d bytes counted", v, written)
 	}
 	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 10*mib || written > 16*mib {
 		t.Errorf("expanded to 16 MiB it took %d bytes", written)
 	}
-	must(t, p.Discard(name))
-	must(t, p.Tidy(t.Context()))
+	testkit.Must(t, p.Discard(name))
+	testkit.Must(t, p.Tidy(t.Context()))
 	if left, err := os.ReadDir(string(p)); len(left) > 0 || err != nil {
 		t.Errorf("got %v, %v; want nothing left", left, err)
 	}
@@ -73,7 +74,7 @@ func checkLimited(t *testing.T, p Pool, want Limit) {
 func fill(t *testing.T, path string) (written int64) {
 	t.Helper()
 	f, err := os.Create(path)
-	must(t, err)
+	testkit.Must(t, err)
 	defer f.Close()
 	done := make(chan error)
 	go func() {

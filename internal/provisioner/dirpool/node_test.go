@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -32,16 +33,16 @@ func wantHeld(t *testing.T, n Node, p Pool, cause string) {
 func TestPoolNamesItsNode(t *testing.T) {
 	p, original, copied := Pool(t.TempDir()), newNode(t, "original"), newNode(t, "copy")
 	wantHeld(t, copied, p, "")
-	must(t, original.Register(p))
+	testkit.Must(t, original.Register(p))
 	create(t, p, mib, QuotaNever)
 	wantHeld(t, original, p, "")
 	wantHeld(t, copied, p, "belongs to the node original")
 	wantHeld(t, Node{ID: "renamed", StateDir: original.StateDir}, p, "")
 	wantHeld(t, Node{ID: "around it", Root: filepath.Dir(string(p))}, p, "")
 
-	must(t, copied.Register(p))
+	testkit.Must(t, copied.Register(p))
 	wantHeld(t, original, p, "belongs to the node copy")
-	must(t, copied.Release(p))
+	testkit.Must(t, copied.Release(p))
 	wantHeld(t, newNode(t, "next"), p, "")
 }
 
@@ -50,14 +51,14 @@ func TestPoolWithoutMarker(t *testing.T) {
 	create(t, p, mib, QuotaNever)
 	wantHeld(t, Node{ID: "upgraded", StateDir: t.TempDir()}, p, "")
 	wantHeld(t, newNode(t, "copy"), p, "0.2.0")
-	must(t, p.MarkKept())
+	testkit.Must(t, p.MarkKept())
 	wantHeld(t, newNode(t, "reinstalled"), p, "")
 }
 
 func TestEmptyPoolLeavesNothing(t *testing.T) {
 	p, n := Pool(t.TempDir()), newNode(t, "a")
-	must(t, n.Register(p))
-	must(t, n.Release(p))
+	testkit.Must(t, n.Register(p))
+	testkit.Must(t, n.Release(p))
 	for _, dir := range []string{string(p), n.StateDir} {
 		if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
 			t.Errorf("%s: got %v, %v; want nothing left", dir, left, err)
@@ -77,7 +78,7 @@ func TestPoolOnAnotherFilesystem(t *testing.T) {
 	testenv.Need(t, "root")
 	point, n := t.TempDir(), newNode(t, "a")
 	p := Pool(filepath.Join(point, "pool"))
-	must(t, n.Register(p))
+	testkit.Must(t, n.Register(p))
 	create(t, p, mib, QuotaNever)
 
 	t.Log("it is copied to a disk that is mounted over it")
@@ -87,33 +88,33 @@ func TestPoolOnAnotherFilesystem(t *testing.T) {
 	disktest.Unmount(t, elsewhere)
 	disktest.Mount(t, device, point, "ext4")
 	wantHeld(t, n, p, "")
-	must(t, n.Register(p))
-	must(t, n.Release(p))
+	testkit.Must(t, n.Register(p))
+	testkit.Must(t, n.Release(p))
 
 	t.Log("the disk is not mounted when the node is installed again")
 	n.ID = "b"
 	disktest.Unmount(t, point)
 	wantHeld(t, n, p, "outdated copy")
-	must(t, os.RemoveAll(string(p)))
+	testkit.Must(t, os.RemoveAll(string(p)))
 	wantHeld(t, n, p, "is not on its filesystem (ext4 ")
 
 	t.Log("a pool that was removed from its disk starts afresh")
 	disktest.Mount(t, device, point, "ext4")
 	wantHeld(t, n, p, "")
-	must(t, os.RemoveAll(string(p)))
+	testkit.Must(t, os.RemoveAll(string(p)))
 	wantHeld(t, n, p, "")
 }
 
 func TestMove(t *testing.T) {
 	from, to, n := Pool(t.TempDir()), Pool(filepath.Join(t.TempDir(), "new")), newNode(t, "a")
-	must(t, n.Register(from))
+	testkit.Must(t, n.Register(from))
 	const second = Prefix + "second"
 	for _, name := range []string{name, second} {
 		_, err := from.Create(name, "default/data", mib, QuotaNever)
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), []byte(name), 0o640))
-		must(t, os.Link(filepath.Join(from.Path(name), "file"), filepath.Join(from.Path(name), ".link")))
-		must(t, os.Chmod(from.Path(name), 0o750))
+		testkit.Must(t, err)
+		testkit.Must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), []byte(name), 0o640))
+		testkit.Must(t, os.Link(filepath.Join(from.Path(name), "file"), filepath.Join(from.Path(name), ".link")))
+		testkit.Must(t, os.Chmod(from.Path(name), 0o750))
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -129,22 +130,22 @@ func TestMove(t *testing.T) {
 	wantHeld(t, n, from, "was moved to")
 	wantHeld(t, n, to, "incomplete copy")
 
-	must(t, n.Move(t.Context(), from, to, QuotaNever, func(string, *Volume) {}))
+	testkit.Must(t, n.Move(t.Context(), from, to, QuotaNever, func(string, *Volume) {}))
 	wantHeld(t, n, from, "was moved to")
 	wantHeld(t, n, to, "")
 	for _, name := range []string{name, second} {
 		var dir, file unix.Stat_t
 		text, err := os.ReadFile(filepath.Join(to.Path(name), ".link"))
-		must(t, err)
-		must(t, unix.Stat(to.Path(name), &dir))
-		must(t, unix.Stat(filepath.Join(to.Path(name), "file"), &file))
+		testkit.Must(t, err)
+		testkit.Must(t, unix.Stat(to.Path(name), &dir))
+		testkit.Must(t, unix.Stat(filepath.Join(to.Path(name), "file"), &file))
 		if string(text) != name || dir.Mode&0o777 != 0o750 || file.Nlink != 2 {
 			t.Errorf("%s: got %q, mode %o and %d links", name, text, dir.Mode, file.Nlink)
 		}
 	}
 
 	t.Log("a move that was abandoned does not resume onto its outdated copy")
-	must(t, n.Register(from))
+	testkit.Must(t, n.Register(from))
 	if err := n.Move(t.Context(), from, to, QuotaNever, func(string, *Volume) {}); err == nil {
 		t.Error("the outdated copy was accepted")
 	}
@@ -152,10 +153,10 @@ func TestMove(t *testing.T) {
 
 func TestMoveOfDamagedVolumeLeavesPoolInUse(t *testing.T) {
 	from, to, n := Pool(t.TempDir()), Pool(filepath.Join(t.TempDir(), "new")), newNode(t, "a")
-	must(t, n.Register(from))
+	testkit.Must(t, n.Register(from))
 	_, err := from.Create(name, "default/data", mib, QuotaNever)
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(from.volume(name), recordFile), []byte("damaged"), 0o600))
+	testkit.Must(t, err)
+	testkit.Must(t, os.WriteFile(filepath.Join(from.volume(name), recordFile), []byte("damaged"), 0o600))
 
 	if err := n.Move(t.Context(), from, to, QuotaNever, func(string, *Volume) {}); err == nil {
 		t.Error("a volume with a damaged record was moved")
@@ -167,9 +168,9 @@ func FuzzMarker(f *testing.F) {
 	f.Add([]byte(`{"version":1,"id":"A","node":"b","movedTo":"/c"}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p, n := Pool(t.TempDir()), Node{ID: "a"}
-		must(t, os.WriteFile(p.markerFile(), data, 0o600))
+		testkit.Must(t, os.WriteFile(p.markerFile(), data, 0o600))
 		_ = n.Check(p) // any verdict, but no panic
-		must(t, n.Register(p))
+		testkit.Must(t, n.Register(p))
 		wantHeld(t, n, p, "")
 	})
 }

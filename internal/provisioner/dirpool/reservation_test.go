@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -21,9 +22,9 @@ func imagePoolOn(t *testing.T, fsType string, size int64) Pool {
 	disktest.Mkfs(t, fsType, device)
 	disktest.Mount(t, device, dir, fsType)
 	p := Pool(dir)
-	t.Cleanup(func() { must(t, p.DetachAll()) })
+	t.Cleanup(func() { testkit.Must(t, p.DetachAll()) })
 	create(t, p, 32*mib, QuotaImage)
-	must(t, p.Attach(name))
+	testkit.Must(t, p.Attach(name))
 	return p
 }
 
@@ -38,7 +39,7 @@ func checkReservation(t *testing.T, p Pool, want Reservation) {
 func trim(t *testing.T, dir string) {
 	t.Helper()
 	f, err := os.Open(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	defer f.Close()
 	const fitrim = 0xc0185879
 	everything := struct{ start, length, minimum uint64 }{length: 1 << 62}
@@ -55,11 +56,11 @@ func TestImageIsWritableOnAFullDisk(t *testing.T) {
 			overwrite := func(value byte) {
 				t.Helper()
 				f, err := os.OpenFile(filepath.Join(p.Path(name), "table"), os.O_WRONLY|os.O_CREATE, 0o600)
-				must(t, err)
+				testkit.Must(t, err)
 				defer f.Close()
 				_, err = f.Write(bytes.Repeat([]byte{value}, 16*mib))
-				must(t, err)
-				must(t, f.Sync())
+				testkit.Must(t, err)
+				testkit.Must(t, f.Sync())
 			}
 			trim(t, p.Path(name))
 			checkReservation(t, p, Reservation{})
@@ -74,12 +75,12 @@ func TestImageIsWritableOnAFullDisk(t *testing.T) {
 
 func TestHolesInAnImageAreReserved(t *testing.T) {
 	p := imagePoolOn(t, "ext4", 64*mib)
-	must(t, p.DetachAll())
+	testkit.Must(t, p.DetachAll())
 	disktest.Run(t, "fallocate", "--punch-hole", "--offset=24MiB", "--length=8MiB", image(p.volume(name)).file())
 	if got := read(t, p).Volumes[name].Reservation; got.Unreserved != SparseFile || got.Holes < 7*mib {
 		t.Errorf("got %+v, want holes of 8 MiB", got)
 	}
-	must(t, p.Reserve(name))
+	testkit.Must(t, p.Reserve(name))
 	checkReservation(t, p, Reservation{})
 }
 
@@ -93,19 +94,19 @@ func TestImageInASnapshot(t *testing.T) {
 func TestExistingCopyOnWriteImage(t *testing.T) {
 	p := imagePoolOn(t, "btrfs", 256*mib)
 	i := image(p.volume(name))
-	must(t, p.DetachAll())
+	testkit.Must(t, p.DetachAll())
 	content, err := os.ReadFile(i.file())
-	must(t, err)
-	must(t, os.Remove(i.file()))
-	must(t, os.WriteFile(i.file(), content, 0o600))
-	must(t, p.Attach(name))
+	testkit.Must(t, err)
+	testkit.Must(t, os.Remove(i.file()))
+	testkit.Must(t, os.WriteFile(i.file(), content, 0o600))
+	testkit.Must(t, p.Attach(name))
 	checkReservation(t, p, Reservation{Unreserved: CopyOnWriteFile})
 
 	loop, err := i.openLoop()
-	must(t, err)
+	testkit.Must(t, err)
 	defer loop.Close()
-	must(t, unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_DIRECT_IO, 1))
+	testkit.Must(t, unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_DIRECT_IO, 1))
 	checkReservation(t, p, Reservation{Unreserved: CopyOnWriteFile, UnsafeIO: true})
-	must(t, p.Attach(name))
+	testkit.Must(t, p.Attach(name))
 	checkReservation(t, p, Reservation{Unreserved: CopyOnWriteFile})
 }

@@ -11,22 +11,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // writeMarker creates dir with a file that contains text.
 func writeMarker(t *testing.T, dir, text string) {
 	t.Helper()
-	must(t, os.MkdirAll(dir, 0o700))
-	must(t, os.WriteFile(filepath.Join(dir, "marker"), []byte(text), 0o600))
+	testkit.Must(t, os.MkdirAll(dir, 0o700))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "marker"), []byte(text), 0o600))
 }
 
 func readMarker(dir string) string {
@@ -48,11 +43,11 @@ func (n singleNode) release(t *testing.T, claim string) {
 	t.Helper()
 	pv := n.pv(t, claim)
 	pv.Status.Phase, pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeReleased, corev1.PersistentVolumeReclaimDelete
-	must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), claim, metav1.DeleteOptions{}))
+	testkit.Must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), claim, metav1.DeleteOptions{}))
 	// The fake API never binds the claim, so the informer's copy would get a new volume.
 	synctest.Wait()
 	_, err := n.client.CoreV1().PersistentVolumes().Update(t.Context(), pv, metav1.UpdateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	settle()
 }
 
@@ -102,18 +97,18 @@ func TestRecovery(t *testing.T) {
 				for i, claim := range tc.claims {
 					name := fmt.Sprint(dirpool.Prefix, i)
 					_, err := class.Pool().Create(name, claim, mebibyte, dirpool.QuotaNever)
-					must(t, err)
+					testkit.Must(t, err)
 					writeMarker(t, class.HostPath(name), name)
 				}
 				if tc.kept {
-					must(t, class.Pool().MarkKept())
+					testkit.Must(t, class.Pool().MarkKept())
 				}
 				claim := assignedClaim("data", "2Mi")
 				claim.Annotations[lifecycle.AnnRecover] = tc.annotation
 				startSingleNode(t, class, claim).check(t, tc.marker, tc.wantErr)
 
 				contents, err := class.Pool().Read()
-				must(t, err)
+				testkit.Must(t, err)
 				if dir := contents.Volumes["pvc-data_default_data"]; tc.wantErr == "" && (dir == nil || dir.Kept || dir.Claim != "default/data") {
 					t.Errorf("got %+v, want a confirmed volume with a readable name", dir)
 				}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -24,35 +25,35 @@ import (
 func link(t *testing.T, target string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "link")
-	must(t, os.Symlink(target, path))
+	testkit.Must(t, os.Symlink(target, path))
 	return path
 }
 
 func TestNoDeletionWhileInUse(t *testing.T) {
 	usedByPV := func(t *testing.T, n singleNode, path string) func() {
-		must(t, n.client.Tracker().Add(hostPathPV(link(t, path))))
+		testkit.Must(t, n.client.Tracker().Add(hostPathPV(link(t, path))))
 		return func() {
-			must(t, n.client.CoreV1().PersistentVolumes().Delete(t.Context(), "manual", metav1.DeleteOptions{}))
+			testkit.Must(t, n.client.CoreV1().PersistentVolumes().Delete(t.Context(), "manual", metav1.DeleteOptions{}))
 		}
 	}
 	for name, use := range map[string]func(t *testing.T, n singleNode, dir string) (stop func()){
 		"a pod that has left the API": func(t *testing.T, n singleNode, _ string) func() {
 			pod := filepath.Join(n.podsDir, "uid")
-			must(t, os.MkdirAll(filepath.Join(pod, "volumes", "kubernetes.io~local-volume", "pvc-data"), 0o700))
-			return func() { must(t, os.RemoveAll(pod)) }
+			testkit.Must(t, os.MkdirAll(filepath.Join(pod, "volumes", "kubernetes.io~local-volume", "pvc-data"), 0o700))
+			return func() { testkit.Must(t, os.RemoveAll(pod)) }
 		},
 		"a mount in another namespace": func(t *testing.T, _ singleNode, dir string) func() {
 			testenv.Need(t, "root")
 			cmd := exec.Command("sh", "-c", `mount --bind "$0" "$1" && echo && exec cat`, dir, t.TempDir())
 			cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 			stdin, err := cmd.StdinPipe()
-			must(t, err)
+			testkit.Must(t, err)
 			stdout, err := cmd.StdoutPipe()
-			must(t, err)
-			must(t, cmd.Start())
+			testkit.Must(t, err)
+			testkit.Must(t, cmd.Start())
 			_, err = stdout.Read(make([]byte, 1))
-			must(t, err)
-			return func() { must(t, stdin.Close()); must(t, cmd.Wait()) }
+			testkit.Must(t, err)
+			return func() { testkit.Must(t, stdin.Close()); testkit.Must(t, cmd.Wait()) }
 		},
 		"a PV by another path": usedByPV,
 		"a PV inside":          func(t *testing.T, n singleNode, dir string) func() { return usedByPV(t, n, dir+"/sub") },
@@ -89,7 +90,7 @@ func TestNoDeletionWhileInUse(t *testing.T) {
 func TestBlockedDeletionListsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startSingleNode(t, dirpool.Class{HostDir: t.TempDir()}, assignedClaim("data", "1Mi"))
-		must(t, n.client.Tracker().Add(hostPathPV(n.pv(t, "data").Spec.Local.Path)))
+		testkit.Must(t, n.client.Tracker().Add(hostPathPV(n.pv(t, "data").Spec.Local.Path)))
 		n.release(t, "data")
 		n.client.ClearActions()
 		time.Sleep(5 * syncPeriod)
@@ -108,21 +109,21 @@ func TestBlockedDeletionListsOnce(t *testing.T) {
 func TestVolumeThatFillsTheDisk(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	must(t, unix.Mount("pool", dir, "tmpfs", 0, "size=10m"))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	testkit.Must(t, unix.Mount("pool", dir, "tmpfs", 0, "size=10m"))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	synctest.Test(t, func(t *testing.T) {
 		n := startSingleNode(t, dirpool.Class{HostDir: dir}, assignedClaim("large", "1Mi"), assignedClaim("small", "1Mi"))
 		writeMarker(t, n.entry("small").Path, "data")
 		file, err := os.Create(filepath.Join(n.entry("large").Path, "file"))
-		must(t, err)
+		testkit.Must(t, err)
 		defer file.Close()
 		for _, step := range []struct {
 			size int64
 			want string
 		}{{5 * mebibyte, ""}, {9 * mebibyte, "default/large (size 1Mi) uses 9Mi"}, {0, ""}} {
-			must(t, file.Truncate(0))
+			testkit.Must(t, file.Truncate(0))
 			_, err := io.CopyN(io.NewOffsetWriter(file, 0), rand.Reader, step.size)
-			must(t, err)
+			testkit.Must(t, err)
 			time.Sleep(syncPeriod)
 			settle()
 			if got := n.entry("large").Warning; (got == "") != (step.want == "") || !strings.Contains(got, step.want) || n.entry("small").Warning != "" {

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -78,7 +79,7 @@ func TestDataFollowsTheName(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				class, r := dirpool.Class{HostDir: t.TempDir()}, tc.record
 				r.Claim, r.ClaimUID, r.Bytes = "default/data", "old", mebibyte
-				must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
+				testkit.Must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
 					writeMarker(t, dir, "old")
 					return nil
 				}))
@@ -106,20 +107,20 @@ func TestRetainedDataReturns(t *testing.T) {
 		pvs, pv := n.client.CoreV1().PersistentVolumes(), n.pv(t, "data")
 		writeMarker(t, pv.Spec.Local.Path, "old")
 		pv.Status.Phase, pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeReleased, corev1.PersistentVolumeReclaimRetain
-		must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "data", metav1.DeleteOptions{}))
+		testkit.Must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "data", metav1.DeleteOptions{}))
 		_, err := pvs.Update(t.Context(), pv, metav1.UpdateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 		settle()
 		const holder, remedy = "Released PersistentVolume pvc-data", `"holdfast kubectl delete pv pvc-data"`
 		wantText(t, n.entry("data").Explain(), holder, remedy, lifecycle.AnnRecover+"=pvc-data")
 
 		claim := assignedClaim("next", "1Mi")
 		claim.Annotations[lifecycle.AnnRecover] = pv.Name
-		must(t, n.client.Tracker().Add(claim))
+		testkit.Must(t, n.client.Tracker().Add(claim))
 		settle()
 		wantText(t, n.entry("next").Explain(), holder, remedy)
 
-		must(t, pvs.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
+		testkit.Must(t, pvs.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
 		settle()
 		if next := n.pv(t, "next"); next == nil || readMarker(next.Spec.Local.Path) != "old" {
 			t.Errorf("got %+v, want the new claim to have the data", n.Entries())
@@ -131,7 +132,7 @@ func TestHeldDataWhoseNameIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		class := dirpool.Class{HostDir: t.TempDir()}
 		r := dirpool.Record{Claim: "default/data", ClaimUID: "old", Bytes: mebibyte}
-		must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
+		testkit.Must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
 			writeMarker(t, dir, "old")
 			return nil
 		}))
@@ -148,7 +149,7 @@ func TestHeldDataWhoseNameIsTaken(t *testing.T) {
 		n.release(t, "data")
 		claim := assignedClaim("data", "1Mi")
 		claim.UID = "next"
-		must(t, n.client.Tracker().Add(claim))
+		testkit.Must(t, n.client.Tracker().Add(claim))
 		settle()
 		if next := n.pv(t, "next"); next == nil || readMarker(next.Spec.Local.Path) != "old" {
 			t.Errorf("got %+v, want the new claim to have the data", n.Entries())
@@ -162,9 +163,9 @@ func TestAnotherNodesPool(t *testing.T) {
 		n := startSingleNode(t, class, assignedClaim("data", "1Mi"))
 		pv := n.pv(t, "data")
 		writeMarker(t, pv.Spec.Local.Path, "data")
-		must(t, n.CheckMount(pv, nil))
+		testkit.Must(t, n.CheckMount(pv, nil))
 
-		must(t, dirpool.Node{ID: "other"}.Register(class.Pool()))
+		testkit.Must(t, dirpool.Node{ID: "other"}.Register(class.Pool()))
 		n.release(t, "data")
 		if err := n.CheckMount(pv, nil); !isHeld(err) || readMarker(pv.Spec.Local.Path) != "data" {
 			t.Errorf("got %v, want the volume neither mounted nor deleted", err)
@@ -172,8 +173,8 @@ func TestAnotherNodesPool(t *testing.T) {
 		if !slices.ContainsFunc(n.Entries(), func(s lifecycle.Status) bool { return s.Code == health.PoolHeld }) {
 			t.Errorf("no problem is reported: %+v", n.Entries())
 		}
-		must(t, n.Takeover(t.Context(), class.HostDir))
-		must(t, n.CheckMount(pv, nil))
+		testkit.Must(t, n.Takeover(t.Context(), class.HostDir))
+		testkit.Must(t, n.CheckMount(pv, nil))
 		settle() // a read of the pool may outlive Run, and write during the cleanup
 	})
 }
@@ -195,8 +196,8 @@ func smallPool(t *testing.T) dirpool.Class {
 	t.Helper()
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	must(t, unix.Mount("pool", dir, "tmpfs", 0, "size=10m"))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	testkit.Must(t, unix.Mount("pool", dir, "tmpfs", 0, "size=10m"))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dirpool.Class{HostDir: dir}
 }
 
@@ -211,7 +212,7 @@ func TestTrashExpires(t *testing.T) {
 		if len(got) != 2 || got[0].Owner != "default/data" || readMarker(got[0].Path) != "data" {
 			t.Fatalf("got %+v, want both volumes in the trash", n.Entries())
 		}
-		must(t, n.Wipe(t.Context(), got[1].Path))
+		testkit.Must(t, n.Wipe(t.Context(), got[1].Path))
 		if settle(); len(n.purging()) != 1 {
 			t.Errorf("after a wipe: %+v", n.Entries())
 		}
@@ -230,7 +231,7 @@ func TestNoEraseRetainsTheTrash(t *testing.T) {
 		released := n.pv(t, "released").Spec.Local.Path
 		n.deleteWithData(t, "released", "released")
 
-		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 9*mebibyte), 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 9*mebibyte), 0o600))
 		time.Sleep(time.Minute + trashCheckPeriod)
 		settle()
 		if len(n.purging()) != 1 || readMarker(released) != "released" {
@@ -245,7 +246,7 @@ func TestTrashYieldsOldestFirst(t *testing.T) {
 		n := startSingleNode(t, class, assignedClaim("older", "1Mi"), assignedClaim("newer", "1Mi"))
 		n.deleteWithData(t, "older", strings.Repeat("x", 2*mebibyte))
 		n.deleteWithData(t, "newer", strings.Repeat("x", 2*mebibyte))
-		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 5*mebibyte), 0o600))
+		testkit.Must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 5*mebibyte), 0o600))
 		time.Sleep(trashCheckPeriod)
 		if settle(); len(n.purging()) != 1 || n.purging()[0].Owner != "default/newer" {
 			t.Errorf("got %+v, want only the newer volume in the trash", n.Entries())
@@ -257,14 +258,14 @@ func TestUndelete(t *testing.T) {
 	successor := func(t *testing.T, n singleNode) string {
 		claim := assignedClaim("data", "2Mi")
 		claim.UID = "next"
-		must(t, n.client.Tracker().Add(claim))
+		testkit.Must(t, n.client.Tracker().Add(claim))
 		settle()
 		return n.pv(t, "next").Spec.Local.Path
 	}
 	for name, test := range map[string]func(*testing.T, singleNode, lifecycle.Undeletion) (dir string){
 		"before the claim exists": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
 			_, err := n.Undelete(t.Context(), u)
-			must(t, err)
+			testkit.Must(t, err)
 			return successor(t, n)
 		},
 		"not into a claim with another kind of volume": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
@@ -273,7 +274,7 @@ func TestUndelete(t *testing.T) {
 			claim.Name = "films"
 			claim.Spec.VolumeName = "host-path"
 			claim.Status.Phase = corev1.ClaimBound
-			must(t, n.client.Tracker().Add(claim))
+			testkit.Must(t, n.client.Tracker().Add(claim))
 			u.Claim = "media/films"
 			if _, err := n.Undelete(t.Context(), u); err == nil || !strings.Contains(err.Error(), "volume import --overwrite media/films") {
 				t.Errorf("got %v, want an error that names the import", err)
@@ -288,7 +289,7 @@ func TestUndelete(t *testing.T) {
 			}
 			u.Replace = true
 			_, err := n.Undelete(t.Context(), u)
-			must(t, err)
+			testkit.Must(t, err)
 			if got := n.purging(); len(got) != 1 || readMarker(got[0].Path) != "new" {
 				t.Errorf("got %+v, want the new data in the trash", got)
 			}
@@ -327,12 +328,12 @@ func TestRemedyPrefersNewerData(t *testing.T) {
 				n.deleteWithData(t, "data", "old")
 				if r := tc.newer; r != nil {
 					r.ClaimUID, r.Bytes = "next", mebibyte
-					must(t, class.Pool().Import(t.Context(), "pvc-next", *r, dirpool.QuotaNever, func(dir string) error {
+					testkit.Must(t, class.Pool().Import(t.Context(), "pvc-next", *r, dirpool.QuotaNever, func(dir string) error {
 						writeMarker(t, dir, "new")
 						return nil
 					}))
 				}
-				must(t, n.client.Tracker().Add(restored))
+				testkit.Must(t, n.client.Tracker().Add(restored))
 				settle()
 				entries := n.Entries()
 				i := slices.IndexFunc(entries, func(s lifecycle.Status) bool { return s.Code == health.VolumeVanished })

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
@@ -15,13 +16,13 @@ import (
 func deleteAt(t *testing.T, p dirpool.Pool, name string, clock time.Time, period time.Duration) {
 	t.Helper()
 	r, err := p.Create(name, "default/"+name, mebibyte, dirpool.QuotaNever)
-	must(t, err)
+	testkit.Must(t, err)
 	r.Deleted = clock
 	r.Expires = clock.Add(period)
-	must(t, p.Update(name, r))
+	testkit.Must(t, p.Update(name, r))
 	deleted := filepath.Dir(p.DeletedPath(name))
-	must(t, os.MkdirAll(filepath.Dir(deleted), 0o700))
-	must(t, os.Rename(filepath.Dir(p.Path(name)), deleted))
+	testkit.Must(t, os.MkdirAll(filepath.Dir(deleted), 0o700))
+	testkit.Must(t, os.Rename(filepath.Dir(p.Path(name)), deleted))
 }
 
 func TestTrashIgnoresStepsOfTheClock(t *testing.T) {
@@ -50,7 +51,7 @@ func TestTrashClockAcrossRestarts(t *testing.T) {
 		checkAge := func(when string, wantSaved, want time.Duration) {
 			t.Helper()
 			contents, err := class.Pool().Read()
-			must(t, err)
+			testkit.Must(t, err)
 			dir := contents.Deleted[name]
 			saved := dir.Age
 			clock.advance([]*pool{{Class: class, Contents: contents}})
@@ -78,10 +79,10 @@ func TestTrashClockAcrossRestarts(t *testing.T) {
 		checkAge("after a clean stop", 4*time.Hour, 4*time.Hour)
 
 		record, err := os.ReadFile(filepath.Join(filepath.Dir(class.Pool().DeletedPath(name)), "age.json"))
-		must(t, err)
-		must(t, class.Pool().Undelete(name, name, dirpool.Record{Version: 1, Bytes: mebibyte}))
-		must(t, os.WriteFile(filepath.Join(class.HostDir, name, "age.json"), record, 0o600)) // as 0.3.0 leaves it
-		must(t, class.Pool().Delete(name, name, DefaultTrashPeriod))
+		testkit.Must(t, err)
+		testkit.Must(t, class.Pool().Undelete(name, name, dirpool.Record{Version: 1, Bytes: mebibyte}))
+		testkit.Must(t, os.WriteFile(filepath.Join(class.HostDir, name, "age.json"), record, 0o600)) // as 0.3.0 leaves it
+		testkit.Must(t, class.Pool().Delete(name, name, DefaultTrashPeriod))
 		checkAge("after a second deletion", 0, 0)
 	})
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -20,7 +22,7 @@ func TestConvert(t *testing.T) {
 	for _, name := range []string{"volumes", "workloads"} {
 		t.Run(name, func(t *testing.T) {
 			input, err := os.ReadFile(filepath.Join("testdata", name+".yaml"))
-			must(t, err)
+			testkit.Must(t, err)
 			plan := planOf(t, sourceOf(t, string(input)))
 			var got bytes.Buffer
 			for _, note := range notes(plan) {
@@ -28,15 +30,15 @@ func TestConvert(t *testing.T) {
 			}
 			for _, f := range plan.Files {
 				content, err := f.marshal()
-				must(t, err)
+				testkit.Must(t, err)
 				got.Write(content)
 			}
 			golden := filepath.Join("testdata", name+".golden")
 			if *update {
-				must(t, os.WriteFile(golden, got.Bytes(), 0o644))
+				testkit.Must(t, os.WriteFile(golden, got.Bytes(), 0o644))
 			}
 			want, err := os.ReadFile(golden)
-			must(t, err)
+			testkit.Must(t, err)
 			equal(t, golden, got.String(), string(want))
 		})
 	}
@@ -53,12 +55,12 @@ func TestHelmRelease(t *testing.T) {
 	var compressed bytes.Buffer
 	w := gzip.NewWriter(&compressed)
 	_, err := io.WriteString(w, `{"apply_method":"ssa","config":{"id":9007199254740993}}`)
-	must(t, errors.Join(err, w.Close()))
+	testkit.Must(t, errors.Join(err, w.Close()))
 	plan, release := export("deployed", encode([]byte(encode(compressed.Bytes()))))
 	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, base64.NewDecoder(base64.StdEncoding, strings.NewReader(release))))
-	must(t, err)
+	testkit.Must(t, err)
 	got, err := io.ReadAll(r)
-	must(t, err)
+	testkit.Must(t, err)
 	equal(t, "revision", string(got), `{"apply_method":"csa","config":{"id":9007199254740993}}`+"\n")
 	equal(t, "notes", notes(plan), []string{"HelmRelease: Helm release shop/web"})
 

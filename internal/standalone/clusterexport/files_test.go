@@ -10,6 +10,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -52,8 +53,8 @@ func TestScript(t *testing.T) {
 		`apiVersion: v1, kind: PersistentVolume, metadata: {name: data}, spec: {local: {path: /data}}`,
 	)))
 	bin, dir := t.TempDir(), filepath.Join(t.TempDir(), "my export")
-	must(t, os.WriteFile(filepath.Join(bin, "kubectl"), []byte(fakeKubectl), 0o755))
-	must(t, plan.Write(dir, nil, func(string) error { return nil }))
+	testkit.Must(t, os.WriteFile(filepath.Join(bin, "kubectl"), []byte(fakeKubectl), 0o755))
+	testkit.Must(t, plan.Write(dir, nil, func(string) error { return nil }))
 
 	const apply = "apply --server-side --field-manager=holdfast-export --filename "
 	for name, c := range map[string]struct {
@@ -91,7 +92,7 @@ func TestWrite(t *testing.T) {
 	dir := filepath.Join(parent, "export")
 	modes := func() map[string]fs.FileMode {
 		found := map[string]fs.FileMode{}
-		must(t, fs.WalkDir(os.DirFS(parent), ".", func(name string, d fs.DirEntry, err error) error {
+		testkit.Must(t, fs.WalkDir(os.DirFS(parent), ".", func(name string, d fs.DirEntry, err error) error {
 			if err != nil || name == "." {
 				return err
 			}
@@ -111,7 +112,7 @@ func TestWrite(t *testing.T) {
 	equal(t, "files after a failure", modes(), map[string]fs.FileMode{})
 
 	succeed := func(string) error { return nil }
-	must(t, plan.Write(dir, nil, succeed))
+	testkit.Must(t, plan.Write(dir, nil, succeed))
 	equal(t, "files", modes(), map[string]fs.FileMode{
 		"export": 0o700, "export/apply.sh": 0o700, "export/README.txt": 0o600, "export/2-configuration.yaml": 0o600,
 	})

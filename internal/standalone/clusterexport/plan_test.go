@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -26,9 +27,9 @@ func parse(t *testing.T, text string) (objects []*object) {
 		if errors.Is(err, io.EOF) {
 			return objects
 		}
-		must(t, err)
+		testkit.Must(t, err)
 		obj := &object{}
-		must(t, yaml.Unmarshal(document, &obj.Object))
+		testkit.Must(t, yaml.Unmarshal(document, &obj.Object))
 		if obj.Object != nil {
 			objects = append(objects, obj)
 		}
@@ -55,7 +56,7 @@ func planOf(t *testing.T, source Source) *Plan {
 		before = append(before, obj.DeepCopy())
 	}
 	plan, err := NewPlan(source, "host")
-	must(t, err)
+	testkit.Must(t, err)
 	if diff := cmp.Diff(before, source.Objects); diff != "" {
 		t.Errorf("NewPlan modified its source (-before +after):\n%s", diff)
 	}
@@ -67,7 +68,7 @@ func exported(t *testing.T, plan *Plan) (objects []*object) {
 	t.Helper()
 	for _, f := range plan.Files {
 		content, err := f.marshal()
-		must(t, err)
+		testkit.Must(t, err)
 		objects = append(objects, parse(t, string(content))...)
 	}
 	return objects
@@ -85,12 +86,6 @@ func notes(plan *Plan) (lines []string) {
 	return lines
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func equal[T any](t *testing.T, what string, got, want T) {
 	t.Helper()

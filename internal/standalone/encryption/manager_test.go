@@ -17,6 +17,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/secretbox"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -52,12 +53,6 @@ func runVictim(root string) error {
 	return lifecycle(&testNode{in: &instance.Instance{Root: root}})
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A testNode is a root directory with saved manifests, and a Store with one file for each Secret.
 // TestEncryption in test/e2e has the real store.
@@ -71,11 +66,11 @@ var secretFiles = []string{"etcd/a", "etcd/b"}
 
 func newTestNode(t *testing.T) *testNode {
 	n := &testNode{in: &instance.Instance{Root: t.TempDir()}}
-	must(t, os.Mkdir(n.in.Path("state"), 0o700))
-	must(t, os.Mkdir(n.in.Path("etcd"), 0o700))
-	must(t, os.WriteFile(n.in.ManifestState(), []byte(savedManifests), 0o600))
+	testkit.Must(t, os.Mkdir(n.in.Path("state"), 0o700))
+	testkit.Must(t, os.Mkdir(n.in.Path("etcd"), 0o700))
+	testkit.Must(t, os.WriteFile(n.in.ManifestState(), []byte(savedManifests), 0o600))
 	for _, file := range secretFiles {
-		must(t, os.WriteFile(n.in.Path(file), []byte(storedSecret), 0o600))
+		testkit.Must(t, os.WriteFile(n.in.Path(file), []byte(storedSecret), 0o600))
 	}
 	return n
 }
@@ -190,13 +185,13 @@ func lifecycle(n *testNode) error {
 
 func TestLifecycle(t *testing.T) {
 	n := newTestNode(t)
-	must(t, n.start(nil))
+	testkit.Must(t, n.start(nil))
 	if _, err := os.Stat(DefaultKeyFile(n.in)); n.manager != nil || !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal("encryption is on by default")
 	}
-	must(t, lifecycle(n))
-	must(t, os.Remove(DefaultKeyFile(n.in)))
-	must(t, n.startAndCheck(nil))
+	testkit.Must(t, lifecycle(n))
+	testkit.Must(t, os.Remove(DefaultKeyFile(n.in)))
+	testkit.Must(t, n.startAndCheck(nil))
 	if n.manager != nil {
 		t.Error("a decrypted node still needs its key")
 	}
@@ -211,7 +206,7 @@ func TestDiesAnywhere(t *testing.T) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), victimRoot+"="+n.in.Root)
 		result, err := deathpoint.Run(deathpoint.Config{Cmd: cmd, Dir: n.in.Root, Before: before})
-		must(t, err)
+		testkit.Must(t, err)
 		if !result.Died {
 			if before < 20 {
 				t.Errorf("the whole lifecycle had only the steps %q", result.Steps)
@@ -226,11 +221,11 @@ func TestDiesAnywhere(t *testing.T) {
 
 func TestKeyFileIsMissingOrWrong(t *testing.T) {
 	n := newTestNode(t)
-	must(t, n.start(new(true)))
+	testkit.Must(t, n.start(new(true)))
 	file := DefaultKeyFile(n.in)
 	original, err := os.ReadFile(file)
-	must(t, err)
-	must(t, os.Remove(file))
+	testkit.Must(t, err)
+	testkit.Must(t, os.Remove(file))
 	unavailable := func(when string) {
 		t.Helper()
 		if _, _, err := n.read(secretFiles[0]); err == nil || !slices.Equal(n.problems, []health.Code{health.EncryptionKeyUnavailable}) {
@@ -238,7 +233,7 @@ func TestKeyFileIsMissingOrWrong(t *testing.T) {
 		}
 	}
 
-	must(t, n.start(new(true)))
+	testkit.Must(t, n.start(new(true)))
 	unavailable("without the file")
 	if _, err := n.manager.Transformer().TransformToStorage(t.Context(), []byte(storedSecret), nil); err == nil {
 		t.Error("a Secret was written without the key")
@@ -247,11 +242,11 @@ func TestKeyFileIsMissingOrWrong(t *testing.T) {
 		t.Fatal("a new key was created")
 	}
 
-	must(t, keyring.Create(file))
+	testkit.Must(t, keyring.Create(file))
 	n.step()
 	unavailable("with another key")
 
-	must(t, os.WriteFile(file, original, 0o600))
+	testkit.Must(t, os.WriteFile(file, original, 0o600))
 	n.step()
 	if err := n.check(); err != nil || len(n.problems) > 0 {
 		t.Errorf("with the key back: %v; problems %v", err, n.problems)
@@ -272,14 +267,14 @@ func TestFirstKeyFileHasNoDirectory(t *testing.T) {
 				Instance: n.in, Encrypt: new(true), KeyFile: filepath.Join(dir, "key"), Log: slog.New(slog.DiscardHandler),
 				Report: func(current []health.Problem) { problems = current },
 			})
-			must(t, err)
+			testkit.Must(t, err)
 			if len(problems) != 1 || !strings.Contains(problems[0].Hint, "directory "+dir) || strings.Contains(problems[0].Hint, "restore") {
 				t.Errorf("got %+v, want a remedy that names the directory and no copy of the key", problems)
 			}
-			must(t, remedy(n, dir))
+			testkit.Must(t, remedy(n, dir))
 			n.step()
-			must(t, n.manager.keyErr)
-			must(t, n.check())
+			testkit.Must(t, n.manager.keyErr)
+			testkit.Must(t, n.check())
 		})
 	}
 }
@@ -287,10 +282,10 @@ func TestFirstKeyFileHasNoDirectory(t *testing.T) {
 func TestPlaintextCopiesAreNamed(t *testing.T) {
 	n := newTestNode(t)
 	replaced := n.in.Path("replaced-1")
-	must(t, os.CopyFS(filepath.Join(replaced, "state"), os.DirFS(stateDir(n.in))))
-	must(t, n.start(new(true)))
+	testkit.Must(t, os.CopyFS(filepath.Join(replaced, "state"), os.DirFS(stateDir(n.in))))
+	testkit.Must(t, n.start(new(true)))
 	copies, err := Copies(n.in)
-	must(t, err)
+	testkit.Must(t, err)
 	var got []string
 	for _, c := range copies {
 		if c.Plaintext {
@@ -303,7 +298,7 @@ func TestPlaintextCopiesAreNamed(t *testing.T) {
 	if !slices.Equal(n.problems, []health.Code{health.PlaintextSecrets}) {
 		t.Errorf("got problems %v, want one for the replaced state", n.problems)
 	}
-	must(t, os.RemoveAll(replaced))
+	testkit.Must(t, os.RemoveAll(replaced))
 	if n.step(); len(n.problems) > 0 {
 		t.Errorf("after its removal: got problems %v", n.problems)
 	}
@@ -311,18 +306,18 @@ func TestPlaintextCopiesAreNamed(t *testing.T) {
 
 func TestPlanPruning(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "key")
-	must(t, keyring.Create(file))
+	testkit.Must(t, keyring.Create(file))
 	for range 3 {
 		_, err := keyring.Rotate(file)
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	keys, err := keyring.Load(file)
-	must(t, err)
+	testkit.Must(t, err)
 	ids := keys.IDs()
 	duringRotation := snapshotCopy(backup.Snapshot{Key: ids[1], Index: backup.Index{EncryptionKeys: []string{string(ids[3])}}})
 	duringRotation.Path = "snapshot"
 	got, err := planPruning(file, keys, []Copy{duringRotation})
-	must(t, err)
+	testkit.Must(t, err)
 	if !slices.Equal(got.Unused, ids[2:3]) {
 		t.Errorf("unused: got %v, want %v", got.Unused, ids[2:3])
 	}
@@ -348,9 +343,9 @@ func TestScanFindsMarkersAcrossChunks(t *testing.T) {
 func TestSameFormatAsUpstream(t *testing.T) {
 	var key [32]byte
 	file := filepath.Join(t.TempDir(), "key")
-	must(t, os.WriteFile(file, []byte(strings.Repeat("A", 43)+"="), 0o600))
+	testkit.Must(t, os.WriteFile(file, []byte(strings.Repeat("A", 43)+"="), 0o600))
 	keys, err := keyring.Load(file)
-	must(t, err)
+	testkit.Must(t, err)
 	upstream := value.NewPrefixTransformers(nil, value.PrefixTransformer{
 		Prefix: []byte("k8s:enc:secretbox:v1:" + keys.Active() + ":"), Transformer: secretbox.NewSecretboxTransformer(key),
 	})

@@ -6,21 +6,23 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestCluster sets up a cluster of two nodes, and uses each of its add-ons.
 func TestCluster(t *testing.T) {
 	ctx, c := t.Context(), Start(t, Config{})
 	first, err := c.AddNode(ctx, "first")
-	must(t, err)
-	must(t, c.Init(ctx, first))
-	must(t, c.InstallAddons(ctx))
+	testkit.Must(t, err)
+	testkit.Must(t, c.Init(ctx, first))
+	testkit.Must(t, c.InstallAddons(ctx))
 	second, err := c.AddNode(ctx, "second")
-	must(t, err)
-	must(t, c.Join(ctx, second))
+	testkit.Must(t, err)
+	testkit.Must(t, c.Join(ctx, second))
 
 	_, err = second.Shell(ctx, "mkdir -p /mnt/disks/one; mount -t tmpfs -o size=16m disk /mnt/disks/one")
-	must(t, err)
+	testkit.Must(t, err)
 	await(t, c, "apply", "--filename=testdata/server.yaml", "--filename=testdata/client.yaml")
 	await(t, c, "wait", "--for=condition=Ready", "pod/server", "pod/client")
 
@@ -35,7 +37,7 @@ func TestCluster(t *testing.T) {
 	})
 	t.Run("a claim gets the node's disk", func(t *testing.T) {
 		_, err := c.Kubectl(ctx, "exec", "client", "--", "/demo", "write", "/data/file", "stored")
-		must(t, err)
+		testkit.Must(t, err)
 		if got, err := os.ReadFile(second.Path("/mnt/disks/one/file")); string(got) != "stored\n" {
 			t.Errorf("the disk holds %q (%v), want what the pod wrote", got, err)
 		}
@@ -53,13 +55,7 @@ func checkService(t *testing.T, c *Cluster, client string) {
 func await(t *testing.T, c *Cluster, args ...string) string {
 	t.Helper()
 	out, err := c.Await(t.Context(), args...)
-	must(t, err)
+	testkit.Must(t, err)
 	return out
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

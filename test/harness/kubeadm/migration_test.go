@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -19,9 +20,9 @@ func TestControlPlaneMigration(t *testing.T) {
 	ctx, c := t.Context(), Start(t, Config{})
 	testenv.Need(t, c.config.bin("tools", "upstream-kubelet"))
 	n, err := c.AddNode(ctx, "first")
-	must(t, err)
-	must(t, c.InstallUpstreamKubelet(ctx, n))
-	must(t, c.Init(ctx, n))
+	testkit.Must(t, err)
+	testkit.Must(t, c.InstallUpstreamKubelet(ctx, n))
+	testkit.Must(t, c.Init(ctx, n))
 	await(t, c, "apply", "--filename=testdata/server.yaml")
 	checkKubelet(t, c, "before")
 	containers, pods := runningContainers(t, n), systemPods(t, c)
@@ -37,7 +38,7 @@ func TestControlPlaneMigration(t *testing.T) {
 			systemctl enable --now kubelet`},
 	} {
 		_, err := n.Shell(ctx, step.script)
-		must(t, err)
+		testkit.Must(t, err)
 		checkKubelet(t, c, step.name)
 		binary, err := n.Shell(ctx, "readlink /proc/$(systemctl show --value --property=MainPID kubelet)/exe")
 		if !strings.HasSuffix(binary, "/"+step.binary) {
@@ -66,7 +67,7 @@ func checkKubelet(t *testing.T, c *Cluster, pod string) {
 func runningContainers(t *testing.T, n *Node) []string {
 	t.Helper()
 	out, err := n.Run(t.Context(), "ctr", "--namespace=k8s.io", "tasks", "list")
-	must(t, err)
+	testkit.Must(t, err)
 	var running []string
 	for line := range strings.Lines(out) {
 		if fields := strings.Fields(line); len(fields) == 3 && fields[2] == "RUNNING" {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
@@ -108,7 +109,7 @@ func (c *cluster) run(line string, more ...string) string {
 func (c *cluster) pipe(stdin, line string, more ...string) string {
 	c.t.Helper()
 	out, err := execute(c.t.Context(), c.env, stdin, line, more...)
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	return out
 }
 
@@ -167,13 +168,7 @@ func (c *cluster) explainFailure() {
 func testdata(t *testing.T, name string, variables ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", name))
-	must(t, err)
+	testkit.Must(t, err)
 	return strings.NewReplacer(append(variables, "${IMAGE}", upstreamImage)...).Replace(string(text))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

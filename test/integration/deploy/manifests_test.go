@@ -21,6 +21,7 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -49,7 +50,7 @@ func (s system) everything() string { return template + s.chart + " --values=" +
 func render(t *testing.T, line string) string {
 	t.Helper()
 	out, err := execute(t.Context(), nil, "", line)
-	must(t, err)
+	testkit.Must(t, err)
 	return out
 }
 
@@ -58,8 +59,8 @@ func render(t *testing.T, line string) string {
 func decode(t *testing.T, manifest string) (objects []runtime.Object, builtIn string) {
 	t.Helper()
 	kinds := runtime.NewScheme()
-	must(t, scheme.AddToScheme(kinds))
-	must(t, apiregistrationv1.AddToScheme(kinds))
+	testkit.Must(t, scheme.AddToScheme(kinds))
+	testkit.Must(t, apiregistrationv1.AddToScheme(kinds))
 	strict := serializer.NewCodecFactory(kinds, serializer.EnableStrict).UniversalDeserializer()
 	custom := regexp.MustCompile(`(?m)^apiVersion: (monitoring\.coreos\.com|cert-manager\.io)/v1$`)
 	var texts []string
@@ -69,7 +70,7 @@ func decode(t *testing.T, manifest string) (objects []runtime.Object, builtIn st
 				metav1.PartialObjectMetadata
 				Spec map[string]any `json:"spec"`
 			}
-			must(t, yaml.UnmarshalStrict([]byte(document), &envelope))
+			testkit.Must(t, yaml.UnmarshalStrict([]byte(document), &envelope))
 			continue
 		}
 		object, _, err := strict.Decode([]byte(document), nil, nil)
@@ -137,8 +138,8 @@ func TestNoValueIsIgnored(t *testing.T) {
 func readValues(t *testing.T, file string) (values map[string]any) {
 	t.Helper()
 	text, err := os.ReadFile(file)
-	must(t, err)
-	must(t, yaml.UnmarshalStrict(text, &values))
+	testkit.Must(t, err)
+	testkit.Must(t, yaml.UnmarshalStrict(text, &values))
 	return values
 }
 
@@ -204,7 +205,7 @@ func TestValues(t *testing.T) {
 				}
 				return
 			}
-			must(t, err)
+			testkit.Must(t, err)
 			decode(t, got)
 			if !strings.Contains(got, tc.want) {
 				t.Errorf("no %q in:\n%s", tc.want, got)
@@ -227,7 +228,7 @@ func TestUpstreamValues(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := execute(t.Context(), nil, tc.values, template+"local-static-provisioner --values=-")
-			must(t, err)
+			testkit.Must(t, err)
 			if decode(t, got); !strings.Contains(got, tc.want) {
 				t.Errorf("no %q in:\n%s", tc.want, got)
 			}
@@ -262,7 +263,7 @@ func permissions(t *testing.T, manifest string) sets.Set[string] {
 func TestRBAC(t *testing.T) {
 	testenv.Need(t, "helm", "kubectl")
 	page, err := os.ReadFile("../../../docs/cluster/install.md")
-	must(t, err)
+	testkit.Must(t, err)
 	for _, s := range systems {
 		t.Run(s.base, func(t *testing.T) {
 			want := permissions(t, testdata(t, "upstream/"+s.base+".yaml", "${DISKS}", "/mnt"))

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testMetricsServer(c *cluster) {
@@ -15,7 +17,7 @@ func testMetricsServer(c *cluster) {
 		nodeRow    = `n1 +[1-9]\d*m +\d+% +[1-9]\d*Mi`
 	)
 	busy := filepath.Join(c.t.TempDir(), "busy")
-	must(c.t, os.WriteFile(busy, nil, 0o600))
+	testkit.Must(c.t, os.WriteFile(busy, nil, 0o600))
 	c.pipe(testdata(c.t, "load.yaml", "${DIR}", filepath.Dir(busy)), "kubectl apply -f -")
 
 	c.step("only the image changes", func(c *cluster) {
@@ -29,7 +31,7 @@ func testMetricsServer(c *cluster) {
 	})
 	c.step("the autoscaler scales up", func(c *cluster) {
 		c.serves(scale, `"spec":{"replicas":2}`)
-		must(c.t, os.Remove(busy))
+		testkit.Must(c.t, os.Remove(busy))
 	})
 	c.step("the base is applied over upstream's", func(c *cluster) {
 		c.run("kubectl apply --kustomize", bases+"metrics-server")

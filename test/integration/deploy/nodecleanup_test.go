@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
@@ -23,7 +24,7 @@ func testNodeCleanup(c *cluster) {
 		_, err := c.Admin.CoreV1().Nodes().Create(c.t.Context(), &v1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: "n2.example.com", Labels: map[string]string{v1.LabelHostname: "n2"}},
 		}, metav1.CreateOptions{})
-		must(c.t, err)
+		testkit.Must(c.t, err)
 		doomed := []*v1.PersistentVolume{
 			c.createVolume(on("n2", "unused", "ephemeral"), v1.VolumeAvailable),
 			c.createVolume(on("n2", "used", "ephemeral"), v1.VolumeBound),
@@ -81,7 +82,7 @@ func testNodeCleanup(c *cluster) {
 		c.run("kubectl delete pod", leader)
 		c.awaitLeader(leader)
 		_, err := c.Admin.CoreV1().PersistentVolumes().Create(c.t.Context(), on("n2", "second", "spot"), metav1.CreateOptions{})
-		must(c.t, err)
+		testkit.Must(c.t, err)
 		c.gone(volumesPath + "second")
 	})
 }

@@ -18,6 +18,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
@@ -35,7 +36,7 @@ func newDisks(t *testing.T) disks {
 	testenv.Need(t, "root")
 	// The runtime leaves this mount point behind when a pod has the host's /dev.
 	if _, err := os.Stat(v1.TerminationMessagePathDefault); os.IsNotExist(err) {
-		t.Cleanup(func() { must(t, os.RemoveAll(v1.TerminationMessagePathDefault)) })
+		t.Cleanup(func() { testkit.Must(t, os.RemoveAll(v1.TerminationMessagePathDefault)) })
 	}
 	d := disks(t.TempDir())
 	devices := map[string]string{}
@@ -43,11 +44,11 @@ func newDisks(t *testing.T) disks {
 		devices[entry] = testenv.LoopDevice(t, diskBytes)
 	}
 	d.mount(t, "")
-	t.Cleanup(func() { must(t, unix.Unmount(string(d), unix.MNT_DETACH)) })
-	must(t, unix.Mount("", string(d), "", unix.MS_SHARED, "")) // so that later mounts reach the pod
-	must(t, os.Mkdir(d.path("devices"), 0o755))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(string(d), unix.MNT_DETACH)) })
+	testkit.Must(t, unix.Mount("", string(d), "", unix.MS_SHARED, "")) // so that later mounts reach the pod
+	testkit.Must(t, os.Mkdir(d.path("devices"), 0o755))
 	for entry, device := range devices {
-		must(t, os.Symlink(device, d.path(entry)))
+		testkit.Must(t, os.Symlink(device, d.path(entry)))
 	}
 	return d
 }
@@ -56,8 +57,8 @@ func (d disks) path(entry string) string { return filepath.Join(string(d), entry
 
 func (d disks) mount(t *testing.T, entry string) {
 	t.Helper()
-	must(t, os.MkdirAll(d.path(entry), 0o755))
-	must(t, unix.Mount("disk", d.path(entry), "tmpfs", 0, fmt.Sprintf("size=%d", diskBytes)))
+	testkit.Must(t, os.MkdirAll(d.path(entry), 0o755))
+	testkit.Must(t, unix.Mount("disk", d.path(entry), "tmpfs", 0, fmt.Sprintf("size=%d", diskBytes)))
 }
 
 // dataFile is where a tenant keeps its secret.
@@ -72,7 +73,7 @@ func (c *cluster) holdsSecret(pv *v1.PersistentVolume) bool {
 	c.t.Helper()
 	data, err := os.ReadFile(dataFile(pv))
 	if !os.IsNotExist(err) {
-		must(c.t, err)
+		testkit.Must(c.t, err)
 	}
 	return bytes.Contains(data, []byte(secret))
 }
@@ -82,7 +83,7 @@ func (c *cluster) holdsSecret(pv *v1.PersistentVolume) bool {
 func (c *cluster) upstreamVolume(d disks, entry string) *v1.PersistentVolume {
 	c.t.Helper()
 	node, err := c.Admin.CoreV1().Nodes().Get(c.t.Context(), c.Name, metav1.GetOptions{})
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	class, hash := filepath.Dir(entry), fnv.New32a()
 	fmt.Fprint(hash, filepath.Base(entry)+c.Name+class)
 	pv := localVolume(fmt.Sprintf("local-pv-%x", hash.Sum32()), class, c.Name, d.path(entry), "local-volume-provisioner-"+c.Name+"-"+string(node.UID))
@@ -129,7 +130,7 @@ func testProvisioner(c *cluster, d disks) {
 			d.mount(c.t, entry)
 		}
 		if phase != v1.VolumeAvailable {
-			must(c.t, os.WriteFile(dataFile(pv), bytes.Repeat([]byte(secret), diskBytes/len(secret)/2), 0o644))
+			testkit.Must(c.t, os.WriteFile(dataFile(pv), bytes.Repeat([]byte(secret), diskBytes/len(secret)/2), 0o644))
 		}
 		return c.createVolume(pv, phase)
 	}
@@ -173,7 +174,7 @@ func testProvisioner(c *cluster, d disks) {
 	c.step("volumes in other phases are untouched", untouched)
 	c.step("the scripts and tools of the image work", func(c *cluster) {
 		device, err := os.Readlink(d.path("spare"))
-		must(c.t, err)
+		testkit.Must(c.t, err)
 		c.run("kubectl exec "+daemonSet+" -- env LOCAL_PV_BLKDEVICE="+device+" LOCAL_PV_FILESYSTEM=/tmp /bin/bash -exc", `
 			for script in quick_reset blkdiscard dd_zero shred; do
 				mkfs.ext4 -qF $LOCAL_PV_BLKDEVICE
@@ -226,8 +227,8 @@ func testProvisioner(c *cluster, d disks) {
 
 func testProvisionerBase(c *cluster, d disks) {
 	base := strings.NewReplacer("/mnt/disks", d.path("local-disks"), "path: /var/lib", "path: "+d.path("state"))
-	must(c.t, os.Mkdir(d.path("local-disks"), 0o755))
-	must(c.t, os.Rename(d.path("spare"), d.path("local-disks/disk")))
+	testkit.Must(c.t, os.Mkdir(d.path("local-disks"), 0o755))
+	testkit.Must(c.t, os.Rename(d.path("spare"), d.path("local-disks/disk")))
 	c.pipe(base.Replace(render(c.t, kustomize+"provisioner")), "kubectl apply -f -")
 	pv := c.offered(c.upstreamVolume(d, "local-disks/disk"))
 

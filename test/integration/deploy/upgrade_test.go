@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -22,7 +23,7 @@ func TestUpgradeAfterSwitch(t *testing.T) {
 	run := func(stdin, line string) string {
 		t.Helper()
 		out, err := execute(t.Context(), env, stdin, line)
-		must(t, err)
+		testkit.Must(t, err)
 		return out
 	}
 	values := testdata(t, "takeover.yaml", "${DISKS}", "/mnt")

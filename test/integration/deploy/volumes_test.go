@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -42,7 +44,7 @@ func (c *cluster) createVolume(pv *v1.PersistentVolume, phase v1.PersistentVolum
 		pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: metav1.NamespaceDefault, Name: pv.Name, UID: "deleted"}
 	}
 	pv, err := c.Admin.CoreV1().PersistentVolumes().Create(c.t.Context(), pv, metav1.CreateOptions{})
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	if phase == v1.VolumeBound {
 		c.createClaim(pv.Name, pv.Spec.StorageClassName, pv.Name)
 		c.serves(claimsPath+pv.Name, `"phase":"Bound"`)
@@ -59,7 +61,7 @@ func (c *cluster) createClaim(name, class, volumeName string) {
 			Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Mi")}},
 		},
 	}, metav1.CreateOptions{})
-	must(c.t, err)
+	testkit.Must(c.t, err)
 }
 
 func (c *cluster) awaitVolume(name, what string, ok func(*v1.PersistentVolume) bool) (pv *v1.PersistentVolume) {

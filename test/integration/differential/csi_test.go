@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
 	"github.com/holdfast-dev/holdfast/test/faults/rpcfault"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -119,34 +120,34 @@ type csiVolume struct {
 func newCSIVolume(t *testing.T, n *joined.Node, id int, c csiCase) *csiVolume {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "csi") //nolint:usetesting // the path of a socket must be short
-	must(t, err)
-	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, os.RemoveAll(dir)) })
 	v := &csiVolume{Node: n.In(t), t: t, c: c, name: fmt.Sprintf("v%02d-%s", id, n.Name)}
 	v.driver = csidriver.New(csidriver.Config{Name: v.name, Dir: dir, Mount: true})
 	v.driver.Serve(t)
 	mode := v1.PersistentVolumeFilesystem
 	if c.block {
 		mode = v1.PersistentVolumeBlock
-		must(t, os.MkdirAll(filepath.Dir(v.driver.Data(v.name)), 0o755))
-		must(t, os.Symlink(disktest.Loop(t, 16*mib).Path, v.driver.Data(v.name)))
+		testkit.Must(t, os.MkdirAll(filepath.Dir(v.driver.Data(v.name)), 0o755))
+		testkit.Must(t, os.Symlink(disktest.Loop(t, 16*mib).Path, v.driver.Data(v.name)))
 	}
 
 	ctx, meta := t.Context(), metav1.ObjectMeta{Name: v.name}
 	size, modes := v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}, []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
 	_, err = n.Admin.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: meta, Spec: storagev1.CSIDriverSpec{AttachRequired: new(false)}}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = n.Admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: meta, Provisioner: v.name, AllowVolumeExpansion: new(true)}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = n.Admin.CoreV1().PersistentVolumes().Create(ctx, &v1.PersistentVolume{ObjectMeta: meta, Spec: v1.PersistentVolumeSpec{
 		StorageClassName: v.name, Capacity: size, AccessModes: modes, VolumeMode: &mode,
 		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: v.name, VolumeHandle: v.name}},
 	}}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	claims := n.Admin.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault)
 	_, err = claims.Create(ctx, &v1.PersistentVolumeClaim{ObjectMeta: meta, Spec: v1.PersistentVolumeClaimSpec{
 		StorageClassName: &v.name, AccessModes: modes, VolumeMode: &mode, VolumeName: v.name, Resources: v1.VolumeResourceRequirements{Requests: size},
 	}}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 
 	v.driver.Announce(t, n.Instance.Path("kubelet", "plugins_registry"))
 	v.Eventually("the driver is registered and the claim bound", func(ctx context.Context) (bool, error) {
@@ -226,14 +227,14 @@ const (
 func (v *csiVolume) patchClaim(patch string, subresources ...string) {
 	claims := v.Admin.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault)
 	_, err := claims.Patch(v.t.Context(), v.name, types.MergePatchType, []byte(patch), metav1.PatchOptions{}, subresources...)
-	must(v.t, err)
+	testkit.Must(v.t, err)
 }
 
 // resize stands in for the driver's resizer.
 func (v *csiVolume) resize(status string) {
 	v.patchClaim(resizeRequested)
 	_, err := v.Admin.CoreV1().PersistentVolumes().Patch(v.t.Context(), v.name, types.MergePatchType, []byte(`{"spec":{"capacity":{"storage":"2Gi"}}}`), metav1.PatchOptions{})
-	must(v.t, err)
+	testkit.Must(v.t, err)
 	v.patchClaim(status, "status")
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
@@ -61,14 +62,14 @@ func TestIdleLibrary(t *testing.T) {
 func newLibrary(t *testing.T) string {
 	t.Helper()
 	disk, dir := disktest.Loop(t, 512*mib), t.TempDir()
-	must(t, exec.CommandContext(t.Context(), "mkfs.ext4", "-q", "-N", "250000", disk.Path).Run())
-	must(t, unix.Mount(disk.Path, dir, "ext4", 0, ""))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	testkit.Must(t, exec.CommandContext(t.Context(), "mkfs.ext4", "-q", "-N", "250000", disk.Path).Run())
+	testkit.Must(t, unix.Mount(disk.Path, dir, "ext4", 0, ""))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 
 	library := dir + "/library"
-	must(t, unix.Mkdir(library, 0o755))
+	testkit.Must(t, unix.Mkdir(library, 0o755))
 	for i := range 200_000 {
-		must(t, unix.Mknod(fmt.Sprint(library, "/", i), unix.S_IFREG|0o644, 0))
+		testkit.Must(t, unix.Mknod(fmt.Sprint(library, "/", i), unix.S_IFREG|0o644, 0))
 	}
 	return library
 }
@@ -76,8 +77,8 @@ func newLibrary(t *testing.T) string {
 func cpuSeconds(t *testing.T, pid int) float64 {
 	t.Helper()
 	process, err := procfs.NewProc(pid)
-	must(t, err)
+	testkit.Must(t, err)
 	stat, err := process.Stat()
-	must(t, err)
+	testkit.Must(t, err)
 	return stat.CPUTime()
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
@@ -16,7 +17,7 @@ import (
 func metricsOf(t *testing.T, n *joined.Node) string {
 	t.Helper()
 	body, err := n.Admin.CoreV1().RESTClient().Get().AbsPath("/api/v1/nodes", n.Name, "proxy", "metrics").DoRaw(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	return string(body)
 }
 
@@ -54,7 +55,7 @@ func (v *csiVolume) recordOperations() {
 // It is either listed as missing, or has no sample yet.
 func checkMissingSeries(t *testing.T, ours, theirs *joined.Node) {
 	page, err := os.ReadFile("../../../docs/reference/metrics.md")
-	must(t, err)
+	testkit.Must(t, err)
 	patterns := re("`([a-z0-9_*]+)`").FindAllStringSubmatch(string(page), -1)
 	served := metricsOf(t, ours)
 	for _, family := range re(`# TYPE (\w+) `).FindAllStringSubmatch(metricsOf(t, theirs), -1) {

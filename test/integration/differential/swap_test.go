@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
@@ -56,14 +57,14 @@ func TestSwap(t *testing.T) {
 	s.replace("by Holdfast again", toHoldfast)
 	s.replace("by a restart", func() {
 		s.StopAgent()
-		must(t, os.Rename(filepath.Join(s.ManifestDir(), "etcd.yaml"), filepath.Join(s.ManifestDir(), "moved.yaml")))
+		testkit.Must(t, os.Rename(filepath.Join(s.ManifestDir(), "etcd.yaml"), filepath.Join(s.ManifestDir(), "moved.yaml")))
 		s.StartAgent()
 	})
 	if diff := cmp.Diff(mirrors, s.mirrors()); diff != "" {
 		t.Errorf("mirror pods were replaced (-before +after):\n%s", diff)
 	}
 	for _, file := range []string{"moved.yaml", "plain.json"} {
-		must(t, os.Remove(filepath.Join(s.ManifestDir(), file)))
+		testkit.Must(t, os.Remove(filepath.Join(s.ManifestDir(), file)))
 	}
 	s.deletePods("")
 	s.AwaitNoLeaks()
@@ -71,7 +72,7 @@ func TestSwap(t *testing.T) {
 		t.Errorf("the CSI driver still has %q, and saw the protocol violations %q", left, broken)
 	}
 	loops, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
-	must(t, err)
+	testkit.Must(t, err)
 	for _, loop := range loops {
 		if file, _ := os.ReadFile(loop); strings.HasPrefix(string(file), s.Instance.Root+"/") {
 			t.Errorf("a loop device is left on %s", file)
@@ -86,7 +87,7 @@ func TestRootDirMovedAway(t *testing.T) {
 	pod := s.Run(s.pod("agent"))
 	s.StopAgent()
 	root := s.Instance.Path("kubelet")
-	must(t, errors.Join(mounttree.Unmount(root), os.Rename(root, root+".before")))
+	testkit.Must(t, errors.Join(mounttree.Unmount(root), os.Rename(root, root+".before")))
 	s.StartAgent()
 	s.awaitUpdate()
 	s.awaitUpdate()
@@ -135,10 +136,10 @@ func (s *swap) awaitUpdate() {
 	s.round++
 	ctx, core, want := s.t.Context(), s.Admin.CoreV1(), fmt.Sprint(s.round)
 	_, err := core.ConfigMaps(metav1.NamespaceDefault).Patch(ctx, "settings", types.MergePatchType, fmt.Appendf(nil, `{"data":{"round":%q}}`, want), metav1.PatchOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	for _, pod := range s.apiPods() {
 		_, err := core.Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{"round":%q}}}`, want), metav1.PatchOptions{})
-		must(s.t, err)
+		testkit.Must(s.t, err)
 	}
 	for _, pod := range s.apiPods() {
 		for _, path := range []string{"/live/round", "/settings/round"} {
@@ -195,7 +196,7 @@ func (s *swap) resize(name string, resource v1.ResourceName, amount string) {
 func (s *swap) deferResize(name string) {
 	s.t.Helper()
 	node, err := s.Admin.CoreV1().Nodes().Get(s.t.Context(), s.Name, metav1.GetOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	s.requestResize(name, v1.ResourceCPU, node.Status.Allocatable.Cpu().String())
 	s.AwaitPod(name, "waits for its resize", hasCondition(v1.PodResizePending))
 }
@@ -204,7 +205,7 @@ func (s *swap) requestResize(name string, resource v1.ResourceName, amount strin
 	s.t.Helper()
 	patch := fmt.Appendf(nil, `{"spec":{"containers":[{"name":"main","resources":{"requests":{%[1]q:%[2]q},"limits":{%[1]q:%[2]q}}}]}}`, resource, amount)
 	_, err := s.Admin.CoreV1().Pods(metav1.NamespaceDefault).Patch(s.t.Context(), name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "resize")
-	must(s.t, err)
+	testkit.Must(s.t, err)
 }
 
 func hasCondition(kind v1.PodConditionType) func(*v1.Pod) error {
@@ -222,7 +223,7 @@ func (s *swap) checkDevices(generations ...string) {
 	users := map[string]bool{}
 	for _, generation := range generations {
 		ids, err := s.read(generation+"-users", "/../uid_map")
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		users[ids] = true
 	}
 	if len(users) != len(generations) {

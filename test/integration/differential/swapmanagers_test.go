@@ -69,11 +69,11 @@ func (s *swap) startDRADriver() *dradriver.Driver {
 	})
 	driver.Publish("gpu-0")
 	class, err := s.Admin.ResourceV1().DeviceClasses().Create(s.t.Context(), driver.Class(), metav1.CreateOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	template := &resourcev1.ResourceClaimTemplate{ObjectMeta: metav1.ObjectMeta{Name: "gpu"}}
 	template.Spec.Spec.Devices.Requests = []resourcev1.DeviceRequest{{Name: "one", Exactly: &resourcev1.ExactDeviceRequest{DeviceClassName: class.Name}}}
 	_, err = s.Admin.ResourceV1().ResourceClaimTemplates(metav1.NamespaceDefault).Create(s.t.Context(), template, metav1.CreateOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return driver
 }
 
@@ -94,6 +94,6 @@ func (s *swap) pinnedPod(name string) *v1.Pod {
 func (s *swap) cpus(pod string) string {
 	s.t.Helper()
 	status, err := s.read(pod, "/../status")
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return regexp.MustCompile(`Cpus_allowed_list:.*`).FindString(status)
 }

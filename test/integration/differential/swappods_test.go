@@ -55,13 +55,13 @@ func newSwap(t *testing.T) *swap {
 	s.csi = csidriver.New(csidriver.Config{Name: csiName, Dir: t.TempDir(), Mount: true})
 	s.Node = joined.Start(t, joined.Config{})
 	conn, err := cri.Dial("unix://" + s.Instance.Run("containerd.sock"))
-	must(t, err)
-	t.Cleanup(func() { must(t, conn.Close()) })
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, conn.Close()) })
 	s.runtime = cri.New(conn, cri.Config{})
 	_, err = s.Admin.CoreV1().ConfigMaps(metav1.NamespaceDefault).Create(t.Context(), &v1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "settings"}, Data: map[string]string{"fixed": "as created"},
 	}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	return s
 }
 
@@ -71,7 +71,7 @@ func (s *swap) startPlugins() {
 	_, err := s.Admin.StorageV1().CSIDrivers().Create(s.t.Context(), &storagev1.CSIDriver{
 		ObjectMeta: metav1.ObjectMeta{Name: csiName}, Spec: storagev1.CSIDriverSpec{AttachRequired: new(false)},
 	}, metav1.CreateOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	s.csi.Serve(s.t)
 	s.csi.Announce(s.t, s.Instance.Path("kubelet", "plugins_registry"))
 	s.devices = deviceplugin.New(deviceplugin.Config{
@@ -120,7 +120,7 @@ func (s *swap) writeStaticPods() {
 		"etcd.yaml":  fmt.Sprintf(kubeadmManifest, joined.Image, s.Instance.Path("etcd")),
 		"plain.json": fmt.Sprintf(plainManifest, joined.Image),
 	} {
-		must(s.t, os.WriteFile(filepath.Join(s.ManifestDir(), name), []byte(content), 0o600))
+		testkit.Must(s.t, os.WriteFile(filepath.Join(s.ManifestDir(), name), []byte(content), 0o600))
 	}
 }
 
@@ -138,8 +138,8 @@ func (s *swap) runGeneration(name string) {
 	for _, path := range []string{"/disk/file", "/memory/file", "/part/file", "/local/file", "/csi/file", "/dev/local-block", "/dev/csi-block"} {
 		text := path + " of " + name
 		file, err := s.path(volumes.Name, path)
-		must(s.t, err)
-		must(s.t, os.WriteFile(file, []byte(text), 0o644))
+		testkit.Must(s.t, err)
+		testkit.Must(s.t, os.WriteFile(file, []byte(text), 0o644))
 		s.written[podFile{volumes.Name, path}] = text
 	}
 	s.written[podFile{volumes.Name, "/fixed"}] = "as created"
@@ -185,7 +185,7 @@ func (s *swap) volumePod(generation string) *v1.Pod {
 		return v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: csiName, VolumeHandle: handle}}
 	}
 	dir, device := s.Instance.Path(generation+"-local"), s.csi.Data(generation+"-block")
-	must(s.t, errors.Join(os.Mkdir(dir, 0o755), os.MkdirAll(filepath.Dir(device), 0o755), os.Symlink(s.disks[0], device)))
+	testkit.Must(s.t, errors.Join(os.Mkdir(dir, 0o755), os.MkdirAll(filepath.Dir(device), 0o755), os.Symlink(s.disks[0], device)))
 	mount(pod, "local", s.claim(generation+"-local", v1.PersistentVolumeFilesystem, local(dir)))
 	mount(pod, "csi", s.claim(generation+"-csi", v1.PersistentVolumeFilesystem, csi(generation)))
 	for name, source := range map[string]v1.PersistentVolumeSource{"csi-block": csi(generation + "-block"), "local-block": local(s.disks[1])} {
@@ -209,14 +209,14 @@ func (s *swap) claim(name string, mode v1.PersistentVolumeMode, source v1.Persis
 			}}}},
 		},
 	}, metav1.CreateOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	_, err = s.Admin.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault).Create(s.t.Context(), &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: v1.PersistentVolumeClaimSpec{
 			AccessModes: once, VolumeMode: &mode, StorageClassName: new(""), VolumeName: name, Resources: v1.VolumeResourceRequirements{Requests: size},
 		},
 	}, metav1.CreateOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
 }
 
@@ -244,7 +244,7 @@ func (s *swap) resizablePod(generation string) *v1.Pod {
 func (s *swap) apiPods() []v1.Pod {
 	s.t.Helper()
 	pods, err := s.Admin.CoreV1().Pods(metav1.NamespaceDefault).List(s.t.Context(), metav1.ListOptions{})
-	must(s.t, err)
+	testkit.Must(s.t, err)
 	return slices.DeleteFunc(pods.Items, func(pod v1.Pod) bool { return staticpod.IsMirror(&pod) })
 }
 
@@ -282,7 +282,7 @@ func (s *swap) readAll(path string) map[string]string {
 	all := map[string]string{}
 	for _, pod := range s.apiPods() {
 		text, err := s.read(pod.Name, path)
-		must(s.t, err)
+		testkit.Must(s.t, err)
 		all[pod.Name] = text
 	}
 	return all

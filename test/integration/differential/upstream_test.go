@@ -65,12 +65,12 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 	t.Helper()
 	n.StopAgent()
 	dir, root, address := n.Instance.Path("upstream"), n.Instance.Path("kubelet"), n.Instance.Gateway().String()
-	must(t, mounttree.Remove(root))
-	must(t, errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(root, 0o755)))
-	must(t, errors.Join(unix.Mount(root, root, "", unix.MS_BIND, ""), unix.Mount("", root, "", unix.MS_SHARED, "")))
+	testkit.Must(t, mounttree.Remove(root))
+	testkit.Must(t, errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(root, 0o755)))
+	testkit.Must(t, errors.Join(unix.Mount(root, root, "", unix.MS_BIND, ""), unix.Mount("", root, "", unix.MS_SHARED, "")))
 	createCgroup(t, n.Instance.CgroupParent())
 	cert, key, err := n.Serving("upstream-"+n.Name, "system:node:"+n.Name, n.Name, address)
-	must(t, err)
+	testkit.Must(t, err)
 	cfg := v1beta1.KubeletConfiguration{
 		TypeMeta: metav1.TypeMeta{APIVersion: "kubelet.config.k8s.io/v1beta1", Kind: "KubeletConfiguration"},
 		Address:  address, Port: freePort(t, address), HealthzPort: new(int32(0)), TLSCertFile: cert, TLSPrivateKeyFile: key,
@@ -87,14 +87,14 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 	}
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
 	data, err := json.Marshal(cfg)
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(dir, "config.json"), data, 0o600))
-	must(t, n.Admin.CoreV1().Nodes().Delete(t.Context(), n.Name, metav1.DeleteOptions{})) // the kubelet creates its own
+	testkit.Must(t, err)
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "config.json"), data, 0o600))
+	testkit.Must(t, n.Admin.CoreV1().Nodes().Delete(t.Context(), n.Name, metav1.DeleteOptions{})) // the kubelet creates its own
 
 	holder := exec.Command("unshare", "--mount", "--propagation=unchanged", "sh", "-c", confine, "sh", dir, n.Instance.Run("containerd.sock"), root)
 	holder.Stderr = os.Stderr
 	ready, err := holder.StdoutPipe()
-	must(t, err)
+	testkit.Must(t, err)
 	testkit.StartChild(t, holder)
 	u := &upstream{t: t, log: filepath.Join(dir, "kubelet.log"), namespace: holder.Process.Pid, args: []string{
 		"--config=" + filepath.Join(dir, "config.json"), "--kubeconfig=" + n.NodeKubeconfig(n.Name), "--hostname-override=" + n.Name,
@@ -109,7 +109,7 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 		}
 	})
 	_, err = ready.Read(make([]byte, 1))
-	must(t, err)
+	testkit.Must(t, err)
 	return u
 }
 
@@ -117,7 +117,7 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 func (u *upstream) start() {
 	u.t.Helper()
 	log, err := os.OpenFile(u.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	must(u.t, err)
+	testkit.Must(u.t, err)
 	defer log.Close()
 	u.cmd = exec.Command("nsenter", append([]string{"--mount", "--target", strconv.Itoa(u.namespace), upstreamKubelet}, u.args...)...)
 	u.cmd.Stdout, u.cmd.Stderr = log, log
@@ -158,14 +158,14 @@ func createCgroup(t *testing.T, group string) {
 	hierarchies := []string{"/sys/fs/cgroup/cgroup.procs"}
 	if _, err := os.Stat(hierarchies[0]); errors.Is(err, fs.ErrNotExist) { // cgroup v1
 		hierarchies, err = filepath.Glob("/sys/fs/cgroup/*/cgroup.procs")
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	for _, h := range hierarchies {
 		top := filepath.Dir(h)
-		must(t, os.MkdirAll(filepath.Join(top, group), 0o755))
+		testkit.Must(t, os.MkdirAll(filepath.Join(top, group), 0o755))
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // a v1 cpuset starts empty
 			if data, err := os.ReadFile(filepath.Join(top, name)); err == nil {
-				must(t, os.WriteFile(filepath.Join(top, group, name), data, 0o600))
+				testkit.Must(t, os.WriteFile(filepath.Join(top, group, name), data, 0o600))
 			}
 		}
 	}
@@ -174,14 +174,8 @@ func createCgroup(t *testing.T, group string) {
 func freePort(t *testing.T, address string) int32 {
 	t.Helper()
 	l, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
-	must(t, err)
-	defer func() { must(t, l.Close()) }()
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, l.Close()) }()
 	return int32(l.Addr().(*net.TCPAddr).Port)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

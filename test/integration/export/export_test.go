@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/kubeadm"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -29,7 +30,7 @@ func TestToClusterAndBack(t *testing.T) {
 	disk, spareDisk := testenv.LoopDevice(t, 32<<20), testenv.LoopDevice(t, 32<<20)
 	ctx, c := t.Context(), kubeadm.Start(t, kubeadm.Config{})
 	first, err := c.AddNode(ctx, "first")
-	must(t, err)
+	testkit.Must(t, err)
 	h := &host{Node: first, t: t, home: t.TempDir(), kubeconfig: nodeKubeconfig}
 
 	startNode(h, disk)
@@ -47,7 +48,7 @@ func TestToClusterAndBack(t *testing.T) {
 	export(h)
 	h.follow("2. Stop the node")
 	h.run(`grep -o '/mnt/images/.* loop,.*' /root/export/README.txt >/etc/fstab; mount -a`) // as the note on image files says
-	must(t, c.Init(ctx, first))                                                             // step 3, with the settings that a test host needs
+	testkit.Must(t, c.Init(ctx, first))                                                             // step 3, with the settings that a test host needs
 	h.kubeconfig = clusterKubeconfig
 	h.follow("4. Apply the export")
 	h.run("/root/export/apply.sh") // it can be repeated
@@ -56,11 +57,11 @@ func TestToClusterAndBack(t *testing.T) {
 	upgradeRelease(h)
 
 	second, err := c.AddNode(ctx, "second")
-	must(t, err)
-	must(t, c.Join(ctx, second))
-	must(t, second.Import(ctx, filepath.Join(h.home, "export", "images.tar")))
+	testkit.Must(t, err)
+	testkit.Must(t, c.Join(ctx, second))
+	testkit.Must(t, second.Import(ctx, filepath.Join(h.home, "export", "images.tar")))
 	useSecondNode(h)
-	must(t, c.InstallAddons(ctx))
+	testkit.Must(t, c.InstallAddons(ctx))
 	deleteClaim(h, spareDisk)
 
 	h.follow("Going back")

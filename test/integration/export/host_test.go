@@ -39,14 +39,14 @@ func (h *host) try(script string) (string, error) {
 func (h *host) run(script string) string {
 	h.t.Helper()
 	out, err := h.try(script)
-	must(h.t, err)
+	testkit.Must(h.t, err)
 	return out
 }
 
 // await repeats a script until it succeeds and prints want.
 func (h *host) await(script, want string) {
 	h.t.Helper()
-	must(h.t, testkit.Poll(5*time.Minute, func() error {
+	testkit.Must(h.t, testkit.Poll(5*time.Minute, func() error {
 		got, err := h.try(script)
 		if err == nil && got != want {
 			return fmt.Errorf("%s: got %q, want %q", script, got, want)
@@ -79,7 +79,7 @@ func (h *host) follow(title string) string {
 
 func (h *host) write(name, content string) {
 	h.t.Helper()
-	must(h.t, os.WriteFile(h.Path(name), []byte(content), 0o644))
+	testkit.Must(h.t, os.WriteFile(h.Path(name), []byte(content), 0o644))
 }
 
 // postgresImage returns the archive of an image that lacks only the host's /usr.
@@ -101,20 +101,14 @@ func postgresImage(t *testing.T) string {
 		Refs: []string{"holdfast.local/postgres:test"}, Files: files, User: "999:999",
 		Env: []string{"PATH=" + bin[0] + ":/usr/bin", "PGDATA=/data/db", "PGHOST=/tmp"},
 	})
-	must(t, err)
+	testkit.Must(t, err)
 	return archive.String()
 }
 
 func read(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(name)
-	must(t, err)
+	testkit.Must(t, err)
 	return string(text)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

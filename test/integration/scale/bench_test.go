@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/apimeter"
 )
@@ -25,7 +26,7 @@ type measurement map[situation]map[string]apimeter.Usage
 // upstream's kubelet and metrics server, each in a new cluster.
 func BenchmarkRequests(b *testing.B) {
 	head, err := page.Head("requests", "Single")
-	must(b, err)
+	testkit.Must(b, err)
 	var ours, theirs measurement
 	b.Run("holdfast", func(b *testing.B) { ours = measure(startCluster(b)) })
 	b.Run("upstream", func(b *testing.B) {
@@ -41,7 +42,7 @@ func BenchmarkRequests(b *testing.B) {
 	text := head + table(ours, theirs)
 	fmt.Println(text)
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "requests", text))
+		testkit.Must(b, page.Replace(*pageFile, "requests", text))
 	}
 }
 

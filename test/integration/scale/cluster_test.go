@@ -46,12 +46,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A cluster is a control plane for which a test starts programs.
 type cluster struct {
@@ -82,7 +76,7 @@ func startCluster(t testing.TB) *cluster {
 		ObjectMeta:  metav1.ObjectMeta{Name: class},
 		Provisioner: "kubernetes.io/no-provisioner",
 	}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	return c
 }
 
@@ -119,7 +113,7 @@ func (c *cluster) each(first, end int, do func(ctx context.Context, i int) error
 	for i := first; i < end; i++ {
 		group.Go(func() error { return do(ctx, i) })
 	}
-	must(c.t, group.Wait())
+	testkit.Must(c.t, group.Wait())
 }
 
 func size() v1.ResourceList { return v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")} }
@@ -167,7 +161,7 @@ func (c *cluster) awaitOffers(n int) {
 func (c *cluster) metered(meter *apimeter.Meter, kubeconfig string) string {
 	c.t.Helper()
 	config, err := c.Config(kubeconfig)
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	return meter.Kubeconfig(c.t, config)
 }
 
@@ -175,7 +169,7 @@ func (c *cluster) metered(meter *apimeter.Meter, kubeconfig string) string {
 func (c *cluster) run(cmd *exec.Cmd) (pid int) {
 	c.t.Helper()
 	log, err := os.Create(filepath.Join(c.t.TempDir(), "log"))
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	defer log.Close()
 	cmd.Stderr = log
 	testkit.StartChild(c.t, cmd)
@@ -232,7 +226,7 @@ func (c *cluster) startKubelet(meter *apimeter.Meter, node string) (pid int) {
 	createCgroup(c.t, cgroup)
 	c.t.Cleanup(func() { removeCgroup(c.t, cgroup) })
 	config := filepath.Join(dir, "config.yaml")
-	must(c.t, os.WriteFile(config, fmt.Appendf(nil, kubeletConfig, socket[1:], cgroup), 0o600))
+	testkit.Must(c.t, os.WriteFile(config, fmt.Appendf(nil, kubeletConfig, socket[1:], cgroup), 0o600))
 
 	kubelet := c.command(c.kubelet, "--config", config, "--hostname-override", node, "--kubeconfig", c.metered(meter, c.NodeKubeconfig(node)))
 	return c.run(exec.CommandContext(c.t.Context(), "unshare", slices.Concat([]string{"--mount", "sh", "-c", inOwnMounts, "sh"}, kubelet.Args)...))
@@ -241,19 +235,19 @@ func (c *cluster) startKubelet(meter *apimeter.Meter, node string) (pid int) {
 // createCgroup creates a top-level cgroup in every hierarchy, as upstream requires of its cgroup root.
 func createCgroup(t testing.TB, name string) {
 	hierarchies, err := filepath.Glob("/sys/fs/cgroup/*/tasks")
-	must(t, err)
+	testkit.Must(t, err)
 	if len(hierarchies) == 0 { // cgroup v2
 		hierarchies = []string{"/sys/fs/cgroup/cgroup.procs"}
 	}
 	for _, file := range hierarchies {
-		must(t, os.MkdirAll(filepath.Join(filepath.Dir(file), name), 0o755))
+		testkit.Must(t, os.MkdirAll(filepath.Join(filepath.Dir(file), name), 0o755))
 	}
 }
 
 // removeCgroup removes a top-level cgroup and its children from every hierarchy.
 func removeCgroup(t testing.TB, name string) {
 	roots, err := filepath.Glob("/sys/fs/cgroup/*/" + name)
-	must(t, err)
+	testkit.Must(t, err)
 	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
 		var dirs []string
 		_ = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error { // root may not exist
@@ -263,7 +257,7 @@ func removeCgroup(t testing.TB, name string) {
 			return err
 		})
 		for _, dir := range slices.Backward(dirs) {
-			must(t, os.Remove(dir))
+			testkit.Must(t, os.Remove(dir))
 		}
 	}
 }
@@ -272,8 +266,8 @@ func removeCgroup(t testing.TB, name string) {
 func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) (pid int) {
 	c.t.Helper()
 	config := c.t.TempDir()
-	must(c.t, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", class, dir), 0o600))
-	must(c.t, os.WriteFile(config+"/labelsForPV", []byte("offered: "+node), 0o600))
+	testkit.Must(c.t, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", class, dir), 0o600))
+	testkit.Must(c.t, os.WriteFile(config+"/labelsForPV", []byte("offered: "+node), 0o600))
 	cmd := c.command(filepath.Join(*bin, "holdfast-provisioner"), "--kubeconfig", c.metered(meter, c.Kubeconfig()), "--config-dir", config,
 		"--state-dir", c.t.TempDir(), "--kubelet-pods-dir", c.t.TempDir(), "--listen-address=", "--control-socket=")
 	cmd.Env = append(os.Environ(), "MY_NODE_NAME="+node)
@@ -290,9 +284,9 @@ func (c *cluster) startMetricsServer(meter *apimeter.Meter) (pid int) {
 	c.t.Helper()
 	// The address is a dedicated one, so that no outgoing connection takes the port in the meantime.
 	probe, err := new(net.ListenConfig).Listen(c.t.Context(), "tcp", "127.0.0.2:0")
-	must(c.t, err)
+	testkit.Must(c.t, err)
 	port := probe.Addr().(*net.TCPAddr).Port
-	must(c.t, probe.Close())
+	testkit.Must(c.t, probe.Close())
 	kubeconfig := c.metered(meter, c.Kubeconfig())
 	return c.run(c.command(c.metricsServer,
 		"--kubeconfig", kubeconfig, "--authentication-kubeconfig", kubeconfig, "--authorization-kubeconfig", kubeconfig,

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/test/harness/apimeter"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
@@ -135,7 +136,7 @@ func logMemory(t *testing.T, pvs int, pids map[string]int) map[string]int64 {
 	memory := map[string]int64{}
 	for program, pid := range pids {
 		usage, err := procfs.ReadUsage(pid)
-		must(t, err)
+		testkit.Must(t, err)
 		memory[program] = usage.Anon
 		t.Logf("%s with %d PersistentVolumes: %.1f MiB", program, pvs, float64(usage.Anon)/(1<<20))
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // binaries creates a directory of executables with the given names.
@@ -14,7 +16,7 @@ func binaries(t *testing.T, names ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, name := range names {
-		write(t, filepath.Join(dir, name), "#!/bin/false\n")
+		testkit.WriteFile(t, filepath.Join(dir, name), "#!/bin/false\n")
 		if err := os.Chmod(filepath.Join(dir, name), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -22,12 +24,6 @@ func binaries(t *testing.T, names ...string) string {
 	return dir
 }
 
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
 
 const head = "apiVersion: kubelet.config.k8s.io/v1\nkind: CredentialProviderConfig\nproviders:\n"
 
@@ -38,13 +34,13 @@ func providerYAML(name string) string {
 
 func TestLoad(t *testing.T) {
 	dir, bin := t.TempDir(), binaries(t, "one", "two", "three")
-	write(t, filepath.Join(dir, "b.yaml"), head+providerYAML("two"))
-	write(t, filepath.Join(dir, "a.yml"), head+providerYAML("one")+`  args: [--fast]
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), head+providerYAML("two"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yml"), head+providerYAML("one")+`  args: [--fast]
   env: [{name: REGION, value: north}]
   tokenAttributes: {serviceAccountTokenAudience: reg, cacheType: Token, requireServiceAccount: true, requiredServiceAccountAnnotationKeys: [a.example/b]}
 `)
-	write(t, filepath.Join(dir, "c.json"), `{"apiVersion":"kubelet.config.k8s.io/v1beta1","kind":"CredentialProviderConfig","providers":[{"name":"three","apiVersion":"credentialprovider.kubelet.k8s.io/v1beta1","matchImages":["a"],"defaultCacheDuration":"0s"}]}`)
-	write(t, filepath.Join(dir, "README"), "not read")
+	testkit.WriteFile(t, filepath.Join(dir, "c.json"), `{"apiVersion":"kubelet.config.k8s.io/v1beta1","kind":"CredentialProviderConfig","providers":[{"name":"three","apiVersion":"credentialprovider.kubelet.k8s.io/v1beta1","matchImages":["a"],"defaultCacheDuration":"0s"}]}`)
+	testkit.WriteFile(t, filepath.Join(dir, "README"), "not read")
 	got, err := LoadConfig(dir, bin)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +93,7 @@ func TestLoadRejects(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "c.yaml")
-			write(t, path, test.text)
+			testkit.WriteFile(t, path, test.text)
 			got, err := LoadConfig(path, binaries(t, "one"))
 			if err == nil || !strings.Contains(err.Error(), test.want) || !strings.Contains(err.Error(), path) {
 				t.Errorf("got %v, %v, want %q and the file in the error", got, err, test.want)
@@ -109,7 +105,7 @@ func TestLoadRejects(t *testing.T) {
 	}
 	bin := binaries(t, "one")
 	file := filepath.Join(t.TempDir(), "c.yaml")
-	write(t, file, head+providerYAML("one"))
+	testkit.WriteFile(t, file, head+providerYAML("one"))
 	for dir, want := range map[string]string{filepath.Join(bin, "none"): "plugin directory: stat ", file: "is not a directory"} {
 		if _, err := LoadConfig(file, dir); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", dir, err, want)

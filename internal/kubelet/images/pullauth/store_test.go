@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const image, id = "reg.example/a:1", "sha256:1"
@@ -26,18 +28,12 @@ func open(t *testing.T, dir string) *Store {
 	return s
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // want checks the result of looking up the image.
 func want(t *testing.T, s *Store, pulled bool, access *kubeletconfig.ImagePullCredentials) {
 	t.Helper()
 	record, got, err := s.Lookup(image, id, nil)
-	must(t, err)
+	testkit.Must(t, err)
 	if got != pulled {
 		t.Errorf("pulled: got %v, want %v", got, pulled)
 	}
@@ -57,15 +53,15 @@ func TestPull(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	want(t, s, false, nil)
-	must(t, s.Begin(image))
-	must(t, s.Begin(image)) // by another pod
+	testkit.Must(t, s.Begin(image))
+	testkit.Must(t, s.Begin(image)) // by another pod
 	want(t, s, true, nil)
-	must(t, s.Add(id, "reg.example/a", byAnn))
-	must(t, s.End(image, true))
+	testkit.Must(t, s.Add(id, "reg.example/a", byAnn))
+	testkit.Must(t, s.End(image, true))
 	if got := testutil.ToFloat64(s.intents); got != 1 {
 		t.Errorf("%v pulls, want 1 in flight", got)
 	}
-	must(t, s.End(image, true))
+	testkit.Must(t, s.End(image, true))
 	want(t, s, true, &byAnn)
 	if intents, records := testutil.ToFloat64(s.intents), testutil.ToFloat64(s.records); intents != 0 || records != 1 {
 		t.Errorf("%v pulls and %v records, want 0 and 1", intents, records)
@@ -79,8 +75,8 @@ func TestPull(t *testing.T) {
 
 func TestFailedPull(t *testing.T) {
 	s := open(t, t.TempDir())
-	must(t, s.Begin(image))
-	must(t, s.End(image, true))
+	testkit.Must(t, s.Begin(image))
+	testkit.Must(t, s.End(image, true))
 	want(t, s, false, nil)
 }
 
@@ -91,15 +87,15 @@ func TestUnknownOutcome(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			s := open(t, dir)
-			must(t, s.Begin(image))
+			testkit.Must(t, s.Begin(image))
 			if restart {
 				s = open(t, dir)
 			} else {
-				must(t, s.End(image, false))
+				testkit.Must(t, s.End(image, false))
 			}
 			want(t, s, true, nil)
-			must(t, s.Begin(image))
-			must(t, s.End(image, true))
+			testkit.Must(t, s.Begin(image))
+			testkit.Must(t, s.End(image, true))
 			want(t, s, true, nil)
 		})
 	}
@@ -109,16 +105,16 @@ func TestUnknownOutcome(t *testing.T) {
 func TestIntentIsRetained(t *testing.T) {
 	for name, begin := range map[string]func(s *Store){
 		"before": func(s *Store) {
-			must(t, s.Begin(image))
-			must(t, s.End(image, false))
-			must(t, s.Begin(image))
-			must(t, s.End(image, true))
+			testkit.Must(t, s.Begin(image))
+			testkit.Must(t, s.End(image, false))
+			testkit.Must(t, s.Begin(image))
+			testkit.Must(t, s.End(image, true))
 		},
 		"beside": func(s *Store) {
-			must(t, s.Begin(image))
-			must(t, s.Begin(image))
-			must(t, s.End(image, false))
-			must(t, s.End(image, true))
+			testkit.Must(t, s.Begin(image))
+			testkit.Must(t, s.Begin(image))
+			testkit.Must(t, s.End(image, false))
+			testkit.Must(t, s.End(image, true))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -128,12 +124,12 @@ func TestIntentIsRetained(t *testing.T) {
 		})
 	}
 	s := open(t, t.TempDir())
-	must(t, s.Begin(image))
-	must(t, s.End(image, false))
-	must(t, s.Prune(nil, time.Now().Add(time.Minute)))
+	testkit.Must(t, s.Begin(image))
+	testkit.Must(t, s.End(image, false))
+	testkit.Must(t, s.Prune(nil, time.Now().Add(time.Minute)))
 	want(t, s, false, nil) // the image never arrived
-	must(t, s.Begin(image))
-	must(t, s.End(image, true))
+	testkit.Must(t, s.Begin(image))
+	testkit.Must(t, s.End(image, true))
 	want(t, s, false, nil)
 }
 
@@ -144,15 +140,15 @@ func TestOtherNames(t *testing.T) {
 	for _, pull := range []string{"a:1", "docker.io/a:1", "a" + digest, "a:1" + digest} {
 		for _, ask := range []string{"a:1", "library/a:1", "a" + digest, "a:2" + digest} {
 			s := open(t, t.TempDir())
-			must(t, s.Begin(pull))
+			testkit.Must(t, s.Begin(pull))
 			if record, pulled, err := s.Lookup(ask, id, names); record != nil || !pulled || err != nil {
 				t.Errorf("%s while %s is pulled: got %v, %v, %v", ask, pull, record, pulled, err)
 			}
-			must(t, s.End(pull, false))
+			testkit.Must(t, s.End(pull, false))
 			if _, pulled, err := s.Lookup(ask, id, names); !pulled || err != nil {
 				t.Errorf("%s after %s was pulled: got %v, %v", ask, pull, pulled, err)
 			}
-			must(t, s.Prune([]*runtimeapi.Image{{Id: id, RepoTags: names[:1], RepoDigests: names[1:]}}, time.Now().Add(time.Minute)))
+			testkit.Must(t, s.Prune([]*runtimeapi.Image{{Id: id, RepoTags: names[:1], RepoDigests: names[1:]}}, time.Now().Add(time.Minute)))
 			if record, _, err := s.Lookup(ask, id, names); record == nil || err != nil {
 				t.Errorf("%s has no record of %s (%v)", ask, pull, err)
 			}
@@ -167,17 +163,17 @@ func TestPrune(t *testing.T) {
 	there := &runtimeapi.Image{Id: "sha256:2", RepoTags: []string{"docker.io/library/there:latest"}}
 	dir := t.TempDir()
 	s := open(t, dir)
-	must(t, s.Begin("there"))  // pulled before the crash
-	must(t, s.Begin("absent")) // not pulled
+	testkit.Must(t, s.Begin("there"))  // pulled before the crash
+	testkit.Must(t, s.Begin("absent")) // not pulled
 	s = open(t, dir)
-	must(t, s.Begin("goes on"))
-	must(t, s.Add(id, "reg.example/a", byAnn))
-	must(t, s.Add("sha256:3", "reg.example/b", byAnn))
+	testkit.Must(t, s.Begin("goes on"))
+	testkit.Must(t, s.Add(id, "reg.example/a", byAnn))
+	testkit.Must(t, s.Add("sha256:3", "reg.example/b", byAnn))
 	tidy := func(images ...*runtimeapi.Image) {
 		t.Helper()
-		must(t, s.Prune(images, time.Now().Add(time.Minute)))
+		testkit.Must(t, s.Prune(images, time.Now().Add(time.Minute)))
 	}
-	must(t, s.Prune(nil, time.Now().Add(-time.Minute))) // the image list is older than the records
+	testkit.Must(t, s.Prune(nil, time.Now().Add(-time.Minute))) // the image list is older than the records
 	want(t, s, true, &byAnn)
 	tidy(there, &runtimeapi.Image{Id: id})
 	want(t, s, true, &byAnn)
@@ -208,11 +204,11 @@ func TestCorruptFiles(t *testing.T) {
 		"another image":   `{"apiVersion":"kubelet.config.k8s.io/v1beta1","kind":"ImagePulledRecord","imageRef":"sha256:2"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
+			testkit.Must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
 			if _, pulled, err := s.Lookup(image, id, nil); err == nil || !pulled {
 				t.Errorf("got pulled %v and error %v, want both", pulled, err)
 			}
-			must(t, s.Add(id, "reg.example/a", byAnn)) // the image is pulled again
+			testkit.Must(t, s.Add(id, "reg.example/a", byAnn)) // the image is pulled again
 			want(t, s, true, &byAnn)
 		})
 	}
@@ -222,10 +218,10 @@ func TestCorruptFiles(t *testing.T) {
 func TestUpstreamsFile(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
-	must(t, s.Begin(image))
-	must(t, s.Add(id, "reg.example/a", byAnn))
+	testkit.Must(t, s.Begin(image))
+	testkit.Must(t, s.Add(id, "reg.example/a", byAnn))
 	var files []string
-	must(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
+	testkit.Must(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
 		if info, _ := d.Info(); err == nil && info.Mode().Perm()&0o077 != 0 && path != dir {
 			t.Errorf("%s has mode %v", path, info.Mode())
 		}
@@ -243,7 +239,7 @@ func TestUpstreamsFile(t *testing.T) {
 		t.Errorf("files: got -, want +:\n%s", diff)
 	}
 	text := `{"kind":"ImagePulledRecord","apiVersion":"kubelet.config.k8s.io/v1beta1","lastUpdatedTime":"2025-01-02T03:04:05Z","imageRef":"sha256:1","credentialMapping":{"reg.example/a":{"nodePodsAccessible":true}}}`
-	must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
+	testkit.Must(t, os.WriteFile(path(s.recordDir, id), []byte(text), 0o600))
 	want(t, s, true, &kubeletconfig.ImagePullCredentials{NodePodsAccessible: true})
 }
 

@@ -64,15 +64,15 @@ func TestRescan(t *testing.T) {
 	testkit.Run(t, d.Run)
 	for i := range 20 {
 		value := strconv.Itoa(i / 2)
-		write(t, filepath.Join(dir, "a.yaml"), configMap("x", value))
-		must(t, d.Rescan(t.Context()))
+		testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", value))
+		testkit.Must(t, d.Rescan(t.Context()))
 		if got, want := show(state{set: *published.Load()}), "x="+value+"@a.yaml"; got != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	}
 
-	write(t, filepath.Join(dir, "b.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: last-line")
-	must(t, d.Rescan(t.Context()))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: last-line")
+	testkit.Must(t, d.Rescan(t.Context()))
 	if got := show(state{set: *published.Load()}); !strings.Contains(got, "@b.yaml") {
 		t.Errorf("got %s, want the file without a final newline too", got)
 	}

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestGitOperationDelaysRemoval(t *testing.T) {
@@ -17,21 +19,21 @@ func TestGitOperationDelaysRemoval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			root := t.TempDir()
 			dir, marker := filepath.Join(root, "repo", "node"), filepath.Join(root, test.marker)
-			write(t, filepath.Join(root, test.gitFile), test.content)
-			write(t, filepath.Join(dir, "a.yaml"), configMap("a", "1"))
+			testkit.WriteFile(t, filepath.Join(root, test.gitFile), test.content)
+			testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("a", "1"))
 			r := start(t, dir, func(c *Config) { c.WaitForGit, c.Settle = true, time.Nanosecond })
 			r.want("a=1@a.yaml")
 
-			write(t, marker, "")
-			must(t, os.Remove(filepath.Join(dir, "a.yaml")))
+			testkit.WriteFile(t, marker, "")
+			testkit.Must(t, os.Remove(filepath.Join(dir, "a.yaml")))
 			for _, value := range []string{"1", "2"} { // edits are still applied
-				write(t, filepath.Join(dir, "b.yaml"), configMap("b", value))
+				testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("b", value))
 				r.want("a=1@a.yaml b=" + value + "@b.yaml")
 			}
 			if got := r.last.Git.Name; got != test.want {
 				t.Errorf("operation: got %q, want %q", got, test.want)
 			}
-			must(t, os.Remove(marker))
+			testkit.Must(t, os.Remove(marker))
 			r.want("b=2@b.yaml")
 		})
 	}

@@ -30,7 +30,7 @@ func TestIgnorePatterns(t *testing.T) {
 		{"#a", "#a", false},
 	} {
 		patterns, err := parseIgnoreFile("top", []byte(tt.patterns))
-		must(t, err)
+		testkit.Must(t, err)
 		name, isDir := strings.CutSuffix(tt.name, "/")
 		if got := excludes(patterns, "top/"+name, isDir); got != tt.want {
 			t.Errorf("%q excludes %s: got %t, want %t", tt.patterns, tt.name, got, tt.want)
@@ -49,38 +49,38 @@ func TestIgnoreFileAsSaved(t *testing.T) {
 
 func TestIgnoreFile(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "a", "x.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, "a", "draft.yaml"), configMap("draft", "1"))
-	write(t, filepath.Join(dir, "a", IgnoreFile), "draft.*\n")
-	write(t, filepath.Join(dir, "b", "draft.yaml"), configMap("z", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a", "x.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a", "draft.yaml"), configMap("draft", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a", IgnoreFile), "draft.*\n")
+	testkit.WriteFile(t, filepath.Join(dir, "b", "draft.yaml"), configMap("z", "1"))
 	r := start(t, dir)
 	r.want("x=1@a/x.yaml z=1@b/draft.yaml")
 
-	write(t, filepath.Join(dir, ".new"), "draft[\n")
-	must(t, os.Rename(filepath.Join(dir, ".new"), filepath.Join(dir, "a", IgnoreFile)))
+	testkit.WriteFile(t, filepath.Join(dir, ".new"), "draft[\n")
+	testkit.Must(t, os.Rename(filepath.Join(dir, ".new"), filepath.Join(dir, "a", IgnoreFile)))
 	r.want("x=1@a/x.yaml* z=1@b/draft.yaml !a")
-	write(t, filepath.Join(dir, IgnoreFile), "/a\n")
+	testkit.WriteFile(t, filepath.Join(dir, IgnoreFile), "/a\n")
 	r.want("z=1@b/draft.yaml")
 }
 
 func TestDeepDirectoryIsReported(t *testing.T) {
 	dir := t.TempDir()
 	deepest := strings.Repeat("d/", maxDepth)
-	write(t, filepath.Join(dir, deepest, "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, deepest, "d", "a.yaml"), configMap("z", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, deepest, "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, deepest, "d", "a.yaml"), configMap("z", "1"))
 	start(t, dir).want("x=1@" + deepest + "a.yaml !" + deepest + "d")
 }
 
 func TestRenamedInvalidFileAfterRestart(t *testing.T) {
 	dir, stateFile := t.TempDir(), filepath.Join(t.TempDir(), "state.json")
 	withState := func(c *Config) { c.StateFile = stateFile }
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n"+configMap("z", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n"+configMap("z", "1"))
 	r := start(t, dir, withState)
 	r.want("x=1@a.yaml z=1@a.yaml")
 	r.stop()
 
-	must(t, os.Remove(filepath.Join(dir, "a.yaml")))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("x", "1")+"---\n{\n")
+	testkit.Must(t, os.Remove(filepath.Join(dir, "a.yaml")))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("x", "1")+"---\n{\n")
 	for range 2 {
 		r = start(t, dir, withState)
 		r.want("x=1@b.yaml z=1@a.yaml* !b.yaml")

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"go.uber.org/goleak"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -87,56 +88,41 @@ func configMap(name, value string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {v: %q}\n", name, value)
 }
 
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestEdits(t *testing.T) {
 	dir := t.TempDir()
 	r := start(t, dir)
 	r.want("")
 	a := filepath.Join(dir, "a.yaml")
-	write(t, a, configMap("x", "1"))
+	testkit.WriteFile(t, a, configMap("x", "1"))
 	r.want("x=1@a.yaml")
-	write(t, a, configMap("x", "2"))
+	testkit.WriteFile(t, a, configMap("x", "2"))
 	r.want("x=2@a.yaml")
-	write(t, a, "\tnonsense: [")
+	testkit.WriteFile(t, a, "\tnonsense: [")
 	r.want("x=2@a.yaml* !a.yaml")
-	write(t, a, "")
+	testkit.WriteFile(t, a, "")
 	r.want("x=2@a.yaml* !a.yaml")
-	write(t, filepath.Join(dir, "new"), configMap("x", "3"))
-	must(t, os.Rename(filepath.Join(dir, "new"), a))
+	testkit.WriteFile(t, filepath.Join(dir, "new"), configMap("x", "3"))
+	testkit.Must(t, os.Rename(filepath.Join(dir, "new"), a))
 	r.want("x=3@a.yaml")
-	write(t, filepath.Join(dir, "sub", "deep", "b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"w"},"data":{"v":"1"}}`)
+	testkit.WriteFile(t, filepath.Join(dir, "sub", "deep", "b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"w"},"data":{"v":"1"}}`)
 	r.want("w=1@sub/deep/b.json x=3@a.yaml")
-	must(t, os.Rename(a, filepath.Join(dir, "sub", "c.yaml")))
+	testkit.Must(t, os.Rename(a, filepath.Join(dir, "sub", "c.yaml")))
 	r.want("w=1@sub/deep/b.json x=3@sub/c.yaml")
-	must(t, os.RemoveAll(filepath.Join(dir, "sub")))
+	testkit.Must(t, os.RemoveAll(filepath.Join(dir, "sub")))
 	r.want("")
 }
 
 func TestOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml.bak", "a.yaml~", ".a.yaml", "a.txt", "#a.yaml#", ".sub/a.yaml"} {
-		write(t, filepath.Join(dir, name), configMap("x", "wrong"))
+		testkit.WriteFile(t, filepath.Join(dir, name), configMap("x", "wrong"))
 	}
-	must(t, syscall.Mkfifo(filepath.Join(dir, "pipe.yaml"), 0o600))
-	must(t, os.Symlink("nowhere.yaml", filepath.Join(dir, "link.yaml")))
-	must(t, os.Symlink(".", filepath.Join(dir, "loop")))
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	testkit.Must(t, syscall.Mkfifo(filepath.Join(dir, "pipe.yaml"), 0o600))
+	testkit.Must(t, os.Symlink("nowhere.yaml", filepath.Join(dir, "link.yaml")))
+	testkit.Must(t, os.Symlink(".", filepath.Join(dir, "loop")))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r := start(t, dir)
 	r.want("x=1@a.yaml !link.yaml !pipe.yaml")
 	if want := []string{"#a.yaml#", "a.txt", "a.yaml.bak", "a.yaml~"}; !slices.Equal(r.last.Ignored, want) {
@@ -146,8 +132,8 @@ func TestOtherFiles(t *testing.T) {
 
 func TestNotRecursive(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "sub", "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "sub", "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
 	r := start(t, dir, func(c *Config) { c.Recursive = false })
 	r.want("b=1@b.yaml")
 	if want := []string{"sub/"}; !slices.Equal(r.last.Ignored, want) {
@@ -164,69 +150,69 @@ func TestDirectoryReplaced(t *testing.T) {
 	if r.last.Known || len(r.last.Problems) != 1 {
 		t.Fatalf("a directory that is not there: known %v, problems %v", r.last.Known, r.last.Problems)
 	}
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r.want("x=1@a.yaml")
 
-	must(t, os.Rename(dir, filepath.Join(top, "old")))
+	testkit.Must(t, os.Rename(dir, filepath.Join(top, "old")))
 	r.want("x=1@a.yaml* !manifests")
-	write(t, filepath.Join(top, "new", "a.yaml"), configMap("x", "2"))
-	must(t, os.Rename(filepath.Join(top, "new"), dir))
+	testkit.WriteFile(t, filepath.Join(top, "new", "a.yaml"), configMap("x", "2"))
+	testkit.Must(t, os.Rename(filepath.Join(top, "new"), dir))
 	r.want("x=2@a.yaml")
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "3"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "3"))
 	r.want("x=3@a.yaml")
 
 	// The directory becomes a symlink, which is then retargeted.
-	write(t, filepath.Join(top, "v1", "a.yaml"), configMap("x", "4"))
-	write(t, filepath.Join(top, "v2", "a.yaml"), configMap("x", "5"))
-	must(t, os.RemoveAll(dir))
-	must(t, os.Symlink("v1", dir))
+	testkit.WriteFile(t, filepath.Join(top, "v1", "a.yaml"), configMap("x", "4"))
+	testkit.WriteFile(t, filepath.Join(top, "v2", "a.yaml"), configMap("x", "5"))
+	testkit.Must(t, os.RemoveAll(dir))
+	testkit.Must(t, os.Symlink("v1", dir))
 	r.want("x=4@a.yaml")
-	must(t, os.Symlink("v2", dir+".tmp"))
-	must(t, os.Rename(dir+".tmp", dir))
+	testkit.Must(t, os.Symlink("v2", dir+".tmp"))
+	testkit.Must(t, os.Rename(dir+".tmp", dir))
 	r.want("x=5@a.yaml")
-	write(t, filepath.Join(top, "v2", "a.yaml"), configMap("x", "6"))
+	testkit.WriteFile(t, filepath.Join(top, "v2", "a.yaml"), configMap("x", "6"))
 	r.want("x=6@a.yaml")
 }
 
 // A ConfigMap volume is updated by swapping `..data`.
 func TestDataSwap(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "..1", "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, "..2", "a.yaml"), configMap("x", "2"))
-	must(t, os.Symlink("..1", filepath.Join(dir, "..data")))
-	must(t, os.Symlink("..data/a.yaml", filepath.Join(dir, "a.yaml")))
+	testkit.WriteFile(t, filepath.Join(dir, "..1", "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "..2", "a.yaml"), configMap("x", "2"))
+	testkit.Must(t, os.Symlink("..1", filepath.Join(dir, "..data")))
+	testkit.Must(t, os.Symlink("..data/a.yaml", filepath.Join(dir, "a.yaml")))
 	r := start(t, dir)
 	r.want("x=1@a.yaml")
-	must(t, os.Symlink("..2", filepath.Join(dir, "..tmp")))
-	must(t, os.Rename(filepath.Join(dir, "..tmp"), filepath.Join(dir, "..data")))
+	testkit.Must(t, os.Symlink("..2", filepath.Join(dir, "..tmp")))
+	testkit.Must(t, os.Rename(filepath.Join(dir, "..tmp"), filepath.Join(dir, "..data")))
 	r.want("x=2@a.yaml")
-	must(t, os.RemoveAll(filepath.Join(dir, "..2")))
+	testkit.Must(t, os.RemoveAll(filepath.Join(dir, "..2")))
 	r.want("x=2@a.yaml* !a.yaml")
 }
 
 func TestLinkToFileElsewhere(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
-	write(t, filepath.Join(other, "a.yaml"), configMap("x", "1"))
-	must(t, os.Symlink(filepath.Join(other, "a.yaml"), filepath.Join(dir, "b.yaml")))
+	testkit.WriteFile(t, filepath.Join(other, "a.yaml"), configMap("x", "1"))
+	testkit.Must(t, os.Symlink(filepath.Join(other, "a.yaml"), filepath.Join(dir, "b.yaml")))
 	r := start(t, dir)
 	r.want("x=1@b.yaml")
-	write(t, filepath.Join(other, "a.yaml"), configMap("x", "2"))
+	testkit.WriteFile(t, filepath.Join(other, "a.yaml"), configMap("x", "2"))
 	r.want("x=2@b.yaml")
-	write(t, filepath.Join(other, "tmp"), configMap("x", "3"))
-	must(t, os.Rename(filepath.Join(other, "tmp"), filepath.Join(other, "a.yaml")))
+	testkit.WriteFile(t, filepath.Join(other, "tmp"), configMap("x", "3"))
+	testkit.Must(t, os.Rename(filepath.Join(other, "tmp"), filepath.Join(other, "a.yaml")))
 	r.want("x=3@b.yaml")
 }
 
 // Each link in a chain of symlinks, including one to a directory, may change.
 func TestLinkChain(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
-	write(t, filepath.Join(other, "v1", "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(other, "v2", "a.yaml"), configMap("x", "2"))
-	write(t, filepath.Join(other, "v3", "b.yaml"), configMap("x", "3"))
+	testkit.WriteFile(t, filepath.Join(other, "v1", "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(other, "v2", "a.yaml"), configMap("x", "2"))
+	testkit.WriteFile(t, filepath.Join(other, "v3", "b.yaml"), configMap("x", "3"))
 	link := func(target, name string) {
 		t.Helper()
-		must(t, os.Symlink(target, name+".new"))
-		must(t, os.Rename(name+".new", name))
+		testkit.Must(t, os.Symlink(target, name+".new"))
+		testkit.Must(t, os.Rename(name+".new", name))
 	}
 	link("v1", filepath.Join(other, "current"))
 	link("current/a.yaml", filepath.Join(other, "second.yaml"))
@@ -240,13 +226,13 @@ func TestLinkChain(t *testing.T) {
 	r.want("x=3@a.yaml !nested/a.yaml:duplicate")
 	link("v3", filepath.Join(other, "current"))
 	r.want("x=3@a.yaml !nested/b.yaml:duplicate")
-	must(t, os.Remove(filepath.Join(dir, "a.yaml")))
+	testkit.Must(t, os.Remove(filepath.Join(dir, "a.yaml")))
 	r.want("x=3@nested/b.yaml")
 	// The directory symlink is retargeted, and the new target is replaced.
 	link(filepath.Join(other, "v1"), filepath.Join(dir, "nested"))
 	r.want("x=1@nested/a.yaml")
-	must(t, os.Rename(filepath.Join(other, "v1"), filepath.Join(other, "v0")))
-	must(t, os.Rename(filepath.Join(other, "v2"), filepath.Join(other, "v1")))
+	testkit.Must(t, os.Rename(filepath.Join(other, "v1"), filepath.Join(other, "v0")))
+	testkit.Must(t, os.Rename(filepath.Join(other, "v2"), filepath.Join(other, "v1")))
 	r.want("x=2@nested/a.yaml")
 }
 
@@ -255,12 +241,12 @@ func TestLinkChain(t *testing.T) {
 func TestRemovedWhileDown(t *testing.T) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "manifests.json")
 	withState := func(c *Config) { c.StateFile = file }
-	write(t, filepath.Join(dir, "a.yaml"), configMap("a", "1"))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("a", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
 	r := start(t, dir, withState)
 	r.want("a=1@a.yaml b=1@b.yaml")
 	r.stop()
-	must(t, os.Remove(filepath.Join(dir, "b.yaml")))
+	testkit.Must(t, os.Remove(filepath.Join(dir, "b.yaml")))
 	r = start(t, dir, withState)
 	if got, want := show(state{set: <-r.sets}), "a=1@a.yaml"; got != want {
 		t.Errorf("the first set is %q, want %q", got, want)
@@ -272,43 +258,43 @@ func TestRestart(t *testing.T) {
 	file := filepath.Join(stateDir, "manifests.json")
 	withState := func(c *Config) { c.StateFile = file }
 	a := filepath.Join(dir, "a.yaml")
-	write(t, a, configMap("x", "<1>")+"---\n"+configMap("z", "1"))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
+	testkit.WriteFile(t, a, configMap("x", "<1>")+"---\n"+configMap("z", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
 	r := start(t, dir, withState)
 	r.want("b=1@b.yaml x=<1>@a.yaml z=1@a.yaml")
 	r.stop()
 	info, err := os.Stat(file)
-	must(t, err)
+	testkit.Must(t, err)
 	if got, want := info.Mode(), os.FileMode(0o600); got != want {
 		t.Errorf("mode of the state file: got %v, want %v", got, want)
 	}
 
 	// One file is broken and one deleted while the agent is stopped.
-	write(t, a, "\t[")
-	must(t, os.Remove(filepath.Join(dir, "b.yaml")))
+	testkit.WriteFile(t, a, "\t[")
+	testkit.Must(t, os.Remove(filepath.Join(dir, "b.yaml")))
 	r = start(t, dir, withState)
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !a.yaml")
 	r.stop()
 
 	// The directory is missing at startup.
-	must(t, os.Rename(dir, dir+"-away"))
+	testkit.Must(t, os.Rename(dir, dir+"-away"))
 	r = start(t, dir, withState)
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !" + filepath.Base(dir))
-	must(t, os.Rename(dir+"-away", dir))
+	testkit.Must(t, os.Rename(dir+"-away", dir))
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !a.yaml")
 	r.stop()
 
 	// The files are fixed, and the state file is corrupt.
-	write(t, a, configMap("x", "2"))
+	testkit.WriteFile(t, a, configMap("x", "2"))
 	for _, text := range []string{`{"version":0}`, "{", ""} {
-		write(t, file, text)
+		testkit.WriteFile(t, file, text)
 		r = start(t, dir, withState)
 		r.want("x=2@a.yaml")
 		r.stop()
 		var s stateFile
 		data, err := os.ReadFile(file)
-		must(t, err)
-		must(t, json.Unmarshal(data, &s))
+		testkit.Must(t, err)
+		testkit.Must(t, json.Unmarshal(data, &s))
 		if s.Version != stateVersion || len(s.Documents) != 1 {
 			t.Errorf("saved version %d with %d documents, want %d with 1", s.Version, len(s.Documents), stateVersion)
 		}
@@ -318,7 +304,7 @@ func TestRestart(t *testing.T) {
 func TestNewerStateFileIsLeftAlone(t *testing.T) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "manifests.json")
 	const newer = `{"version":99,"documents":"of another shape"}`
-	write(t, file, newer)
+	testkit.WriteFile(t, file, newer)
 	d := New(Config{
 		Dir: dir, StateFile: file, Parser: manifest.New(), Log: slog.New(slog.DiscardHandler),
 		Publish: func(context.Context, Set) { t.Error("a set was published") },
@@ -336,23 +322,23 @@ func TestUnreadable(t *testing.T) {
 		// Root can read any file, so put a directory in its place.
 		dir := t.TempDir()
 		a := filepath.Join(dir, "a.yaml")
-		write(t, a, configMap("x", "1"))
+		testkit.WriteFile(t, a, configMap("x", "1"))
 		r := start(t, dir)
 		r.want("x=1@a.yaml")
-		must(t, os.Remove(a))
-		must(t, syscall.Mkfifo(a, 0o600))
+		testkit.Must(t, os.Remove(a))
+		testkit.Must(t, syscall.Mkfifo(a, 0o600))
 		r.want("x=1@a.yaml* !a.yaml")
 		return
 	}
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "sub", "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "sub", "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("b", "1"))
 	r := start(t, dir)
 	r.want("b=1@b.yaml x=1@sub/a.yaml")
-	must(t, os.Chmod(filepath.Join(dir, "b.yaml"), 0))
-	must(t, os.Chmod(filepath.Join(dir, "sub"), 0))
+	testkit.Must(t, os.Chmod(filepath.Join(dir, "b.yaml"), 0))
+	testkit.Must(t, os.Chmod(filepath.Join(dir, "sub"), 0))
 	r.want("b=1@b.yaml* x=1@sub/a.yaml* !b.yaml !sub")
-	must(t, os.Chmod(filepath.Join(dir, "sub"), 0o755)) // so that it can be removed
+	testkit.Must(t, os.Chmod(filepath.Join(dir, "sub"), 0o755)) // so that it can be removed
 }
 
 // An unreadable subdirectory retains its documents.
@@ -375,38 +361,38 @@ func TestOptionalDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "manifests")
 	r := start(t, dir, func(c *Config) { c.Optional = true })
 	r.want("")
-	must(t, os.Mkdir(dir, 0o755))
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	testkit.Must(t, os.Mkdir(dir, 0o755))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r.want("x=1@a.yaml")
-	must(t, os.Rename(dir, dir+".away"))
+	testkit.Must(t, os.Rename(dir, dir+".away"))
 	r.want("x=1@a.yaml* !manifests")
 }
 
 func TestSingleFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "etc")
 	path := filepath.Join(dir, "pod")
-	must(t, os.Mkdir(dir, 0o755))
-	write(t, filepath.Join(dir, "other.yaml"), configMap("y", "1"))
+	testkit.Must(t, os.Mkdir(dir, 0o755))
+	testkit.WriteFile(t, filepath.Join(dir, "other.yaml"), configMap("y", "1"))
 	r := start(t, path, func(c *Config) { c.Optional, c.AllowFile = true, true })
 	r.want("")
-	write(t, path, configMap("x", "1"))
+	testkit.WriteFile(t, path, configMap("x", "1"))
 	r.want("x=1@pod")
-	write(t, path, "\t[\n")
+	testkit.WriteFile(t, path, "\t[\n")
 	r.want("x=1@pod* !pod")
-	write(t, path, configMap("x", "2"))
+	testkit.WriteFile(t, path, configMap("x", "2"))
 	r.want("x=2@pod")
-	must(t, os.Rename(dir, dir+".away"))
+	testkit.Must(t, os.Rename(dir, dir+".away"))
 	r.want("x=2@pod* !pod")
-	must(t, os.Rename(dir+".away", dir))
+	testkit.Must(t, os.Rename(dir+".away", dir))
 	r.want("x=2@pod")
-	must(t, os.Remove(path))
+	testkit.Must(t, os.Remove(path))
 	r.want("")
 }
 
 func TestMetrics(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n\t[\n")
-	write(t, filepath.Join(dir, "b.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n\t[\n")
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("x", "1"))
 	reg := prometheus.NewRegistry()
 	r := start(t, dir, func(c *Config) { c.Metrics = reg })
 	r.want("x=1@a.yaml !a.yaml !b.yaml:duplicate")
@@ -435,7 +421,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"version":1,"documents":[{"file":"../x","line":-1,"written":[]}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		file := filepath.Join(t.TempDir(), "state.json")
-		must(t, os.WriteFile(file, data, 0o600))
+		testkit.Must(t, os.WriteFile(file, data, 0o600))
 		d := New(Config{Dir: t.TempDir(), StateFile: file, Parser: parser, Log: slog.New(slog.DiscardHandler)})
 		if err := d.restore(); err != nil {
 			if !errors.Is(err, statefile.ErrNewer) {

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 )
 
@@ -71,15 +72,15 @@ func (w *podWorld) write(name string, c contents) {
 	}
 	w.track("write %s: %v", name, c)
 	if w.chance(2) {
-		write(w.t, w.path(name), c.text())
+		testkit.WriteFile(w.t, w.path(name), c.text())
 	} else {
 		temporary := w.path(pick(w, []string{".tmp", "tmp", "sub/.d.yaml.x1"}))
-		write(w.t, temporary, c.text()[:len(c.text())/2])
+		testkit.WriteFile(w.t, temporary, c.text()[:len(c.text())/2])
 		if w.chance(2) {
 			w.read()
 		}
-		write(w.t, temporary, c.text())
-		must(w.t, os.Rename(temporary, w.path(name)))
+		testkit.WriteFile(w.t, temporary, c.text())
+		testkit.Must(w.t, os.Rename(temporary, w.path(name)))
 	}
 	w.files[name] = c
 }
@@ -89,7 +90,7 @@ func (w *podWorld) remove(name string) {
 		return
 	}
 	w.track("remove %s", name)
-	must(w.t, os.Remove(w.path(name)))
+	testkit.Must(w.t, os.Remove(w.path(name)))
 	delete(w.files, name)
 }
 
@@ -98,7 +99,7 @@ func (w *podWorld) spoil(name string) {
 		return
 	}
 	w.track("spoil %s", name)
-	write(w.t, w.path(name), pick(w, []string{"", "\t[\n", "kind: Pod\n", "<html>\n", "{\"kind\": \"Pod\",\n"}))
+	testkit.WriteFile(w.t, w.path(name), pick(w, []string{"", "\t[\n", "kind: Pod\n", "<html>\n", "{\"kind\": \"Pod\",\n"}))
 	w.files[name] = nil
 }
 
@@ -109,13 +110,13 @@ func (w *podWorld) rename(from, to string) {
 	if w.chance(4) { // a copy
 		w.track("copy %s to %s", from, to)
 		data, err := os.ReadFile(w.path(from))
-		must(w.t, err)
-		write(w.t, w.path(to), string(data))
+		testkit.Must(w.t, err)
+		testkit.WriteFile(w.t, w.path(to), string(data))
 		w.files[to] = w.files[from]
 		return
 	}
 	w.track("rename %s to %s", from, to)
-	must(w.t, os.Rename(w.path(from), w.path(to)))
+	testkit.Must(w.t, os.Rename(w.path(from), w.path(to)))
 	w.files[to] = w.files[from]
 	delete(w.files, from)
 }
@@ -124,7 +125,7 @@ func (w *podWorld) rename(from, to string) {
 func (w *podWorld) touch(name string) {
 	if c := w.files[name]; c != nil && !w.away {
 		w.track("touch %s", name)
-		write(w.t, w.path(name), strings.Repeat("# moved down\n", w.rnd.IntN(4))+c.text())
+		testkit.WriteFile(w.t, w.path(name), strings.Repeat("# moved down\n", w.rnd.IntN(4))+c.text())
 	}
 }
 
@@ -143,10 +144,10 @@ func (w *podWorld) saveInPlace(name string) {
 		cut-- // not at the end of a line
 	}
 	w.track("save %s in place, seen after %d bytes: %v", name, cut, c)
-	write(w.t, w.path(name), text[:cut])
+	testkit.WriteFile(w.t, w.path(name), text[:cut])
 	w.files[name] = nil
 	w.read()
-	write(w.t, w.path(name), text)
+	testkit.WriteFile(w.t, w.path(name), text)
 	w.files[name] = c
 }
 
@@ -157,11 +158,11 @@ func (w *podWorld) recreate(name string) {
 		return
 	}
 	w.track("remove %s, seen, and make it again: %v", name, c)
-	must(w.t, os.Remove(w.path(name)))
+	testkit.Must(w.t, os.Remove(w.path(name)))
 	delete(w.files, name)
 	w.read()
 	time.Sleep(time.Duration(w.rnd.IntN(1900)) * time.Millisecond)
-	write(w.t, w.path(name), c.text())
+	testkit.WriteFile(w.t, w.path(name), c.text())
 	w.files[name] = c
 	w.read()
 }
@@ -171,9 +172,9 @@ func (w *podWorld) moveDir() {
 	w.track("directory away: %v", w.away)
 	dir := filepath.Join(w.top, "manifests")
 	if w.away {
-		must(w.t, os.Rename(dir, dir+".away"))
+		testkit.Must(w.t, os.Rename(dir, dir+".away"))
 	} else {
-		must(w.t, os.Rename(dir+".away", dir))
+		testkit.Must(w.t, os.Rename(dir+".away", dir))
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
@@ -134,7 +135,7 @@ func newPodWorld(t *testing.T, seed uint64) *podWorld {
 		urlDocs: contents{}, apiPods: map[types.UID]*corev1.Pod{}, apiSaid: map[types.UID]*corev1.Pod{},
 		running: map[types.UID]string{}, held: map[types.UID]string{},
 	}
-	must(t, os.MkdirAll(w.path("sub"), 0o755))
+	testkit.Must(t, os.MkdirAll(w.path("sub"), 0o755))
 	w.start()
 	w.read()
 	return w
@@ -179,7 +180,7 @@ func (w *podWorld) start() {
 		a.dir.watch.close()
 	}
 	w.agent = a
-	must(w.t, a.dir.restore())
+	testkit.Must(w.t, a.dir.restore())
 	// The URL's last valid documents and the API checkpoint are on disk.
 	if w.urlSaid != nil {
 		a.fromURL.Update(w.urlDocuments(w.urlSaid))
@@ -381,7 +382,7 @@ func (w *podWorld) holds(name, running, from string) string {
 
 func (w *podWorld) uidOf(e entry) types.UID {
 	pod, err := staticpod.New(e.document.Object.(*corev1.Pod), e.document.Written, "n1", staticpod.SourceFile)
-	must(w.t, err)
+	testkit.Must(w.t, err)
 	return pod.UID
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -99,8 +100,8 @@ func TestReadMissingPath(t *testing.T) {
 // TestReadNamesTheCause checks that the remedy for an unreadable path fits its cause.
 func TestReadNamesTheCause(t *testing.T) {
 	dir := tree(t, nil)
-	must(t, os.Symlink("nowhere.yaml", filepath.Join(dir, "away.yaml")))
-	must(t, os.Symlink("loop.yaml", filepath.Join(dir, "loop.yaml")))
+	testkit.Must(t, os.Symlink("nowhere.yaml", filepath.Join(dir, "away.yaml")))
+	testkit.Must(t, os.Symlink("loop.yaml", filepath.Join(dir, "loop.yaml")))
 	set, _, err := Read(ReadConfig{Paths: []string{"."}, Parser: parser})
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -54,9 +55,9 @@ func (l *manualDir) want(want string) {
 func appendTo(t *testing.T, path, text string) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = f.WriteString(text)
-	must(t, errors.Join(err, f.Close()))
+	testkit.Must(t, errors.Join(err, f.Close()))
 }
 
 // TestSavePatterns saves one edit the way various editors and copy tools do, and scans after every
@@ -64,9 +65,9 @@ func appendTo(t *testing.T, path, text string) {
 func TestSavePatterns(t *testing.T) {
 	was, next := configMap("x", "1"), configMap("x", "2")
 	half := next[:len(next)-8]
-	rename := func(l *manualDir, from, to string) { must(l.t, os.Rename(l.path(from), l.path(to))) }
-	file := func(l *manualDir, name, text string) { write(l.t, l.path(name), text) }
-	remove := func(l *manualDir, name string) { must(l.t, os.Remove(l.path(name))) }
+	rename := func(l *manualDir, from, to string) { testkit.Must(l.t, os.Rename(l.path(from), l.path(to))) }
+	file := func(l *manualDir, name, text string) { testkit.WriteFile(l.t, l.path(name), text) }
+	remove := func(l *manualDir, name string) { testkit.Must(l.t, os.Remove(l.path(name))) }
 	more := func(l *manualDir, name, text string) { appendTo(l.t, l.path(name), text) }
 	type step = func(*manualDir)
 	tests := []struct {
@@ -88,7 +89,7 @@ func TestSavePatterns(t *testing.T) {
 			func(l *manualDir) { more(l, "a.yaml", next) },
 		}},
 		{"emacs", []step{
-			func(l *manualDir) { must(l.t, os.Symlink("me@host.7:1", l.path(".#a.yaml"))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Symlink("me@host.7:1", l.path(".#a.yaml"))) },
 			func(l *manualDir) { file(l, "#a.yaml#", half) },
 			func(l *manualDir) { rename(l, "a.yaml", "a.yaml~") },
 			func(l *manualDir) { file(l, "a.yaml", next) },
@@ -117,7 +118,7 @@ func TestSavePatterns(t *testing.T) {
 		{"rsync", []step{
 			func(l *manualDir) { file(l, ".a.yaml.Ab12Cd", half) },
 			func(l *manualDir) { more(l, ".a.yaml.Ab12Cd", next[len(half):]) },
-			func(l *manualDir) { must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
 			func(l *manualDir) { rename(l, ".a.yaml.Ab12Cd", "a.yaml") },
 		}},
 		{"unlinked and made again", []step{
@@ -131,20 +132,20 @@ func TestSavePatterns(t *testing.T) {
 			func(l *manualDir) { rename(l, "../a.yaml", "a.yaml") },
 		}},
 		{"same size and same time", []step{
-			func(l *manualDir) { must(l.t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0))) },
 			func(l *manualDir) { file(l, "b.tmp", next) },
-			func(l *manualDir) { must(l.t, os.Chtimes(l.path("b.tmp"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Chtimes(l.path("b.tmp"), time.Unix(1, 0), time.Unix(1, 0))) },
 			func(l *manualDir) { rename(l, "b.tmp", "a.yaml") },
 		}},
 		{"swapped by a link", []step{
 			func(l *manualDir) { file(l, "..1/a.yaml", was) },
-			func(l *manualDir) { must(l.t, os.Symlink("..1", l.path("..data"))) },
-			func(l *manualDir) { must(l.t, os.Symlink("..data/a.yaml", l.path("tmp"))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Symlink("..1", l.path("..data"))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Symlink("..data/a.yaml", l.path("tmp"))) },
 			func(l *manualDir) { rename(l, "tmp", "a.yaml") },
 			func(l *manualDir) { file(l, "..2/a.yaml", next) },
-			func(l *manualDir) { must(l.t, os.Symlink("..2", l.path("..tmp"))) },
+			func(l *manualDir) { testkit.Must(l.t, os.Symlink("..2", l.path("..tmp"))) },
 			func(l *manualDir) { rename(l, "..tmp", "..data") },
-			func(l *manualDir) { must(l.t, os.RemoveAll(l.path("..1"))) },
+			func(l *manualDir) { testkit.Must(l.t, os.RemoveAll(l.path("..1"))) },
 		}},
 	}
 	for _, tt := range tests {
@@ -193,9 +194,9 @@ func TestCutOffAnywhere(t *testing.T) {
 		}
 		synctest.Test(t, func(t *testing.T) {
 			l := newManualDir(t)
-			write(t, l.path("a.yaml"), configMap("x", "1")+"---\n"+configMap("w", "1"))
+			testkit.WriteFile(t, l.path("a.yaml"), configMap("x", "1")+"---\n"+configMap("w", "1"))
 			l.want("w=1@a.yaml x=1@a.yaml")
-			write(t, l.path("a.yaml"), next[:i])
+			testkit.WriteFile(t, l.path("a.yaml"), next[:i])
 			if got := strings.ReplaceAll(l.scan(), "*", ""); got != "w=1@a.yaml x=1@a.yaml" && got != "w=1@a.yaml x=1@a.yaml !a.yaml" {
 				t.Errorf("cut after %q: %s", next[:i], got)
 			}
@@ -210,7 +211,7 @@ func TestNoEndOfLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newManualDir(t)
 		text := strings.TrimSpace(configMap("x", "1"))
-		write(t, l.path("a.yaml"), text)
+		testkit.WriteFile(t, l.path("a.yaml"), text)
 		l.want("")
 		if got, want := l.scanner.scan().rescanAfter, 2*time.Second; got != want {
 			t.Errorf("the next reading is due after %v, want %v", got, want)
@@ -226,14 +227,14 @@ func TestNoEndOfLine(t *testing.T) {
 		if got := l.scanner.scan().rescanAfter; got != 0 {
 			t.Errorf("nothing is unfinished, and a reading is due after %v", got)
 		}
-		write(t, l.path("b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"b"},"data":{"v":"1"}}`)
-		write(t, l.path("c.yaml"), `{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {"v":"1"}}`)
+		testkit.WriteFile(t, l.path("b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"b"},"data":{"v":"1"}}`)
+		testkit.WriteFile(t, l.path("c.yaml"), `{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {"v":"1"}}`)
 		l.want("b=1@b.json c=1@c.yaml x=1@a.yaml") // JSON is self-delimiting
 	})
 	// An old file is not being written.
 	l := newManualDir(t)
-	write(t, l.path("a.yaml"), strings.TrimSpace(configMap("x", "1")))
-	must(t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0)))
+	testkit.WriteFile(t, l.path("a.yaml"), strings.TrimSpace(configMap("x", "1")))
+	testkit.Must(t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0)))
 	l.want("x=1@a.yaml")
 }
 
@@ -242,14 +243,14 @@ func TestSuffixes(t *testing.T) {
 	l := newManualDir(t)
 	read := []string{"a.YAML", "a.yaml", "b.yml", "c.json", "d.pod.yaml", "e f.yaml"}
 	for i, name := range read {
-		write(t, l.path(name), fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%d"}}`, i))
+		testkit.WriteFile(t, l.path(name), fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%d"}}`, i))
 	}
 	ignored := []string{
 		"#a.yaml#", "4913", "a", "a.conf", "a.yaml,v", "a.yaml-", "a.yaml.1", "a.yaml.bak", "a.yaml.dpkg-dist", "a.yaml.dpkg-new",
 		"a.yaml.orig", "a.yaml.rej", "a.yaml.rpmsave", "a.yaml.save", "a.yaml.swp", "a.yaml.tmp", "a.yamlx", "a.yaml~", "sedAbCdEf",
 	}
 	for _, name := range append([]string{".a.yaml", ".a.yaml.swp", ".hidden/a.yaml", "..data/a.yaml", ".git/a.yaml"}, ignored...) {
-		write(t, l.path(name), configMap("wrong", "1"))
+		testkit.WriteFile(t, l.path(name), configMap("wrong", "1"))
 	}
 	l.scan()
 	var got []string
@@ -270,12 +271,12 @@ func TestSuffixes(t *testing.T) {
 // specials creates one of each kind of special file and returns their paths.
 func specials(t *testing.T, dir string) []string {
 	t.Helper()
-	must(t, syscall.Mkfifo(filepath.Join(dir, "fifo.yaml"), 0o600))
+	testkit.Must(t, syscall.Mkfifo(filepath.Join(dir, "fifo.yaml"), 0o600))
 	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, "socket.yaml"), Net: "unix"})
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = socket.Close() })
-	must(t, os.Symlink("/dev/zero", filepath.Join(dir, "device.yaml")))
-	must(t, os.Symlink("fifo.yaml", filepath.Join(dir, "link.yaml")))
+	testkit.Must(t, os.Symlink("/dev/zero", filepath.Join(dir, "device.yaml")))
+	testkit.Must(t, os.Symlink("fifo.yaml", filepath.Join(dir, "link.yaml")))
 	return []string{"device.yaml", "fifo.yaml", "link.yaml", "socket.yaml"}
 }
 
@@ -295,7 +296,7 @@ func (f neverOpens) ReadRegular(path string) ([]byte, error) {
 func TestSpecialFilesAreNotOpened(t *testing.T) {
 	l := newManualDir(t)
 	l.scanner.fsys = neverOpens{t: t}
-	write(t, l.path("a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, l.path("a.yaml"), configMap("x", "1"))
 	want := "x=1@a.yaml"
 	for _, name := range specials(t, l.dir) {
 		want += " !" + name
@@ -321,11 +322,11 @@ func TestReadRegular(t *testing.T) {
 
 func TestLargeFile(t *testing.T) {
 	l := newManualDir(t)
-	write(t, l.path("a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, l.path("a.yaml"), configMap("x", "1"))
 	l.want("x=1@a.yaml")
 	appendTo(t, l.path("a.yaml"), strings.Repeat("#\n", manifest.MaxFileSize/2))
 	l.want("x=1@a.yaml* !a.yaml")
-	must(t, os.Truncate(l.path("a.yaml"), 1<<33)) // not read to its end
+	testkit.Must(t, os.Truncate(l.path("a.yaml"), 1<<33)) // not read to its end
 	l.want("x=1@a.yaml* !a.yaml")
 	if got, want := l.state.set.Problems[0].Message, "larger than 10 MiB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -389,9 +390,9 @@ func TestFilesystemErrors(t *testing.T) {
 					l.scanner.dir = l.dir
 					disk := &faultyFS{errs: map[string]error{}}
 					l.scanner.fsys = disk
-					write(t, l.path("a.yaml"), configMap("x", "1"))
-					write(t, l.path("z.yaml"), configMap("z", "1"))
-					write(t, l.path("sub/deep/w.yaml"), configMap("w", "1"))
+					testkit.WriteFile(t, l.path("a.yaml"), configMap("x", "1"))
+					testkit.WriteFile(t, l.path("z.yaml"), configMap("z", "1"))
+					testkit.WriteFile(t, l.path("sub/deep/w.yaml"), configMap("w", "1"))
 					l.want(all)
 					disk.errs[tt.call] = errno
 					for range 3 {
@@ -414,17 +415,17 @@ func TestDanglingLinkToDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newManualDir(t)
 		other := filepath.Join(t.TempDir(), "mnt")
-		write(t, filepath.Join(other, "a.yaml"), configMap("x", "1"))
-		must(t, os.Symlink(other, l.path("linked")))
+		testkit.WriteFile(t, filepath.Join(other, "a.yaml"), configMap("x", "1"))
+		testkit.Must(t, os.Symlink(other, l.path("linked")))
 		l.want("x=1@linked/a.yaml")
-		must(t, os.Rename(other, other+".away"))
+		testkit.Must(t, os.Rename(other, other+".away"))
 		for range 3 {
 			l.want("x=1@linked/a.yaml* !linked")
 			time.Sleep(time.Minute)
 		}
-		must(t, os.Rename(other+".away", other))
+		testkit.Must(t, os.Rename(other+".away", other))
 		l.want("x=1@linked/a.yaml")
-		must(t, os.Remove(l.path("linked")))
+		testkit.Must(t, os.Remove(l.path("linked")))
 		l.want("x=1@linked/a.yaml")
 		time.Sleep(2 * time.Second)
 		l.want("")
@@ -434,7 +435,7 @@ func TestDanglingLinkToDirectory(t *testing.T) {
 // Recovery from a disk error is detected although it emits no event.
 func TestRecoveryFromReadError(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	sets := make(chan Set)
 	d := New(Config{
 		Dir: dir, Period: time.Hour, Parser: parser, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -459,7 +460,7 @@ func TestRecoveryFromReadError(t *testing.T) {
 		t.Errorf("after recovery: %s, want %s", got, want)
 	}
 	cancel()
-	must(t, <-done)
+	testkit.Must(t, <-done)
 }
 
 type flakyFS struct {
@@ -493,17 +494,17 @@ func TestProblemsAreLoggedOnce(t *testing.T) {
 		}
 	}
 	want("no directory", 1, 0)
-	must(t, os.Mkdir(dir, 0o755))
+	testkit.Must(t, os.Mkdir(dir, 0o755))
 	want("the directory is there", 0, 1)
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
-	write(t, filepath.Join(dir, "b.yaml"), configMap("x", "2"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "b.yaml"), configMap("x", "2"))
 	want("a duplicate", 1, 0)
-	write(t, filepath.Join(dir, "a.yaml"), "# moved down\n"+configMap("x", "1"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), "# moved down\n"+configMap("x", "1"))
 	want("the same, at another line", 0, 0)
-	write(t, filepath.Join(dir, "a.yaml"), "\t[\n")
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), "\t[\n")
 	want("a broken file beside it", 1, 0)
-	must(t, os.Remove(filepath.Join(dir, "b.yaml")))
+	testkit.Must(t, os.Remove(filepath.Join(dir, "b.yaml")))
 	want("one is gone", 0, 1)
-	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "3"))
+	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "3"))
 	want("the other is good", 0, 1)
 }

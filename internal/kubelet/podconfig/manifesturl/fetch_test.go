@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
@@ -57,7 +58,7 @@ func TestJSONWithoutLength(t *testing.T) {
 func writePEM(t *testing.T, name, kind string, der []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
-	must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
+	testkit.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
 	return path
 }
 
@@ -67,24 +68,24 @@ func TestTLS(t *testing.T) {
 	s.serve(text(twoPods))
 	ca := writePEM(t, "ca.crt", "CERTIFICATE", s.Certificate().Raw)
 	good, err := os.ReadFile(ca)
-	must(t, err)
+	testkit.Must(t, err)
 	f := follow(t, Source{URL: s.URL, CAFile: ca})
 	f.want("a=1 b=1")
 	stranger, err := os.ReadFile("testdata/other-ca.crt")
-	must(t, err)
-	must(t, atomicfile.Write(ca, stranger, 0o600)) // files are read at each request
+	testkit.Must(t, err)
+	testkit.Must(t, atomicfile.Write(ca, stranger, 0o600)) // files are read at each request
 	set := f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
 		t.Errorf("problem: %v", got)
 	}
-	must(t, atomicfile.Write(ca, good, 0o600))
+	testkit.Must(t, atomicfile.Write(ca, good, 0o600))
 	f.want("a=1 b=1")
-	must(t, atomicfile.Write(ca, nil, 0o600))
+	testkit.Must(t, atomicfile.Write(ca, nil, 0o600))
 	set = f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "caFile: "+ca) {
 		t.Errorf("problem: %v", got)
 	}
-	must(t, atomicfile.Write(ca, good, 0o600))
+	testkit.Must(t, atomicfile.Write(ca, good, 0o600))
 	f.want("a=1 b=1")
 }
 
@@ -107,7 +108,7 @@ func TestClientCertificate(t *testing.T) {
 	// httptest's server certificate also works as a client certificate.
 	pair := s.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
-	must(t, err)
+	testkit.Must(t, err)
 	source := Source{URL: s.URL, CAFile: writePEM(t, "ca.crt", "CERTIFICATE", s.Certificate().Raw)}
 	follow(t, source).want("!Unreadable ?")
 	source.CertFile = writePEM(t, "tls.crt", "CERTIFICATE", pair.Certificate[0])
@@ -125,10 +126,10 @@ func TestClientCertificate(t *testing.T) {
 func TestUnixSocket(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s.sock")
 	listener, err := net.Listen("unix", socket)
-	must(t, err)
+	testkit.Must(t, err)
 	s := newSite(t, func(h http.Handler) *httptest.Server {
 		s := httptest.NewUnstartedServer(h)
-		must(t, s.Listener.Close())
+		testkit.Must(t, s.Listener.Close())
 		s.Listener = listener
 		s.Start()
 		return s
@@ -171,7 +172,7 @@ func TestCredentials(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(record)
 	token := filepath.Join(t.TempDir(), "token")
-	must(t, os.WriteFile(token, []byte("one\n"), 0o600))
+	testkit.Must(t, os.WriteFile(token, []byte("one\n"), 0o600))
 	source := Source{
 		URL: s.URL, BearerTokenFile: token,
 		Headers: map[string][]string{"X-Secret": {"a", "b"}, "host": {"pods.example"}},
@@ -184,7 +185,7 @@ func TestCredentials(t *testing.T) {
 	if diff := cmp.Diff(pick(<-got), want); diff != "" {
 		t.Errorf("headers (-got +want):\n%s", diff)
 	}
-	must(t, os.WriteFile(token, []byte("two"), 0o600))
+	testkit.Must(t, os.WriteFile(token, []byte("two"), 0o600))
 	for (<-got).Get("Authorization") != "Bearer two" { // it is read again
 	}
 
@@ -198,9 +199,9 @@ func TestCredentials(t *testing.T) {
 	if diff := cmp.Diff(pick(elsewhere), want); diff != "" {
 		t.Errorf("headers at the redirect's host (-got +want):\n%s", diff)
 	}
-	must(t, os.Remove(token))
+	testkit.Must(t, os.Remove(token))
 	f.invalid("bearerTokenFile: open " + token)
-	must(t, os.WriteFile(token, nil, 0o600))
+	testkit.Must(t, os.WriteFile(token, nil, 0o600))
 	f.invalid("bearerTokenFile: " + token + " is empty")
 }
 
@@ -244,7 +245,7 @@ func TestCheck(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, content string) string {
 		path := filepath.Join(dir, name)
-		must(t, os.WriteFile(path, []byte(content), 0o600))
+		testkit.Must(t, os.WriteFile(path, []byte(content), 0o600))
 		return path
 	}
 	empty, key := file("empty", ""), file("key", "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n")

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -22,9 +23,9 @@ func FuzzBody(f *testing.F) {
 		cfg := Config{Source: Source{URL: "http://localhost/x"}, Parser: parser, Log: slog.New(slog.DiscardHandler)}
 		withChecks(&cfg)
 		u, err := New(cfg)
-		must(t, err)
+		testkit.Must(t, err)
 		first, err := u.parse(response{body: []byte(twoPods)})
-		must(t, err)
+		testkit.Must(t, err)
 		before := fold(state{}, first, time.Unix(1, 0))
 		a, err := u.parse(response{body: body})
 		if err != nil {

@@ -455,7 +455,7 @@ func TestStateFileErrors(t *testing.T) {
 			s := newSite(t, httptest.NewServer)
 			s.serve(status(500))
 			file := filepath.Join(t.TempDir(), "state.json")
-			must(t, os.WriteFile(file, []byte(content), 0o600))
+			testkit.Must(t, os.WriteFile(file, []byte(content), 0o600))
 			if _, err := Saved(file, parser); err == nil {
 				t.Error("Saved: no error")
 			}
@@ -470,13 +470,13 @@ func TestStateFileErrors(t *testing.T) {
 func TestNewerStateFileIsLeftAlone(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "state.json")
 	content := `{"version":2,"documents":"of another kind"}`
-	must(t, os.WriteFile(file, []byte(`{"version":2}`), 0o600))
+	testkit.Must(t, os.WriteFile(file, []byte(`{"version":2}`), 0o600))
 	u, err := New(Config{Source: Source{URL: "http://localhost:1"}, StateFile: file, Parser: parser, Log: slog.New(slog.DiscardHandler)})
-	must(t, err)
+	testkit.Must(t, err)
 	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "newer Holdfast") {
 		t.Errorf("got %v", err)
 	}
-	must(t, os.WriteFile(file, []byte(content), 0o600))
+	testkit.Must(t, os.WriteFile(file, []byte(content), 0o600))
 	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "newer Holdfast") {
 		t.Errorf("got %v", err)
 	}
@@ -548,9 +548,3 @@ func (l *lines) Write(p []byte) (int, error) {
 	return l.Builder.Write(p)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

@@ -20,6 +20,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A signer signs as openssl and cosign do.
@@ -34,7 +36,7 @@ func newKey(t *testing.T, kind string) signer {
 	} else {
 		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	}
-	must(t, err)
+	testkit.Must(t, err)
 	return key
 }
 
@@ -46,7 +48,7 @@ func sign(t *testing.T, key signer, text string) []byte {
 		message, opts = sum[:], crypto.SHA256
 	}
 	sig, err := key.Sign(rand.Reader, message, opts)
-	must(t, err)
+	testkit.Must(t, err)
 	return sig
 }
 
@@ -55,7 +57,7 @@ func public(t *testing.T, keys ...crypto.PublicKey) []byte {
 	var all []byte
 	for _, key := range keys {
 		der, err := x509.MarshalPKIXPublicKey(key)
-		must(t, err)
+		testkit.Must(t, err)
 		all = append(all, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})...)
 	}
 	return all
@@ -89,7 +91,7 @@ func TestSignature(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			key, other := newKey(t, kind), newKey(t, kind)
 			file := filepath.Join(t.TempDir(), "key.pub")
-			must(t, os.WriteFile(file, public(t, newKey(t, "p256").Public(), key.Public()), 0o600))
+			testkit.Must(t, os.WriteFile(file, public(t, newKey(t, "p256").Public(), key.Public()), 0o600))
 			s, put := signedSite(t)
 			put(twoPods, sign(t, key, twoPods))
 			f := follow(t, Source{URL: s.URL + "/pods?x=1", SignatureKeyFile: file})
@@ -110,7 +112,7 @@ func TestSignature(t *testing.T) {
 			}
 			put(news, []byte(base64.StdEncoding.EncodeToString(sign(t, key, news))+"\n"))
 			f.want("c=1")
-			must(t, os.WriteFile(file, public(t, other.Public()), 0o600)) // another key from now on
+			testkit.Must(t, os.WriteFile(file, public(t, other.Public()), 0o600)) // another key from now on
 			f.want("c=1* !Unreadable")
 			put(news, sign(t, other, news))
 			f.want("c=1")
@@ -138,7 +140,7 @@ func TestOpenSSL(t *testing.T) {
 		}
 		return sig
 	}
-	must(t, os.WriteFile(filepath.Join(dir, "doc"), []byte(twoPods), 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "doc"), []byte(twoPods), 0o600))
 	for kind, commands := range map[string][][]string{
 		"ed25519": {{"genpkey", "-algorithm", "ED25519", "-out", "k"}, {"pkeyutl", "-sign", "-rawin", "-inkey", "k", "-in", "doc", "-out", "doc.sig"}},
 		"p256":    {{"ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", "k"}, {"dgst", "-sha256", "-sign", "k", "-out", "doc.sig", "doc"}},
@@ -147,9 +149,9 @@ func TestOpenSSL(t *testing.T) {
 		run("pkey", "-in", "k", "-pubout", "-out", "k.pub")
 		sig := run(commands[1]...)
 		data, err := os.ReadFile(filepath.Join(dir, "k.pub"))
-		must(t, err)
+		testkit.Must(t, err)
 		ks, err := parseKeys(data)
-		must(t, err)
+		testkit.Must(t, err)
 		if err := ks.verify([]byte(twoPods), sig); err != nil {
 			t.Errorf("%s: %v", kind, err)
 		}
@@ -161,9 +163,9 @@ func TestOpenSSL(t *testing.T) {
 
 func TestParseKeys(t *testing.T) {
 	big, err := rsa.GenerateKey(rand.Reader, 2048)
-	must(t, err)
+	testkit.Must(t, err)
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
-	must(t, err)
+	testkit.Must(t, err)
 	for name, test := range map[string]struct {
 		data []byte
 		want string
@@ -184,7 +186,7 @@ func TestSignedCopy(t *testing.T) {
 	key := newKey(t, "ed25519")
 	keyFile := filepath.Join(t.TempDir(), "key.pub")
 	good := public(t, key.Public())
-	must(t, os.WriteFile(keyFile, good, 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, good, 0o600))
 	s, put := signedSite(t)
 	put(twoPods, sign(t, key, twoPods))
 	state := filepath.Join(t.TempDir(), "state.json")
@@ -198,7 +200,7 @@ func TestSignedCopy(t *testing.T) {
 	f.stop()
 	s.Close()
 	saved, err := os.ReadFile(state)
-	must(t, err)
+	testkit.Must(t, err)
 
 	restarted := func() string {
 		t.Helper()
@@ -224,21 +226,21 @@ func TestSignedCopy(t *testing.T) {
 		"everything gone":  func(s *stateFile) { s.Documents, s.Signed = nil, nil },
 	} {
 		var content stateFile
-		must(t, json.Unmarshal(saved, &content))
+		testkit.Must(t, json.Unmarshal(saved, &content))
 		edit(&content)
 		data, err := json.Marshal(content)
-		must(t, err)
-		must(t, os.WriteFile(state, data, 0o600))
+		testkit.Must(t, err)
+		testkit.Must(t, os.WriteFile(state, data, 0o600))
 		if got := restarted(); got != nothing {
 			t.Errorf("%s: got %s, want %s", name, got, nothing)
 		}
 	}
-	must(t, os.WriteFile(state, saved, 0o600))
-	must(t, os.WriteFile(keyFile, public(t, newKey(t, "ed25519").Public()), 0o600))
+	testkit.Must(t, os.WriteFile(state, saved, 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, public(t, newKey(t, "ed25519").Public()), 0o600))
 	if got := restarted(); got != nothing {
 		t.Errorf("another key: got %s, want %s", got, nothing)
 	}
-	must(t, os.WriteFile(keyFile, good, 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, good, 0o600))
 	if got, want := restarted(), "a=2* b=1* !Unreadable"; got != want {
 		t.Errorf("the key again: got %s, want %s", got, want)
 	}
@@ -248,7 +250,7 @@ func TestSignedCopy(t *testing.T) {
 func TestKeyRotation(t *testing.T) {
 	old, key := newKey(t, "p256"), newKey(t, "p256")
 	keyFile := filepath.Join(t.TempDir(), "key.pub")
-	must(t, os.WriteFile(keyFile, public(t, old.Public()), 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, public(t, old.Public()), 0o600))
 	s := newSite(t, httptest.NewServer)
 	var signature atomic.Pointer[[]byte]
 	put := func(sig []byte) { signature.Store(&sig) }
@@ -268,7 +270,7 @@ func TestKeyRotation(t *testing.T) {
 	source := Source{URL: s.URL + "/", SignatureKeyFile: keyFile}
 	f := follow(t, source, withState(state))
 	f.want("a=1 b=1")
-	must(t, os.WriteFile(keyFile, public(t, key.Public()), 0o600))
+	testkit.Must(t, os.WriteFile(keyFile, public(t, key.Public()), 0o600))
 	f.want("a=1* b=1* !Unreadable")
 	put(sign(t, key, twoPods))
 	f.want("a=1 b=1")

@@ -19,7 +19,7 @@ func requestTimes(t *testing.T, node string, period, long time.Duration, reply f
 		Source: Source{URL: "http://localhost", Period: metav1.Duration{Duration: period}}, Node: node, Parser: parser,
 		Log: slog.New(slog.DiscardHandler), Publish: func(context.Context, Set) {},
 	})
-	must(t, err)
+	testkit.Must(t, err)
 	var pauses []time.Duration
 	var last time.Time
 	n := 0
@@ -103,7 +103,7 @@ func TestSlowServerAtStart(t *testing.T) {
 				Source: Source{URL: "http://localhost"}, Node: "n", Parser: parser, StateFile: file, Log: slog.New(slog.DiscardHandler),
 				Publish: func(context.Context, Set) { published = append(published, time.Since(began)) },
 			})
-			must(t, err)
+			testkit.Must(t, err)
 			return u
 		}
 		first := u()

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
@@ -21,15 +22,6 @@ func newDirs(t *testing.T) (f *Dirs, root string) {
 	return f, root
 }
 
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func read(t *testing.T, path string) string {
 	t.Helper()
@@ -73,7 +65,7 @@ func TestHostsFileIsTheSame(t *testing.T) {
 func TestTerminationLog(t *testing.T) {
 	f, root := newDirs(t)
 	outside := filepath.Join(root, "outside")
-	write(t, outside, "keep")
+	testkit.WriteFile(t, outside, "keep")
 	dir := criconfig.ContainerDir(filepath.Join(root, "kubelet"), "u", "c")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -107,7 +99,7 @@ func TestLogs(t *testing.T) {
 	}
 	dir := filepath.Join(root, "logs", "ns_p_u", "c")
 	for _, name := range []string{"0.log", "1.log", "1.log.20260102-030405", "1.log.20260101-030405.gz", "10.log", "x.log", "-3.log"} {
-		write(t, filepath.Join(dir, name), "")
+		testkit.WriteFile(t, filepath.Join(dir, name), "")
 	}
 	if last, ok := f.LastAttempt("ns", "p", "u", "c"); !ok || last != 10 {
 		t.Errorf("got %d %v, want 10", last, ok)
@@ -159,8 +151,8 @@ func TestEscapingNames(t *testing.T) {
 func TestReadIn(t *testing.T) {
 	f, root := newDirs(t)
 	dir := filepath.Join(root, "volume")
-	write(t, filepath.Join(root, "outside"), "secret")
-	write(t, filepath.Join(dir, "sub", "file"), "text")
+	testkit.WriteFile(t, filepath.Join(root, "outside"), "secret")
+	testkit.WriteFile(t, filepath.Join(dir, "sub", "file"), "text")
 	if err := os.Symlink("sub/file", filepath.Join(dir, "inside")); err != nil {
 		t.Fatal(err)
 	}

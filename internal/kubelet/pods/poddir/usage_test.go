@@ -9,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func usagePod() *v1.Pod {
@@ -22,11 +24,11 @@ func within(n, written uint64) bool { return n >= written && n < written+64<<10 
 func TestLogUsage(t *testing.T) {
 	f, root := newDirs(t)
 	dir := filepath.Join(root, "logs", "ns_p_u")
-	write(t, filepath.Join(dir, "a", "0.log"), strings.Repeat("x", 300<<10))
-	write(t, filepath.Join(dir, "a", "0.log.20260101-000000.gz"), strings.Repeat("x", 200<<10))
-	write(t, filepath.Join(dir, "b", "0.log"), "x")
+	testkit.WriteFile(t, filepath.Join(dir, "a", "0.log"), strings.Repeat("x", 300<<10))
+	testkit.WriteFile(t, filepath.Join(dir, "a", "0.log.20260101-000000.gz"), strings.Repeat("x", 200<<10))
+	testkit.WriteFile(t, filepath.Join(dir, "b", "0.log"), "x")
 	outside := filepath.Join(root, "outside")
-	write(t, outside, strings.Repeat("x", 4<<20))
+	testkit.WriteFile(t, outside, strings.Repeat("x", 4<<20))
 	if err := os.Symlink(outside, filepath.Join(dir, "b", "link")); err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +47,7 @@ func TestLogUsage(t *testing.T) {
 // TestLogUsageEnds checks that a cancelled measurement returns its partial result.
 func TestLogUsageEnds(t *testing.T) {
 	f, root := newDirs(t)
-	write(t, filepath.Join(root, "logs", "ns_p_u", "a", "0.log"), "x")
+	testkit.WriteFile(t, filepath.Join(root, "logs", "ns_p_u", "a", "0.log"), "x")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	logs, err := f.LogUsage(ctx, usagePod())

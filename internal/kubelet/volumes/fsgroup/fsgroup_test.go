@@ -27,23 +27,17 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const gid = 5000
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func write(t *testing.T, path string, mode fs.FileMode) {
 	t.Helper()
-	must(t, os.WriteFile(path, nil, 0o600))
-	must(t, os.Chmod(path, mode))
+	testkit.Must(t, os.WriteFile(path, nil, 0o600))
+	testkit.Must(t, os.Chmod(path, mode))
 }
 
 func set(t *testing.T, path string) Result {
 	t.Helper()
 	result, err := Set(t.Context(), path, gid, nil)
-	must(t, err)
+	testkit.Must(t, err)
 	return result
 }
 
@@ -52,22 +46,22 @@ func TestSet(t *testing.T) {
 	dir, outside := t.TempDir(), t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	write(t, filepath.Join(outside, "other"), 0o600)
-	must(t, os.Mkdir(in("sub"), 0o700))
-	must(t, os.Mkdir(in("pods"), 0o777))
-	must(t, os.Chmod(in("pods"), 0o777)) // a directory in which a pod could swap files
+	testkit.Must(t, os.Mkdir(in("sub"), 0o700))
+	testkit.Must(t, os.Mkdir(in("pods"), 0o777))
+	testkit.Must(t, os.Chmod(in("pods"), 0o777)) // a directory in which a pod could swap files
 	for _, parent := range []string{"", "sub/", "pods/"} {
 		write(t, in(parent+"file"), 0o600)
 		write(t, in(parent+"run"), fs.ModeSetuid|0o755)
-		must(t, os.Symlink(filepath.Join(outside, "other"), in(parent+"link")))
-		must(t, os.Symlink(outside, in(parent+"dirlink")))
-		must(t, unix.Mkfifo(in(parent+"pipe"), 0o600))
-		must(t, os.Link(in(parent+"file"), in(parent+"again")))
-		must(t, os.Mkdir(in(parent+"mnt"), 0o700))
+		testkit.Must(t, os.Symlink(filepath.Join(outside, "other"), in(parent+"link")))
+		testkit.Must(t, os.Symlink(outside, in(parent+"dirlink")))
+		testkit.Must(t, unix.Mkfifo(in(parent+"pipe"), 0o600))
+		testkit.Must(t, os.Link(in(parent+"file"), in(parent+"again")))
+		testkit.Must(t, os.Mkdir(in(parent+"mnt"), 0o700))
 		write(t, in(parent+"mntfile"), 0o600)
 		for point, source := range map[string]string{"mnt": outside, "mntfile": filepath.Join(outside, "other")} {
 			point = in(parent + point)
-			must(t, unix.Mount(source, point, "", unix.MS_BIND, ""))
-			t.Cleanup(func() { must(t, unix.Unmount(point, 0)) })
+			testkit.Must(t, unix.Mount(source, point, "", unix.MS_BIND, ""))
+			t.Cleanup(func() { testkit.Must(t, unix.Unmount(point, 0)) })
 		}
 	}
 	if Has(dir, gid) || Owns(dir, gid) {
@@ -107,7 +101,7 @@ func TestSet(t *testing.T) {
 func describe(t *testing.T, path string) string {
 	t.Helper()
 	var stat unix.Stat_t
-	must(t, unix.Lstat(path, &stat))
+	testkit.Must(t, unix.Lstat(path, &stat))
 	mode := []byte("?" + fs.FileMode(stat.Mode & 0o777).String()[1:])
 	mode[0] = map[uint32]byte{unix.S_IFREG: '-', unix.S_IFDIR: 'd', unix.S_IFLNK: 'l', unix.S_IFIFO: 'p'}[stat.Mode&unix.S_IFMT]
 	for i, bit := range map[int]uint32{3: unix.S_ISUID, 6: unix.S_ISGID} {
@@ -123,7 +117,7 @@ func TestSetTop(t *testing.T) {
 	testenv.Need(t, "root")
 	file, link := filepath.Join(t.TempDir(), "file"), filepath.Join(t.TempDir(), "link")
 	write(t, file, 0o600)
-	must(t, os.Symlink(file, link))
+	testkit.Must(t, os.Symlink(file, link))
 	if _, err := Set(t.Context(), filepath.Join(file, "none"), gid, nil); !errors.Is(err, unix.ENOTDIR) {
 		t.Errorf("below a file: %v", err)
 	}
@@ -157,8 +151,8 @@ func TestHas(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
-			must(t, os.Chown(dir, -1, tt.gid))
-			must(t, os.Chmod(dir, tt.mode))
+			testkit.Must(t, os.Chown(dir, -1, tt.gid))
+			testkit.Must(t, os.Chmod(dir, tt.mode))
 			if got := Has(dir, gid); got != tt.want {
 				t.Errorf("got %v, want %v", got, tt.want)
 			}
@@ -173,15 +167,15 @@ func TestHas(t *testing.T) {
 func TestSetTwice(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	must(t, os.Mkdir(filepath.Join(dir, "sub"), 0o700))
+	testkit.Must(t, os.Mkdir(filepath.Join(dir, "sub"), 0o700))
 	for _, name := range []string{"a", "sub/b"} {
 		write(t, filepath.Join(dir, name), fs.ModeSetuid|0o755)
 	}
-	must(t, os.Symlink("a", filepath.Join(dir, "l")))
+	testkit.Must(t, os.Symlink("a", filepath.Join(dir, "l")))
 	set(t, dir)
 	changes := func() map[string]unix.Timespec {
 		all := map[string]unix.Timespec{}
-		must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		testkit.Must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}
@@ -214,31 +208,31 @@ func TestSetRandom(t *testing.T) {
 			path := filepath.Join(dirs[random.IntN(len(dirs))], fmt.Sprint(i))
 			switch n := random.IntN(100); {
 			case n < 5:
-				must(t, os.Mkdir(path, 0o700))
+				testkit.Must(t, os.Mkdir(path, 0o700))
 				dirs = append(dirs, path)
 			case n < 10 && len(files) > 0:
-				must(t, os.Link(files[random.IntN(len(files))], path))
+				testkit.Must(t, os.Link(files[random.IntN(len(files))], path))
 			case n < 15:
-				must(t, os.Symlink("/etc/passwd", path))
+				testkit.Must(t, os.Symlink("/etc/passwd", path))
 			default:
 				write(t, path, 0o600)
 				files = append(files, path)
 			}
 		}
 		wants := map[string]string{}
-		must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		testkit.Must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}
 			if entry.Type()&fs.ModeSymlink == 0 {
-				must(t, os.Lchown(path, random.IntN(2)*1000, random.IntN(2)*gid))
-				must(t, unix.Chmod(path, random.Uint32N(0o7777)))
+				testkit.Must(t, os.Lchown(path, random.IntN(2)*1000, random.IntN(2)*gid))
+				testkit.Must(t, unix.Chmod(path, random.Uint32N(0o7777)))
 			}
 			return nil
 		}))
 		for _, path := range everything(t, dir) {
 			var stat unix.Stat_t
-			must(t, unix.Lstat(path, &stat))
+			testkit.Must(t, unix.Lstat(path, &stat))
 			bits := map[uint32]uint32{unix.S_IFREG: 0o660, unix.S_IFDIR: 0o2770}[stat.Mode&unix.S_IFMT]
 			wants[path] = fmt.Sprintf("%o %d %d", stat.Mode|bits, stat.Uid, gid)
 		}
@@ -248,7 +242,7 @@ func TestSetRandom(t *testing.T) {
 		got := map[string]string{}
 		for path := range wants {
 			var stat unix.Stat_t
-			must(t, unix.Lstat(path, &stat))
+			testkit.Must(t, unix.Lstat(path, &stat))
 			got[path] = fmt.Sprintf("%o %d %d", stat.Mode, stat.Uid, stat.Gid)
 		}
 		if diff := cmp.Diff(got, wants); diff != "" {
@@ -259,7 +253,7 @@ func TestSetRandom(t *testing.T) {
 
 func everything(t *testing.T, dir string) (paths []string) {
 	t.Helper()
-	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+	testkit.Must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		paths = append(paths, path)
 		return err
 	}))
@@ -272,7 +266,7 @@ func TestSetRefused(t *testing.T) {
 	for name, mode := range map[string]fs.FileMode{"root's": 0o755, "a pod's": 0o777} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			must(t, os.Chmod(dir, mode))
+			testkit.Must(t, os.Chmod(dir, mode))
 			for i := range 5 {
 				path := filepath.Join(dir, fmt.Sprint("fixed-", i))
 				write(t, path, 0o600)
@@ -299,13 +293,13 @@ func TestSetRefused(t *testing.T) {
 func immutable(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.Open(path)
-	must(t, err)
+	testkit.Must(t, err)
 	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
-	must(t, err)
-	must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|unix.STATX_ATTR_IMMUTABLE)))
+	testkit.Must(t, err)
+	testkit.Must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|unix.STATX_ATTR_IMMUTABLE)))
 	t.Cleanup(func() {
-		must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)))
-		must(t, f.Close())
+		testkit.Must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)))
+		testkit.Must(t, f.Close())
 	})
 }
 
@@ -317,7 +311,7 @@ func TestSetInterrupted(t *testing.T) {
 	for range maxDepth + 2 { // one level at a time, since the full path would exceed PATH_MAX
 		deep = filepath.Join(deep, "d")
 	}
-	must(t, os.MkdirAll(deep, 0o700))
+	testkit.Must(t, os.MkdirAll(deep, 0o700))
 	write(t, filepath.Join(dir, "file"), 0o600)
 	before := describe(t, dir)
 	if _, err := Set(t.Context(), dir, gid, nil); err == nil || !strings.Contains(err.Error(), "nested more than 1000 deep") {

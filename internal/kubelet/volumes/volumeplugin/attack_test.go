@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
@@ -30,7 +31,7 @@ type victim struct {
 func newVictim(t *testing.T) victim {
 	t.Helper()
 	v := victim{dir: filepath.Join(t.TempDir(), "victim")}
-	must(t, os.MkdirAll(filepath.Join(v.dir, "sub/deep"), 0o700))
+	testkit.Must(t, os.MkdirAll(filepath.Join(v.dir, "sub/deep"), 0o700))
 	for _, name := range []string{"f", "sub/f", "sub/deep/f"} {
 		write(t, filepath.Join(v.dir, name), "the victim's")
 	}
@@ -42,7 +43,7 @@ func newVictim(t *testing.T) victim {
 func (v victim) snapshot(t *testing.T) string {
 	t.Helper()
 	text := ""
-	must(t, filepath.WalkDir(v.dir, func(path string, entry os.DirEntry, err error) error {
+	testkit.Must(t, filepath.WalkDir(v.dir, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -74,11 +75,11 @@ func (v victim) isUntouched(t *testing.T) {
 // the victim.
 func (v victim) plant(t *testing.T, volume string) {
 	t.Helper()
-	must(t, os.MkdirAll(filepath.Join(volume, "a/sub/deep"), 0o777))
+	testkit.Must(t, os.MkdirAll(filepath.Join(volume, "a/sub/deep"), 0o777))
 	for _, name := range []string{"f", "sub/f", "sub/deep/f"} {
 		write(t, filepath.Join(volume, "a", name), "the pod's")
 	}
-	must(t, os.Symlink(v.dir, filepath.Join(volume, "l")))
+	testkit.Must(t, os.Symlink(v.dir, filepath.Join(volume, "l")))
 }
 
 // attack swaps "a" and "l" in volume until the returned function is called, which reports the
@@ -86,7 +87,7 @@ func (v victim) plant(t *testing.T, volume string) {
 func attack(t *testing.T, volume string) (stop func() int) {
 	t.Helper()
 	dir, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	var (
 		work  sync.WaitGroup
 		ended atomic.Bool
@@ -148,11 +149,11 @@ func TestAttackSubPath(t *testing.T) {
 				t.Fatalf("%s: the container sees %q", s.Path, got)
 			}
 		}
-		must(t, h.CleanSubPaths(t.Context(), uid))
+		testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 	}
 	t.Logf("bound in %d of %d tries, exchanged %d times", bound, rounds, stop())
 	out.isUntouched(t)
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
 // A missing subPath is created inside the volume or not at all.
@@ -165,16 +166,16 @@ func TestAttackSubPathMade(t *testing.T) {
 	for i := range rounds {
 		s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: filepath.Join("a/sub/new", string(rune('a'+i%26)), "er"), Container: "app"}
 		if _, err := h.BindSubPath(t.Context(), s); err == nil {
-			must(t, h.CleanSubPaths(t.Context(), uid))
+			testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 		}
 		for _, name := range []string{"a", "l"} { // whichever is currently the directory
-			must(t, removeTree(t.Context(), filepath.Join(path, name, "sub/new")))
+			testkit.Must(t, removeTree(t.Context(), filepath.Join(path, name, "sub/new")))
 		}
 		out.isUntouched(t)
 	}
 	t.Logf("exchanged %d times", stop())
-	must(t, h.CleanSubPaths(t.Context(), uid))
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
 // TearDown removes only the volume's own files, and does not follow symlinks.
@@ -201,7 +202,7 @@ func TestAttackRemovePod(t *testing.T) {
 	for range rounds / 2 {
 		path := setUp(t, h, v)
 		deep := filepath.Join(path, "x/y/z")
-		must(t, os.MkdirAll(deep, 0o777))
+		testkit.Must(t, os.MkdirAll(deep, 0o777))
 		out.plant(t, deep)
 		stop := attack(t, deep)
 		persist(t, func() error { return h.RemovePod(t.Context(), uid) })
@@ -251,6 +252,6 @@ func TestAttackNested(t *testing.T) {
 		out.isUntouched(t)
 	}
 	t.Logf("exchanged %d times", stop())
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 	out.isUntouched(t)
 }

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -17,11 +18,11 @@ import (
 func TestBlock(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	byName := filepath.Join(t.TempDir(), "disk")
-	must(t, os.Symlink(device, byName))
+	testkit.Must(t, os.Symlink(device, byName))
 	v := raw("pv-1", byName)
 	v.ReadOnly = true
 	link, err := setUpFor(t, h, uid, v)
-	must(t, err)
+	testkit.Must(t, err)
 	if want := string(h.layout) + "/pods/" + string(uid) + "/volumeDevices/kubernetes.io~local-volume/pv-1"; link != want {
 		t.Errorf("link %s, want %s", link, want)
 	}
@@ -32,7 +33,7 @@ func TestBlock(t *testing.T) {
 
 	next := New(Config{Dir: string(h.layout), Log: h.log})
 	found, err := next.Found(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	want := podvolumes.Found{ID: v.ID, PodUID: uid, Path: link, Name: "data", PV: "pv-1", ReadOnly: true, Complete: true}
 	if len(found) != 1 || found[0] != want {
 		t.Errorf("found %+v, want %+v", found, want)
@@ -40,7 +41,7 @@ func TestBlock(t *testing.T) {
 
 	// A pod that has the device open exclusively can set it up again and share it.
 	alone, err := os.OpenFile(device, os.O_RDWR|os.O_EXCL, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	for _, pod := range []struct {
 		name string
 		v    podvolumes.Volume
@@ -53,13 +54,13 @@ func TestBlock(t *testing.T) {
 			t.Errorf("%s: %v", pod.name, err)
 		}
 	}
-	must(t, alone.Close())
+	testkit.Must(t, alone.Close())
 
 	for range 2 {
-		must(t, next.TearDown(t.Context(), uid, v.ID))
-		must(t, next.TearDown(t.Context(), other, v.ID))
+		testkit.Must(t, next.TearDown(t.Context(), uid, v.ID))
+		testkit.Must(t, next.TearDown(t.Context(), other, v.ID))
 	}
-	must(t, next.RemovePod(t.Context(), uid))
+	testkit.Must(t, next.RemovePod(t.Context(), uid))
 	if exists(link) || content(t, device)[:4] != "data" {
 		t.Error("the link is left, or the data gone")
 	}
@@ -70,13 +71,13 @@ func TestBlockMoves(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	elsewhere := testenv.LoopDevice(t, 1<<20)
 	byName := filepath.Join(t.TempDir(), "disk")
-	must(t, os.Symlink(device, byName))
+	testkit.Must(t, os.Symlink(device, byName))
 	link, err := setUpFor(t, h, uid, raw("pv-1", byName))
-	must(t, err)
-	must(t, os.Remove(byName))
-	must(t, os.Symlink(elsewhere, byName))
+	testkit.Must(t, err)
+	testkit.Must(t, os.Remove(byName))
+	testkit.Must(t, os.Symlink(elsewhere, byName))
 	_, err = setUpFor(t, h, uid, raw("pv-1", byName))
-	must(t, err)
+	testkit.Must(t, err)
 	if to, err := os.Readlink(link); err != nil || to != elsewhere {
 		t.Errorf("leads to %s, %v", to, err)
 	}
@@ -104,30 +105,30 @@ func TestBlockOfUpstream(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	id := raw("pv-1", device).ID
 	link := h.layout.Volume(uid, id)
-	must(t, makeDir(filepath.Dir(link)))
-	must(t, os.Symlink(device, link))
+	testkit.Must(t, makeDir(filepath.Dir(link)))
+	testkit.Must(t, os.Symlink(device, link))
 	mapDir := string(h.layout) + "/plugins/kubernetes.io~local-volume/volumeDevices/pv-1"
-	must(t, makeDir(mapDir))
+	testkit.Must(t, makeDir(mapDir))
 	for _, pod := range []string{string(uid), string(other)} {
 		point := filepath.Join(mapDir, pod)
-		must(t, touch(point))
-		must(t, unix.Mount(device, point, "", unix.MS_BIND, ""))
+		testkit.Must(t, touch(point))
+		testkit.Must(t, unix.Mount(device, point, "", unix.MS_BIND, ""))
 	}
 	lock := strings.TrimSpace(tool(t, "losetup", "--find", "--show", filepath.Join(mapDir, string(uid))))
 	t.Cleanup(func() { _ = detachLoop(lock) })
 
 	found, err := h.Found(t.Context())
-	must(t, err)
+	testkit.Must(t, err)
 	if want := (podvolumes.Found{ID: id, PodUID: uid, Path: link, PV: "pv-1"}); len(found) != 1 || found[0] != want {
 		t.Errorf("found %+v, want %+v", found, want)
 	}
 	path, err := setUpFor(t, h, uid, raw("pv-1", device))
-	must(t, err)
+	testkit.Must(t, err)
 	if path != link {
 		t.Errorf("path %s, want %s", path, link)
 	}
 	for range 2 {
-		must(t, h.TearDown(t.Context(), uid, id))
+		testkit.Must(t, h.TearDown(t.Context(), uid, id))
 	}
 	if out := tool(t, "losetup", "--list", "--noheadings", "--output", "NAME,BACK-FILE"); strings.Contains(out, mapDir) {
 		t.Errorf("the loop device is left:\n%s", out)
@@ -135,7 +136,7 @@ func TestBlockOfUpstream(t *testing.T) {
 	if exists(link) || exists(filepath.Join(mapDir, string(uid))) || !exists(filepath.Join(mapDir, string(other))) {
 		t.Error("too little is gone, or another pod's too")
 	}
-	must(t, h.TearDown(t.Context(), other, id))
+	testkit.Must(t, h.TearDown(t.Context(), other, id))
 	if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(mapDir) {
 		t.Errorf("left: %v", left)
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -54,10 +55,10 @@ func newDiskHost(t *testing.T, size int64) (h *Host, device string) {
 func fsOn(t *testing.T, device string) string {
 	t.Helper()
 	d, err := blockdev.Open(device)
-	must(t, err)
-	defer func() { must(t, d.Close()) }()
+	testkit.Must(t, err)
+	defer func() { testkit.Must(t, d.Close()) }()
 	content, err := d.Scan()
-	must(t, err)
+	testkit.Must(t, err)
 	return content.String()
 }
 
@@ -70,7 +71,7 @@ func TestDisk(t *testing.T) {
 			v := onDisk("pv-1", device)
 			v.FSType, v.MountOptions = fsType, []string{"noatime"}
 			path, err := setUpFor(t, h, uid, v)
-			must(t, err)
+			testkit.Must(t, err)
 			write(t, filepath.Join(path, "file"), "data")
 			want := fsType
 			if want == "" {
@@ -81,7 +82,7 @@ func TestDisk(t *testing.T) {
 			}
 			global := string(h.layout) + "/plugins/kubernetes.io/local-volume/mounts/pv-1"
 			on, err := topMountOn(global)
-			must(t, err)
+			testkit.Must(t, err)
 			if on == nil || on.Source != device || !slices.Contains(on.MountOptions, "noatime") {
 				t.Errorf("mounted: %+v", on)
 			}
@@ -91,7 +92,7 @@ func TestDisk(t *testing.T) {
 			reader := v
 			reader.ReadOnly = true
 			second, err := setUpFor(t, again, other, reader)
-			must(t, err)
+			testkit.Must(t, err)
 			if got := content(t, filepath.Join(second, "file")); got != "data" {
 				t.Errorf("the second pod reads %q", got)
 			}
@@ -102,24 +103,24 @@ func TestDisk(t *testing.T) {
 				t.Errorf("set up twice: %v", err)
 			}
 			found, err := again.Found(t.Context())
-			must(t, err)
+			testkit.Must(t, err)
 			if len(found) != 2 || !found[0].Complete || !found[1].Complete || found[0].Name != "data" {
 				t.Errorf("found %+v", found)
 			}
 
-			must(t, again.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, again.TearDown(t.Context(), uid, v.ID))
 			if on, err := topMountOn(global); err != nil || on == nil {
 				t.Errorf("unmounted under the second pod: %v", err)
 			}
 			for range 2 {
-				must(t, h.TearDown(t.Context(), other, v.ID))
+				testkit.Must(t, h.TearDown(t.Context(), other, v.ID))
 			}
 			if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(global) {
 				t.Errorf("left: %v", left)
 			}
 
 			path, err = setUpFor(t, h, uid, v)
-			must(t, err)
+			testkit.Must(t, err)
 			if got := content(t, filepath.Join(path, "file")); got != "data" {
 				t.Errorf("after all: %q", got)
 			}
@@ -175,19 +176,19 @@ func TestPlanDisk(t *testing.T) {
 func TestDiskRejected(t *testing.T) {
 	h, device := newDiskHost(t, 32<<20)
 	file, err := os.OpenFile(device, os.O_RDWR, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	defer file.Close()
 	put := func(text string, offset int64) {
 		t.Helper()
 		_, err := file.WriteAt([]byte(text), offset)
-		must(t, err)
-		must(t, file.Sync())
+		testkit.Must(t, err)
+		testkit.Must(t, file.Sync())
 	}
 	image := func() string {
 		t.Helper()
 		data := make([]byte, 32<<20)
 		_, err := file.ReadAt(data, 0)
-		must(t, err)
+		testkit.Must(t, err)
 		return string(data)
 	}
 	tests := []struct {
@@ -213,7 +214,7 @@ func TestDiskRejected(t *testing.T) {
 		}
 		put(strings.Repeat("\x00", len(tt.text)), tt.offset)
 	}
-	must(t, file.Close())
+	testkit.Must(t, file.Close())
 
 	v := onDisk("pv-1", device)
 	v.FSType = "ext5"
@@ -233,7 +234,7 @@ func TestDiskRejected(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 	if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
@@ -244,7 +245,7 @@ func TestDiskRejected(t *testing.T) {
 func TestDiskInUse(t *testing.T) {
 	h, device := newDiskHost(t, 32<<20)
 	link := filepath.Join(t.TempDir(), "by-another-name")
-	must(t, os.Symlink(device, link))
+	testkit.Must(t, os.Symlink(device, link))
 	refused := func(what, want string, v podvolumes.Volume) {
 		t.Helper()
 		if _, err := setUpFor(t, h, other, v); err == nil || !strings.Contains(err.Error(), want) {
@@ -253,35 +254,35 @@ func TestDiskInUse(t *testing.T) {
 	}
 
 	file, err := os.OpenFile(device, os.O_RDONLY|os.O_EXCL, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	refused("a program, filesystem", "in use by another program", onDisk("pv-1", link))
 	refused("a program, raw", "in use by another program", raw("pv-1", link))
-	must(t, file.Close())
+	testkit.Must(t, file.Close())
 
 	_, err = setUpFor(t, h, uid, raw("pv-raw", device))
-	must(t, err)
+	testkit.Must(t, err)
 	refused("raw by a pod", "in use as a raw device by the pod with UID "+string(uid), onDisk("pv-1", link))
 	if _, err := setUpFor(t, h, other, raw("pv-raw-2", link)); err != nil {
 		t.Errorf("raw by two pods: %v", err)
 	}
-	must(t, h.TearDown(t.Context(), other, raw("pv-raw-2", link).ID))
+	testkit.Must(t, h.TearDown(t.Context(), other, raw("pv-raw-2", link).ID))
 	if got := fsOn(t, device); got != "nothing" {
 		t.Fatalf("the device holds %s", got)
 	}
-	must(t, h.TearDown(t.Context(), uid, raw("pv-raw", device).ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, raw("pv-raw", device).ID))
 
 	_, err = setUpFor(t, h, uid, onDisk("pv-1", link))
-	must(t, err)
+	testkit.Must(t, err)
 	refused("mounted for a pod, raw", "in use: mounted on "+h.layout.Disk("pv-1"), raw("pv-raw", device))
 	refused("mounted under another name", "in use: mounted on "+h.layout.Disk("pv-1"), onDisk("pv-2", device))
-	must(t, h.TearDown(t.Context(), uid, onDisk("pv-1", link).ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, onDisk("pv-1", link).ID))
 
 	dir := t.TempDir()
-	must(t, unix.Mount(device, dir, "ext4", 0, ""))
+	testkit.Must(t, unix.Mount(device, dir, "ext4", 0, ""))
 	refused("mounted elsewhere", "in use: mounted on "+dir, onDisk("pv-1", device))
-	must(t, unix.Unmount(dir, 0))
+	testkit.Must(t, unix.Unmount(dir, 0))
 	_, err = setUpFor(t, h, other, onDisk("pv-1", device))
-	must(t, err)
+	testkit.Must(t, err)
 }
 
 // halfMade simulates a killed mkfs: most of a filesystem, but no primary superblock.
@@ -289,11 +290,11 @@ func halfMade(t *testing.T, device string) {
 	t.Helper()
 	tool(t, "mkfs.ext4", "-q", device)
 	file, err := os.OpenFile(device, os.O_WRONLY, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = file.WriteAt(make([]byte, 2048), 0)
-	must(t, err)
-	must(t, file.Sync())
-	must(t, file.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, file.Sync())
+	testkit.Must(t, file.Close())
 }
 
 // An interrupted format is redone if Holdfast's marker proves that the device was blank, and is
@@ -310,23 +311,23 @@ func TestDiskHalfMade(t *testing.T) {
 	}
 	refused("no mark")
 
-	must(t, makeDir(filepath.Dir(h.layout.Formatting("pv-1"))))
+	testkit.Must(t, makeDir(filepath.Dir(h.layout.Formatting("pv-1"))))
 	for _, text := range []string{"", "{", `{"version":2}`, `{"version":1,"device":{"size":33554432}}`} {
 		write(t, h.layout.Formatting("pv-1"), text)
 		refused("the mark " + text)
 	}
 	elsewhere, err := blockdev.Open(testenv.LoopDevice(t, 32<<20))
-	must(t, err)
-	must(t, h.beginFormatting("pv-1", elsewhere))
-	must(t, elsewhere.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, h.beginFormatting("pv-1", elsewhere))
+	testkit.Must(t, elsewhere.Close())
 	refused("the mark of another device")
 
 	dev, err := blockdev.Open(device)
-	must(t, err)
-	must(t, h.beginFormatting("pv-1", dev))
-	must(t, dev.Close())
+	testkit.Must(t, err)
+	testkit.Must(t, h.beginFormatting("pv-1", dev))
+	testkit.Must(t, dev.Close())
 	path, err := setUpFor(t, h, uid, v)
-	must(t, err)
+	testkit.Must(t, err)
 	write(t, filepath.Join(path, "file"), "data")
 	if exists(h.layout.Formatting("pv-1")) {
 		t.Error("the mark outlives the format")
@@ -339,11 +340,11 @@ func TestDiskBroken(t *testing.T) {
 		return func(t *testing.T, device string) {
 			t.Helper()
 			file, err := os.OpenFile(device, os.O_WRONLY, 0)
-			must(t, err)
+			testkit.Must(t, err)
 			_, err = file.WriteAt([]byte(strings.Repeat("\xff", size)), offset)
-			must(t, err)
-			must(t, file.Sync())
-			must(t, file.Close())
+			testkit.Must(t, err)
+			testkit.Must(t, file.Sync())
+			testkit.Must(t, file.Close())
 		}
 	}
 	tests := []struct {
@@ -373,7 +374,7 @@ func TestDiskBroken(t *testing.T) {
 			if got := fsOn(t, device); got != tt.fsType {
 				t.Errorf("the device holds %s", got)
 			}
-			must(t, h.TearDown(t.Context(), uid, onDisk("pv-1", device).ID))
+			testkit.Must(t, h.TearDown(t.Context(), uid, onDisk("pv-1", device).ID))
 			if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
 				t.Errorf("left: %v", left)
 			}
@@ -387,20 +388,20 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 	identify := func(t *testing.T, h *Host, device string) {
 		t.Helper()
 		dev, err := blockdev.Open(device)
-		must(t, err)
-		defer func() { must(t, dev.Close()) }()
-		must(t, h.beginFormatting("pv-1", dev))
+		testkit.Must(t, err)
+		defer func() { testkit.Must(t, dev.Close()) }()
+		testkit.Must(t, h.beginFormatting("pv-1", dev))
 	}
 	mountGlobal := func(t *testing.T, h *Host, device string) {
 		t.Helper()
-		must(t, makeDir(h.layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"})))
-		must(t, makeDir(h.layout.Disk("pv-1")))
-		must(t, unix.Mount(device, h.layout.Disk("pv-1"), "ext4", 0, ""))
+		testkit.Must(t, makeDir(h.layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"})))
+		testkit.Must(t, makeDir(h.layout.Disk("pv-1")))
+		testkit.Must(t, unix.Mount(device, h.layout.Disk("pv-1"), "ext4", 0, ""))
 	}
 	bound := func(t *testing.T, h *Host) string {
 		t.Helper()
 		dir := h.layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"})
-		must(t, unix.Mount(h.layout.Disk("pv-1"), dir, "", unix.MS_BIND, ""))
+		testkit.Must(t, unix.Mount(h.layout.Disk("pv-1"), dir, "", unix.MS_BIND, ""))
 		return dir
 	}
 	steps := map[string]func(t *testing.T, h *Host, device string){
@@ -410,7 +411,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 		"marked and made":      func(t *testing.T, h *Host, device string) { tool(t, "mkfs.ext4", "-q", device); identify(t, h, device) },
 		"made, directory": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
-			must(t, makeDir(h.layout.Disk("pv-1")))
+			testkit.Must(t, makeDir(h.layout.Disk("pv-1")))
 		},
 		"mounted, with the mark": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
@@ -430,18 +431,18 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			tool(t, "mkfs.ext4", "-q", device)
 			mountGlobal(t, h, device)
 			bound(t, h)
-			must(t, unmount(h.layout.Disk("pv-1")))
+			testkit.Must(t, unmount(h.layout.Disk("pv-1")))
 		},
 		"torn down up to the first mount": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
 			mountGlobal(t, h, device)
-			must(t, unmount(bound(t, h)))
+			testkit.Must(t, unmount(bound(t, h)))
 		},
 		"torn down up to the directories": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
 			mountGlobal(t, h, device)
-			must(t, unmount(bound(t, h)))
-			must(t, unmount(h.layout.Disk("pv-1")))
+			testkit.Must(t, unmount(bound(t, h)))
+			testkit.Must(t, unmount(h.layout.Disk("pv-1")))
 		},
 	}
 	for name, step := range steps {
@@ -451,13 +452,13 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			v := onDisk("pv-1", device)
 			next := New(Config{Dir: string(h.layout), Log: h.log})
 			path, err := setUpFor(t, next, uid, v)
-			must(t, err)
+			testkit.Must(t, err)
 			write(t, filepath.Join(path, "file"), "data")
 			if exists(h.layout.Formatting("pv-1")) {
 				t.Error("the mark is left")
 			}
-			must(t, next.TearDown(t.Context(), uid, v.ID))
-			must(t, next.RemovePod(t.Context(), uid))
+			testkit.Must(t, next.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, next.RemovePod(t.Context(), uid))
 			if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(h.layout.Disk("pv-1")) {
 				t.Errorf("left: %v", left)
 			}
@@ -467,11 +468,11 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			step(t, h, device)
 			next := New(Config{Dir: string(h.layout), Log: h.log})
 			found, err := next.Found(t.Context())
-			must(t, err)
+			testkit.Must(t, err)
 			for _, f := range found {
-				must(t, next.TearDown(t.Context(), f.PodUID, f.ID))
+				testkit.Must(t, next.TearDown(t.Context(), f.PodUID, f.ID))
 			}
-			must(t, next.RemovePod(t.Context(), uid))
+			testkit.Must(t, next.RemovePod(t.Context(), uid))
 			if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
 				t.Errorf("left: %v", left)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -16,18 +17,18 @@ import (
 func grow(t *testing.T, device string, size int64) {
 	t.Helper()
 	backing := strings.TrimSpace(content(t, "/sys/block/"+filepath.Base(device)+"/loop/backing_file"))
-	must(t, os.Truncate(backing, size))
+	testkit.Must(t, os.Truncate(backing, size))
 	loop, err := os.Open(device)
-	must(t, err)
+	testkit.Must(t, err)
 	defer loop.Close()
-	must(t, unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_CAPACITY, 0))
+	testkit.Must(t, unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_CAPACITY, 0))
 }
 
 // fsSize returns the capacity in bytes of the filesystem at path.
 func fsSize(t *testing.T, path string) uint64 {
 	t.Helper()
 	var stat unix.Statfs_t
-	must(t, unix.Statfs(path, &stat))
+	testkit.Must(t, unix.Statfs(path, &stat))
 	return stat.Blocks * uint64(stat.Bsize)
 }
 
@@ -45,7 +46,7 @@ func testGrow(t *testing.T, fsType string) {
 		t.Errorf("not mounted: %v", err)
 	}
 	path, err := setUpFor(t, h, uid, v)
-	must(t, err)
+	testkit.Must(t, err)
 	write(t, filepath.Join(path, "file"), "data")
 	before := fsSize(t, path)
 	if err := growTo(400 << 20); !errors.Is(err, podvolumes.ErrCannotGrow) || !strings.Contains(err.Error(), "has 335544320 bytes, but 419430400 are required") {
@@ -53,7 +54,7 @@ func testGrow(t *testing.T, fsType string) {
 	}
 	grow(t, device, 400<<20)
 	for range 2 {
-		must(t, growTo(400<<20))
+		testkit.Must(t, growTo(400<<20))
 	}
 	if got := fsSize(t, path); got < before+70<<20 {
 		t.Errorf("it has %d bytes, and had %d", got, before)
@@ -75,7 +76,7 @@ func TestGrowNothing(t *testing.T) {
 	h := newHost(t)
 	v := onDisk("pv-1", t.TempDir())
 	v.PodUID, v.GrowTo = uid, 1<<20
-	must(t, h.Grow(t.Context(), &v))
+	testkit.Must(t, h.Grow(t.Context(), &v))
 	v.Kind = podvolumes.HostPath
 	if err := h.Grow(t.Context(), &v); !errors.Is(err, podvolumes.ErrCannotGrow) {
 		t.Errorf("hostPath: %v", err)

@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -17,7 +18,7 @@ func TestWrongDiskIsRejected(t *testing.T) {
 	provisioned := func(t *testing.T, v podvolumes.Volume, path string) podvolumes.Volume {
 		t.Helper()
 		e := diskprobe.New().Inspect(t.Context(), path)
-		must(t, e.Err)
+		testkit.Must(t, e.Err)
 		v.Dir, v.HostPath, v.PV = "pv-1", path, &v1.PersistentVolume{}
 		v.PV.Annotations = map[string]string{diskprobe.Annotation: e.Identity.String()}
 		return v
@@ -25,7 +26,7 @@ func TestWrongDiskIsRejected(t *testing.T) {
 	given := func(t *testing.T, h *Host, pod types.UID, v podvolumes.Volume) string {
 		t.Helper()
 		path, err := setUpFor(t, h, pod, v)
-		must(t, err)
+		testkit.Must(t, err)
 		return path
 	}
 	refused := func(t *testing.T, h *Host, pod types.UID, v podvolumes.Volume) {
@@ -43,7 +44,7 @@ func TestWrongDiskIsRejected(t *testing.T) {
 		refused(t, h, uid, v)
 		disktest.Tmpfs(t, dir) // as after a reboot
 		given(t, h, uid, v)
-		must(t, h.TearDown(t.Context(), uid, v.ID))
+		testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 	})
 	t.Run("device to format", func(t *testing.T) {
 		interrupted, wrong, h, link := disktest.Loop(t, 16<<20), disktest.Loop(t, 16<<20), newHost(t), t.TempDir()+"/disk"
@@ -57,7 +58,7 @@ func TestWrongDiskIsRejected(t *testing.T) {
 		interrupted.Reattach()
 		disktest.Link(t, interrupted.Path, link)
 		given(t, h, uid, v)
-		must(t, h.TearDown(t.Context(), uid, v.ID))
+		testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 	})
 	t.Run("raw device", func(t *testing.T) {
 		interrupted, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestNegotiate(t *testing.T) {
@@ -43,17 +45,17 @@ func TestNegotiate(t *testing.T) {
 func TestLocateThroughThePortmapper(t *testing.T) {
 	listen := func() (net.Listener, string) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
+		testkit.Must(t, err)
 		return l, strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 	}
 	portmapper, open := listen()
 	nfs, closed := listen()
-	must(t, nfs.Close())
+	testkit.Must(t, nfs.Close())
 	o := nfsOptions{versions: nfsVersions, port: closed, portmapper: open}
 	if _, versions, err := o.locate(t.Context(), "127.0.0.1"); err != nil || !slices.Equal(versions, []string{nfsV3}) {
 		t.Errorf("got %v, %v; want version 3", versions, err)
 	}
-	must(t, portmapper.Close())
+	testkit.Must(t, portmapper.Close())
 	if _, _, err := o.locate(t.Context(), "127.0.0.1"); err == nil || !strings.Contains(err.Error(), closed) {
 		t.Errorf("got %v, want an error about port %s", err, closed)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
@@ -22,19 +23,19 @@ import (
 func TestRemoveDeep(t *testing.T) {
 	h := newHost(t)
 	tree := filepath.Join(setUp(t, h, memory(0)), "tree")
-	must(t, os.Mkdir(tree, 0o700))
+	testkit.Must(t, os.Mkdir(tree, 0o700))
 	fd, err := unix.Open(tree, unix.O_RDONLY|unix.O_DIRECTORY, 0)
-	must(t, err)
+	testkit.Must(t, err)
 	for range 5000 {
-		must(t, unix.Mkdirat(fd, "deep", 0o700))
-		must(t, unix.Mkdirat(fd, ".deep-1", 0o700))
+		testkit.Must(t, unix.Mkdirat(fd, "deep", 0o700))
+		testkit.Must(t, unix.Mkdirat(fd, ".deep-1", 0o700))
 		next, err := unix.Openat(fd, "deep", unix.O_RDONLY|unix.O_DIRECTORY, 0)
-		must(t, err)
-		must(t, unix.Close(fd))
+		testkit.Must(t, err)
+		testkit.Must(t, unix.Close(fd))
 		fd = next
 	}
-	must(t, unix.Close(fd))
-	must(t, removeTree(t.Context(), tree))
+	testkit.Must(t, unix.Close(fd))
+	testkit.Must(t, removeTree(t.Context(), tree))
 	if exists(tree) {
 		t.Error("still there")
 	}
@@ -52,7 +53,7 @@ func TestTearDownManyFiles(t *testing.T) {
 	if err := removeTree(ctx, path); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
 // endsAfter is a context that is cancelled after a number of calls to Err.
@@ -73,10 +74,10 @@ func (e *endsAfter) Err() error {
 func TestRemoveInterrupted(t *testing.T) {
 	h := newHost(t)
 	tree := filepath.Join(setUp(t, h, memory(0)), "tree")
-	must(t, os.Mkdir(tree, 0o700))
+	testkit.Must(t, os.Mkdir(tree, 0o700))
 	const files, asks = 20000, 5000
 	for i := range files {
-		must(t, unix.Mknod(filepath.Join(tree, fmt.Sprint(i)), unix.S_IFREG|0o600, 0))
+		testkit.Must(t, unix.Mknod(filepath.Join(tree, fmt.Sprint(i)), unix.S_IFREG|0o600, 0))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -84,11 +85,11 @@ func TestRemoveInterrupted(t *testing.T) {
 		t.Errorf("cut short: %v", err)
 	}
 	left, err := os.ReadDir(tree)
-	must(t, err)
+	testkit.Must(t, err)
 	if len(left) != files-asks {
 		t.Errorf("%d files left, want %d", len(left), files-asks)
 	}
-	must(t, removeTree(t.Context(), tree))
+	testkit.Must(t, removeTree(t.Context(), tree))
 	if exists(tree) {
 		t.Error("still there")
 	}
@@ -101,7 +102,7 @@ func TestRemoveImmutable(t *testing.T) {
 	for name, flag := range map[string]int{"immutable": unix.STATX_ATTR_IMMUTABLE, "append-only": unix.STATX_ATTR_APPEND} {
 		for _, onDir := range []bool{false, true} {
 			path := setUp(t, h, v)
-			must(t, os.MkdirAll(filepath.Join(path, "sub/fixed"), 0o700))
+			testkit.Must(t, os.MkdirAll(filepath.Join(path, "sub/fixed"), 0o700))
 			write(t, filepath.Join(path, "sub/fixed/file"), "")
 			write(t, filepath.Join(path, "sub/other"), "")
 			fixed := filepath.Join(path, "sub/fixed/file")
@@ -117,7 +118,7 @@ func TestRemoveImmutable(t *testing.T) {
 				t.Errorf("%s: another file is left", name)
 			}
 			free()
-			must(t, h.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 		}
 	}
 }
@@ -126,13 +127,13 @@ func TestRemoveImmutable(t *testing.T) {
 func setFlag(t *testing.T, path string, flag int) (free func()) {
 	t.Helper()
 	f, err := os.Open(path)
-	must(t, err)
+	testkit.Must(t, err)
 	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
-	must(t, err)
-	must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)|flag))
+	testkit.Must(t, err)
+	testkit.Must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)|flag))
 	free = sync.OnceFunc(func() {
-		must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)))
-		must(t, f.Close())
+		testkit.Must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags)))
+		testkit.Must(t, f.Close())
 	})
 	t.Cleanup(free)
 	return free
@@ -140,16 +141,16 @@ func setFlag(t *testing.T, path string, flag int) (free func()) {
 
 func TestTreeOperationsReportProgress(t *testing.T) {
 	tree := filepath.Join(t.TempDir(), "tree")
-	must(t, os.MkdirAll(filepath.Join(tree, "a/b/c"), 0o700))
+	testkit.Must(t, os.MkdirAll(filepath.Join(tree, "a/b/c"), 0o700))
 	var reports atomic.Int64
 	ctx := podvolumes.WithProgress(t.Context(), func() { reports.Add(1) })
 
 	_, err := fsgroup.Set(ctx, tree, int64(os.Getgid()), nil)
-	must(t, err)
+	testkit.Must(t, err)
 	if got := reports.Swap(0); got < 3 {
 		t.Errorf("fsGroup: got %d reports, want at least 3", got)
 	}
-	must(t, removeTree(ctx, tree))
+	testkit.Must(t, removeTree(ctx, tree))
 	if got := reports.Load(); got < 3 {
 		t.Errorf("removal: got %d reports, want at least 3", got)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -16,21 +17,21 @@ func TestPropagatedEmptyDirOnPrivateMount(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t)
 			share(t, string(h.layout))
-			must(t, unix.Mount("", string(h.layout), "", unix.MS_PRIVATE, ""))
+			testkit.Must(t, unix.Mount("", string(h.layout), "", unix.MS_PRIVATE, ""))
 			v.Propagated = true
 			path := setUp(t, h, v)
-			must(t, os.Chmod(path, 0o700))
+			testkit.Must(t, os.Chmod(path, 0o700))
 			setUp(t, h, v)
 
 			mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(path))
-			must(t, err)
+			testkit.Must(t, err)
 			if len(mounts) != 1 || !strings.Contains(mounts[0].Optional, "shared:") {
 				t.Errorf("got mounts %+v, want one shared mount", mounts)
 			}
 			if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o700 {
 				t.Errorf("a second setup changed the pod's permissions: %v, %v", info, err)
 			}
-			must(t, h.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 			if exists(path) {
 				t.Error("the volume remains after teardown")
 			}

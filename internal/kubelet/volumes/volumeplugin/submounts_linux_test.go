@@ -8,22 +8,23 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // share makes a directory a shared mount, like the root filesystem under systemd.
 func share(t *testing.T, dir string) {
 	t.Helper()
-	must(t, unix.Mount(dir, dir, "", unix.MS_BIND, ""))
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
-	must(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
+	testkit.Must(t, unix.Mount(dir, dir, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	testkit.Must(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
 }
 
 // mountIn creates a directory and mounts a tmpfs with one file on it.
 func mountIn(t *testing.T, dir string) {
 	t.Helper()
-	must(t, os.MkdirAll(dir, 0o755))
-	must(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64k"))
+	testkit.Must(t, os.MkdirAll(dir, 0o755))
+	testkit.Must(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64k"))
 	write(t, filepath.Join(dir, "keep"), "data")
 }
 
@@ -47,29 +48,29 @@ func TestTearDownLeft(t *testing.T) {
 			share(t, string(h.layout))
 			path := setUp(t, h, v)
 			part, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "sub", Container: "app"})
-			must(t, err)
+			testkit.Must(t, err)
 
 			// A host directory with a submount.
 			outside := t.TempDir()
 			share(t, outside)
 			mountIn(t, filepath.Join(outside, "in"))
 
-			must(t, os.MkdirAll(filepath.Join(path, "a/b"), 0o755))
-			must(t, unix.Mount(outside, filepath.Join(path, "a/b"), "", unix.MS_BIND|unix.MS_REC, ""))
+			testkit.Must(t, os.MkdirAll(filepath.Join(path, "a/b"), 0o755))
+			testkit.Must(t, unix.Mount(outside, filepath.Join(path, "a/b"), "", unix.MS_BIND|unix.MS_REC, ""))
 			for range 3 { // as on every container start
 				mountIn(t, filepath.Join(path, "a/c"))
 			}
 			mountIn(t, filepath.Join(part, "d"))
 			busy, err := os.Open(filepath.Join(part, "d/keep"))
-			must(t, err)
+			testkit.Must(t, err)
 			defer busy.Close()
 			if left := mountsBelow(t, path); len(left) < 6 {
 				t.Fatalf("mounted: %v", left)
 			}
 
-			must(t, h.CleanSubPaths(t.Context(), uid))
-			must(t, h.TearDown(t.Context(), uid, v.ID))
-			must(t, h.RemovePod(t.Context(), uid))
+			testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, h.RemovePod(t.Context(), uid))
 			if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
 				t.Errorf("left: %v", left)
 			}
@@ -94,16 +95,16 @@ func TestTearDownLeftOfLocal(t *testing.T) {
 	v := podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"}, Name: "data", HostPath: source}
 	path := setUp(t, h, v)
 	second, err := setUpFor(t, h, other, v)
-	must(t, err)
+	testkit.Must(t, err)
 	mountIn(t, filepath.Join(path, "in"))
 	want := []string{filepath.Join(second, "in"), filepath.Join(source, "in")}
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 	for _, dir := range want {
 		if got := content(t, filepath.Join(dir, "keep")); got != "data" {
 			t.Errorf("%s holds %q", dir, got)
 		}
 	}
-	must(t, h.TearDown(t.Context(), other, v.ID))
+	testkit.Must(t, h.TearDown(t.Context(), other, v.ID))
 	if points := mountsBelow(t, source); len(points) != 1 {
 		t.Errorf("on the host's directory there is mounted: %v", points)
 	}
@@ -116,7 +117,7 @@ func TestTearDownLeftOfLocal(t *testing.T) {
 func TestAttackLeft(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	mountIn(t, filepath.Join(out.dir, "sub"))
-	t.Cleanup(func() { must(t, unix.Unmount(filepath.Join(out.dir, "sub"), unix.MNT_DETACH)) })
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(filepath.Join(out.dir, "sub"), unix.MNT_DETACH)) })
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
 	out.plant(t, path)
 	for range rounds {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -23,43 +24,43 @@ func TestBindSubPath(t *testing.T) {
 		wantErr string
 	}{
 		{"directory", func(t *testing.T, v string) {
-			must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
+			testkit.Must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
 			write(t, filepath.Join(v, "a/b/f"), "1")
 		}, "a/b", "1", ""},
 		{"file", func(t *testing.T, v string) { write(t, filepath.Join(v, "x"), "2") }, "x", "2", ""},
 		{"missing is made", nil, "new/er", "dir", ""},
 		{"link inside", func(t *testing.T, v string) {
-			must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
+			testkit.Must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
 			write(t, filepath.Join(v, "real/f"), "3")
-			must(t, os.Symlink("real", filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink("real", filepath.Join(v, "l")))
 		}, "l", "3", ""},
 		{"missing below a link inside", func(t *testing.T, v string) {
-			must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
-			must(t, os.Symlink("real", filepath.Join(v, "l")))
+			testkit.Must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
+			testkit.Must(t, os.Symlink("real", filepath.Join(v, "l")))
 		}, "l/new", "dir", ""},
 		{"absolute link inside", func(t *testing.T, v string) {
 			write(t, filepath.Join(v, "real"), "4")
-			must(t, os.Symlink(filepath.Join(v, "real"), filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink(filepath.Join(v, "real"), filepath.Join(v, "l")))
 		}, "l", "4", ""},
 		{"link that leaves and returns", func(t *testing.T, v string) {
 			write(t, filepath.Join(v, "real"), "5")
-			must(t, os.Symlink(filepath.Join("..", filepath.Base(v), "real"), filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink(filepath.Join("..", filepath.Base(v), "real"), filepath.Join(v, "l")))
 		}, "l", "5", ""},
-		{"missing below an absolute link inside", func(t *testing.T, v string) { must(t, os.Symlink(v, filepath.Join(v, "l"))) }, "l/new/er", "dir", ""},
+		{"missing below an absolute link inside", func(t *testing.T, v string) { testkit.Must(t, os.Symlink(v, filepath.Join(v, "l"))) }, "l/new/er", "dir", ""},
 		{"link to a sibling with the same prefix", func(t *testing.T, v string) {
-			must(t, os.Mkdir(v+"2", 0o755))
-			must(t, os.Symlink(v+"2", filepath.Join(v, "l")))
+			testkit.Must(t, os.Mkdir(v+"2", 0o755))
+			testkit.Must(t, os.Symlink(v+"2", filepath.Join(v, "l")))
 		}, "l", "", "escapes the volume"},
 		{"dangling link out", func(t *testing.T, v string) {
-			must(t, os.Symlink(filepath.Join(outside, "new"), filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink(filepath.Join(outside, "new"), filepath.Join(v, "l")))
 		}, "l", "", "escapes the volume"},
-		{"absolute link", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l", "", "escapes the volume"},
-		{"relative link out", func(t *testing.T, v string) { must(t, os.Symlink("../../../../../..", filepath.Join(v, "l"))) }, "l/etc", "", "escapes the volume"},
+		{"absolute link", func(t *testing.T, v string) { testkit.Must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l", "", "escapes the volume"},
+		{"relative link out", func(t *testing.T, v string) { testkit.Must(t, os.Symlink("../../../../../..", filepath.Join(v, "l"))) }, "l/etc", "", "escapes the volume"},
 		{"link to a secret", func(t *testing.T, v string) {
-			must(t, os.Symlink(filepath.Join(outside, "secret"), filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink(filepath.Join(outside, "secret"), filepath.Join(v, "l")))
 		}, "l", "", "escapes the volume"},
-		{"magic link", func(t *testing.T, v string) { must(t, os.Symlink("/proc/self/root", filepath.Join(v, "l"))) }, "l/etc/passwd", "", "escapes the volume"},
-		{"made below a link out", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l/new", "", "escapes the volume"},
+		{"magic link", func(t *testing.T, v string) { testkit.Must(t, os.Symlink("/proc/self/root", filepath.Join(v, "l"))) }, "l/etc/passwd", "", "escapes the volume"},
+		{"made below a link out", func(t *testing.T, v string) { testkit.Must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l/new", "", "escapes the volume"},
 		{"dots", nil, "a/../../x", "", "must not contain"},
 		{"absolute", nil, "/etc", "", "relative"},
 		{"below a file", func(t *testing.T, v string) { write(t, filepath.Join(v, "x"), "") }, "x/y", "", "not a directory"},
@@ -69,7 +70,7 @@ func TestBindSubPath(t *testing.T) {
 			h := newHost(t)
 			v := volume(podvolumes.EmptyDir)
 			path := setUp(t, h, v)
-			must(t, os.Chmod(path, 0o750))
+			testkit.Must(t, os.Chmod(path, 0o750))
 			if tt.prepare != nil {
 				tt.prepare(t, path)
 			}
@@ -91,7 +92,7 @@ func TestBindSubPath(t *testing.T) {
 				t.Errorf("again: %s, %v, mounts %v", again, err, mountsBelow(t, string(h.layout)))
 			}
 			info, err := os.Stat(target)
-			must(t, err)
+			testkit.Must(t, err)
 			switch {
 			case tt.want == "dir":
 				if !info.IsDir() || info.Mode() != fs.ModeDir|0o750 {
@@ -107,12 +108,12 @@ func TestBindSubPath(t *testing.T) {
 				}
 			}
 			for range 2 {
-				must(t, h.CleanSubPaths(t.Context(), uid))
+				testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 			}
 			if exists(h.layout.SubPaths(uid)) || len(mountsBelow(t, string(h.layout))) != 0 {
 				t.Error("left behind")
 			}
-			must(t, h.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 		})
 	}
 }
@@ -143,7 +144,7 @@ func TestBindSubPathReadOnlyClaim(t *testing.T) {
 	}
 	s.Source = v.HostPath
 	target, err := h.BindSubPath(t.Context(), s)
-	must(t, err)
+	testkit.Must(t, err)
 	write(t, filepath.Join(v.HostPath, "new/er/f"), "from the writer")
 	if got := content(t, filepath.Join(target, "f")); got != "from the writer" {
 		t.Errorf("f = %q", got)
@@ -151,39 +152,39 @@ func TestBindSubPathReadOnlyClaim(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(target, "d"), 0o700); !errors.Is(err, syscall.EROFS) {
 		t.Errorf("writing: got %v, want %v", err, syscall.EROFS)
 	}
-	must(t, h.CleanSubPaths(t.Context(), uid))
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
 // A subPath created in a volume with an fsGroup belongs to that group.
 func TestBindSubPathGroup(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
-	must(t, os.Chown(path, -1, 4711))
-	must(t, os.Chmod(path, 0o770|fs.ModeSetgid))
+	testkit.Must(t, os.Chown(path, -1, 4711))
+	testkit.Must(t, os.Chmod(path, 0o770|fs.ModeSetgid))
 	_, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "new/er", Container: "app"})
-	must(t, err)
+	testkit.Must(t, err)
 	for _, dir := range []string{"new", "new/er"} {
 		info, err := os.Stat(filepath.Join(path, dir))
-		must(t, err)
+		testkit.Must(t, err)
 		if gid := info.Sys().(*syscall.Stat_t).Gid; gid != 4711 || info.Mode() != 0o770|fs.ModeSetgid|fs.ModeDir {
 			t.Errorf("%s: made with group %d, mode %v", dir, gid, info.Mode())
 		}
 	}
-	must(t, h.CleanSubPaths(t.Context(), uid))
+	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 }
 
 // A bound subPath is unaffected when the pod swaps it for a symlink.
 func TestBindSubPathExchanged(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
-	must(t, os.Mkdir(filepath.Join(path, "a"), 0o755))
+	testkit.Must(t, os.Mkdir(filepath.Join(path, "a"), 0o755))
 	write(t, filepath.Join(path, "a/f"), "inside")
 	s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "a", Container: "app"}
 	target, err := h.BindSubPath(t.Context(), s)
-	must(t, err)
-	must(t, os.Rename(filepath.Join(path, "a"), filepath.Join(path, "b")))
-	must(t, os.Symlink("/etc", filepath.Join(path, "a")))
+	testkit.Must(t, err)
+	testkit.Must(t, os.Rename(filepath.Join(path, "a"), filepath.Join(path, "b")))
+	testkit.Must(t, os.Symlink("/etc", filepath.Join(path, "a")))
 	if got := content(t, filepath.Join(target, "f")); got != "inside" {
 		t.Errorf("f = %q", got)
 	}
@@ -201,7 +202,7 @@ func TestBindSubPathContent(t *testing.T) {
 	path := setUp(t, h, v)
 	s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "key", Container: "app", Content: true}
 	target, err := h.BindSubPath(t.Context(), s)
-	must(t, err)
+	testkit.Must(t, err)
 	v.Files = files("new")
 	setUp(t, h, v)
 	if got := content(t, target); got != "old" {
@@ -212,10 +213,10 @@ func TestBindSubPathContent(t *testing.T) {
 	}
 	s.Path = "missing"
 	target, err = h.BindSubPath(t.Context(), s)
-	must(t, err)
+	testkit.Must(t, err)
 	if left, err := os.ReadDir(target); err != nil || len(left) != 0 || exists(filepath.Join(path, "missing")) {
 		t.Errorf("missing part: %v, %v", left, err)
 	}
-	must(t, h.CleanSubPaths(t.Context(), uid))
-	must(t, h.TearDown(t.Context(), uid, v.ID))
+	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }

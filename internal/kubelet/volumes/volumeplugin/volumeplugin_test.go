@@ -12,6 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
@@ -356,22 +357,22 @@ func TestTearDownSafety(t *testing.T) {
 		plant   func(t *testing.T, volume string)
 		mounted bool
 	}{
-		{"link to a directory", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, false},
+		{"link to a directory", func(t *testing.T, v string) { testkit.Must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, false},
 		{"link to a file", func(t *testing.T, v string) {
-			must(t, os.Symlink(filepath.Join(outside, "keep"), filepath.Join(v, "l")))
+			testkit.Must(t, os.Symlink(filepath.Join(outside, "keep"), filepath.Join(v, "l")))
 		}, false},
 		{"bind mount of a directory", func(t *testing.T, v string) {
-			must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
-			must(t, unix.Mount(outside, filepath.Join(v, "a/b"), "", unix.MS_BIND, ""))
+			testkit.Must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
+			testkit.Must(t, unix.Mount(outside, filepath.Join(v, "a/b"), "", unix.MS_BIND, ""))
 		}, true},
 		{"bind mount of a file", func(t *testing.T, v string) {
 			write(t, filepath.Join(v, "f"), "")
-			must(t, unix.Mount(filepath.Join(outside, "keep"), filepath.Join(v, "f"), "", unix.MS_BIND, ""))
+			testkit.Must(t, unix.Mount(filepath.Join(outside, "keep"), filepath.Join(v, "f"), "", unix.MS_BIND, ""))
 		}, true},
-		{"directory without permissions", func(t *testing.T, v string) { must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o000)) }, false},
+		{"directory without permissions", func(t *testing.T, v string) { testkit.Must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o000)) }, false},
 		{"pipe and socket", func(t *testing.T, v string) {
-			must(t, unix.Mkfifo(filepath.Join(v, "p"), 0o600))
-			must(t, unix.Mknod(filepath.Join(v, "s"), unix.S_IFSOCK|0o600, 0))
+			testkit.Must(t, unix.Mkfifo(filepath.Join(v, "p"), 0o600))
+			testkit.Must(t, unix.Mknod(filepath.Join(v, "s"), unix.S_IFSOCK|0o600, 0))
 		}, false},
 	}
 	for _, tt := range tests {
@@ -384,8 +385,8 @@ func TestTearDownSafety(t *testing.T) {
 					t.Errorf("removal of the pod with the volume in it: %v", err)
 				}
 			}
-			must(t, h.TearDown(t.Context(), uid, v.ID))
-			must(t, h.RemovePod(t.Context(), uid))
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+			testkit.Must(t, h.RemovePod(t.Context(), uid))
 			if content(t, filepath.Join(outside, "keep")) != "data" {
 				t.Error("data outside the volume gone")
 			}
@@ -393,23 +394,17 @@ func TestTearDownSafety(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A busy mount is not detached from under its user.
 func TestTearDownBusy(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, memory(0))
 	f, err := os.Create(filepath.Join(path, "open"))
-	must(t, err)
+	testkit.Must(t, err)
 	if err := h.TearDown(t.Context(), uid, memory(0).ID); err == nil {
 		t.Error("no error")
 	}
-	must(t, f.Close())
+	testkit.Must(t, f.Close())
 	if err := h.TearDown(t.Context(), uid, memory(0).ID); err != nil {
 		t.Error(err)
 	}

@@ -8,23 +8,18 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func write(t *testing.T, stateDir string, content []byte) []byte {
 	t.Helper()
 	var file bytes.Buffer
 	w, err := NewWriter(&file, stateDir)
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = w.Write(content)
-	must(t, errors.Join(err, w.Close()))
+	testkit.Must(t, errors.Join(err, w.Close()))
 	return file.Bytes()
 }
 
@@ -45,18 +40,18 @@ func TestSealedFile(t *testing.T) {
 		t.Errorf("without encryption: got %d bytes, %v", len(got), err)
 	}
 
-	must(t, keyring.WriteSettings(dir, keyring.Settings{KeyFile: keyFile}))
+	testkit.Must(t, keyring.WriteSettings(dir, keyring.Settings{KeyFile: keyFile}))
 	if _, err := NewWriter(io.Discard, dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("writing without the key file: got %v", err)
 	}
-	must(t, keyring.Create(keyFile))
-	must(t, keyring.Create(otherFile))
+	testkit.Must(t, keyring.Create(keyFile))
+	testkit.Must(t, keyring.Create(otherFile))
 	file := write(t, dir, content)
 	if bytes.Contains(file, []byte("password")) {
 		t.Error("the file is not encrypted")
 	}
 	_, err := keyring.Rotate(keyFile)
-	must(t, err)
+	testkit.Must(t, err)
 	if got, err := read(file, keyFile); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("after a rotation: got %d bytes, %v", len(got), err)
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func message(t *testing.T, rcode int, answer, authority string) *dns.Msg {
@@ -16,7 +18,7 @@ func message(t *testing.T, rcode int, answer, authority string) *dns.Msg {
 			return nil
 		}
 		rr, err := dns.NewRR(text)
-		must(t, err)
+		testkit.Must(t, err)
 		return []dns.RR{rr}
 	}
 	m := new(dns.Msg).SetRcode(newQuery("a.test. A"), rcode).SetEdns0(udpSize, false)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
@@ -23,7 +24,7 @@ type testUpstream struct {
 
 func newTestUpstream(t *testing.T, answer string) *testUpstream {
 	conn, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	u := &testUpstream{address: netip.MustParseAddrPort(conn.LocalAddr().String())}
 	started := make(chan struct{})
 	server := &dns.Server{PacketConn: conn, NotifyStartedFunc: func() { close(started) }}
@@ -118,8 +119,8 @@ func TestLocalNamesAndForwardZones(t *testing.T) {
 			"lab.corp.test.": {newTestUpstream(t, "192.0.2.3").address},
 		},
 	})
-	must(t, err)
-	must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
+	testkit.Must(t, err)
+	testkit.Must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
 	for question, want := range map[string]string{
 		"nas.corp.test. A":        "NOERROR 192.0.2.10",
 		"nas.corp.test. AAAA":     "NOERROR +SOA",

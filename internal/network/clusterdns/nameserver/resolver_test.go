@@ -13,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
@@ -37,23 +38,17 @@ func testRecords() []zonefile.Record {
 func writeZone(t testing.TB, dir string, records []zonefile.Record) {
 	t.Helper()
 	data, err := zonefile.Encode(zonefile.Zone{Records: records})
-	must(t, err)
-	must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
+	testkit.Must(t, err)
+	testkit.Must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // newTestResolver returns a resolver without a zone file that forwards to upstreams.
 // A test without any must forward nothing.
 func newTestResolver(t testing.TB, upstreams ...netip.AddrPort) (r *resolver, dir string) {
 	dir = t.TempDir()
 	root, err := os.OpenRoot(dir)
-	must(t, err)
+	testkit.Must(t, err)
 	t.Cleanup(func() { _ = root.Close() })
 	r = newResolver(Config{
 		Address: netip.MustParseAddrPort("10.77.0.1:0"), PodSubnet: netip.MustParsePrefix("10.77.0.0/24"), ServiceRange: netip.MustParsePrefix("10.96.0.0/16"),
@@ -67,7 +62,7 @@ func newTestResolver(t testing.TB, upstreams ...netip.AddrPort) (r *resolver, di
 // record.
 func startUpstream(t *testing.T, rcode int) netip.AddrPort {
 	conn, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	must(t, err)
+	testkit.Must(t, err)
 	started := make(chan struct{})
 	server := &dns.Server{PacketConn: conn, NotifyStartedFunc: func() { close(started) }, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
 		response := new(dns.Msg).SetRcode(query, rcode)
@@ -91,16 +86,16 @@ func newQuery(question string) *dns.Msg {
 func respond(t *testing.T, r *resolver, query *dns.Msg, client netip.Addr, network string) *dns.Msg {
 	t.Helper()
 	data, err := query.Pack()
-	must(t, err)
+	testkit.Must(t, err)
 	e := r.begin(data, client, network)
 	if e == nil {
 		return nil
 	}
 	r.finish(t.Context(), e)
 	data, err = r.pack(e)
-	must(t, err)
+	testkit.Must(t, err)
 	response := new(dns.Msg)
-	must(t, response.Unpack(data))
+	testkit.Must(t, response.Unpack(data))
 	return response
 }
 
@@ -187,7 +182,7 @@ func TestZoneReload(t *testing.T) {
 	check("without a zone file", "SERVFAIL")
 	writeZone(t, dir, testRecords())
 	check("with the record", "NOERROR 10.96.0.7")
-	must(t, os.WriteFile(filepath.Join(dir, zonefile.Name), []byte(`{"version":2}`), 0o644))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, zonefile.Name), []byte(`{"version":2}`), 0o644))
 	check("with a newer format", "NOERROR 10.96.0.7")
 	writeZone(t, dir, nil)
 	check("without the record", "NXDOMAIN +SOA")
@@ -211,7 +206,7 @@ func FuzzParseResolvers(f *testing.F) {
 
 func FuzzParseZone(f *testing.F) {
 	data, err := zonefile.Encode(zonefile.Zone{Records: testRecords()[:6]})
-	must(f, err)
+	testkit.Must(f, err)
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		z, _ := parseZone(data, podAddress)
@@ -228,7 +223,7 @@ func FuzzQuery(f *testing.F) {
 	writeZone(f, dir, testRecords())
 	for _, question := range []string{"many.ns.svc.cluster.local. A", "1-2-3-4.a.pod.cluster.local. ANY", "7.0.96.10.in-addr.arpa. PTR"} {
 		data, err := newQuery(question).SetEdns0(600, true).Pack()
-		must(f, err)
+		testkit.Must(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, message []byte) {
