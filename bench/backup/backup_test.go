@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var (
@@ -112,4 +112,3 @@ func takeSize(b *testing.B, path string) int64 {
 func median(times []time.Duration) (seconds float64) {
 	return slices.Sorted(slices.Values(times))[len(times)/2].Seconds()
 }
-

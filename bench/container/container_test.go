@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/podman"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var (
@@ -86,4 +86,3 @@ func holdfast(b *testing.B, root string, args ...string) {
 }
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
-

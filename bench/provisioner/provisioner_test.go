@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var (
@@ -109,4 +109,3 @@ func sample(n int, measure func() time.Duration) []time.Duration {
 func spread(samples podlife.Series, q float64) string {
 	return fmt.Sprintf("%.0f / %.0f ms", 1000*samples.Quantile(0.5).Seconds(), 1000*samples.Quantile(q).Seconds())
 }
-

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestRestoredSettings(t *testing.T) {

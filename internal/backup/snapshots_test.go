@@ -82,7 +82,6 @@ func newTestNode(t *testing.T, cfg nodeconfig.Config) *testNode {
 	return &testNode{in, t, store}
 }
 
-
 func (n *testNode) put(key, value string) {
 	n.t.Helper()
 	_, err := n.store.Client().Put(n.t.Context(), etcdstore.KeyPrefix+"/"+key, value)

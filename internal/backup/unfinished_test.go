@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestBackupRetainsFileWhileRestoreIsUnfinished(t *testing.T) {

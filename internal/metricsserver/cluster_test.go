@@ -25,7 +25,6 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	metricsv1beta1 "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
@@ -33,6 +32,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const metricsV1 = "/apis/metrics.k8s.io/v1"

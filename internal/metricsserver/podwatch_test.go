@@ -12,10 +12,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestCollectsForReaders checks that metrics.k8s.io needs only running pods, and that the very first

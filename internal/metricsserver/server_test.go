@@ -32,7 +32,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-
 // awaitText waits until the result of get contains all texts, and lacks those prefixed with "!".
 // Runs of white space count as one space.
 func awaitText(t *testing.T, get func() string, texts ...string) {

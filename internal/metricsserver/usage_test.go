@@ -11,9 +11,9 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/dynamic/dynamicinformer"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // testUsage reads metrics.holdfast.dev through the aggregator.

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // testEnvironment returns the environment of a node named "n" in an empty root directory.
@@ -29,7 +29,6 @@ func testEnvironment(t *testing.T) *environment {
 		log:    slog.New(slog.DiscardHandler),
 	}
 }
-
 
 // expectCodes fails unless the problems have exactly these codes, in this order.
 func expectCodes(t *testing.T, problems []health.Problem, want ...health.Code) {

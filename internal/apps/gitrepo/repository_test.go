@@ -41,7 +41,6 @@ func configMap(name string) string {
 	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}}\n"
 }
 
-
 func overHTTPS(s *gitserver.Server) gitconfig.Settings {
 	return gitconfig.Settings{URL: s.URL, TokenFile: s.TokenFile, CAFile: s.CAFile}
 }

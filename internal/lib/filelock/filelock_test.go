@@ -9,10 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
-
 
 func open(t *testing.T, path string) *os.File {
 	t.Helper()

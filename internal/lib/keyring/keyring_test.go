@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-
 func load(t testing.TB, file string) *Keyring {
 	t.Helper()
 	keys, err := Load(file)

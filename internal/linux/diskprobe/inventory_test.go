@@ -28,7 +28,6 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-
 func kindsOf(found []Hazard) []HazardKind {
 	var kinds []HazardKind
 	for _, h := range found {
@@ -133,7 +132,9 @@ func TestScan(t *testing.T) {
 func TestRescanSeesEveryChange(t *testing.T) {
 	dir, home, inv := t.TempDir(), t.TempDir(), slowHostInventory()
 	path := dir + "/volume"
-	remount := func(flags uintptr, options string) { testkit.Must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options)) }
+	remount := func(flags uintptr, options string) {
+		testkit.Must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options))
+	}
 	d := mountedLoop(t, "ext4", home)
 	for i, change := range []func(){
 		func() { disktest.Tmpfs(t, path) },

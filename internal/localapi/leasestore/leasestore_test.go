@@ -28,7 +28,6 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-
 func startEtcd(t *testing.T) *kubernetes.Client {
 	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Dir: t.TempDir(), RunDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
 	testkit.Must(t, err)

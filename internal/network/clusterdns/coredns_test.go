@@ -258,7 +258,6 @@ func (g *generator) createSlice(namespace, service string, family discoveryv1.Ad
 	testkit.Must(g.t, err)
 }
 
-
 // startUpstream runs a resolver at which only example.test exists, with one A record.
 func startUpstream(t *testing.T) string {
 	conn, err := net.ListenPacket("udp4", "127.0.0.1:0")

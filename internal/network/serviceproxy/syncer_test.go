@@ -143,7 +143,6 @@ func enterPodNetwork(t *testing.T) {
 	testkit.Must(t, err)
 }
 
-
 func kernelRules(t *testing.T) map[string]iptables.Table {
 	t.Helper()
 	tables, err := testNetwork.listTables(t.Context())

@@ -10,10 +10,10 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -25,7 +25,6 @@ func TestMain(m *testing.M) {
 	disktest.Isolate()
 	goleak.VerifyTestMain(m)
 }
-
 
 func newCleaner() *Cleaner { return New(Config{Inventory: diskprobe.New()}) }
 

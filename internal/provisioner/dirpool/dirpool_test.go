@@ -16,17 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/test/faults/deathpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
 	name = Prefix + "0b5e7c1a"
 	mib  = 1 << 20
 )
-
 
 func read(t *testing.T, p Pool) Contents {
 	t.Helper()

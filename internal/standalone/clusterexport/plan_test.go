@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // parse reads YAML documents as kubectl does.
@@ -85,7 +85,6 @@ func notes(plan *Plan) (lines []string) {
 	}
 	return lines
 }
-
 
 func equal[T any](t *testing.T, what string, got, want T) {
 	t.Helper()

@@ -17,7 +17,6 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/secretbox"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -25,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/faults/deathpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -52,7 +52,6 @@ func runVictim(root string) error {
 	}
 	return lifecycle(&testNode{in: &instance.Instance{Root: root}})
 }
-
 
 // A testNode is a root directory with saved manifests, and a Store with one file for each Secret.
 // TestEncryption in test/e2e has the real store.

@@ -58,4 +58,3 @@ func await(t *testing.T, c *Cluster, args ...string) string {
 	testkit.Must(t, err)
 	return out
 }
-

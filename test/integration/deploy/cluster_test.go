@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
@@ -171,4 +171,3 @@ func testdata(t *testing.T, name string, variables ...string) string {
 	testkit.Must(t, err)
 	return strings.NewReplacer(append(variables, "${IMAGE}", upstreamImage)...).Replace(string(text))
 }
-

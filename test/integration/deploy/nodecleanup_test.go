@@ -10,8 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testNodeCleanup(c *cluster) {

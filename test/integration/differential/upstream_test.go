@@ -178,4 +178,3 @@ func freePort(t *testing.T, address string) int32 {
 	defer func() { testkit.Must(t, l.Close()) }()
 	return int32(l.Addr().(*net.TCPAddr).Port)
 }
-

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/harness/kubeadm"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -48,7 +48,7 @@ func TestToClusterAndBack(t *testing.T) {
 	export(h)
 	h.follow("2. Stop the node")
 	h.run(`grep -o '/mnt/images/.* loop,.*' /root/export/README.txt >/etc/fstab; mount -a`) // as the note on image files says
-	testkit.Must(t, c.Init(ctx, first))                                                             // step 3, with the settings that a test host needs
+	testkit.Must(t, c.Init(ctx, first))                                                     // step 3, with the settings that a test host needs
 	h.kubeconfig = clusterKubeconfig
 	h.follow("4. Apply the export")
 	h.run("/root/export/apply.sh") // it can be repeated

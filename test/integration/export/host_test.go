@@ -111,4 +111,3 @@ func read(t *testing.T, name string) string {
 	testkit.Must(t, err)
 	return string(text)
 }
-

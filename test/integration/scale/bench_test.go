@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/apimeter"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var (

@@ -46,7 +46,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-
 // A cluster is a control plane for which a test starts programs.
 type cluster struct {
 	*controlplane.Test

@@ -24,7 +24,6 @@ func binaries(t *testing.T, names ...string) string {
 	return dir
 }
 
-
 const head = "apiVersion: kubelet.config.k8s.io/v1\nkind: CredentialProviderConfig\nproviders:\n"
 
 // providerYAML returns a valid provider.

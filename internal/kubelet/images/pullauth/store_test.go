@@ -28,7 +28,6 @@ func open(t *testing.T, dir string) *Store {
 	return s
 }
 
-
 // want checks the result of looking up the image.
 func want(t *testing.T, s *Store, pulled bool, access *kubeletconfig.ImagePullCredentials) {
 	t.Helper()

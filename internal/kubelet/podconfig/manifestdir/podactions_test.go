@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // act performs one random action.

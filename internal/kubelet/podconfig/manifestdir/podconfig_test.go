@@ -23,11 +23,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestPodConfiguration checks the merged pod configuration against a simple model: a real

@@ -20,8 +20,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A manualDir scans a real directory when the test says so, on the test's clock.
@@ -118,7 +118,9 @@ func TestSavePatterns(t *testing.T) {
 		{"rsync", []step{
 			func(l *manualDir) { file(l, ".a.yaml.Ab12Cd", half) },
 			func(l *manualDir) { more(l, ".a.yaml.Ab12Cd", next[len(half):]) },
-			func(l *manualDir) { testkit.Must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) {
+				testkit.Must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0)))
+			},
 			func(l *manualDir) { rename(l, ".a.yaml.Ab12Cd", "a.yaml") },
 		}},
 		{"unlinked and made again", []step{

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // FuzzBody feeds bodies to a URL with two active pods. The result must be consistent, and only a

@@ -547,4 +547,3 @@ func (l *lines) Write(p []byte) (int, error) {
 	defer l.mu.Unlock()
 	return l.Builder.Write(p)
 }
-

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func newDirs(t *testing.T) (f *Dirs, root string) {
@@ -21,7 +21,6 @@ func newDirs(t *testing.T) (f *Dirs, root string) {
 	f = New(filepath.Join(root, "kubelet"), filepath.Join(root, "logs"))
 	return f, root
 }
-
 
 func read(t *testing.T, path string) string {
 	t.Helper()

@@ -27,7 +27,6 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const gid = 5000
 
-
 func write(t *testing.T, path string, mode fs.FileMode) {
 	t.Helper()
 	testkit.Must(t, os.WriteFile(path, nil, 0o600))

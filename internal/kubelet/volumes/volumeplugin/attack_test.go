@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // In these tests, a simulated pod swaps directories for symlinks that point out of its volume, as

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A pod can nest directories beyond the limits on paths and open files. The test uses tmpfs because

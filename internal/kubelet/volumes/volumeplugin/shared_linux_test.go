@@ -8,8 +8,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestPropagatedEmptyDirOnPrivateMount(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestBindSubPath(t *testing.T) {

@@ -12,11 +12,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const uid types.UID = "11111111-2222-3333-4444-555555555555"
@@ -393,7 +393,6 @@ func TestTearDownSafety(t *testing.T) {
 		})
 	}
 }
-
 
 // A busy mount is not detached from under its user.
 func TestTearDownBusy(t *testing.T) {

@@ -8,10 +8,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
-
 
 func write(t *testing.T, stateDir string, content []byte) []byte {
 	t.Helper()

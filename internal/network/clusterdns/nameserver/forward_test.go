@@ -9,10 +9,10 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A testUpstream is a resolver at which every name has one address, and no other record exists.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var podAddress = netip.MustParseAddr("10.77.0.5")
@@ -41,7 +41,6 @@ func writeZone(t testing.TB, dir string, records []zonefile.Record) {
 	testkit.Must(t, err)
 	testkit.Must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
 }
-
 
 // newTestResolver returns a resolver without a zone file that forwards to upstreams.
 // A test without any must forward nothing.

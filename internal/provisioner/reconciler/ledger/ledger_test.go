@@ -10,11 +10,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
-
 
 func open(t *testing.T, stateDir, dir string, want ...lifecycle.Record) *Ledger {
 	t.Helper()
