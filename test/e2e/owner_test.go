@@ -154,9 +154,15 @@ func (o *owner) edit(change func(*ownerApp)) {
 
 // replace calls action for each application, and expects its container to be replaced.
 func (o *owner) replace(action func(*ownerApp)) {
+	o.expectNewContainers()
+	for _, a := range o.apps {
+		action(a)
+	}
+}
+
+func (o *owner) expectNewContainers() {
 	for _, a := range o.apps {
 		a.replaced = a.container
-		action(a)
 	}
 }
 

@@ -149,10 +149,12 @@ func (o *owner) revertFiles() {
 }
 
 func (o *owner) editPods() {
+	o.expectNewContainers()
 	o.edit(func(a *ownerApp) { a.Note = o.next() })
 }
 
 func (o *owner) editTags() {
+	o.expectNewContainers()
 	o.edit(func(a *ownerApp) {
 		a.Tag = "v" + o.next()
 		a.build = o.publish(a)
@@ -262,7 +264,7 @@ func (o *owner) deleteDeployments() {
 }
 
 func (o *owner) drainNode() {
-	o.replace(func(*ownerApp) {})
+	o.expectNewContainers()
 	o.kubectl("drain", o.name)
 	o.kubectl("uncordon", o.name)
 }
@@ -307,14 +309,14 @@ func (o *owner) restartNodeAgent() {
 }
 
 func (o *owner) downAndUp() {
-	o.replace(func(*ownerApp) {})
+	o.expectNewContainers()
 	o.holdfast("down")
 	o.up()
 }
 
 // rebootInOrder does what systemd does: it stops the agent, and then sends SIGTERM to all processes of the pods.
 func (o *owner) rebootInOrder() {
-	o.replace(func(*ownerApp) {})
+	o.expectNewContainers()
 	in := o.openInstance()
 	o.stopAgent()
 	pids := cgroupPIDs(o.t, in)

@@ -214,7 +214,9 @@ func testUpgradeInEveryState(t *testing.T, released string) {
 		n.awaitPairs(map[string]string{pair: want})
 		for _, name := range namesOfPair(pair) {
 			ids := n.waitForApp(name)
-			if pair != "stopped" && ids != before[n.podsOfApp(name)[0].Name] {
+			// The owner's rollback is a rollout, which now stops every pod of the claim first.
+			mayRestart := pair == "stopped" || pair == "failed"
+			if !mayRestart && ids != before[n.podsOfApp(name)[0].Name] {
 				t.Errorf("%s has restarted on its way to the state %s", name, want)
 			}
 		}
