@@ -3,10 +3,10 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,23 +52,32 @@ func TestDefaultDiskThresholds(t *testing.T) {
 		return p.EphemeralStorage != nil && *p.EphemeralStorage.UsedBytes >= cacheSize
 	})
 
-	available, capacity := diskSpace(t, disk)
-	if out, err := run(t, "", "fallocate", "-l", fmt.Sprint(available-capacity*8/100), filepath.Join(disk, "documents")); err != nil {
-		t.Fatalf("fallocate: %v: %s", err, out)
+	fillDisk := func(name string) (path string) {
+		path = filepath.Join(disk, name)
+		available, capacity := diskSpace(t, disk)
+		if out, err := run(t, "", "fallocate", "-l", fmt.Sprint(available-capacity*8/100), path); err != nil {
+			t.Fatalf("fallocate: %v: %s", err, out)
+		}
+		return path
 	}
+	fillDisk("documents")
 	n.condition(v1.NodeDiskPressure, v1.ConditionTrue)
-	n.eventually("the dead layer and the unused image are removed", func() error {
+	n.eventually("the dead layer is removed", func() error {
 		if available, _ := diskSpace(t, disk); available < cacheSize {
 			return fmt.Errorf("%d bytes are available", available)
-		}
-		if strings.Contains(n.images(), unused) {
-			return errors.New("the image still exists")
 		}
 		return nil
 	})
 	n.awaitPodStats("crasher-edge-1", "the dead layer is no longer counted", func(p *statsapi.PodStats) bool {
 		return p.EphemeralStorage != nil && *p.EphemeralStorage.UsedBytes < cacheSize
 	})
+
+	// The pressure must last until the image has reached imageMinimumGCAge.
+	videos := fillDisk("videos")
+	n.awaitMinutes("the unused image is removed", func() bool { return !strings.Contains(n.images(), unused) })
+	if err := os.Remove(videos); err != nil {
+		t.Fatal(err)
+	}
 
 	pod := n.running("crasher-edge-1")
 	if last := pod.Status.ContainerStatuses[0].LastTerminationState.Terminated; containers(pod) != before || last == nil || last.ExitCode != 3 {
