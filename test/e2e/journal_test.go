@@ -117,7 +117,7 @@ func TestHistoryOfApplication(t *testing.T) {
 	n.awaitOutput("logs shop --follow=false", "serving on", "migrated")
 	n.awaitOutput("logs app/shop --since 1h --follow=false", "serving on", "migrated")
 	n.awaitOutput("status --past", "Application shop: revision 1")
-	n.wantResult("logs app/front", 1, `no application named "front"`)
+	n.wantResult("logs app/front", 1, `is part of the application "shop"`)
 
 	n.awaitOutput("status --past", "revision 1 (Good)")
 	n.write("shop.yaml", demoWorkload("Deployment", "front", "", demoImage, "cat, /missing.conf", "", ""))

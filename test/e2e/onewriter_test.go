@@ -35,7 +35,7 @@ func (n *node) handOver(dir, app string, replace func()) {
 	n.t.Helper()
 	before := n.podsOfApp(app)
 	writeFile(n.t, dir+"/hold", "")
-	defer os.Remove(dir + "/hold")
+	defer func() { _ = os.Remove(dir + "/hold") }()
 	replace()
 
 	n.eventually("the new pod waits or runs", func() error {
@@ -108,7 +108,9 @@ func testOneWriterInAChart(t *testing.T, method string) {
 	dir := t.TempDir()
 	n := startNode(t)
 	n.importBusybox()
-	write := func(name, spec string) { n.write("db.yaml", n.inlineChart("db", lockingDatabase(name, dir, spec), method)) }
+	write := func(name, spec string) {
+		n.write("db.yaml", n.inlineChart("db", lockingDatabase(name, dir, spec), method))
+	}
 	write("db", "")
 	before := n.waitForApp("db")
 	n.awaitStrategy("db", "Recreate")
