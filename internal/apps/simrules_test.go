@@ -117,6 +117,9 @@ func (a *simApp) checkChange(old, r *revision.Record) {
 		p := a.pods[0]
 		// The margin excludes the runs from before a rollback had reached the API.
 		a.wasFailing = p.doomed && p.crashes > 2 && a.lastFailedStart.Sub(a.appliedAt) > time.Minute && a.lastFailedStart.After(r.ReturnedAt) && to != ""
+		if old.Repair != nil && p.CreationTimestamp.After(old.Repair.Since.Add(-time.Second)) {
+			a.wasFailing = false // the pod may run what kubectl has set
+		}
 	}
 	a.beforeChange = a.proved
 }

@@ -245,6 +245,9 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		if a.Phase == revision.RollingBack {
 			p.edit.Since = time.Now()
 		}
+		if a.Repair != nil {
+			p.edit.PausedAt = a.Repair.Since
+		}
 		previous := a.Trial
 		if a.IsRestarting() {
 			previous = nil // it has watched the last good revision

@@ -27,3 +27,26 @@ func TestEarlierFailuresDoNotCount(t *testing.T) {
 		}
 	}
 }
+
+func TestCrashesAfterKubectlPreventNoRollback(t *testing.T) {
+	for name, tc := range map[string]struct {
+		pausedAt              time.Time
+		backdated, wasFailing bool
+	}{
+		"a pod from before the pause":    {pausedAt: epoch.Add(time.Minute), wasFailing: true},
+		"a pod from the pause":           {pausedAt: epoch.Add(-time.Minute)},
+		"a restart that is noticed late": {backdated: true},
+	} {
+		pod := podIn("crashing", "pod", epoch)
+		pod.CreationTimestamp.Time = epoch
+		edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", "")), PausedAt: tc.pausedAt}
+		trial := begin(edit, nil, "", snapshotOf(1, pod, epoch.Add(2*time.Minute)))
+		if tc.backdated {
+			trial.Backdate()
+		}
+		trial.Failure = &Failure{Object: webObject}
+		if got := trial.FailedBefore(); got != tc.wasFailing {
+			t.Errorf("%s: got FailedBefore %t, want %t", name, got, tc.wasFailing)
+		}
+	}
+}

@@ -32,6 +32,8 @@ type Edit struct {
 	Restart bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
 	Since time.Time
+	// PausedAt is the start of a pause whose changes may still be in effect, or zero.
+	PausedAt time.Time
 
 	// Rendered are the objects that a chart has rendered, and Helm applies.
 	Rendered sets.Set[manifest.Key]

@@ -112,7 +112,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		m := t.member(object, w)
 		if w != nil {
 			m.Starts = w.starts()
-			m.WasFailing = m.WasFailing || (isNew && !effect.foreign && w.keepsCrashing(e.Since, s.now))
+			m.WasFailing = m.WasFailing || (isNew && !effect.foreign && e.wasFailing(w, s.now))
 		}
 		m.Foreign = effect.foreign
 		m.Config = m.Config || effect.changesConfig
@@ -159,7 +159,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, WasFailing: m.WasFailing, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 
