@@ -73,6 +73,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return p
 	}
 
+	p.edit.Restores = p.to.Restored
 	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}

@@ -90,6 +90,9 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	if err := c.checkHostDirs(ctx, e, &f); err != nil {
 		return Findings{}, err
 	}
+	if err := c.checkMountPaths(ctx, e, &f); err != nil {
+		return Findings{}, err
+	}
 	err = c.checkClaims(ctx, e, &f)
 	return f, err
 }

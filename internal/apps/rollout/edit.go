@@ -30,6 +30,8 @@ type Edit struct {
 	RestartOnChange bool
 	// Restart is set if the edit changes nothing, and replaces the pods of all servers.
 	Restart bool
+	// Restores is set if After is a revision that has been good.
+	Restores bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
 	Since time.Time
 	// PausedAt is the start of a pause whose changes may still be in effect, or zero.
