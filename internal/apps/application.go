@@ -29,6 +29,8 @@ type application struct {
 	// objects are those of the active revision. Of a chart they are only [helmchart.Status.Objects].
 	objects  []manifest.Document
 	progress rollout.Progress
+	// frozen is set until the applier and Helm have seen the end of a pause. The API may differ from objects.
+	frozen bool
 	// verdict and applied are the results of the last observation, and observeAt is when the next is due, or zero.
 	verdict   rollout.Verdict
 	applied   bool
@@ -190,6 +192,7 @@ func (c *Controller) readProgress(a *application) {
 
 	var p rollout.Progress
 	a.objects = c.plain(a.Active.Documents)
+	frozen := slices.ContainsFunc(a.objects, func(d manifest.Document) bool { return c.cfg.Applier.IsFrozen(d.Key) })
 	for _, d := range a.objects {
 		if c.cfg.Applier.IsApplied(d) {
 			continue
@@ -206,6 +209,7 @@ func (c *Controller) readProgress(a *application) {
 		}
 		status := c.cfg.Charts.Status(release, a.Active.Charts[release])
 		a.objects = append(a.objects, status.Objects...)
+		frozen = frozen || status.Frozen
 		p.Applying = p.Applying || status.Progress.Applying
 		if !p.Final && status.Progress.Rejection != nil {
 			p.Rejection = status.Progress.Rejection
@@ -213,9 +217,10 @@ func (c *Controller) readProgress(a *application) {
 		}
 	}
 
-	if a.progress.Applying != p.Applying || a.progress.Final != p.Final {
+	if a.progress.Applying != p.Applying || a.progress.Final != p.Final || a.frozen != frozen {
 		a.observeSoon()
 	}
+	a.frozen = frozen
 	a.progress = p
 }
 

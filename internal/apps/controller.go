@@ -40,6 +40,7 @@ type objectApplier interface {
 	Update(applier.Desired)
 	Reconciled() <-chan struct{}
 	IsApplied(manifest.Document) bool
+	IsFrozen(manifest.Key) bool
 	Rejection(manifest.Document) (manifest.Problem, bool)
 	Secret(manifest.Document) (*v1.Secret, error)
 	Delete(context.Context, manifest.Key) error

@@ -20,14 +20,20 @@ const reconfiguredAnnotation = "holdfast.dev/reconfigured-at"
 // noteReconfigurations records the workloads, in any application, whose configuration a plan changes. It must be
 // called when the plan is activated.
 func (c *Controller) noteReconfigurations(ctx context.Context, a *application, p plan) {
-	p.edit.Others = nil
-	for _, other := range c.sorted() {
-		if other != a {
-			p.edit.Others = append(p.edit.Others, other.objects...)
-		}
-	}
+	p.edit.Others = c.objectsOfOthers(a)
 	a.Reconfigurations = p.edit.Reconfigure(a.Reconfigurations, p.from.Digest(), time.Now())
 	rollout.ReadSecrets(ctx, a.Reconfigurations, c.cfg.Cluster.Data)
+}
+
+// objectsOfOthers returns the objects of all applications but a.
+func (c *Controller) objectsOfOthers(a *application) []manifest.Document {
+	var objects []manifest.Document
+	for _, other := range c.sorted() {
+		if other != a {
+			objects = append(objects, other.objects...)
+		}
+	}
+	return objects
 }
 
 // reconfigure replaces the pods that have outdated values. The active revision must have been applied. The result
@@ -35,6 +41,10 @@ func (c *Controller) noteReconfigurations(ctx context.Context, a *application, p
 func (c *Controller) reconfigure(ctx context.Context, a *application, s *rollout.Snapshot) rollout.Progress {
 	if len(a.Reconfigurations) == 0 {
 		return rollout.Progress{}
+	}
+	// An object with an immutable field stays frozen until the owner deletes it, so it is not awaited.
+	if a.frozen && len(a.forward.immutable()) == 0 {
+		return rollout.Progress{Applying: true}
 	}
 	paused := sets.New[manifest.Key]()
 	for _, other := range c.apps {

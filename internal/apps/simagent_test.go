@@ -33,7 +33,8 @@ type simAgent struct {
 	// writesLeft counts down the writes until the process is killed. It is negative while no kill is planned.
 	writesLeft int
 
-	desired applier.Desired
+	// applied is what desired was at the last reconcile.
+	desired, applied applier.Desired
 	// dirty is set until desired has been applied.
 	dirty      bool
 	reconciled notify.Signal
@@ -176,6 +177,11 @@ func (s simApplier) IsApplied(d manifest.Document) bool {
 	return bytes.Equal(s.agent.w.applied[d.Key], d.Written)
 }
 
+func (s simApplier) IsFrozen(key manifest.Key) bool {
+	defer s.agent.w.lock()()
+	return s.agent.applied.Frozen.Has(key)
+}
+
 func (simApplier) Rejection(manifest.Document) (manifest.Problem, bool) {
 	return manifest.Problem{}, false
 }
@@ -225,6 +231,7 @@ func (g *simAgent) reconcile() {
 			delete(w.applied, key)
 		}
 	}
+	g.applied = g.desired
 	g.dirty = false
 	g.reconciled.Notify()
 }

@@ -47,6 +47,8 @@ type simPod struct {
 	doomed  bool
 	crashes int
 	startAt time.Time
+	// mode is the setting that the latest run has read.
+	mode string
 }
 
 func (p *simPod) serves() bool { return p.container.State.Running != nil && !p.doomed }
@@ -163,6 +165,7 @@ func (a *simApp) startContainer(p *simPod) {
 		p.container.RestartCount++
 	}
 	p.image = image
+	p.mode = a.config.Data["MODE"]
 	p.doomed = image.broken || c.Args[0] == wrong || a.config.Data["MODE"] == wrong
 	p.container.ImageID = image.digest
 	p.container.ContainerID = fmt.Sprint(p.Name, "/", p.container.RestartCount)

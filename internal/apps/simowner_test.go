@@ -51,6 +51,7 @@ func events() []event {
 		{"rollback", 5, func(a *simApp) { a.rollBack(0) }},
 		{"rollback to a number", 1, func(a *simApp) { a.rollBack(1 + a.w.rand.IntN(3)) }},
 		{"pause and scale to zero", 1, (*simApp).scaleToZero},
+		{"pause, patch the setting and resume", 1, (*simApp).patchSetting},
 		{"kubectl rollout restart", 2, (*simApp).restartWithKubectl},
 		{"kubectl delete pod", 2, func(a *simApp) { a.pods = nil }},
 
@@ -131,6 +132,25 @@ func (a *simApp) scaleToZero() {
 	if a.run("pause") && a.deployment != nil {
 		a.patch(`{"spec":{"replicas":0}}`)
 	}
+}
+
+// patchSetting runs a pod with a setting from kubectl, for the time of a pause.
+func (a *simApp) patchSetting() {
+	const patched = "maintenance"
+	w := a.w
+	w.pass(15 * time.Second)
+	if a.state() != revision.Good || a.serving() == nil || a.files.mode == wrong || !w.restartOnChange || w.agent.writesLeft >= 0 {
+		return
+	}
+	a.run("pause")
+	w.pass(tick)
+	a.config = a.config.DeepCopy()
+	a.config.Data["MODE"] = patched
+	a.pods = nil
+	w.pass(10 * time.Second)
+	a.run(oneOf(w, "resume", "start"))
+	w.pass(30 * time.Second)
+	a.require(a.serving() != nil && a.serving().mode != patched, "after a pause, the pods run the settings of the files")
 }
 
 func (a *simApp) restartWithKubectl() {

@@ -235,12 +235,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		if err != nil {
 			return err
 		}
-		p.edit.Others = nil
-		for _, other := range c.sorted() {
-			if other != a {
-				p.edit.Others = append(p.edit.Others, other.objects...)
-			}
-		}
+		p.edit.Others = c.objectsOfOthers(a)
 		p.edit.Since = a.ReturnedAt
 		if a.Phase == revision.RollingBack {
 			p.edit.Since = time.Now()

@@ -82,24 +82,38 @@ func (c *Controller) Pause(ctx context.Context, name string) error {
 // Resume undoes Pause, and the changes that were made to the objects meanwhile.
 func (c *Controller) Resume(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
-		if a.Mode == revision.Stopped {
+		if a.Mode != revision.Paused {
 			return a.checkRunning()
 		}
-		if a.Mode == "" {
-			return a.checkRunning()
-		}
-		for release := range a.Active.Charts {
-			if err := c.cfg.Charts.Reapply(ctx, release); err != nil {
-				return err
-			}
-		}
-		return c.setMode(a, "")
+		return c.endPause(ctx, a)
 	})
+}
+
+// endPause applies the active revision again. If that resets a ConfigMap or Secret, its pods are replaced as
+// after an edit.
+func (c *Controller) endPause(ctx context.Context, a *application) error {
+	edit := rollout.Edit{After: a.objects, Others: c.objectsOfOthers(a), Opaque: len(a.Active.Charts) > 0, RestartOnChange: c.cfg.RestartOnChange}
+	all, err := edit.RevertDrift(ctx, a.Reconfigurations, c.cfg.Cluster.Data, time.Now())
+	if err != nil {
+		return err
+	}
+	for release := range a.Active.Charts {
+		if err := c.cfg.Charts.Reapply(ctx, release); err != nil {
+			return err
+		}
+	}
+	a.Reconfigurations = all
+	return c.setMode(a, "")
 }
 
 // Start undoes Stop, also one that was interrupted.
 func (c *Controller) Start(ctx context.Context, name string) error {
-	return c.with(ctx, name, func(_ context.Context, a *application) error { return c.setMode(a, "") })
+	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		if a.Mode == revision.Paused {
+			return c.endPause(ctx, a)
+		}
+		return c.setMode(a, "")
+	})
 }
 
 // Stop deletes the workloads of an application, as pruning would. Scaling them down would not work for every

@@ -3,6 +3,8 @@ package applier
 import (
 	"bytes"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -11,11 +13,12 @@ type progress struct {
 	problems []manifest.Problem
 	// accepted contains the accepted text of each document, by the document's own key.
 	accepted map[manifest.Key][]byte
+	frozen   sets.Set[manifest.Key]
 }
 
 // publishProgress records the result of a round.
 func (a *Applier) publishProgress(r *round) {
-	p := &progress{problems: r.problems, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs))}
+	p := &progress{problems: r.problems, frozen: r.frozen, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs))}
 	for _, d := range a.accepted.docs {
 		p.accepted[d.Key] = d.Written
 	}
@@ -30,6 +33,12 @@ func (a *Applier) Reconciled() <-chan struct{} { return a.reconciled }
 func (a *Applier) IsApplied(d manifest.Document) bool {
 	p := a.progress.Load()
 	return p != nil && bytes.Equal(p.accepted[d.Key], d.Written)
+}
+
+// IsFrozen reports whether the last reconcile has skipped an object because of [Desired.Frozen].
+func (a *Applier) IsFrozen(key manifest.Key) bool {
+	p := a.progress.Load()
+	return p != nil && p.frozen.Has(key)
 }
 
 // Rejection returns why the last reconcile could not apply a document, if it has tried.

@@ -37,6 +37,8 @@ type Status struct {
 	Progress rollout.Progress
 	// Objects are the applied objects that run pods, store data or accept traffic.
 	Objects []manifest.Document
+	// Frozen is [Goal.Frozen] at the last reconcile.
+	Frozen bool
 
 	digest string // of the goal
 }
@@ -58,7 +60,7 @@ func (c *Controller) ValuesChanged() <-chan struct{} { return c.valuesChanged }
 
 // status returns the status of the operation's release.
 func (o *operation) status(state *releaseState) Status {
-	status := Status{Objects: state.objects.summary, digest: o.goal.Digest}
+	status := Status{Objects: state.objects.summary, Frozen: o.goal.Frozen, digest: o.goal.Digest}
 	f := o.lastFailure(state)
 	at := rollout.ObjectOf(o.chart.doc.Key)
 

@@ -18,8 +18,8 @@ import (
 // until those objects have been applied. [Settle] then either has the pods replaced, or records the containers
 // that keep running.
 //
-// Only an edit of documents causes a Reconfiguration. So nothing restarts when a controller rewrites an object,
-// or when the node adopts the setting.
+// Only an edit of documents or the end of a pause causes a Reconfiguration. So nothing restarts when a
+// controller rewrites an object, or when the node adopts the setting.
 type Reconfiguration struct {
 	Workload manifest.Key `json:"workload"`
 	// Time is when the edit was activated, and From is the digest of the revision before it.
@@ -29,13 +29,15 @@ type Reconfiguration struct {
 	Replace bool `json:"replace,omitempty"`
 	// NewTemplate is set if the edit changes the pod template too, which usually replaces the pods already.
 	NewTemplate bool `json:"newTemplate,omitempty"`
+	// Drift is set if the change reverts what kubectl has set. That changes no stamp.
+	Drift bool `json:"drift,omitempty"`
 	// Mounted names the changed objects that the pods mount. The kubelet itself reports an outdated environment.
 	Mounted []string `json:"mounted,omitempty"`
 	// Containers are the IDs of the containers that were left running. It is empty while the change is pending.
 	Containers []string `json:"containers,omitempty"`
 
-	// secrets is set if the change may turn out to be none; see [WithoutUnchanged].
-	secrets []secretUse
+	// compared is set if the change may turn out to be none; see [WithoutUnchanged].
+	compared []liveUse
 }
 
 // IsPending reports whether [Settle] has yet to decide on the pods.
@@ -51,9 +53,15 @@ func restartPolicyOf(d manifest.Document) string {
 	return cmp.Or(d.Meta().GetAnnotations()[RestartAnnotation], inTemplate)
 }
 
+// restartsOnEdit reports whether the pods of a workload are replaced when their configuration is edited.
+func (e Edit) restartsOnEdit(d manifest.Document) bool {
+	policy := restartPolicyOf(d)
+	return policy == "true" || (policy != "false" && e.RestartOnChange)
+}
+
 // RestartCauses returns the ConfigMaps and Secrets for whose change the edit replaces the pods of a workload.
 func (e Edit) RestartCauses(d manifest.Document) []manifest.Key {
-	if policy := restartPolicyOf(d); policy == "false" || (policy != "true" && !e.RestartOnChange) {
+	if !e.restartsOnEdit(d) {
 		return nil
 	}
 	var keys []manifest.Key
@@ -68,13 +76,7 @@ func (e Edit) RestartCauses(d manifest.Document) []manifest.Key {
 // changedUses returns the places at which the pods of a server get values that the edit changes. An object or a
 // key that the pods require and that the edit removes is retained for them, and so does not count.
 func (e Edit) changedUses(d manifest.Document) []podvolumes.Use {
-	pod, _ := d.Pod()
-	if pod == nil || !IsServer(d.Key) {
-		return nil
-	}
-	pod.Namespace = d.Key.Namespace
-
-	return slices.DeleteFunc(podvolumes.Uses(pod), func(u podvolumes.Use) bool {
+	return slices.DeleteFunc(usesOf(d), func(u podvolumes.Use) bool {
 		old, wasDefined := Find(e.Before, keyOf(u.Object))
 		definition, isDefined := Find(e.After, keyOf(u.Object))
 		if !isDefined || (!wasDefined && !u.Optional) {
@@ -82,6 +84,16 @@ func (e Edit) changedUses(d manifest.Document) []podvolumes.Use {
 		}
 		return !changesValues(u, DataOf(old.Object), DataOf(definition.Object))
 	})
+}
+
+// usesOf returns the places at which the pods of a server get values from ConfigMaps and Secrets.
+func usesOf(d manifest.Document) []podvolumes.Use {
+	pod, _ := d.Pod()
+	if pod == nil || !IsServer(d.Key) {
+		return nil
+	}
+	pod.Namespace = d.Key.Namespace
+	return podvolumes.Uses(pod)
 }
 
 func changesValues(u podvolumes.Use, before, after Data) bool {
@@ -106,7 +118,7 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 			continue
 		}
 
-		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: len(e.RestartCauses(d)) > 0, secrets: e.onlyRenderedSecrets(uses)}
+		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: len(e.RestartCauses(d)) > 0, compared: e.onlyRenderedSecrets(uses)}
 		if old, existed := Find(e.Before, d.Key); !effect.foreign {
 			r.NewTemplate = !existed || changesTemplate(manifest.Edit{Old: old, New: d})
 		}
@@ -118,7 +130,7 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 		}
 		if i := slices.IndexFunc(all, func(o Reconfiguration) bool { return o.Workload == d.Key && o.IsPending() }); i >= 0 {
 			r.From = all[i].From
-			r.secrets = nil
+			r.compared = nil
 			mounted.Insert(all[i].Mounted...)
 			all = slices.Delete(all, i, i+1)
 		}
@@ -156,7 +168,7 @@ func Settle(all []Reconfiguration, s *Snapshot, paused sets.Set[manifest.Key]) S
 			continue
 		case !r.Replace || w.manual || paused.Has(r.Workload):
 			r.Containers = sets.List(runningContainers(r.outdatedPods(w)).Difference(recorded))
-		case s.Stamp(object) != "":
+		case s.Stamp(object) != "" && !r.Drift:
 			// The new stamp has replaced the pods.
 		case !r.NewTemplate || len(r.outdatedPods(w)) > 0:
 			result.Replace = append(result.Replace, r)

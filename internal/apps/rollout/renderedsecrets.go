@@ -12,20 +12,21 @@ import (
 // does not show whether a rendered Secret changes, and the functions of this file compare it in the API instead.
 // The values stay in memory. After a crash or a failed read, the Secret counts as changed.
 
-// A secretUse is the use of a rendered Secret, with the content before the edit. before is nil until it is read.
-type secretUse struct {
+// A liveUse is the use of an object that is compared in the API. before is the content before the edit, or nil
+// until it is read.
+type liveUse struct {
 	podvolumes.Use
 	before Data
 }
 
 // onlyRenderedSecrets returns the uses if all of them are of rendered Secrets, and otherwise nil.
-func (e Edit) onlyRenderedSecrets(uses []podvolumes.Use) []secretUse {
-	var secrets []secretUse
+func (e Edit) onlyRenderedSecrets(uses []podvolumes.Use) []liveUse {
+	var secrets []liveUse
 	for _, u := range uses {
 		if u.Object.Kind != podvolumes.RefSecret || !e.Rendered.Has(keyOf(u.Object)) {
 			return nil
 		}
-		secrets = append(secrets, secretUse{Use: u})
+		secrets = append(secrets, liveUse{Use: u})
 	}
 	return secrets
 }
@@ -36,26 +37,26 @@ type DataFunc func(context.Context, manifest.Key) (Data, error)
 // ReadSecrets completes new reconfigurations. It must be called before their edit is applied.
 func ReadSecrets(ctx context.Context, all []Reconfiguration, read DataFunc) {
 	for i, r := range all {
-		for j, u := range r.secrets {
+		for j, u := range r.compared {
 			if u.before != nil {
 				continue
 			}
 			data, err := read(ctx, keyOf(u.Object))
 			if err != nil || data == nil {
-				all[i].secrets = nil
+				all[i].compared = nil
 			}
-			r.secrets[j].before = data
+			r.compared[j].before = data
 		}
 	}
 }
 
 // WithoutUnchanged returns the reconfigurations that have changed a value. Their edit must have been applied.
 func WithoutUnchanged(ctx context.Context, all []Reconfiguration, read DataFunc) []Reconfiguration {
-	hasChanged := func(u secretUse) bool {
+	hasChanged := func(u liveUse) bool {
 		after, err := read(ctx, keyOf(u.Object))
 		return err != nil || changesValues(u.Use, u.before, after)
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(r Reconfiguration) bool {
-		return len(r.secrets) > 0 && !slices.ContainsFunc(r.secrets, hasChanged)
+		return len(r.compared) > 0 && !slices.ContainsFunc(r.compared, hasChanged)
 	})
 }
