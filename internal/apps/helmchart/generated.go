@@ -41,9 +41,7 @@ func (o *operation) findPasswords(ctx context.Context, args []string) (secretVal
 		return nil, err
 	}
 	if len(owned) == 0 {
-		// A release that has no Secrets yet may adopt those that belong to its claims.
-		deletion, err := o.deletion(ctx)
-		if err != nil || len(deletion.Claims) == 0 || o.step != stepInstall {
+		if adopts, err := o.mayAdoptSecrets(ctx); err != nil || !adopts {
 			return nil, err
 		}
 	}
@@ -72,6 +70,25 @@ func (o *operation) findPasswords(ctx context.Context, args []string) (secretVal
 		return nil, nil
 	}
 	return passwords, nil
+}
+
+// mayAdoptSecrets reports whether the step is an installation that may take over existing Secrets: those of the
+// release's previous name, of manifest files, or of its claims.
+func (o *operation) mayAdoptSecrets(ctx context.Context) (bool, error) {
+	if o.step != stepInstall {
+		return false, nil
+	}
+	list, err := o.secrets.Namespace(o.release.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return false, fmt.Errorf("list the Secrets of namespace %s: %w", o.release.Namespace, err)
+	}
+	// An installed release counts too, because the removal of the previous name may still be running.
+	isFromChart := func(secret metav1.PartialObjectMetadata) bool { return applier.ReleaseOf(&secret).Name != "" }
+	if len(o.goal.Adopted) > 0 || slices.ContainsFunc(list.Items, isFromChart) {
+		return true, nil
+	}
+	deletion, err := o.deletion(ctx)
+	return len(deletion.Claims) > 0, err
 }
 
 // passwordsWithoutRendering handles a failed dry run. Unlike an installation, a dry run fails on a custom
