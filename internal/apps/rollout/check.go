@@ -90,7 +90,7 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	if err := c.checkHostDirs(ctx, e, &f); err != nil {
 		return Findings{}, err
 	}
-	if err := c.checkMountPaths(ctx, e, &f); err != nil {
+	if err := c.checkMountPaths(ctx, e, s, &f); err != nil {
 		return Findings{}, err
 	}
 	err = c.checkClaims(ctx, e, &f)

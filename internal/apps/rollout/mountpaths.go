@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A remount moves a volume with persistent data to another path of a container.
+// A remount moves a volume with persistent data to another path of a container, or changes its subPath.
 type remount struct {
 	doc                         manifest.Document
 	container, volume, from, to string
@@ -24,11 +24,14 @@ type remount struct {
 
 // checkMountPaths holds an edit that moves a volume away from the path at which an unchanged program expects it.
 // The program would start without its data, and write to a directory that is erased with the container.
-func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, f *Findings) error {
+func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *Findings) error {
 	if e.Restores {
 		return nil
 	}
 	for _, r := range e.remounts() {
+		if w := s.workloads[ObjectOf(r.doc.Key)]; w != nil && w.desired > 0 && countReady(w.pods()) == 0 {
+			continue // the present mount may be why the workload does not start
+		}
 		if r.dir != "" {
 			empty, err := c.isEmpty(ctx, e, store{dir: r.dir})
 			if empty || errors.Is(err, errUnresponsive) {
@@ -39,7 +42,7 @@ func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, f *Findings) erro
 			}
 		}
 		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and settings, and may start without its data", r.volume, r.from, r.to, r.container),
-			"correct the mountPath; or, if the program uses "+r.to+", "+skipChecks)
+			"correct the mount; or, if the change is intended, "+skipChecks)
 	}
 	return nil
 }
@@ -62,7 +65,7 @@ func (e Edit) remounts() []remount {
 				s, isStore := storesOf(c.Old)[path.Clean(m.MountPath)]
 				isData := !m.ReadOnly && (isStore || hasClaimTemplate(c.Old, m.Name))
 				if to := movedTo(m, after.Spec.Containers[i].VolumeMounts); isData && to != "" {
-					remounts = append(remounts, remount{doc: c.New, container: old.Name, volume: m.Name, from: m.MountPath, to: to, dir: s.dir})
+					remounts = append(remounts, remount{doc: c.New, container: old.Name, volume: m.Name, from: describeMount(m), to: to, dir: s.dir})
 				}
 			}
 		}
@@ -78,17 +81,26 @@ func runsSameProgram(a, b v1.Container) bool {
 	return equality.Semantic.DeepEqual(program(a), program(b))
 }
 
-// movedTo returns the path to which a mount has moved, or "". It ignores a move whose old path gets another
+// movedTo describes where a mount has moved, or "". It ignores a move whose old path gets another
 // volume, and a move to a subdirectory, which is the remedy for a volume that an image's VOLUME hides.
 func movedTo(old v1.VolumeMount, mounts []v1.VolumeMount) string {
 	from, to := path.Clean(old.MountPath), ""
 	for _, m := range mounts {
 		switch at := path.Clean(m.MountPath); {
+		case at == from && m.Name == old.Name && path.Clean(m.SubPath) != path.Clean(old.SubPath):
+			return describeMount(m)
 		case at == from, m.Name == old.Name && strings.HasPrefix(at, from+"/"):
 			return ""
 		case m.Name == old.Name && m.SubPath == old.SubPath:
-			to = at
+			to = describeMount(m)
 		}
 	}
 	return to
+}
+
+func describeMount(m v1.VolumeMount) string {
+	if m.SubPath == "" {
+		return m.MountPath
+	}
+	return m.MountPath + " with subPath " + m.SubPath
 }

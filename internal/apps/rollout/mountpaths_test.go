@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,12 +20,14 @@ func TestCheckMountPaths(t *testing.T) {
 	).Replace(web("app", mount, ""))
 
 	for name, tc := range map[string]struct {
-		before, path, fields string
-		restores, held       bool
+		before, path, fields, pod string
+		restores, held            bool
 	}{
 		"a claim":            {before: onClaim, path: "/w", held: true},
 		"a claim template":   {before: onTemplate, path: "/w", held: true},
 		"a host directory":   {before: on("hostPath: {path: " + data + "}"), path: "/w", held: true},
+		"a subPath":          {before: onClaim, path: "/v, subPath: db", held: true},
+		"a repair":           {before: onClaim, path: "/v, subPath: db", pod: "crashing"},
 		"nothing to lose":    {before: on("hostPath: {path: " + t.TempDir() + "}"), path: "/w"},
 		"a temporary volume": {before: on("emptyDir: {}"), path: "/w"},
 		"another spelling":   {before: onClaim, path: "/v/"},
@@ -35,8 +38,9 @@ func TestCheckMountPaths(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			after := strings.Replace(tc.before, "mountPath: /v}]", "mountPath: "+tc.path+"}]"+tc.fields, 1)
 			edit := Edit{Before: parse(t, tc.before), After: parse(t, after), Restores: tc.restores}
+			s := snapshotOf(1, podIn(cmp.Or(tc.pod, "ready"), "old", epoch), epoch)
 			var f Findings
-			if err := new(Cluster).checkMountPaths(t.Context(), edit, &f); err != nil {
+			if err := new(Cluster).checkMountPaths(t.Context(), edit, s, &f); err != nil {
 				t.Fatal(err)
 			}
 			if held := len(f.Problems) > 0; held != tc.held {
