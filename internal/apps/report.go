@@ -127,7 +127,12 @@ func unrestorable(p manifest.Problem) string {
 }
 
 func (a *application) failedProblem(obstacle string) health.Problem {
-	p := a.failureProblem(health.RolloutFailed, "the edit does not work", a.Trial.Failure)
+	what, remedy := "the edit", "correct the file"
+	if a.Fallback.Digest() == a.Active.Digest() {
+		what = "the update of its images"
+		remedy = fmt.Sprintf(`run "holdfast update %s" when there is a corrected image`, shellword.Quote(a.name))
+	}
+	p := a.failureProblem(health.RolloutFailed, what+" does not work", a.Trial.Failure)
 	command := fmt.Sprintf(`"holdfast rollback %s" returns to the last good version`, shellword.Quote(a.name))
 	switch {
 	case a.IsRestarting():
@@ -140,11 +145,11 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		if len(a.Active.Charts) == 0 {
 			p.Severity = health.Warning
 		}
-		p.Hint = "correct the file; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
+		p.Hint = remedy + "; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
 	case a.back != nil:
 		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or undo the edit in it"
 	default:
-		p.Hint = fmt.Sprintf("it is not rolled back, because %s; correct the file, or if the old version can read the data, %s", obstacle, command)
+		p.Hint = fmt.Sprintf("it is not rolled back, because %s; %s, or if the old version can read the data, %s", obstacle, remedy, command)
 	}
 	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
 		p.Hint += "; an earlier rollback still holds the files: to apply them as they are, change the annotation " + rollout.RetryAnnotation

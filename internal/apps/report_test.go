@@ -53,3 +53,12 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	follow(c, c.input, "web")
 	wantHint("revision 3 has been applied since, and is on trial")
 }
+
+func TestRemedyOfAFailedUpdate(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	follow(c, c.input, "web") // The same documents stand for an update of their images.
+	p := c.apps["web"].failedProblem("data may have changed")
+	if !strings.HasPrefix(p.Message, "the update") || !strings.Contains(p.Hint, "holdfast update web") {
+		t.Errorf("got %q with the remedy %q, want both to name the update", p.Message, p.Hint)
+	}
+}
