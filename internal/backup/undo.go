@@ -45,7 +45,7 @@ func Undo(ctx context.Context, c ClaimConfig, selection Selection) (Undone, erro
 	if err := undo.Finish(); err != nil {
 		return done, err
 	}
-	if earlier, err := gate.LastRestore(selection.Has); err == nil {
+	if earlier, err := gate.LastRestore(selection.Has); err == nil && !earlier.LacksData() {
 		done.Earlier = earlier.Time()
 	}
 	return done, nil

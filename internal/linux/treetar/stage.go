@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -133,18 +132,6 @@ func (s *Stage) Collides(foreign string) (bool, error) {
 	return len(names) > 0, err
 }
 
-// Check returns an error if the new content cannot be placed around the foreign paths.
-func (s *Stage) Check() error {
-	for _, foreign := range s.foreign {
-		for dir := path.Dir(foreign); dir != "."; dir = path.Dir(dir) {
-			if info, err := s.root.Lstat(path.Join(newDir, dir)); err == nil && !info.IsDir() {
-				return fmt.Errorf("the new data has a file at %s, where a directory must lead to %s", dir, foreign)
-			}
-		}
-	}
-	return nil
-}
-
 // Discard removes the stage, and leaves the tree unchanged.
 func (s *Stage) Discard() error {
 	err := s.remove(stageDir)
@@ -167,12 +154,15 @@ func (s *Stage) remove(name string) error {
 // elsewhere. Whatever remains in the stage afterwards is deleted.
 type Rescue func(old string) error
 
-// Commit replaces the content of the tree by that of the stage. If it fails or is interrupted, the
-// tree may be incomplete until Recover is called.
+// Commit replaces the content of the tree by that of the stage. If [IsCommitted] is true after a failure
+// or an interruption, the tree may be incomplete until Recover is called.
 func (s *Stage) Commit(rescue Rescue) error {
+	if err := s.Check(); err != nil {
+		return errors.Join(err, s.Discard())
+	}
 	err := s.begin()
 	if err == nil {
-		err = s.complete(rescue)
+		err = s.swap("", rescue)
 	}
 	return errors.Join(err, s.close())
 }
@@ -185,7 +175,7 @@ func (s *Stage) CommitFrom(dir string, rescue Rescue) error {
 	}
 	err := s.lock.Sync()
 	if err == nil {
-		err = s.complete(rescue)
+		err = s.swap(dir, rescue)
 	}
 	return errors.Join(err, s.close())
 }
@@ -193,6 +183,9 @@ func (s *Stage) CommitFrom(dir string, rescue Rescue) error {
 // adopt commits the stage and only then moves dir into it, because Recover deletes the content of a stage that is
 // not committed. Recover moves nothing for a committed stage without new content.
 func (s *Stage) adopt(dir string) error {
+	if err := s.CheckFrom(dir); err != nil {
+		return err
+	}
 	if err := s.root.Remove(newDir); err != nil {
 		return err
 	}
@@ -224,22 +217,36 @@ func (s *Stage) begin() error {
 	return s.lock.Sync()
 }
 
+// swap completes a stage that this process has committed, or rolls it back. Recover cannot roll back, because it
+// does not know the origin of the new content.
+func (s *Stage) swap(origin string, rescue Rescue) error {
+	if err := s.moveOut(); err != nil && exists(s.root, newDir) {
+		return errors.Join(err, s.rollBack(origin))
+	}
+	return s.complete(rescue)
+}
+
+// moveOut moves the old content into the stage.
+func (s *Stage) moveOut() error {
+	// The old content retains the owner and mode of its top directory, for an undo.
+	attributes, err := attributesAt(s.root, ".")
+	if err != nil {
+		return err
+	}
+	if err := s.moveAll(".", oldDir, "."); err != nil {
+		return err
+	}
+	if err := setAttributesAt(s.root, oldDir, attributes); err != nil {
+		return err
+	}
+	return s.root.Rename(newDir, incomingDir)
+}
+
 // complete moves the old content out and the new content in, and removes the stage. It can be
 // repeated after a crash at any point.
 func (s *Stage) complete(rescue Rescue) error {
 	if exists(s.root, newDir) {
-		// The old content retains the owner and mode of its top directory, for an undo.
-		attributes, err := attributesAt(s.root, ".")
-		if err != nil {
-			return err
-		}
-		if err := s.moveAll(".", oldDir, "."); err != nil {
-			return err
-		}
-		if err := setAttributesAt(s.root, oldDir, attributes); err != nil {
-			return err
-		}
-		if err := s.root.Rename(newDir, incomingDir); err != nil {
+		if err := s.moveOut(); err != nil {
 			return err
 		}
 	}
@@ -266,12 +273,7 @@ func (s *Stage) complete(rescue Rescue) error {
 	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
 		return err
 	}
-	// incoming is removed first. If foreignFile were removed before it, HasLegacyStage could be true
-	// after a crash.
-	if err := s.remove(incomingDir); err != nil {
-		return err
-	}
-	if err := s.remove(stageDir); err != nil {
+	if err := s.removeCompleted(); err != nil {
 		return err
 	}
 	// Removing the stage has changed the time of the directory.
@@ -357,12 +359,17 @@ type mover struct {
 	foreign []string
 }
 
+// isForeign reports whether a path of the tree is never moved.
+func (m mover) isForeign(name string) bool {
+	return name == stageDir || name == TrashName || slices.Contains(m.foreign, name)
+}
+
 // foreignAncestorsIn returns the names of the subdirectories of dir that lead to a foreign path. dir
 // is relative to the top of the tree.
 func (m mover) foreignAncestorsIn(dir string) (names []string) {
 	for _, foreign := range m.foreign {
 		for ancestor := path.Dir(foreign); ancestor != "." && ancestor != "/"; ancestor = path.Dir(ancestor) {
-			if path.Dir(ancestor) != dir || slices.Contains(m.foreign, ancestor) {
+			if path.Dir(ancestor) != dir || m.isForeign(ancestor) {
 				continue
 			}
 			if name := path.Base(ancestor); !slices.Contains(names, name) {
@@ -387,10 +394,10 @@ func (m mover) moveAll(from, to, dir string) error {
 		}
 		for _, name := range names {
 			if path.Join(to, name) == lostAndFound {
-				// The new content brings its own lost+found. If the old one is not empty, the rename fails.
+				// The new content brings its own lost+found. If the old one is not empty, it is set aside.
 				_ = m.root.Remove(lostAndFound)
 			}
-			if err := m.root.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
+			if err := m.move(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
 				return err
 			}
 		}
@@ -414,7 +421,7 @@ func (m mover) moveAncestor(from, to, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := m.root.Mkdir(to, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := m.ensureDir(to); err != nil {
 		return err
 	}
 	if err := m.moveAll(from, to, dir); err != nil {
@@ -452,14 +459,14 @@ func (m mover) movableNames(at, dir string) (names []string, _ error) {
 	ancestors := m.foreignAncestorsIn(dir)
 	stays := func(name string) bool {
 		switch {
-		case slices.Contains(m.foreign, path.Join(dir, name)), path.Join(dir, name) == TrashName:
+		case m.isForeign(path.Join(dir, name)):
 			return true
 		case slices.Contains(ancestors, name):
 			return m.isDir(path.Join(at, name))
 		case at != ".":
 			return false
 		default:
-			return name == stageDir || m.isEmptyLostAndFound(name)
+			return m.isEmptyLostAndFound(name)
 		}
 	}
 	err := inDir(m.root, at, func(f *os.File) error {

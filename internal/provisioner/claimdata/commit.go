@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -114,11 +115,13 @@ func (p *Plan) swapContent(c *Change) error {
 	} else {
 		err = stage.Commit(retain)
 	}
-	if err != nil {
+	if err != nil && treetar.IsCommitted(top) {
 		return fmt.Errorf("%w; no pod gets the volume until the node has completed the replacement", err)
 	}
 
 	switch {
+	case err != nil:
+		return err
 	case isOnDevice:
 		return s.forgetDeviceSwap(v)
 	case v.Kind == Path:

@@ -73,7 +73,8 @@ func (p *Plan) chooseEvictions(ctx context.Context, c *Change, entries undolog.E
 }
 
 func evictionNote(e undolog.Entry) string {
-	return fmt.Sprintf("to make room, the data that %s had until %s is ERASED from the trash", Describe(e.Claim), e.Time().Format(time.DateTime))
+	return fmt.Sprintf("to make room, the data that %s had until %s is ERASED from the trash, so the restore of that time cannot be undone",
+		Describe(e.Claim), e.Time().Format(time.DateTime))
 }
 
 // evict erases what chooseEvictions has selected. top is the top directory of the volume.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -42,6 +43,16 @@ func (u *Undo) Claims() []string { return u.entries.Claims() }
 
 // Time returns the time of the restore.
 func (u *Undo) Time() time.Time { return u.entries[0].Time() }
+
+// LacksData reports whether any of the former data is known to have left the trash. It mounts no device.
+func (u *Undo) LacksData() bool {
+	return slices.ContainsFunc(u.entries, func(e undolog.Entry) bool {
+		if e.WasEmpty || e.State != undolog.Replaced {
+			return false
+		}
+		return e.Period == 0 || (!isDevice(e.Path) && findRetained(e, e.Path) == "")
+	})
+}
 
 // Finish records that the undo is complete, so that the next undo reverses the restore before it.
 func (u *Undo) Finish() error {
@@ -134,8 +145,16 @@ func (p *Plan) planReturn(c *Change, e undolog.Entry, top string) error {
 	c.Action = Replace
 	c.undoes = &e
 	c.newVolume = e.Whole
-	if !e.Whole {
-		c.Excluded = e.Unchanged
+	former := findRetained(e, top)
+	for _, path := range e.Unchanged {
+		switch {
+		case e.Whole:
+		case treetar.Occupies(former, path):
+			// The restore has replaced a parent of the path, such as a symlink, so the undo does too.
+			c.notef("the excluded path %s is replaced too, because the former data needs its place", path)
+		default:
+			c.Excluded = append(c.Excluded, path)
+		}
 	}
 	// The neighbors are found afterwards, because the entry already says which of them are left unchanged.
 	if err := p.findEnclaves(c); err != nil {
@@ -143,7 +162,7 @@ func (p *Plan) planReturn(c *Change, e undolog.Entry, top string) error {
 	}
 	c.neighbors = p.session.neighbors(c.Volume, c.at.path)
 	for _, enclave := range c.enclaves {
-		if e.Whole || exists(filepath.Join(findRetained(e, top), enclave.path)) {
+		if e.Whole || treetar.Occupies(former, enclave.path) {
 			return fmt.Errorf("%s is now %s, and is in the way of the former data: move or unmount it", filepath.Join(c.at.path, enclave.path), enclave.description)
 		}
 	}
@@ -165,7 +184,14 @@ func (p *Plan) stageUndo(ctx context.Context, c *Change) error {
 		c.staged = &staged{}
 		return nil
 	}
-	return p.stage(ctx, c, func(string) error { return nil })
+	if err := p.stage(ctx, c, func(string) error { return nil }); err != nil {
+		return err
+	}
+	former := findRetained(*c.undoes, c.staged.filesystem.dir)
+	if former == "" {
+		return errNotInTrash
+	}
+	return c.staged.stage.CheckFrom(former)
 }
 
 // commitRetained replaces the content of the volume at top by the former data of an entry.

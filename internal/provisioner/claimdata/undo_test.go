@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -91,6 +93,29 @@ func TestUndo(t *testing.T) {
 	}
 }
 
+func TestUndoReturnsSymlinkAboveExcludedPath(t *testing.T) {
+	for _, target := range []string{"disk", "missing"} {
+		t.Run(target, func(t *testing.T) {
+			n := newTestNode(t)
+			v := n.hostPath("db", "srv", oldFiles())
+			v.Omit([]string{"media/thumbs"})
+			files{"thumbs/a": "a"}.write(t, n.path("disk"))
+			link := filepath.Join(v.Path, "media")
+			testkit.Must(t, os.Symlink(n.path(target), link))
+			testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
+			files{"media/thumbs/b": "b"}.write(t, v.Path)
+
+			testkit.Must(t, n.undo())
+			if got, err := os.Readlink(link); got != n.path(target) {
+				t.Errorf("the link leads to %q: %v", got, err)
+			}
+			testkit.Must(t, os.Remove(link))
+			wantFiles(t, v.Path, oldFiles())
+			wantFiles(t, n.path("disk"), files{"thumbs/a": "a"})
+		})
+	}
+}
+
 func TestUndoOnDevice(t *testing.T) {
 	n := newTestNode(t)
 	v := n.device("db", corev1.PersistentVolumeFilesystem)
@@ -156,6 +181,9 @@ func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
 	n.wantStep("is ERASED from the trash")
 
 	testkit.Must(t, n.undo())
+	if earlier, err := New(n.cfg).LastRestore(allUsed); err != nil || !earlier.LacksData() {
+		t.Errorf("the first restore appears to have its former data: %v", err)
+	}
 	wantError(t, n.undo(), "erased to free space")
 	wantFiles(t, v.Path, large("b"))
 }
