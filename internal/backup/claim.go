@@ -336,10 +336,11 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		session.AddHostDirectory(dir)
 	}
 
+	present := f.presentCoverage(ctx, a, objects)
 	var targets []claimdata.Target
 	for _, claim := range f.claims {
 		if filepath.IsAbs(claim.name) {
-			targets = append(targets, claim.data)
+			targets = append(targets, present.Protect(claim.data))
 			continue
 		}
 		v, err := objects.Find(claim.name)
@@ -347,7 +348,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
 		switch {
 		case err == nil:
-			targets = append(targets, claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded})
+			targets = append(targets, present.Protect(claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded}))
 			continue
 		case hasNoVolume && !a.running:
 			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)
@@ -358,7 +359,7 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 		return nil, nil, &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
 	}
 
-	options := claimdata.PlanOptions{Conflict: claimdata.Reject, RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods}
+	options := claimdata.PlanOptions{Conflict: claimdata.Reject, RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods, Unchanged: f.Exclude}
 	if f.Overwrite {
 		options.Conflict = claimdata.Overwrite
 	}

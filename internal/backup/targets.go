@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"context"
+	"fmt"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
@@ -17,6 +19,19 @@ func (a access) coverageOf(objects claimdata.Objects, hostVolumes []hostvolume.V
 		RootDir:     a.in.Root,
 		Host:        claimdata.Host{},
 	})
+}
+
+// presentCoverage returns the coverage whose exclusions apply to a restore. Exclusions apply only to scheduled
+// backups, so it is empty for an archive, which has all of a volume.
+func (f filling) presentCoverage(ctx context.Context, a access, objects claimdata.Objects) coverage.Coverage {
+	if _, isScheduled := f.source.(*remoteSource); !isScheduled {
+		return coverage.Coverage{}
+	}
+	hostVolumes, err := a.allHostPaths(ctx, nil)
+	if err != nil {
+		f.Progress.Step(fmt.Sprintf("Warning: cannot read the present exclusions of host directories; using those of the backup: %v", err))
+	}
+	return a.coverageOf(objects, hostVolumes)
 }
 
 // groupVolumes returns the volumes in groups, so that each list of related names is within one group.

@@ -2,7 +2,7 @@
 //
 // [Survey] turns the node's claims, annotations and settings into the volumes that a backup reads, and the paths
 // of the host that it omits. The backup records the result in its index and in the node's status. A restore and
-// "holdfast status" use those records, and never survey the node again.
+// "holdfast status" use those records. A restore also leaves unchanged what has been excluded since.
 //
 // All functions are pure, except that they ask a [Host] about files and mounts.
 package coverage

@@ -124,6 +124,18 @@ func TestSurvey(t *testing.T) {
 }
 
 // The omissions are worded as 0.5.0 wrote them.
+func TestProtect(t *testing.T) {
+	photos := claimdata.HostDirectory("/srv/photos")
+	now := Coverage{Targets: []Target{
+		{Volume: photos, Excluded: []string{"cache", "films"}},
+		{Volume: claimdata.HostDirectory("/srv/site"), Excluded: []string{"logs"}},
+	}}
+	got := now.Protect(claimdata.Target{Volume: photos, Excluded: []string{"cache", "thumbs"}}).Excluded
+	if want := []string{"cache", "films", "thumbs"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestUncoveredInEarlierRelease(t *testing.T) {
 	omitted := []claimdata.Omission{
 		{Claim: "a/db", Path: "media", Reason: "the annotation holdfast.dev/backup-exclude excludes it"},

@@ -62,6 +62,17 @@ func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) (paths []strin
 	return paths
 }
 
+// Protect adds the paths that are excluded now to those that a restore leaves unchanged. No backup has their
+// present data, even if they were not yet excluded at the time of the restored backup.
+func (c Coverage) Protect(target claimdata.Target) claimdata.Target {
+	for _, t := range c.Targets {
+		if t.Claim == target.Volume.Claim {
+			target.Excluded = sets.List(sets.New(target.Excluded...).Insert(t.Excluded...))
+		}
+	}
+	return target
+}
+
 // OfApplication returns the claims and host directories that the restore of an application replaces, if the
 // backup has them. all are the node's applications. A directory is not the application's own if the application
 // excludes it, or if only other applications request its backup.

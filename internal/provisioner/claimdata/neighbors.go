@@ -53,7 +53,7 @@ func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
 // The descriptions of the enclaves that have rules of their own.
 const (
 	anotherMount = "another mount"
-	notInBackup  = "not in the backup"
+	notInBackup  = "omitted from backups"
 )
 
 // excludedIn returns those of the relative paths that exist in dir. A backup follows no symlink, so it has not

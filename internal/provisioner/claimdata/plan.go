@@ -116,6 +116,8 @@ type Plan struct {
 
 	session  *Session
 	conflict Conflict
+	// unchanged is [PlanOptions.Unchanged].
+	unchanged []string
 	// podsWillStop indicates that the node is running now, and that the caller stops it before it
 	// applies the plan.
 	podsWillStop bool
@@ -165,12 +167,14 @@ type PlanOptions struct {
 	IgnoreOwnPods bool
 	// RetainOld rejects a volume whose present data would be erased, and not retained in the trash.
 	RetainOld bool
+	// Unchanged names claims and host directories that get no data, even if they are empty and inside a target.
+	Unchanged []string
 }
 
 // Plan checks that all targets can get their data, in that order, and changes no data. The error is a
 // *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
-	p := &Plan{session: s, conflict: options.Conflict}
+	p := &Plan{session: s, conflict: options.Conflict, unchanged: options.Unchanged}
 	p.podsWillStop = options.IgnoreOwnPods && s.agent != nil
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
@@ -422,13 +426,16 @@ func (p *Plan) findEnclaves(c *Change) error {
 }
 
 // mustExclude reports whether a claim inside the volume of another claim must be excluded when the
-// outer claim gets new data. That is so if the inner claim gets its own new data, or has data that
-// is not to be replaced.
+// outer claim gets new data. That is so if the inner claim gets its own new data, has data that
+// is not to be replaced, or is left out by the operator.
 func (p *Plan) mustExclude(n neighbor) bool {
 	for _, c := range p.Changes {
 		if c.Volume.Claim == n.claim && c.at.path == n.dir {
 			return c.Action != Share || p.hasOwnChange(c.at.path)
 		}
+	}
+	if slices.Contains(p.unchanged, n.claim) {
+		return true
 	}
 	empty, err := treetar.IsEmpty(treetar.Tree{Dir: n.dir})
 	return err == nil && !empty
@@ -537,6 +544,11 @@ func (p *Plan) addNotes(c *Change) {
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
 		if within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
 			c.notef("%s shares its files, and has the new data too", Describe(n.claim))
+		}
+		isLeft := slices.ContainsFunc(c.enclaves, func(e enclave) bool { return within(n.dir, filepath.Join(c.at.path, e.path)) })
+		if !within(c.at.path, n.dir) && !isTarget && !isLeft {
+			c.notef("%s is inside it and has no data, so it is filled too; that copy may be inconsistent, so restore it from its own backup",
+				Describe(n.claim))
 		}
 	}
 

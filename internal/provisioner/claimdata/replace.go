@@ -504,6 +504,9 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 			continue
 		case e.description == anotherMount:
 			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)
+		case e.description == notInBackup:
+			p.session.progress.Step(fmt.Sprintf("Warning: %s: the backup has files for %s, which is now excluded: "+
+				"to restore them, remove the exclusion and repeat the command", c.Volume.Claim, path))
 		default:
 			p.session.progress.Step(fmt.Sprintf("Warning: %s: the files for %s are dropped, because it is %s", c.Volume.Claim, path, e.description))
 		}

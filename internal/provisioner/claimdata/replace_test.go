@@ -188,6 +188,19 @@ func TestSharedDirectories(t *testing.T) {
 	}
 }
 
+func TestMissingInnerVolume(t *testing.T) {
+	n := newTestNode(t)
+	outer, inner := n.hostPath("outer", "srv", oldFiles()), n.hostPath("inner", "srv/db", nil)
+	a := archive{claims: map[string]files{outer.Claim: {"new": "monday", "db/rows": "monday"}}}
+	plan, err := n.open(SessionConfig{}).Plan(t.Context(), a.targets(outer), PlanOptions{Conflict: Overwrite, Unchanged: []string{inner.Claim}})
+	testkit.Must(t, err)
+	testkit.Must(t, plan.Apply(t.Context(), a))
+	wantFiles(t, outer.Path, files{"new": "monday"})
+
+	testkit.Must(t, n.restore(a, Overwrite, outer))
+	n.wantStep("shop/inner is inside it and has no data")
+}
+
 func TestPoolAndBackupInsideVolume(t *testing.T) {
 	n := newTestNode(t)
 	n.setClass(dirpool.Class{HostDir: n.path("srv/k8s/volumes"), Quota: dirpool.QuotaNever})
