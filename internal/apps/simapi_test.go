@@ -79,6 +79,7 @@ func (simCore) Events(string) coreclient.EventInterface                   { retu
 func (simCore) ServiceAccounts(string) coreclient.ServiceAccountInterface { return noAccounts{} }
 
 func (c simApps) Deployments(string) appsclient.DeploymentInterface { return simDeployments{w: c.w} }
+
 func (c simApps) ReplicaSets(string) appsclient.ReplicaSetInterface { return simReplicaSets{w: c.w} }
 func (simApps) StatefulSets(string) appsclient.StatefulSetInterface { return noStatefulSets{} }
 func (simApps) DaemonSets(string) appsclient.DaemonSetInterface     { return noDaemonSets{} }

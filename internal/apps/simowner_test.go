@@ -92,7 +92,7 @@ func (a *simApp) call(command string, send func(context.Context, *Controller) er
 
 // run runs a command of holdfast, and reports whether it has succeeded.
 func (a *simApp) run(command string) bool {
-	update := func(c *Controller, ctx context.Context, name string) error { //nolint:revive // the signature of a method expression
+	update := func(c *Controller, ctx context.Context, name string) error {
 		_, err := c.UpdateImages(ctx, name, control.UpdateOptions{SkipRolledBack: command == "update all"})
 		return err
 	}
