@@ -113,7 +113,7 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 		return backup.Index, err
 	}
 
-	data := source.data(backup, c.Progress)
+	data := source.data(backup, Selection{Only: claims}, c.Progress)
 	defer data.Close()
 	f := filling{
 		ClaimConfig: c,

@@ -66,7 +66,7 @@ func (u *upload) commit(ctx context.Context, outcomes []outcome) error {
 		if err != nil {
 			return err
 		}
-		u.done.Omitted = c.state.index.Omitted
+		u.done.Omitted = c.state.index.Missing()
 		u.updateStatus(ctx, func(s *offsite.Status) {
 			s.Parts = c.parts
 			s.LacksFUSE = claimdata.CheckFUSE() != nil

@@ -266,9 +266,9 @@ func (s *imageStream) Next() (*tar.Header, error) {
 }
 
 // noteOlderParts names the volumes that a run could not read, and has carried over from an earlier run.
-func noteOlderParts(index Index, progress claimdata.Progress) {
+func noteOlderParts(index Index, claims Selection, progress claimdata.Progress) {
 	for _, p := range index.Parts {
-		if p.Volume != nil && p.IsCarriedOver {
+		if p.Volume != nil && p.IsCarriedOver && claims.Has(p.Name) {
 			progress.Step(fmt.Sprintf("Warning: %s could not be read at this backup, so its data is as of %s", p.Name, p.Time.Local().Format(time.DateTime)))
 		}
 	}

@@ -177,7 +177,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	announce(r.Progress, plan, r.DryRun)
-	source := r.data(r.backup, r.Progress)
+	source := r.data(r.backup, Selection{Except: r.Exclude}, r.Progress)
 	defer source.Close()
 
 	// An early plan changes a volume before the source has been read to its end.

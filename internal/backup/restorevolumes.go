@@ -95,9 +95,9 @@ type dataSource interface {
 
 // data returns the source of the data of the volumes: the repository, or the rest of the archive that r
 // reads.
-func (s Source) data(r *reader, progress claimdata.Progress) dataSource {
+func (s Source) data(r *reader, claims Selection, progress claimdata.Progress) dataSource {
 	if s.remote != nil {
-		noteOlderParts(r.Index, progress)
+		noteOlderParts(r.Index, claims, progress)
 		return &remoteSource{remote: s.remote, index: r.Index, partial: s.Partial, progress: progress}
 	}
 	return &volumeSource{backup: r, progress: progress}

@@ -16,6 +16,8 @@ type Undone struct {
 	Restored time.Time
 	// Earlier is the time of the restore that the same command would undo next, or zero.
 	Earlier time.Time
+	// WasEmpty indicates that the restore had only filled empty volumes, which retain their data.
+	WasEmpty bool
 }
 
 // Undo gives the selected claims and host directories the data that they had before their last restore or import.
@@ -34,9 +36,12 @@ func Undo(ctx context.Context, c ClaimConfig, selection Selection) (Undone, erro
 		f.claims = append(f.claims, fillingClaim{name: name})
 	}
 
-	done := Undone{Restored: undo.Time()}
+	done := Undone{Restored: undo.Time(), WasEmpty: undo.WasEmpty()}
 	c.Progress.Step(fmt.Sprintf("undoing the restore of %s: %s", done.Restored.Format(time.DateTime), strings.Join(f.names(), ", ")))
-	if err := f.run(ctx); err != nil || c.DryRun {
+	if !done.WasEmpty {
+		err = f.run(ctx)
+	}
+	if err != nil || c.DryRun {
 		return done, f.withExcludeHint(err)
 	}
 	if err := editUnfinishedClaims(c.Instance.Root, nil, f.names()); err != nil {

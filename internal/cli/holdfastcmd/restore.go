@@ -264,7 +264,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 		return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
 	}
 
-	for _, omission := range done.Index.Omitted {
+	for _, omission := range done.Index.Missing() {
 		out.Step("Not in the backup: " + omission.String())
 	}
 	for _, file := range done.MissingFiles {
@@ -347,7 +347,7 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
 	}
 
-	for _, omission := range index.Omitted {
+	for _, omission := range index.Missing() {
 		if slices.Contains(claims, omission.Claim) {
 			out.Step("Not in the backup: " + omission.String())
 		}
@@ -363,6 +363,9 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 		// It is restored as a part of that directory.
 		case !index.Has(claim) && outer != "":
 			out.Step(fmt.Sprintf("%s retains its present data. The backup has it only as a part of %s, all of which --claim %s restores.", subject, outer, shellword.Quote(outer)))
+		case !index.Has(claim) && filepath.IsAbs(claim):
+			// The volume may be a single file.
+			out.Step("Host path " + claim + " is not in the backup, and retains its present data.")
 		case !index.Has(claim):
 			out.Step(subject + " is not in the backup, and retains its present data.")
 		case f.dryRun:

@@ -36,7 +36,11 @@ func (f *restoreFlags) undoRestore(cmd *cobra.Command, g *global, claims backup.
 		out.Step("This was a dry run: the undo is possible, and nothing was changed.")
 		return nil
 	}
-	out.Step("The restore of " + done.Restored.Format(time.DateTime) + " is undone.")
+	outcome := " is undone."
+	if done.WasEmpty {
+		outcome = " only filled empty volumes, so there is no former data to bring back. No data was changed."
+	}
+	out.Step("The restore of " + done.Restored.Format(time.DateTime) + outcome)
 	if !done.Earlier.IsZero() {
 		out.Step("Running this command again would undo the earlier restore or import of " + done.Earlier.Format(time.DateTime) + ".")
 	}

@@ -44,6 +44,11 @@ func (u *Undo) Claims() []string { return u.entries.Claims() }
 // Time returns the time of the restore.
 func (u *Undo) Time() time.Time { return u.entries[0].Time() }
 
+// WasEmpty reports whether all volumes were empty before the restore, so that the undo changes no data.
+func (u *Undo) WasEmpty() bool {
+	return !slices.ContainsFunc(u.entries, func(e undolog.Entry) bool { return !e.WasEmpty })
+}
+
 // LacksData reports whether any of the former data is known to have left the trash. It mounts no device.
 func (u *Undo) LacksData() bool {
 	return slices.ContainsFunc(u.entries, func(e undolog.Entry) bool {
