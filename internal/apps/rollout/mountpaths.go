@@ -41,8 +41,8 @@ func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *F
 				return err
 			}
 		}
-		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and settings, and may start without its data", r.volume, r.from, r.to, r.container),
-			"correct the mount; or, if the change is intended, "+skipChecks)
+		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and no new setting for that path, so it may start without its data", r.volume, r.from, r.to, r.container),
+			"correct the mount; or, if the change is intended, first save the files that the container has written outside its volumes, which are erased with it, and for this one edit "+skipChecks)
 	}
 	return nil
 }
@@ -73,10 +73,18 @@ func (e Edit) remounts() []remount {
 	return remounts
 }
 
-// runsSameProgram reports whether two containers agree in the fields that can name a data directory.
+// runsSameProgram reports whether two containers agree in everything that can name a data directory.
 func runsSameProgram(a, b v1.Container) bool {
+	mounts := slices.Concat(a.VolumeMounts, b.VolumeMounts)
+	namesNoMount := func(text string) bool {
+		return !slices.ContainsFunc(mounts, func(m v1.VolumeMount) bool { return strings.Contains(text, path.Clean(m.MountPath)) })
+	}
 	program := func(c v1.Container) v1.Container {
-		return v1.Container{Name: c.Name, Image: c.Image, Command: c.Command, Args: c.Args, WorkingDir: c.WorkingDir, Env: c.Env, EnvFrom: c.EnvFrom}
+		return v1.Container{
+			Name: c.Name, Image: c.Image, WorkingDir: c.WorkingDir, EnvFrom: c.EnvFrom,
+			Args: slices.DeleteFunc(slices.Concat(c.Command, c.Args), namesNoMount),
+			Env:  slices.DeleteFunc(slices.Clone(c.Env), func(e v1.EnvVar) bool { return e.ValueFrom == nil && namesNoMount(e.Value) }),
+		}
 	}
 	return equality.Semantic.DeepEqual(program(a), program(b))
 }

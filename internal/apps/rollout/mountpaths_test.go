@@ -33,6 +33,7 @@ func TestCheckMountPaths(t *testing.T) {
 		"another spelling":   {before: onClaim, path: "/v/"},
 		"a subdirectory":     {before: onClaim, path: "/v/data"},
 		"new arguments":      {before: onClaim, path: "/w", fields: ", args: [--dir=/w]"},
+		"another setting":    {before: onClaim, path: "/w", fields: ", env: [{name: TZ, value: Etc/UTC}]", held: true},
 		"a rollback":         {before: onClaim, path: "/w", restores: true},
 	} {
 		t.Run(name, func(t *testing.T) {
