@@ -205,7 +205,7 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 	return nil
 }
 
-const skipChecks = "add the annotation " + PreflightAnnotation + `: "false"`
+const skipChecks = "add the annotation " + PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`
 
 // mayProduce reports whether the edit may create an object that it does not define. A custom resource names
 // its product, as a Certificate does its Secret, or the product is named after the resource.

@@ -42,7 +42,7 @@ func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *F
 			}
 		}
 		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and no new setting for that path, so it may start without its data", r.volume, r.from, r.to, r.container),
-			"correct the mount; or, if the change is intended, first save the files that the container has written outside its volumes, which are erased with it, and for this one edit "+skipChecks)
+			"undo the edit; or, if the new mount is right, first copy any files that the container now has at the new path into the volume, because they would be erased or hidden; then "+skipChecks)
 	}
 	return nil
 }
