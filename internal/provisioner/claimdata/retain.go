@@ -157,10 +157,14 @@ func (p *Plan) reportRetained(c *Change) {
 	if dir == "" {
 		return
 	}
+	isInVolume := strings.HasPrefix(dir, top+"/")
 	if c.staged.filesystem.mount != nil {
 		dir = strings.TrimPrefix(dir, top+"/") + " on its disk"
 	}
 	p.session.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, dir))
+	if isInVolume {
+		p.session.progress.Step("That trash is inside the volume, so a pod that runs as root can change what an undo brings back.")
+	}
 }
 
 func exists(path string) bool {
