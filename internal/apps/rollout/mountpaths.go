@@ -22,6 +22,11 @@ type remount struct {
 	dir string
 }
 
+// remountRemedy must not advise a copy into the volume. If the edit corrects an earlier typo, the volume has the
+// real data, and the container a new, empty database.
+const remountRemedy = "if the new mount is a mistake, correct it; if it is right, what the container has written outside its volumes will be erased: " +
+	"stop its clients and save that data outside the pod, without overwriting the volume; then " + skipChecks
+
 // checkMountPaths holds an edit that moves a volume away from the path at which an unchanged program expects it.
 // The program would start without its data, and write to a directory that is erased with the container.
 func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *Findings) error {
@@ -42,7 +47,7 @@ func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *F
 			}
 		}
 		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and no new setting for that path, so it may start without its data", r.volume, r.from, r.to, r.container),
-			"undo the edit; or, if the new mount is right, first copy any files that the container now has at the new path into the volume, because they would be erased or hidden; then "+skipChecks)
+			remountRemedy)
 	}
 	return nil
 }
