@@ -95,6 +95,9 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
 		a.onActivated()
+		// No pod may get the old images before the record names them. A full disk must not prevent a
+		// rollback, though, so the error is left to the next round, which saves again.
+		_ = c.save()
 		return nil
 	})
 }

@@ -91,8 +91,11 @@ func (a *simApp) patch(patch string) {
 	a.require(json.Unmarshal([]byte(patch), a.deployment) == nil, "a patch is valid")
 }
 
-// rollOut is the Deployment controller.
+// rollOut is the Deployment controller. It runs in the agent, so it stops when that is killed.
 func (a *simApp) rollOut() {
+	if a.w.agent.writesLeft == 0 {
+		return
+	}
 	d := a.deployment
 	if d != nil && d.Status.ObservedGeneration < d.Generation {
 		c := d.Spec.Template.Spec.Containers[0]

@@ -25,7 +25,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-var histories = flag.Uint64("histories", 2000, "the number of histories in TestSimulation")
+var histories = flag.Uint64("histories", defaultHistories(), "the number of histories in TestSimulation")
+
+// defaultHistories allows for the race detector, with which a history takes several times as long.
+func defaultHistories() uint64 {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		return 100
+	}
+	return 2000
+}
 
 // TestSimulation takes the real Controller through random histories in simulated time. The documents, the
 // checks, the verdicts, the pins and the encoding of the records are real too. Charts are not simulated.
