@@ -79,7 +79,10 @@ func (n stateNode) awaitPairs(states map[string]string) {
 		}
 		for pair, want := range states {
 			for _, name := range namesOfPair(pair) {
-				if app := apps[name]; app.State != want {
+				app := apps[name]
+				// containerd gives up on the silent registry after a while, and a slow test may miss the check.
+				timedOut := want == "Checking" && app.State == "Held" && strings.Contains(app.Message, "timeout")
+				if app.State != want && !timedOut {
 					return fmt.Errorf("%s is %s (%s), want %s", name, app.State, app.Message, want)
 				}
 			}
@@ -121,7 +124,7 @@ func (n stateNode) unblockRollbacks() {
 	n.kubectl("label", "node", n.name, "rollbacks=allowed")
 }
 
-// enterStates brings about pairStates with the earlier release. No pull from silentRegistry ends.
+// enterStates brings about pairStates with the earlier release. silentRegistry never responds.
 func (n stateNode) enterStates(silentRegistry string) {
 	n.t.Helper()
 	for pair := range pairStates() {
