@@ -27,7 +27,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: runtime/go.mod # it needs the newest Go
+          # Of all modules, this one needs the newest Go.
+          go-version-file: runtime/go.mod
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
       - name: Lint, verify and make test
@@ -82,7 +83,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: runtime/go.mod # it needs the newest Go
+          # Of all modules, this one needs the newest Go.
+          go-version-file: runtime/go.mod
           cache: false
       # With systemd online, the package registers QEMU for arm64 binaries.
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq qemu-user-static
