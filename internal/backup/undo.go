@@ -21,8 +21,9 @@ type Undone struct {
 }
 
 // Undo gives the selected claims and host directories the data that they had before their last restore or import.
-// It stops and starts their applications as RestoreClaims does.
-func Undo(ctx context.Context, c ClaimConfig, selection Selection) (Undone, error) {
+// It stops and starts their applications as RestoreClaims does. Data that has been changed in the trash is
+// rejected, unless acceptChanged is set.
+func Undo(ctx context.Context, c ClaimConfig, selection Selection, acceptChanged bool) (Undone, error) {
 	gate, err := nodeconfig.SavedGate(c.Instance)
 	if err != nil {
 		return Undone{}, err
@@ -31,6 +32,7 @@ func Undo(ctx context.Context, c ClaimConfig, selection Selection) (Undone, erro
 	if err != nil {
 		return Undone{}, err
 	}
+	undo.AcceptChanged = acceptChanged
 	f := filling{ClaimConfig: c, isRestore: true, undo: undo}
 	for _, name := range undo.Claims() {
 		f.claims = append(f.claims, fillingClaim{name: name})

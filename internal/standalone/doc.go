@@ -22,6 +22,7 @@
 //	inspect        reports that need no running node: check, diff, doctor
 //	clusterexport  holdfast export
 //	encryption     encryption at rest and its keys
+//	hiddentrash    the mounts that hide replaced data from containers
 //	oneshot        holdfast run
 //	teardown       holdfast down and uninstall
 package standalone

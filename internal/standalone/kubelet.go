@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/hiddentrash"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
 
@@ -118,6 +119,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		cfg.WaitDrained = services.WaitDrained
 		cfg.Forwarder = env.address
 	}
+	hider := hiddentrash.Hider{PodsDir: env.in.PodsDir(), TrashesIn: storage.gate.TrashesIn}
+	cfg.RuntimeInterceptors = append(cfg.RuntimeInterceptors, hider.Intercept)
 	if err := configureKubelet(&cfg, env, runtimeEndpoint, endpoint.Port()); err != nil {
 		return nil, err
 	}

@@ -74,7 +74,8 @@ Data that is replaced goes to the trash, and --undo brings it back. If there is
 no room to retain it, the command says so first, and asks on a terminal.
 
 --partial restores what is readable of a damaged repository, names the rest, and
-exits with 1. It replaces only data that can stay in the trash.
+exits with 1. It replaces only data that can stay in the trash. With --undo, it
+brings back data even if that has been changed in the trash.
 
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
@@ -94,7 +95,8 @@ an empty store and applies the manifest directory to it.`,
 			if cmd.Flags().Changed("output") && !f.repository.list {
 				return errors.New("--output needs --list")
 			}
-			if f.undo && (len(args) > 0 || f.repository.isSet()) {
+			selectsBackup := len(args) > 0 || f.repository != repositoryFlags{partial: f.repository.partial}
+			if f.undo && selectsBackup {
 				return errors.New("--undo reads no backup: select the restore with --application or --claim, or with neither for the last one")
 			}
 			want := 1

@@ -27,7 +27,7 @@ func (f *restoreFlags) undoRestore(cmd *cobra.Command, g *global, claims backup.
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	done, err := backup.Undo(ctx, backup.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirmation(cmd), Progress: out}, claims)
+	done, err := backup.Undo(ctx, backup.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirmation(cmd), Progress: out}, claims, f.repository.partial)
 	if err != nil {
 		return fmt.Errorf("undo the restore: %w", err)
 	}

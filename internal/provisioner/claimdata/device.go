@@ -43,6 +43,14 @@ func (f filesystem) close() {
 	}
 }
 
+// describe returns how messages name a path in the filesystem.
+func (f filesystem) describe(path string) string {
+	if f.mount == nil {
+		return path
+	}
+	return strings.TrimPrefix(path, f.dir+"/") + " on its disk"
+}
+
 // hostDirs returns the directories through which a container may have access to the filesystem's
 // files. The mount that openFilesystem creates is in no mount table, so for a device the result is
 // the device's other mounts.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -108,6 +107,11 @@ func (g *Gate) retain(e undolog.Entry, top, old string) (err error) {
 	if e.Period == 0 {
 		return nil
 	}
+	// Without a digest, an undo warns that it cannot check the data.
+	if digest, err := fstrash.Digest(old); err == nil {
+		_ = g.undoLog().Edit(e.ID, func(e *undolog.Entry) { e.Digest = digest })
+	}
+
 	if pool := dirpool.Pool(e.Pool); pool != "" && g.cfg.Owner.Register(pool) == nil {
 		err = pool.Receive(old, e.Name(), dirpool.Record{Claim: e.Claim, Bytes: max(e.Bytes, 1)}, e.Period)
 	}
@@ -152,18 +156,9 @@ func (g *Gate) retainInterrupted(v *Volume, top filesystem, old string) error {
 
 // reportRetained says where the former data of a volume is.
 func (p *Plan) reportRetained(c *Change) {
-	top := cmp.Or(c.staged.filesystem.dir, c.entry.Path)
-	dir := findRetained(c.entry, top)
-	if dir == "" {
-		return
-	}
-	isInVolume := strings.HasPrefix(dir, top+"/")
-	if c.staged.filesystem.mount != nil {
-		dir = strings.TrimPrefix(dir, top+"/") + " on its disk"
-	}
-	p.session.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, dir))
-	if isInVolume {
-		p.session.progress.Step("That trash is inside the volume, so a pod that runs as root can change what an undo brings back.")
+	top := c.staged.filesystem
+	if dir := findRetained(c.entry, cmp.Or(top.dir, c.entry.Path)); dir != "" {
+		p.session.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -21,6 +22,9 @@ var errNotInTrash = errors.New("its former data has expired, was erased to free 
 // An Undo reverses one restore or import. It renames the retained data into place, so it needs no free space.
 // An undo that was interrupted continues when it is repeated.
 type Undo struct {
+	// AcceptChanged brings back former data even if it has been changed in the trash.
+	AcceptChanged bool
+
 	gate    *Gate
 	entries undolog.Entries
 }
@@ -77,7 +81,7 @@ func (s *Session) PlanUndo(ctx context.Context, u *Undo, objects Objects, ignore
 	p := &Plan{session: s, conflict: Overwrite}
 	refused := &RefusedError{}
 	for _, claim := range u.Claims() {
-		c, err := p.planUndo(ctx, u.entries.Filter(func(e undolog.Entry) bool { return e.Claim == claim }), objects)
+		c, err := p.planUndo(ctx, u, claim, objects)
 		if err == nil && c.writes() {
 			err = p.checkUnused(c, ignoreOwnPods)
 		}
@@ -95,7 +99,8 @@ func (s *Session) PlanUndo(ctx context.Context, u *Undo, objects Objects, ignore
 
 // planUndo plans the undo of one volume. The volume has several entries if its restore was repeated after an
 // interruption. The first replacement that took effect has the data from before the restore.
-func (p *Plan) planUndo(ctx context.Context, entries undolog.Entries, objects Objects) (_ *Change, err error) {
+func (p *Plan) planUndo(ctx context.Context, u *Undo, claim string, objects Objects) (_ *Change, err error) {
+	entries := u.entries.Filter(func(e undolog.Entry) bool { return e.Claim == claim })
 	first := entries[0]
 	v := HostDirectory(first.Claim)
 	if !filepath.IsAbs(first.Claim) {
@@ -133,6 +138,9 @@ func (p *Plan) planUndo(ctx context.Context, entries undolog.Entries, objects Ob
 	for _, e := range entries {
 		switch {
 		case findRetained(e, top.dir) != "":
+			if err := u.checkUnchanged(c, e, top); err != nil {
+				return nil, err
+			}
 			return c, p.planReturn(c, e, top.dir)
 		case e.State == undolog.Replaced:
 			return nil, errNotInTrash
@@ -143,6 +151,31 @@ func (p *Plan) planUndo(ctx context.Context, entries undolog.Entries, objects Ob
 	}
 	c.notef("the restore was interrupted before it changed this data")
 	return c, nil
+}
+
+// checkUnchanged returns an error if the former data of an entry has been changed in the trash. Containers cannot
+// reach the trash, but the host's own processes can.
+func (u *Undo) checkUnchanged(c *Change, e undolog.Entry, top filesystem) error {
+	if e.Whole {
+		return nil
+	}
+	if e.Digest == "" {
+		c.notef("it is not known whether its former data has been changed in the trash")
+		return nil
+	}
+	dir := findRetained(e, top.dir)
+	digest, err := fstrash.Digest(dir)
+	switch {
+	case digest == e.Digest:
+		return nil
+	case u.AcceptChanged:
+		c.notef("its former data has been changed in the trash, and comes back as it is now")
+		return nil
+	case err != nil:
+		return fmt.Errorf("check its former data: %w: give --partial to bring it back unchecked", err)
+	default:
+		return fmt.Errorf("its former data in %s has been changed since the restore: give --partial to bring it back as it is now", top.describe(dir))
+	}
 }
 
 // planReturn makes a change bring back the data of an entry. top is the top directory of the volume.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -22,12 +23,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func (n *testNode) undo() error {
+func (n *testNode) undo() error { return n.undoAccepting(false) }
+
+func (n *testNode) undoAccepting(changed bool) error {
 	s := n.open(SessionConfig{})
 	undo, err := s.LastRestore(allUsed)
 	if err != nil {
 		return err
 	}
+	undo.AcceptChanged = changed
 	plan, err := s.PlanUndo(n.t.Context(), undo, n.objects, false)
 	if err != nil {
 		return err
@@ -113,6 +117,55 @@ func TestUndoReturnsSymlinkAboveExcludedPath(t *testing.T) {
 			wantFiles(t, v.Path, oldFiles())
 			wantFiles(t, n.path("disk"), files{"thumbs/a": "a"})
 		})
+	}
+}
+
+func TestUndoRejectsChangedData(t *testing.T) {
+	for name, change := range map[string]func(file string) error{
+		"removed":   os.Remove,
+		"renamed":   func(file string) error { return os.Rename(file, file+"2") },
+		"rewritten": func(file string) error { return os.WriteFile(file, []byte("sunday"), 0o644) },
+		"chmod":     func(file string) error { return os.Chmod(file, 0o600) },
+		"chown":     func(file string) error { return os.Chown(filepath.Dir(file), 70, 70) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			smallDisk(t, n.path("disk"), "8m")
+			v := HostDirectory(n.path("disk"))
+			files{"a/note": "friday"}.write(t, v.Path)
+			testkit.Must(t, os.Chtimes(n.path("disk/a/note"), time.Time{}, time.Unix(1, 0)))
+			testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
+			retained, err := filepath.Glob(filepath.Join(v.Path, treetar.TrashName, "*/a/note"))
+			testkit.Must(t, err)
+			testkit.Must(t, change(retained[0]))
+
+			wantError(t, n.undo(), "has been changed since the restore")
+			wantFiles(t, v.Path, newFiles())
+			testkit.Must(t, n.undoAccepting(true))
+			if !exists(n.path("disk/a")) {
+				t.Error("the changed data has not come back on request")
+			}
+		})
+	}
+}
+
+func TestTrashesIn(t *testing.T) {
+	n := newTestNode(t)
+	smallDisk(t, n.path("mnt/disk"), "8m")
+	volumes := []*Volume{n.hostPath("a", "mnt/disk/a", oldFiles()), n.hostPath("b", "srv", oldFiles())}
+	testkit.Must(t, n.restore(archiveOf(volumes...), Overwrite, volumes...))
+	testkit.Must(t, os.Symlink(n.path("mnt"), n.path("link")))
+	for dir, want := range map[string][]string{
+		n.path("mnt/disk"):                      {treetar.TrashName},
+		n.path("link") + "/":                    {"disk/" + treetar.TrashName},
+		n.path("root"):                          {"volumes/.deleted"},
+		n.path("mnt/disk/a"):                    nil,
+		n.path("mnt/disk/" + treetar.TrashName): nil,
+		"/":                                     nil,
+	} {
+		if got := New(n.cfg).TrashesIn(dir); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", dir, got, want)
+		}
 	}
 }
 

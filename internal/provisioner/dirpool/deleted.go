@@ -11,6 +11,9 @@ import (
 
 func (p Pool) deleted(name string) string { return filepath.Join(string(p), deletedDir, name) }
 
+// TrashDir returns the directory with all deleted volumes.
+func (p Pool) TrashDir() string { return p.deleted("") }
+
 // DeletedPath is Path for a deleted volume.
 func (p Pool) DeletedPath(name string) string { return filepath.Join(p.deleted(name), dataDir) }
 

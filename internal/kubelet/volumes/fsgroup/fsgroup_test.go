@@ -96,6 +96,18 @@ func TestSet(t *testing.T) {
 	}
 }
 
+func TestSetSkipsTheTrash(t *testing.T) {
+	testenv.Need(t, "root")
+	dir := t.TempDir()
+	file := filepath.Join(dir, trashName, "file")
+	testkit.Must(t, os.Mkdir(filepath.Dir(file), 0o700))
+	write(t, file, 0o600)
+	set(t, dir)
+	if got := describe(t, file); got != "-rw------- 0" {
+		t.Errorf("the file in the trash: %s", got)
+	}
+}
+
 // describe returns a file's permissions in the format of ls(1), and its group.
 func describe(t *testing.T, path string) string {
 	t.Helper()

@@ -15,6 +15,9 @@ import (
 // inTree confines an open to its directory: it neither escapes nor crosses a mount.
 const inTree = unix.RESOLVE_NO_XDEV | unix.RESOLVE_BENEATH
 
+// trashName is the directory with the data that a restore has replaced. It is not a part of the volume.
+const trashName = ".holdfast-trash"
+
 // changeTree changes the whole tree at path, which may be a single file.
 func (s *setter) changeTree(path string) {
 	fd, err := openAt(unix.AT_FDCWD, nameOf(path), unix.O_PATH|unix.O_NOFOLLOW, 0)
@@ -191,7 +194,9 @@ func (w *walker) changeByFD(name cname) outcome {
 	}
 
 	if isDir(&stat) {
-		w.subdir(fd, w.pathOf(name))
+		if name.String() != trashName {
+			w.subdir(fd, w.pathOf(name))
+		}
 		return skipped
 	}
 	if stat.Nlink > 1 {

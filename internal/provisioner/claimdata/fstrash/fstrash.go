@@ -25,13 +25,14 @@ const erasingSuffix = ".erasing"
 type Trash string
 
 // Path returns the directory of the data with that name.
-func (t Trash) Path(name string) string { return filepath.Join(t.dir(), name) }
+func (t Trash) Path(name string) string { return filepath.Join(t.Dir(), name) }
 
-func (t Trash) dir() string { return filepath.Join(string(t), treetar.TrashName) }
+// Dir returns the directory with all data of the trash.
+func (t Trash) Dir() string { return filepath.Join(string(t), treetar.TrashName) }
 
 // with calls use with a path of the trash that no other process can redirect.
 func (t Trash) with(use func(dir string) error) error {
-	f, err := os.OpenFile(t.dir(), os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	f, err := os.OpenFile(t.Dir(), os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -52,7 +53,7 @@ func (t Trash) Has(name string) bool {
 
 // Put durably moves the directory from into the trash.
 func (t Trash) Put(from, name string) error {
-	if err := os.Mkdir(t.dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(t.Dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	defer t.Tidy()
@@ -87,4 +88,4 @@ func (t Trash) Erase(name string) error {
 }
 
 // Tidy removes the trash if it is empty.
-func (t Trash) Tidy() { _ = unix.Rmdir(t.dir()) }
+func (t Trash) Tidy() { _ = unix.Rmdir(t.Dir()) }

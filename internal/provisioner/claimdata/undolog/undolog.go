@@ -66,6 +66,10 @@ type Entry struct {
 	// Whole indicates that the volume was replaced along with its quota or image file.
 	Whole bool `json:"whole,omitempty"`
 
+	// Digest summarizes the former data as it went to the trash. It is empty for a whole volume, which no pod
+	// can reach, and if the data could not be listed.
+	Digest string `json:"digest,omitempty"`
+
 	// Period is how long the former data is retained. It is 0 if the data is erased.
 	Period time.Duration `json:"period"`
 	// Age is how long the node has run since the replacement.
@@ -186,10 +190,15 @@ func (l Log) Update(change func(Entries) Entries) error {
 
 // SetState updates the state of one entry.
 func (l Log) SetState(id int64, state State) error {
+	return l.Edit(id, func(e *Entry) { e.State = state })
+}
+
+// Edit updates one entry.
+func (l Log) Edit(id int64, edit func(*Entry)) error {
 	return l.Update(func(all Entries) Entries {
 		for i := range all {
 			if all[i].ID == id {
-				all[i].State = state
+				edit(&all[i])
 			}
 		}
 		return all
