@@ -12,16 +12,16 @@ import (
 )
 
 // planEvictions makes room for the demands in the trashes outside the pools, so that the data which one restore has
-// retained does not prevent the next. It adds that room to the disks of the demands. total has the bytes that the
-// plan writes to each disk.
-func (p *Plan) planEvictions(ctx context.Context, demands []demand, total map[diskID]int64) error {
+// retained does not prevent the next. It adds that room to the disks of the demands. expected has the bytes that
+// the plan is expected to write to each disk.
+func (p *Plan) planEvictions(ctx context.Context, demands []demand, expected map[diskID]int64) error {
 	entries, _ := p.session.undoLog().Read() // Without the log, no trash is known.
 	for i := range demands {
 		d := &demands[i]
 		if d.change.newVolume || len(entries) == 0 {
 			continue
 		}
-		shortage := total[d.disk.id] + p.session.ownTrashReserve(d.disk) - d.disk.available
+		shortage := expected[d.disk.id] + p.session.ownTrashReserve(d.disk) - d.disk.available
 		freed, err := p.chooseEvictions(ctx, d.change, entries, shortage)
 		if err != nil {
 			return &RefusedError{Claims: []string{d.change.Volume.Claim}, Causes: []error{err}}
@@ -38,24 +38,16 @@ func (p *Plan) planEvictions(ctx context.Context, demands []demand, total map[di
 	return nil
 }
 
-// chooseEvictions selects the oldest data in the trashes of a volume, until that covers a shortage of bytes.
+// chooseEvictions selects data in the trashes of a volume, until that covers a shortage of bytes.
 func (p *Plan) chooseEvictions(ctx context.Context, c *Change, entries undolog.Entries, shortage int64) (freed int64, _ error) {
 	top, err := openFilesystem(ctx, c.Volume, c.at.path, false)
 	if err != nil {
 		return 0, err
 	}
 	defer top.close()
-	if c.Need == (Usage{}) && c.Action == Replace {
-		// A stream of unknown size is most likely another version of the present data.
-		present, err := treetar.Measure(ctx, treeOf(top.dir, c.enclaves))
-		if err != nil {
-			return 0, err
-		}
-		shortage += present.Space
-	}
 
 	trashes := trashesOf(p.session.newEntry(c.Volume, c.at), top.dir)
-	for _, e := range entries {
+	for _, e := range entries.InErasureOrder() {
 		for _, trash := range trashes {
 			if freed >= shortage || !trash.Has(e.Name()) {
 				continue
@@ -66,15 +58,42 @@ func (p *Plan) chooseEvictions(ctx context.Context, c *Change, entries undolog.E
 			}
 			freed += retained.Space
 			c.evicts = append(c.evicts, e)
-			c.Notes = append(c.Notes, evictionNote(e))
+			c.noteTrashErasure(evictionNote(e, c.Volume.Claim))
 		}
 	}
 	return freed, nil
 }
 
-func evictionNote(e undolog.Entry) string {
-	return fmt.Sprintf("to make room, the data that %s had until %s is ERASED from the trash, so the restore of that time cannot be undone",
-		Describe(e.Claim), e.Time().Format(time.DateTime))
+// evictionNote announces that the data of an entry makes room for the new data of a claim.
+func evictionNote(e undolog.Entry, claim string) string {
+	note := fmt.Sprintf("to make room, the data that %s had until %s is ERASED from the trash", Describe(e.Claim), e.Time().Format(time.DateTime))
+	switch {
+	case e.Restore == 0:
+		return note
+	case e.Claim == claim:
+		// Only the operator knows whether that data matters more than what has been written since.
+		return note + ", so the restore of that time cannot be undone; to lose the present data instead, undo that restore first"
+	default:
+		return note + ", so the restore of that time cannot be undone"
+	}
+}
+
+// notePoolErasures announces, once for each disk, that the plan makes the provisioner erase the trash of a pool.
+func (p *Plan) notePoolErasures(demands []demand, expected map[diskID]int64) {
+	noted := map[diskID]bool{}
+	for _, d := range demands {
+		reserve, hasTrash := p.session.trashReserve(d.disk)
+		bytes := expected[d.disk.id]
+		if hasTrash && bytes > 0 && d.disk.available-bytes < reserve && !noted[d.disk.id] {
+			noted[d.disk.id] = true
+			d.change.noteTrashErasure(`to make room, the node will ERASE the oldest volumes that "holdfast disks" lists as trash on its disk`)
+		}
+	}
+}
+
+func (c *Change) noteTrashErasure(note string) {
+	c.trashErasures = append(c.trashErasures, note)
+	c.Notes = append(c.Notes, note)
 }
 
 // evict erases what chooseEvictions has selected. top is the top directory of the volume.

@@ -68,7 +68,7 @@ type expiry struct {
 	saved time.Time
 }
 
-// pass erases what is due, the oldest data first. It returns the time until the next pass, or 0 if there is none.
+// pass erases what is due. It returns the time until the next pass, or 0 if there is none.
 func (x *expiry) pass() time.Duration {
 	entries, err := x.undoLog().Read()
 	if err != nil {
@@ -80,7 +80,7 @@ func (x *expiry) pass() time.Duration {
 
 	interval := ageSaveInterval
 	var gone undolog.Entries
-	for _, e := range entries {
+	for _, e := range entries.InErasureOrder() {
 		if _, ok := x.born[e.ID]; !ok {
 			x.born[e.ID] = time.Now().Add(-e.Age)
 		}

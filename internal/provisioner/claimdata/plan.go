@@ -86,6 +86,8 @@ type Change struct {
 	erasure string
 	// evicts is the older data in the trash that is erased to make room.
 	evicts undolog.Entries
+	// trashErasures are the notes that say what is erased from the trash.
+	trashErasures []string
 	// undoes is set if the new data is the former data of that entry.
 	undoes *undolog.Entry
 	// ahead, if not nil, has the data that [Plan.WriteAhead] has written for a stage.
@@ -234,8 +236,8 @@ func (p *Plan) TouchesVolumes() bool {
 // plan erases from the trash.
 func (p *Plan) Erasures() (notes []string) {
 	for _, c := range p.Changes {
-		for _, e := range c.evicts {
-			notes = append(notes, c.Volume.Claim+": "+evictionNote(e))
+		for _, note := range c.trashErasures {
+			notes = append(notes, c.Volume.Claim+": "+note)
 		}
 		if c.erasure != "" {
 			notes = append(notes, c.Volume.Claim+": "+c.erasure)

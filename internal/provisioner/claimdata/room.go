@@ -166,12 +166,15 @@ func (p *Plan) planSpace(ctx context.Context) error {
 	}
 
 	total := map[diskID]int64{}
+	expected := map[diskID]int64{}
 	for _, d := range demands {
 		total[d.disk.id] += d.bytes
+		expected[d.disk.id] += expectedBytes(ctx, d)
 	}
-	if err := p.planEvictions(ctx, demands, total); err != nil {
+	if err := p.planEvictions(ctx, demands, expected); err != nil {
 		return err
 	}
+	p.notePoolErasures(demands, expected)
 	for _, d := range demands {
 		if total[d.disk.id] > d.disk.free && !d.disk.compresses {
 			p.sequential = true
@@ -184,9 +187,25 @@ func (p *Plan) planSpace(ctx context.Context) error {
 		}
 	}
 	for _, d := range demands {
-		p.chooseTrash(d.change, d.disk, total[d.disk.id])
+		p.chooseTrash(d.change, d.disk, expected[d.disk.id])
 	}
 	return nil
+}
+
+// expectedBytes returns what a change is expected to write. A stream of unknown size is most likely another version
+// of the present data. That estimate decides only about the trash, and never rejects the change.
+func expectedBytes(ctx context.Context, d demand) int64 {
+	c := d.change
+	if d.bytes > 0 || c.Need != (Usage{}) || c.Action != Replace || c.damaged {
+		return d.bytes
+	}
+	top, err := openFilesystem(ctx, c.Volume, c.at.path, false)
+	if err != nil {
+		return 0 // The write reports it.
+	}
+	defer top.close()
+	present, _ := treetar.Measure(ctx, treeOf(top.dir, c.enclaves)) // Damaged data must not prevent its own replacement.
+	return present.Space
 }
 
 // checkSequence returns an error unless the volumes fit one after the other, if the old data of each
@@ -329,7 +348,7 @@ func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 }
 
 // chooseTrash decides where the old data of a volume is retained, and says so if it is not.
-// written is the number of bytes that the whole plan writes to the volume's disk d.
+// written is the number of bytes that the whole plan is expected to write to the volume's disk d.
 func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	s := p.session
 	e := &c.entry

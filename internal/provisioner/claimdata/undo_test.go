@@ -240,3 +240,53 @@ func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
 	wantError(t, n.undo(), "erased to free space")
 	wantFiles(t, v.Path, large("b"))
 }
+
+// The note about an erasure names a way to retain the original data. An undo turns the restored copy into the data
+// that is erased first, even before older data of another volume.
+func TestTrashErasesRestoredCopiesFirst(t *testing.T) {
+	large := func(fill string) files { return files{"f": strings.Repeat(fill, 3<<20)} }
+	n := newTestNode(t)
+	smallDisk(t, n.path("disk"), "8m")
+	other, v := n.hostPath("other", "disk/other", oldFiles()), n.hostPath("db", "disk/db", large("a"))
+	version := func(fill string) archive { return archive{claims: map[string]files{v.Claim: large(fill)}} }
+	testkit.Must(t, n.restore(archiveOf(other), Overwrite, other))
+	testkit.Must(t, n.restore(version("b"), Overwrite, v))
+
+	plan, err := n.open(SessionConfig{}).Plan(t.Context(), version("c").targets(v), PlanOptions{Conflict: Overwrite})
+	testkit.Must(t, err)
+	if notes := strings.Join(plan.Erasures(), "\n"); !strings.Contains(notes, "undo that restore first") {
+		t.Errorf("the erasures are %q", notes)
+	}
+
+	testkit.Must(t, n.undo())
+	testkit.Must(t, n.restore(version("c"), Overwrite, v))
+	testkit.Must(t, n.undo())
+	testkit.Must(t, n.undo())
+	wantFiles(t, v.Path, large("a"))
+	wantFiles(t, other.Path, oldFiles())
+}
+
+func TestErasureOfAPoolsTrashIsAnnounced(t *testing.T) {
+	large := files{"f": strings.Repeat("x", 2<<20)}
+	host := realPath(t.TempDir())
+	smallDisk(t, host, "8m")
+	n := newTestNodeIn(t, host)
+	n.cfg.EvictionThreshold = func(int64) int64 { return 3 << 20 }
+	v := n.directory("db", large)
+	a := archive{claims: map[string]files{v.Claim: large}}
+	erasures := func(target Target) string {
+		plan, err := n.open(SessionConfig{}).Plan(t.Context(), []Target{target}, PlanOptions{Conflict: Overwrite})
+		testkit.Must(t, err)
+		return strings.Join(plan.Erasures(), "\n")
+	}
+	if notes := erasures(a.targets(v)[0]); notes != "" {
+		t.Fatalf("with room for both versions, the erasures are %q", notes)
+	}
+
+	testkit.Must(t, n.restore(a, Overwrite, v))
+	for name, target := range map[string]Target{"restore": a.targets(v)[0], "import": {Volume: v}} {
+		if notes := erasures(target); !strings.Contains(notes, "ERASE the oldest volumes") {
+			t.Errorf("the erasures of a second %s are %q", name, notes)
+		}
+	}
+}

@@ -113,6 +113,15 @@ func (all Entries) Claims() (claims []string) {
 	return claims
 }
 
+// InErasureOrder returns the entries in the order in which their data makes room. The data that an undo has
+// replaced is first, because it came from a backup. The rest follows, the oldest data first.
+func (all Entries) InErasureOrder() Entries {
+	return slices.Concat(
+		all.Filter(func(e Entry) bool { return e.Restore == 0 }),
+		all.Filter(func(e Entry) bool { return e.Restore != 0 }),
+	)
+}
+
 // LastRestore returns the entries that the selected claims have in the last restore of any of them.
 func (all Entries) LastRestore(selected func(claim string) bool) Entries {
 	candidates := all.Filter(func(e Entry) bool { return e.Restore != 0 && selected(e.Claim) })
