@@ -2,7 +2,6 @@ package backup
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -299,74 +298,4 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 		return err
 	}
 	return os.Remove(file.Name()) // The runtime cannot load a part of an archive.
-}
-
-// restoreHostPaths fills the host directories of the backup that are missing or empty. A directory with
-// files may belong to the host's system by now, so it is never replaced.
-func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.Session, source claimdata.Source) error {
-	// The snapshot of a directory includes the directories inside it, but of another instant, or read without a
-	// freeze. So all are checked first, and an inner directory's own snapshot then replaces that copy.
-	var parts []Part
-	emptyDirs := map[string]string{}
-	for _, p := range r.backup.Parts {
-		if r.remote == nil || !p.isHostPath() || slices.Contains(r.Exclude, p.Name) {
-			continue
-		}
-		parts = append(parts, p)
-		// restoreHostPath reports an error that persists.
-		if plan, err := r.planHostPath(ctx, session, p.Volume, claimdata.Reject); err == nil {
-			emptyDirs[p.Name] = plan.Changes[0].Dir()
-		}
-	}
-	slices.SortStableFunc(parts, func(a, b Part) int {
-		return strings.Compare(cmp.Or(emptyDirs[a.Name], a.Name), cmp.Or(emptyDirs[b.Name], b.Name))
-	})
-
-	for _, p := range parts {
-		err := r.restoreHostPath(ctx, session, source, p.Volume, emptyDirs[p.Name])
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if errors.Is(err, errPartial) || isRepositoryFailure(err) {
-			r.remote.lose(p.Name, "the whole directory")
-		}
-		if err != nil {
-			left := LeftHostPath{Path: p.Name, Snapshot: fmt.Sprintf("%.8s:%s", p.Snapshot, p.path()), Cause: err}
-			r.done.LeftHostPaths = append(r.done.LeftHostPaths, left)
-		}
-	}
-	return nil
-}
-
-func (r *restoration) planHostPath(ctx context.Context, session *claimdata.Session, v *claimdata.Volume, conflict claimdata.Conflict) (*claimdata.Plan, error) {
-	target := r.backup.target(v)
-	return session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: conflict, IgnoreOwnPods: true})
-}
-
-// restoreHostPath fills one host directory. It returns an error if the directory has files, unless it is
-// emptyDir, which had none before the restore. A restored symlink may have redirected the path since.
-func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume, emptyDir string) error {
-	plan, err := r.planHostPath(ctx, session, v, claimdata.Preserve)
-	if err == nil && plan.Changes[0].Dir() == emptyDir {
-		plan, err = r.planHostPath(ctx, session, v, claimdata.Overwrite)
-	}
-	if err != nil {
-		return err
-	}
-	if len(plan.Claims(claimdata.Leave)) > 0 {
-		return errors.New("it has files on this host")
-	}
-
-	announce(r.Progress, plan, r.DryRun)
-	if r.DryRun {
-		return nil
-	}
-	return plan.Apply(ctx, source)
-}
-
-// A LeftHostPath is a host directory that a restore has not filled.
-type LeftHostPath struct {
-	Path     string
-	Snapshot string // the argument of "restic restore" for its files
-	Cause    error
 }

@@ -28,7 +28,7 @@ type RestoreConfig struct {
 	RootDir string // default: /var/lib/holdfast
 	// NewIdentity chooses a new ID and subnet instead of the backup's.
 	NewIdentity bool
-	// Conflict says what happens to a claim that already has data on this host.
+	// Conflict says what happens to a claim or a host directory that already has data on this host.
 	Conflict claimdata.Conflict
 	// Exclude names the claims, as NAMESPACE/NAME, and the host directories whose data is not restored.
 	Exclude []string
@@ -57,6 +57,8 @@ type Restored struct {
 	Deferred []string
 	// Inherited are the pools that the node has taken over from the node that it replaces.
 	Inherited []string
+	// ReplacedHostPaths are the host directories whose former files an undo brings back.
+	ReplacedHostPaths []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
@@ -131,7 +133,9 @@ type restoration struct {
 	in *instance.Instance
 	// config has the settings of the restored node.
 	config nodeconfig.Config
-	done   Restored
+	// overwritten are the host directories that are planned along with the claims.
+	overwritten []Part
+	done        Restored
 }
 
 func (r *restoration) run(ctx context.Context) (err error) {
@@ -282,7 +286,8 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 		}
 	}
 	claims := Selection{Except: r.Exclude}
-	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial}
+	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial, Unchanged: r.excludedHostPaths()}
+	r.selectOverwrittenHostPaths(ctx, session)
 
 	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
 	// plan has the exact sizes, which the verification has measured.
@@ -291,7 +296,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 		return nil, err
 	}
 	mayHavePodsWithoutAgent := r.in.ID != "" && !r.running
-	if plan.TouchesVolumes() && mayHavePodsWithoutAgent {
+	if (plan.TouchesVolumes() || len(r.overwritten) > 0) && mayHavePodsWithoutAgent {
 		if err := freeze.CheckNoPods(ctx, r.in); err != nil {
 			return nil, err
 		}
@@ -303,6 +308,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	if err != nil {
 		return nil, err
 	}
+	plan = r.planWithHostPaths(ctx, session, plan, options)
 	if plan.Early && !r.backup.verified {
 		return nil, errMustVerify
 	}

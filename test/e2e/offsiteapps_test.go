@@ -110,13 +110,36 @@ func TestHostDirectories(t *testing.T) {
 	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
 
 	setNotes("survivor")
+	out := n.holdfast("restore", "--latest", "--overwrite")
+	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
+	n.mustShell(printedCommand(t, out, "To bring their former files back, run: "))
+	n.mustShell("grep survivor " + outer + "/note && grep survivor " + inner + "/note")
+	n.holdfast("restore", "--latest", "--overwrite", "--exclude-claim", inner)
+	n.mustShell("grep good " + outer + "/note && grep survivor " + inner + "/note")
+
+	setNotes("survivor")
 	// The snapshots have other IDs in a copy of the repository.
-	out := n.mustShell(fmt.Sprintf(`export RESTIC_FROM_REPOSITORY=%[1]s RESTIC_FROM_PASSWORD_FILE=%[2]s
+	out = n.mustShell(fmt.Sprintf(`export RESTIC_FROM_REPOSITORY=%[1]s RESTIC_FROM_PASSWORD_FILE=%[2]s
 		holdfast restic --repo %[1]s.copy init --copy-chunker-params; holdfast restic --repo %[1]s.copy copy
-		holdfast restore --overwrite --repository %[1]s.copy --password-file %[2]s`, repo.dir, repo.passwordFile))
+		holdfast restore --keep-volumes --repository %[1]s.copy --password-file %[2]s`, repo.dir, repo.passwordFile))
 	n.mustShell("grep survivor " + outer + "/note && grep survivor " + inner + "/note")
 	n.mustShell("cd " + t.TempDir() + "; " + printedCommand(t, out, "To copy its files elsewhere: ") + "; grep good DIR/note")
 	n.mustShell(printedCommand(t, out, "To restore it: ") + "; grep good " + outer + "/note; grep survivor " + inner + "/note")
+}
+
+// TestNodeRestoreErasesNoHostDirectory restores a node whose host directory does not fit its disk twice.
+func TestNodeRestoreErasesNoHostDirectory(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo, disk := newRepository(t), newRepository(t).disk
+	n := newIsolatedHost(t).startNode(t, repo.settings("hostPaths: ["+disk+"/dir]"))
+	n.mustShell("cd " + disk + "; mkdir dir; echo good >dir/note; holdfast backup --now; holdfast down; echo survivor >dir/note")
+	n.mustShell("cd " + disk + "; fallocate -l $(($(df -k --output=avail . | tail -n 1) - 1024))K filler")
+
+	out := n.holdfast("restore", "--latest", "--overwrite")
+	n.wantOutput(out, "would have to be erased")
+	n.mustShell("grep survivor " + disk + "/dir/note")
+	n.wantOutput(n.mustShell(printedCommand(t, out, "To restore it: ")+"; grep good "+disk+"/dir/note"), "ERASE")
 }
 
 // TestSlowUploadDelaysOnlyItself has a claim whose upload would take an hour.

@@ -63,7 +63,8 @@ line of the output is the command that starts the node with its configuration.
 
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
-Paths that the backup has excluded are left unchanged.
+Paths that the backup has excluded are left unchanged. So is a host directory
+that has files, unless --overwrite is given and the trash has room for them.
 
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
@@ -113,7 +114,7 @@ an empty store and applies the manifest directory to it.`,
 	flags := cmd.Flags()
 	flags.BoolVar(&f.empty, "empty", false, "move the store aside and start with an empty one")
 	flags.BoolVar(&f.newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
-	flags.BoolVar(&f.overwrite, "overwrite", false, "replace the data that claims have by that of the backup")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "replace the data that claims and host directories have by that of the backup")
 	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
 	flags.BoolVar(&f.undo, "undo", false, "bring back the data that the last restore or import has replaced")
@@ -440,6 +441,10 @@ func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, 
 	}
 	for _, pool := range done.Inherited {
 		fmt.Fprintf(out, "The volumes in %s have survived, and are this node's now.\n", pool)
+	}
+	if dirs := done.ReplacedHostPaths; len(dirs) > 0 {
+		fmt.Fprintf(out, "These host directories had files, and are restored: %s\n", strings.Join(dirs, ", "))
+		fmt.Fprintf(out, "To bring their former files back, run: %s\n", undoClaimsCommand(in, dirs))
 	}
 	for _, claim := range done.Retained {
 		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", claim)

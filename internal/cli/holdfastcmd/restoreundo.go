@@ -52,6 +52,10 @@ func (f *restoreFlags) undoCommand(in *instance.Instance, claims []string) strin
 	if f.application != "" {
 		return in.Command() + " restore --undo --application " + shellword.Quote(f.application)
 	}
+	return undoClaimsCommand(in, claims)
+}
+
+func undoClaimsCommand(in *instance.Instance, claims []string) string {
 	words := []string{in.Command(), "restore --undo"}
 	for _, claim := range claims {
 		words = append(words, "--claim", shellword.Quote(claim))
