@@ -3,12 +3,16 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // diskOwner starts as many images do, by taking over its volumes: a whole disk and the mount point of another.
@@ -62,4 +66,17 @@ func TestTrashInsideAVolume(t *testing.T) {
 	n.fails("holdfast restore --undo --application owner", "has been changed since the restore")
 	n.holdfast("restore", "--undo", "--application", "owner", "--partial")
 	inPod("grep friday /data/note; grep friday /host/note")
+
+	// The directory that hides the trash disappears from the running pod along with the data.
+	var rows []provisionercmd.DiskRow
+	testkit.Must(t, json.Unmarshal([]byte(n.holdfast("disks", "-o", "json")), &rows))
+	for _, row := range rows {
+		if row.State == lifecycle.StateTrash && row.Owner == "default/disk" {
+			n.holdfast("disks", "wipe", "--yes", row.Name)
+		}
+	}
+	inPod("test ! -e /data/.holdfast-trash")
+
+	n.wantOutput(n.holdfast("uninstall", "--yes"), "is kept in "+host+"/.holdfast-trash/")
+	n.mustShell("grep monday " + host + "/.holdfast-trash/*/note")
 }

@@ -18,8 +18,9 @@ func newUninstall(g *global) *cobra.Command {
 		Short: "Stop the node and remove everything that it created on this host",
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
-chains and cgroups. It empties the trash of deleted volumes. It retains manifests,
-snapshots and the data of claims, and lists them.
+chains and cgroups. It empties the trash in the node's pools. It retains manifests,
+snapshots, the data of claims, and what restores have replaced outside the pools
+(.holdfast-trash), and lists them.
 
 A systemd unit that runs the node is stopped, and disabled unless its settings
 now select another root directory.`,
@@ -31,7 +32,7 @@ now select another root directory.`,
 				return err
 			}
 
-			question := fmt.Sprintf("This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash.\n"+
+			question := fmt.Sprintf("This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash of its pools.\n"+
 				"Manifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
 			if !yes && !cli.Confirm(cmd.InOrStdin(), cmd.OutOrStdout(), question) {
 				return errors.New("nothing was removed (--yes skips the confirmation)")

@@ -30,6 +30,8 @@ type DiskRow struct {
 	// Managed indicates that the row is an entry of the provisioner: a disk in a discovery directory, or a
 	// directory that the provisioner manages.
 	Managed bool `json:"managed"`
+	// Replaced indicates that the row is data that a restore has replaced, in a trash outside the pools.
+	Replaced bool `json:"replaced,omitempty"`
 	// UsedAtLeast indicates that Used is a lower bound, because the volume has too many files to count.
 	UsedAtLeast bool `json:"usedAtLeast,omitempty"`
 }

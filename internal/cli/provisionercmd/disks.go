@@ -54,7 +54,8 @@ and directory volumes. Without a running node it shows the disks alone.
   offered       has a PersistentVolume that waits for a claim
   bound         belongs to a claim
   released      still holds the data of a deleted claim
-  trash         is a deleted directory volume; "holdfast disks undelete" brings it back
+  trash         is a deleted directory volume, which "holdfast disks undelete" brings back,
+                or data that a restore has replaced, which "holdfast restore --undo" brings back
   cleaning      is being wiped or deleted
   failed        needs attention
   vanished      was a volume, but its disk or directory is missing
@@ -119,6 +120,9 @@ is zeroed and verified by this command.`,
 			if err != nil {
 				return err
 			}
+			if row.Replaced {
+				return h.wipeReplaced(cmd, row)
+			}
 			if !row.Managed {
 				return h.wipeDevice(cmd, row)
 			}
@@ -171,7 +175,7 @@ func (h *host) rows(ctx context.Context) ([]DiskRow, error) {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
 	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return h.inventory.Inspect(ctx, path).Identity })
-	return rows, ctx.Err()
+	return h.withReplaced(rows, in), ctx.Err()
 }
 
 func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {

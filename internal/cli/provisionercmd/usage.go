@@ -47,8 +47,11 @@ func measureUsage(ctx context.Context, rows []DiskRow) {
 	}
 }
 
-// hasData reports whether a row is a volume of the provisioner that is present and was used.
+// hasData reports whether a row is replaced data, or a volume of the provisioner that is present and was used.
 func (r DiskRow) hasData() bool {
+	if r.Replaced {
+		return r.Path != ""
+	}
 	return r.Managed && (erasable(r.State) || r.State == lifecycle.StateBound || r.State == lifecycle.StateReleased)
 }
 

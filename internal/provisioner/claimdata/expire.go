@@ -3,7 +3,6 @@ package claimdata
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -173,22 +172,4 @@ func (g *Gate) ownTrashReserve(d disk) int64 {
 		return reserve
 	}
 	return min(d.size/20, maxDataDiskReserve)
-}
-
-// emptyTrashes erases all replaced data outside the pools, and the undo log.
-func (g *Gate) emptyTrashes() error {
-	entries, err := g.undoLog().Read()
-	if err != nil || len(entries) == 0 {
-		return err
-	}
-	var errs []error
-	for _, e := range entries {
-		for _, trash := range mountedTrashes(e) {
-			if err := trash.Erase(e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				errs = append(errs, fmt.Errorf("%s: %w", trash.Path(e.Name()), err))
-			}
-		}
-	}
-	errs = append(errs, g.undoLog().Update(func(undolog.Entries) undolog.Entries { return nil }))
-	return errors.Join(errs...)
 }

@@ -23,6 +23,7 @@
 //	replace.go     it writes the new data beside the old, and commit.go swaps them
 //	retain.go      the old data stays on its own filesystem, until expire.go or the provisioner erases it
 //	hide.go        containers must not reach that data
+//	replaced.go    an operator lists or erases it
 //	evict.go       older data in the trash makes room for a restore
 //	undo.go        the old data is swapped back
 //	pools.go       an operator takes a directory over, moves a pool, or uninstalls the node

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
@@ -92,10 +93,12 @@ func (g *Gate) PoolsWithData() (dirs []string) {
 }
 
 // Release frees the pools of a node that is being uninstalled for the next node. It retains the data
-// of claims, and empties the trash. It returns a note for each pool that remains the node's.
-func (g *Gate) Release(ctx context.Context) (notes []string) {
-	if err := g.emptyTrashes(); err != nil {
-		notes = append(notes, fmt.Sprintf("data that a restore has replaced was not erased: %v", err))
+// of claims and the replaced data outside the pools, and empties the trash of the pools. It returns a note
+// for all such replaced data, and for each pool that remains the node's.
+func (g *Gate) Release(ctx context.Context) []string {
+	notes, err := g.releaseReplaced()
+	if err != nil {
+		notes = append(notes, fmt.Sprintf("data that a restore has replaced may remain in %s on any disk: %v", treetar.TrashName, err))
 	}
 	for _, pool := range g.pools() {
 		err := g.cfg.Owner.Check(pool)

@@ -192,7 +192,21 @@ func TestTrashOfSecondDiskExpires(t *testing.T) {
 			files{"film": strings.Repeat("x", 1000<<10)}.write(n.t, n.path("disk"))
 			run(time.Minute)
 		},
-		"with the node": func(n *testNode, _ func(time.Duration)) { New(n.cfg).Release(n.t.Context()) },
+		"on request": func(n *testNode, _ func(time.Duration)) {
+			list, err := New(n.cfg).ListReplaced()
+			if err != nil || len(list) != 1 {
+				n.t.Fatalf("got %+v, %v; want only the data on the second disk", list, err)
+			}
+			testkit.Must(n.t, New(n.cfg).EraseReplaced(list[0].Name))
+		},
+		"not with the node, but under the next one": func(n *testNode, run func(time.Duration)) {
+			n.steps = New(n.cfg).Release(n.t.Context())
+			n.wantStep("is kept in " + n.path("disk/"+treetar.TrashName))
+			if kept, _ := filepath.Glob(n.path("disk/" + treetar.TrashName + "/*/old")); len(kept) != 1 {
+				n.t.Error("the uninstallation has erased the data")
+			}
+			run(31 * time.Minute)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
