@@ -39,6 +39,9 @@ type restoreFlags struct {
 	claims      claimFlags
 	keyFile     string
 	repository  repositoryFlags
+
+	// confirm is nil if no operator is asked before an erasure.
+	confirm backup.Confirm
 }
 
 func newRestore(g *global) *cobra.Command {
@@ -154,8 +157,11 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
+	if !f.yes && !f.dryRun {
+		f.confirm = confirmation(cmd, cmd.OutOrStdout(), slices.Contains(args, standardStream))
+	}
 	if f.undo {
-		return f.undoRestore(cmd, g, claims)
+		return f.withClaims(cmd, g, func(ctx context.Context, cfg backup.ClaimConfig) error { return f.undoRestore(ctx, cfg, claims) })
 	}
 	if f.repository.isSet() {
 		return f.restoreFromRepository(cmd, g, claims)
@@ -216,7 +222,9 @@ func volumeKeys(names []string) ([]string, error) {
 
 func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source backup.Source, claims backup.Selection) error {
 	if len(claims.Only) > 0 {
-		return f.restoreClaims(cmd, g, source, claims)
+		return f.withClaims(cmd, g, func(ctx context.Context, cfg backup.ClaimConfig) error {
+			return f.restoreClaims(ctx, cfg, source, claims)
+		})
 	}
 	if !f.dryRun {
 		if err := stopIfStoreDamaged(cmd, g); err != nil {
@@ -252,7 +260,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 		NewIdentity: f.newIdentity,
 		Exclude:     exclude,
 		DryRun:      f.dryRun,
-		Confirm:     f.confirmation(cmd),
+		Confirm:     f.confirm,
 		Progress:    out,
 	}
 	switch {
@@ -325,8 +333,8 @@ func printInstants(out *meter, parts []backup.Part) {
 	}
 }
 
-func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backup.Source, selection backup.Selection) error {
-	claims := selection.Only
+// withClaims runs a restore or an undo of some claims, which a signal interrupts.
+func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(context.Context, backup.ClaimConfig) error) error {
 	in, err := g.open()
 	if err != nil {
 		return err
@@ -335,16 +343,15 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	cfg := backup.ClaimConfig{
-		Instance:    in,
-		Overwrite:   f.overwrite,
-		AnyClaim:    f.application != "",
-		Exclude:     selection.Except,
-		DryRun:      f.dryRun,
-		Confirm:     f.confirmation(cmd),
-		UndoCommand: f.undoCommand(in, claims),
-		Progress:    out,
-	}
+	return run(ctx, backup.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
+}
+
+func (f *restoreFlags) restoreClaims(ctx context.Context, cfg backup.ClaimConfig, source backup.Source, selection backup.Selection) error {
+	claims, out := selection.Only, cfg.Progress
+	cfg.Overwrite = f.overwrite
+	cfg.AnyClaim = f.application != ""
+	cfg.Exclude = selection.Except
+	cfg.UndoCommand = f.undoCommand(cfg.Instance, claims)
 	index, err := backup.RestoreClaims(ctx, cfg, claims, source)
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)

@@ -62,7 +62,7 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 }
 
 func newVolumeImport(g *global) *cobra.Command {
-	var overwrite bool
+	var overwrite, yes bool
 	cmd := &cobra.Command{
 		Use:   "import [NAMESPACE/]CLAIM",
 		Short: "Fill a claim from standard input",
@@ -73,7 +73,7 @@ pod may use its directory; new pods wait for the import.
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
 goes to the trash, and "holdfast restore --undo" brings it back. If there is no
-room to retain it, the command says so first.`,
+room to retain it, the command says so first, and asks on a terminal.`,
 		Example: `  holdfast volume import db < db.tar
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args:              cobra.ExactArgs(1),
@@ -91,6 +91,9 @@ room to retain it, the command says so first.`,
 			ctx, stop := interruptible(cmd)
 			defer stop()
 			cfg := backup.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
+			if !yes {
+				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), true)
+			}
 			if err := backup.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
 				return fmt.Errorf("import claim %s: %w", claim, err)
 			}
@@ -99,6 +102,7 @@ room to retain it, the command says so first.`,
 		},
 	}
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the data that the claim has, which goes to the trash")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before data is erased for lack of room")
 	return cmd
 }
 

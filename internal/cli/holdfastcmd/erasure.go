@@ -1,0 +1,58 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/cli"
+)
+
+// confirmation returns the question that precedes an erasure. It returns nil unless an operator can see the
+// question on out and answer it. inputIsData indicates that the command reads an archive from standard input.
+func confirmation(cmd *cobra.Command, out io.Writer, inputIsData bool) backup.Confirm {
+	switch {
+	case !isTerminal(out):
+		return nil
+	case inputIsData:
+		terminal, err := os.Open("/dev/tty") // It stays open until the process exits.
+		if err != nil {
+			return nil
+		}
+		return askBeforeErasing(terminal, out)
+	case isTerminal(cmd.InOrStdin()):
+		return askBeforeErasing(cmd.InOrStdin(), out)
+	default:
+		return nil
+	}
+}
+
+// askBeforeErasing asks about each erasure once, although a restore may plan twice.
+func askBeforeErasing(in io.Reader, out io.Writer) backup.Confirm {
+	accepted := sets.New[string]()
+	return func(ctx context.Context, erasures []string) error {
+		if accepted.HasAll(erasures...) {
+			return nil
+		}
+		question := strings.Join(erasures, "\n") + "\nThis cannot be undone. Type yes to continue: "
+		// A read of the terminal cannot be cancelled. After an interruption, the goroutine ends with the process.
+		answer := make(chan bool, 1)
+		go func() { answer <- cli.Confirm(in, out, question) }()
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case yes := <-answer:
+			if !yes {
+				return errors.New("the erasure was not confirmed, and no data was changed")
+			}
+			accepted.Insert(erasures...)
+			return nil
+		}
+	}
+}
