@@ -114,7 +114,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		}
 	}
 	for _, gap := range covered.Gaps {
-		c.omit(gap.Omission())
+		c.omit(gap.Omission(true))
 	}
 	for _, gap := range slices.Concat(covered.Gaps, covered.DiskGaps(c.state.index.Omitted)) {
 		c.parts = append(c.parts, offsite.PartOfGap(gap))

@@ -126,7 +126,7 @@ func (s *state) omitHostPaths(volumes []*claimdata.Volume) {
 	}
 	node := coverage.Node{HostVolumes: s.hostPaths, RootDir: s.index.RootDir, Host: claimdata.Host{}}
 	for _, gap := range node.Gaps(targets) {
-		s.index.Omitted = append(s.index.Omitted, gap.Omission())
+		s.index.Omitted = append(s.index.Omitted, gap.Omission(false))
 	}
 }
 

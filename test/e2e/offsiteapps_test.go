@@ -44,7 +44,8 @@ func TestApplicationData(t *testing.T) {
 	setNotes("good")
 	n.mustShell("cd " + data + "; mkdir cache; echo x >cache/page; head -c 3M /dev/urandom >photo; ln photo twin")
 
-	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "Skipped: "+files)
+	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "Skipped: "+files,
+		"its pod has no annotation backup.holdfast.dev/files")
 	status, _ := n.try("status")
 	n.wantOutput(status, files, "backup.holdfast.dev/files: consistent")
 	n.write("vault.yaml", fmt.Sprintf(vault, "backup.holdfast.dev/files: consistent", files))

@@ -30,10 +30,13 @@ func (t Target) Omissions() (omitted []claimdata.Omission) {
 	return omitted
 }
 
-// Omission describes the gap of a hostPath volume, for the index of a backup.
-func (g Gap) Omission() claimdata.Omission {
+// Omission describes the gap of a hostPath volume, for the index of a scheduled backup or a backup file.
+func (g Gap) Omission(isScheduled bool) claimdata.Omission {
 	if g.Kind == File {
 		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume of one file; scheduled backups include only directories"}
+	}
+	if isScheduled {
+		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume, and its pod has no annotation " + g.Annotation}
 	}
 	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, on request"}
 }
