@@ -79,9 +79,11 @@ func Export(ctx context.Context, c ClaimConfig, claim string, w io.Writer) error
 	})
 }
 
-// Import fills the claim NAMESPACE/NAME from a tar archive. No pod may use its directory.
+// Import fills the claim NAMESPACE/NAME from a tar archive, which may be compressed. No pod may use its directory.
 func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error {
-	f := filling{ClaimConfig: c, claims: []fillingClaim{{name: claim}}, source: newExportStream(r), backups: streamFiles(r)}
+	source := &importSource{input: r}
+	defer source.Close()
+	f := filling{ClaimConfig: c, claims: []fillingClaim{{name: claim}}, source: source, backups: streamFiles(r)}
 	err := f.run(ctx)
 	// The caller names the claim.
 	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {

@@ -205,18 +205,29 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// zstdMagic starts a zstd stream.
-const zstdMagic = "\x28\xb5\x2f\xfd"
+// The first bytes of compressed streams.
+const (
+	zstdMagic = "\x28\xb5\x2f\xfd"
+	gzipMagic = "\x1f\x8b\x08"
+	xzMagic   = "\xfd7zXZ\x00"
+	zipMagic  = "PK\x03\x04"
+)
+
+// startsWith consumes nothing. If it cannot read, the next read reports the error.
+func startsWith(r *bufio.Reader, prefix string) bool {
+	start, _ := r.Peek(len(prefix))
+	return string(start) == prefix
+}
 
 // decompress detects whether file is a plain tar archive, zstd or gzip, and returns the tar archive.
 func decompress(file io.Reader) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(file, streamBuffer)
 
 	// The state in a repository is not compressed, so it begins with the name of its index.
-	if start, _ := buffered.Peek(len(indexName)); string(start) == indexName {
+	if startsWith(buffered, indexName) {
 		return io.NopCloser(buffered), nil
 	}
-	if start, _ := buffered.Peek(len(zstdMagic)); string(start) != zstdMagic { // If Peek has failed, gzip reports the error.
+	if !startsWith(buffered, zstdMagic) {
 		return gzip.NewReader(buffered)
 	}
 	// The limit admits what the zstd command writes, in case the backup was compressed again.

@@ -133,30 +133,57 @@ type exportStream struct {
 }
 
 func newExportStream(r io.Reader) exportStream {
-	input := &eofReader{r: bufio.NewReaderSize(r, streamBuffer)}
+	input := &eofReader{r: r}
 	return exportStream{Reader: tar.NewReader(input), input: input}
 }
 
-// Volume implements [claimdata.Source].
-func (s exportStream) Volume(context.Context, string) (claimdata.Stream, error) { return s, nil }
+// An importSource is the dataSource of an import. It reads nothing before the import is accepted.
+type importSource struct {
+	input   io.Reader
+	archive io.ReadCloser // set by Volume
+}
 
-// Finish implements [claimdata.Source]. Next has found the end marker.
-func (exportStream) Finish(context.Context) error { return nil }
+// Volume implements [claimdata.Source].
+func (s *importSource) Volume(context.Context, string) (claimdata.Stream, error) {
+	buffered := bufio.NewReaderSize(s.input, streamBuffer)
+	if startsWith(buffered, xzMagic) || startsWith(buffered, zipMagic) {
+		return nil, errNotTar
+	}
+	if !startsWith(buffered, gzipMagic) && !startsWith(buffered, zstdMagic) {
+		return newExportStream(buffered), nil
+	}
+	archive, err := decompress(buffered)
+	if err != nil {
+		return nil, fmt.Errorf("decompress the input: %w", err)
+	}
+	s.archive = archive
+	return newExportStream(archive), nil
+}
+
+// Finish implements [claimdata.Source]. Next has found the end marker, and has read past any checksum.
+func (*importSource) Finish(context.Context) error { return nil }
 
 // Verify implements dataSource. A stream cannot be read ahead.
-func (exportStream) Verify(context.Context, []string) error { return nil }
+func (*importSource) Verify(context.Context, []string) error { return nil }
 
 // Close implements dataSource.
-func (exportStream) Close() {}
+func (s *importSource) Close() {
+	if s.archive != nil {
+		s.archive.Close()
+	}
+}
 
-var errTruncated = errors.New("the input ends before the end of the tar archive")
+var (
+	errTruncated = errors.New("the input ends before the end of the tar archive")
+	errNotTar    = errors.New("the input must be a tar archive, either uncompressed or compressed with gzip or zstd")
+)
 
 func (s exportStream) Next() (*tar.Header, error) {
 	h, err := s.Reader.Next()
 	switch {
 	case errors.Is(err, tar.ErrHeader):
-		return nil, fmt.Errorf("%w (the input must be an uncompressed tar archive)", err)
-	case err != nil && s.input.ended:
+		return nil, fmt.Errorf("%w (%w)", err, errNotTar)
+	case err != nil && s.input.ended, errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, errTruncated
 	case errors.Is(err, io.EOF):
 		if _, err := io.Copy(paddingChecker{}, s.input); err != nil {

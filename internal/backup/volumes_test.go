@@ -3,9 +3,12 @@ package backup
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"errors"
 	"io"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -58,5 +61,50 @@ func TestDataAfterTheEndOfAnExport(t *testing.T) {
 		if _, err := stream.Next(); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
+	}
+}
+
+func TestCompressedImport(t *testing.T) {
+	read := func(input []byte) (content []byte, _ error) {
+		source := &importSource{input: bytes.NewReader(input)}
+		defer source.Close()
+		stream, err := source.Volume(t.Context(), "")
+		for err == nil {
+			if _, err = stream.Next(); err == nil {
+				content, err = io.ReadAll(stream)
+			}
+		}
+		return content, err
+	}
+	zstdWriter, err := zstd.NewWriter(nil)
+	testkit.Must(t, err)
+	for name, compressor := range map[string]interface {
+		io.WriteCloser
+		Reset(io.Writer)
+	}{"gzip": gzip.NewWriter(nil), "zstd": zstdWriter} {
+		var whole bytes.Buffer
+		compressor.Reset(&whole)
+		w := tar.NewWriter(compressor)
+		testkit.Must(t, w.WriteHeader(&tar.Header{Name: "a", Size: 4}))
+		_, err := w.Write([]byte("note"))
+		testkit.Must(t, err)
+		testkit.Must(t, w.Close())
+		testkit.Must(t, compressor.Close())
+
+		if content, err := read(whole.Bytes()); string(content) != "note" || !errors.Is(err, io.EOF) {
+			t.Errorf("%s: got %q, %v", name, content, err)
+		}
+		for size := range whole.Len() {
+			if _, err := read(whole.Bytes()[:size]); errors.Is(err, io.EOF) {
+				t.Errorf("%s: %d of %d bytes were accepted", name, size, whole.Len())
+			}
+		}
+		whole.Bytes()[whole.Len()-1] ^= 1
+		if _, err := read(whole.Bytes()); errors.Is(err, io.EOF) {
+			t.Errorf("%s: a damaged trailer was accepted", name)
+		}
+	}
+	if _, err := read([]byte(xzMagic)); !errors.Is(err, errNotTar) {
+		t.Errorf("xz: got %v", err)
 	}
 }

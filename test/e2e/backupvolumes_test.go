@@ -196,7 +196,7 @@ func testImport(n *node) {
 	if got := n.noteOf("copy"); got != "original\n" {
 		n.t.Errorf("after the rejected imports: got %q", got)
 	}
-	n.mustShell("holdfast volume import --overwrite copy <" + dir + ".tar")
+	n.mustShell("gzip <" + dir + ".tar | holdfast volume import --overwrite copy")
 	if got := n.mustShell("holdfast volume export copy 2>/dev/null | tar -t"); got != "./\n./note\n" {
 		n.t.Errorf("after the import: got %q", got)
 	}

@@ -66,15 +66,15 @@ func newVolumeImport(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import [NAMESPACE/]CLAIM",
 		Short: "Fill a claim from standard input",
-		Long: `Fills a claim from an uncompressed tar archive on standard input. The claim must
-exist, and gets a volume if it has none yet or its directory is lost. No running
-pod may use its directory; new pods wait for the import.
+		Long: `Fills a claim from a tar archive on standard input, which may be compressed with
+gzip or zstd. The claim must exist, and gets a volume if it has none yet or its
+directory is lost. No running pod may use its directory; new pods wait for the import.
 
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
 goes to the trash, and "holdfast restore --undo" brings it back. If there is no
 room to retain it, the command says so first, and asks on a terminal.`,
-		Example: `  holdfast volume import db < db.tar
+		Example: `  holdfast volume import db < db.tar.gz
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
