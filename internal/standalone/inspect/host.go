@@ -39,6 +39,8 @@ func HostConfig(cfg nodeconfig.Config) doctor.Config {
 		Programs:    append(runtimehost.Programs(), clusterdns.BinaryName),
 		APIPort:     *cfg.APIPort,
 		KubeletPort: *cfg.KubeletPort,
+
+		HasScheduledBackups: cfg.Backups.IsSet(),
 	}
 	for _, h := range cfg.RuntimeHandlers {
 		c.Handlers = append(c.Handlers, doctor.Program{Name: h.Name, Path: cmp.Or(h.Binary, h.Shim)})

@@ -12,7 +12,7 @@ import (
 // to the host.
 var checks = []func(Host) Finding{
 	root, enclosure, kernel, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
-	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, userNamespaces,
+	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, userNamespaces, fuse,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
 

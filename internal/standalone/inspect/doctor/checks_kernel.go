@@ -124,6 +124,20 @@ func userNamespaces(h Host) Finding {
 	return Finding{"user-namespaces", Note, "none are allowed", "processes in pods that create their own, such as browsers and builders, do not work", "sysctl user.max_user_namespaces=15000"}
 }
 
+func fuse(h Host) Finding {
+	switch {
+	case !h.HasScheduledBackups || h.EUID != 0:
+		return Finding{}
+	case h.Tries.FUSE != nil:
+		return Finding{
+			"fuse", Warning, h.Tries.FUSE.Error(), "without FUSE, each scheduled backup freezes pods until their changes are uploaded",
+			h.byEnvironment("modprobe fuse, or a kernel that has it", "run modprobe fuse on the host, and restart the container",
+				"give the container /dev/fuse; in Proxmox, add fuse=1 to its features"),
+		}
+	}
+	return ok("fuse", "scheduled backups can use it")
+}
+
 func inotify(h Host) Finding {
 	const minWatches, minInstances = 8192, 128
 	switch {

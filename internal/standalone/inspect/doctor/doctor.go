@@ -54,6 +54,8 @@ type Config struct {
 	DatabaseErr error
 	// PodsRun is whether containers of the private containerd are running.
 	PodsRun bool
+	// HasScheduledBackups is whether the node has a repository for backups.
+	HasScheduledBackups bool
 }
 
 // Examine reads the host and evaluates it.

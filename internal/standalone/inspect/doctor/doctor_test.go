@@ -103,6 +103,7 @@ func TestEvaluate(t *testing.T) {
 		{"no seccomp", func(h *Host) { h.Seccomp = false }, "seccomp", Warning, "seccomp"},
 		{"no AppArmor", func(h *Host) { h.AppArmor = false }, "apparmor", Note, "off"},
 		{"no user namespaces", func(h *Host) { h.UserNamespaces = 0 }, "user-namespaces", Note, "none"},
+		{"backups without FUSE", func(h *Host) { h.HasScheduledBackups, h.Tries.FUSE = true, unix.ENODEV }, "fuse", Warning, "no such device"},
 		{"few watches", func(h *Host) { h.InotifyWatches = 100 }, "inotify", Warning, "100 watches"},
 		{"no inotify", func(h *Host) { h.InotifyWatches = -1 }, "inotify", Warning, "no inotify"},
 		{"few processes", func(h *Host) { h.PIDs = 1000 }, "pids", Warning, "1000"},

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // cniStateDir is where containerd's CNI library records the network of each pod.
@@ -31,11 +32,15 @@ type Tries struct {
 	Rules       error // adding the kinds of iptables rules that a node writes
 	CNIState    error // writing to cniStateDir
 	AppArmor    error // opening the interface through which profiles are loaded
+	FUSE        error // opening the device through which scheduled backups read volumes
 }
 
 // try runs each step in scratch directories and namespaces, and leaves nothing behind. It needs root.
 func try(h Host) Tries {
 	t := Tries{Controllers: tryControllers(h.Cgroups)}
+	if h.HasScheduledBackups {
+		t.FUSE = claimdata.CheckFUSE()
+	}
 	if h.Endpoint != "" {
 		return t // an external runtime does the rest, in its own places
 	}
