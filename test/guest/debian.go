@@ -98,7 +98,7 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 	}
 	m.qemuArgs = []string{
 		// The kernel has NVMe and ext4 built in, so it needs no initramfs.
-		"-drive", "if=none,id=root,format=raw,cache=writeback,file=" + disk, "-device", "nvme,drive=root,serial=root",
+		"-drive", "if=none,id=root," + driveOptions + disk, "-device", "nvme,drive=root,serial=root",
 		// With restrict, no packet reaches the host or its network.
 		"-netdev", "user,id=uplink,restrict=on,ipv6=off", "-device", "virtio-net-pci,netdev=uplink,romfile=",
 	}

@@ -34,6 +34,10 @@ const (
 
 	defaultCPUs = 2
 
+	// driveOptions precede the path of a disk. With cache=unsafe, a flush in the guest does not wait for the host's
+	// disk, which other work can stall for minutes. Only a crash of the host would lose data.
+	driveOptions = "format=raw,cache=unsafe,file="
+
 	initPackage = "github.com/holdfast-dev/holdfast/test/guest/init"
 )
 
@@ -70,6 +74,7 @@ type Machine struct {
 	stdin   io.WriteCloser
 	answers chan wire.Answer // closed when the machine has stopped
 	ended   chan error       // receives qemu's exit status once
+	uptime  time.Duration    // of the last Answer
 }
 
 // New prepares a machine without starting it. On first use it downloads the kernel package and
@@ -189,6 +194,7 @@ func (m *Machine) Boot(ctx context.Context) error {
 	select {
 	case answer, ok := <-m.answers:
 		if ok && answer.Ready {
+			m.uptime = answer.Uptime
 			return nil
 		}
 		err = errors.Join(errors.New("the machine stopped during boot"), m.off())
@@ -228,7 +234,7 @@ func (m *Machine) arguments() []string {
 	for i := range m.cfg.Disks {
 		// Disk writes reach at least the host's page cache, so killing qemu loses only what the
 		// guest kernel had not written yet.
-		args = append(args, "-drive", "if=virtio,format=raw,cache=writeback,file="+m.disk(i))
+		args = append(args, "-drive", "if=virtio,"+driveOptions+m.disk(i))
 	}
 	return args
 }

@@ -48,7 +48,7 @@ spec:
       args: [sleep, forever]
 `
 
-// waitTimeout bounds every wait for the node. The machine is slow, and its host may be too.
+// waitTimeout bounds every wait for the node, by the machine's clock. The machine is slow, and its host may be too.
 const waitTimeout = 8 * time.Minute
 
 // A node is Holdfast running in the machine, with its root directory on a persistent disk.
@@ -125,7 +125,7 @@ func (n *node) running(name, not string) *v1.Pod {
 func (n *node) eventually(what string, argv []string, wanted func(stdout string) bool) {
 	n.t.Helper()
 	var last guest.Result
-	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); {
+	for deadline := n.m.Uptime() + waitTimeout; n.m.Uptime() < deadline; {
 		began := time.Now()
 		var err error
 		if last, err = n.m.Run(n.t.Context(), guest.Command{Argv: argv, Timeout: waitTimeout}); err != nil {

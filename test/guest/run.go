@@ -13,12 +13,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
+// silenceTimeout is how long a machine may omit its heartbeat during a command before it counts as hung.
+const silenceTimeout = 5 * time.Minute
+
 // A Command is a process to run in the machine.
 type Command struct {
 	Argv    []string
 	Env     []string // added to the machine's environment: NAME=value
 	Stdin   string
-	Timeout time.Duration // default 2 minutes; the process is then killed
+	Timeout time.Duration // by the machine's clock, default 2 minutes; the process is then killed
 	// Stdout and Stderr receive the output as it arrives, in addition to the Result.
 	Stdout, Stderr io.Writer
 }
@@ -42,8 +45,8 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	if err := json.NewEncoder(m.stdin).Encode(request); err != nil {
 		return Result{}, m.withConsole(errors.Join(err, m.off()))
 	}
-	// The machine enforces the command's timeout; this one catches a hung machine.
-	timer := time.NewTimer(c.Timeout + time.Minute)
+	// The machine enforces the command's timeout by its own clock, which may be slower than the host's.
+	timer := time.NewTimer(silenceTimeout)
 	defer timer.Stop()
 	var stdout, stderr bytes.Buffer
 	for {
@@ -52,6 +55,8 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 			if !ok {
 				return Result{}, m.withConsole(fmt.Errorf("the machine stopped during %q: %w", strings.Join(c.Argv, " "), m.off()))
 			}
+			timer.Reset(silenceTimeout)
+			m.uptime = answer.Uptime
 			_, err1 := tee(&stdout, c.Stdout).Write(answer.Stdout)
 			_, err2 := tee(&stderr, c.Stderr).Write(answer.Stderr)
 			if err := errors.Join(err1, err2); err != nil {
@@ -72,6 +77,9 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 		}
 	}
 }
+
+// Uptime returns the machine's monotonic clock at the end of the last command. Use it for deadlines.
+func (m *Machine) Uptime() time.Duration { return m.uptime }
 
 func tee(buffer *bytes.Buffer, also io.Writer) io.Writer {
 	if also == nil {

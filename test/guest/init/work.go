@@ -36,7 +36,7 @@ func serve(ctx context.Context, reboot func(context.Context) error) error {
 	if err != nil {
 		return err
 	}
-	s := server{out: json.NewEncoder(port)}
+	s := server{started: time.Now(), out: json.NewEncoder(port)}
 	if err := s.answer(wire.Answer{Ready: true}); err != nil {
 		return err
 	}
@@ -91,6 +91,8 @@ func shell(ctx context.Context) error {
 
 // A server runs commands and responds with their output.
 type server struct {
+	started time.Time
+
 	mu  sync.Mutex // guards out
 	out *json.Encoder
 }
@@ -98,7 +100,22 @@ type server struct {
 func (s *server) answer(a wire.Answer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	a.Uptime = time.Since(s.started)
 	return s.out.Encode(a)
+}
+
+// heartbeat sends an empty Answer every second, until ctx is done.
+func (s *server) heartbeat(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			_ = s.answer(wire.Answer{}) // The command's result fails with the same error.
+		}
+	}
 }
 
 // run runs one command to completion. It does not wait for the command's background processes.
@@ -124,6 +141,14 @@ func (s *server) run(ctx context.Context, request wire.Request) wire.Answer {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	// Output still in the pipes after this delay is lost, and the port can be slow.
 	cmd.WaitDelay = 30 * time.Second
+
+	// The heartbeat ends with the timeout, so that the test notices a command that cannot be killed.
+	var heartbeat sync.WaitGroup
+	defer heartbeat.Wait()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	heartbeat.Go(func() { s.heartbeat(running) })
+
 	err = cmd.Run()
 	answer := wire.Answer{Done: true, Code: -1}
 	if cmd.ProcessState != nil {

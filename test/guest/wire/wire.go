@@ -70,7 +70,7 @@ type Request struct {
 	Reboot bool `json:"reboot,omitempty"`
 }
 
-// An Answer is a chunk of output or a command's exit status.
+// An Answer is a chunk of output or a command's exit status. An empty Answer shows that the machine still runs.
 type Answer struct {
 	Ready  bool   `json:"ready,omitempty"`
 	Stdout []byte `json:"stdout,omitempty"`
@@ -78,4 +78,7 @@ type Answer struct {
 	Done   bool   `json:"done,omitempty"`
 	Code   int    `json:"code,omitempty"`  // with Done: the exit code, or -1 if a signal killed the command
 	Error  string `json:"error,omitempty"` // with Done: why the command did not start or complete
+
+	// Uptime is the machine's monotonic clock, counted from Ready.
+	Uptime time.Duration `json:"uptime,omitempty"`
 }
