@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
@@ -56,6 +57,10 @@ type Config struct {
 	// PressureTaints means that this is the only node and that no node lifecycle controller runs.
 	// The kubelet then taints the Node while pressure blocks new pods; see eviction.Manager.Blocking.
 	PressureTaints bool
+	// MemoryModel defines the eviction signal memory.available. The default is upstream's.
+	MemoryModel hoststats.MemoryModel
+	// WarnOfMemAvailable reports a problem while the kernel's estimate is below the threshold of that signal.
+	WarnOfMemAvailable bool
 	// ContainerLimits, if not nil, makes the Node's capacity, usage and evictions follow the limits of the container
 	// in which the kubelet runs, if there is one.
 	ContainerLimits func() container.Limits

@@ -10,6 +10,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
@@ -51,10 +52,8 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Log:         e.logger("logrotate"),
 	})
 
-	// Upstream's signal counts active page cache as used, and the kernel's own memory as available. It falls when a pod
-	// reads large files, yet can stay above the default threshold until the OOM killer runs.
 	machine := e.host()
-	machine.KernelEstimate = e.PressureTaints
+	machine.MemoryModel = e.MemoryModel
 
 	evictionConfig := eviction.Config{
 		Policy:            e.Eviction,
@@ -83,6 +82,11 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 	}
 	if analyzer.layers != nil {
 		evictionConfig.Layers = analyzer.layers
+	}
+	if e.WarnOfMemAvailable {
+		advisory := e.host()
+		advisory.MemoryModel = hoststats.KernelEstimate
+		evictionConfig.Advisory = advisory
 	}
 	if evictionConfig.SingleNode {
 		evictionConfig.ExitedContainers = e.runtime.exitedContainers

@@ -3,6 +3,7 @@ package standalone
 import (
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -36,6 +37,21 @@ func (e *environment) pinsImages() bool {
 // an upgraded node may rely on choosing the time of that restart.
 func (e *environment) restartsOnChange() bool {
 	return ptr.Deref(e.cfg.RestartOnChange, e.in.Defaults >= instance.RestartDefaults)
+}
+
+// memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:
+// it falls when a pod reads large files, yet can stay above the default threshold until the OOM killer runs.
+// An upgraded node may run steadily below that threshold by the kernel's estimate.
+func (e *environment) memoryModel() hoststats.MemoryModel {
+	if ptr.Deref(e.cfg.UseMemAvailable, e.in.Defaults >= instance.RestartDefaults) {
+		return hoststats.KernelEstimate
+	}
+	return hoststats.WithoutCache
+}
+
+// ignoresMemAvailableByDefault reports whether the node ignores the kernel's estimate only because it was upgraded.
+func (e *environment) ignoresMemAvailableByDefault() bool {
+	return e.cfg.UseMemAvailable == nil && e.in.Defaults < instance.RestartDefaults
 }
 
 // containerLimits returns the reader of the limits that a node in a container follows, or nil.

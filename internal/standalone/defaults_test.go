@@ -3,6 +3,7 @@ package standalone
 import (
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -56,6 +57,26 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 		}
 		if got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
+		}
+	}
+}
+
+func TestMemoryModelOfNewAndUpgradedNodes(t *testing.T) {
+	for name, test := range map[string]struct {
+		generation int
+		setting    *bool
+		want       hoststats.MemoryModel
+		warns      bool
+	}{
+		"created by 0.5.0":          {instance.ApplicationDefaults, nil, hoststats.WithoutCache, true},
+		"an upgraded node opts in":  {instance.ApplicationDefaults, new(true), hoststats.KernelEstimate, false},
+		"an upgraded node opts out": {instance.ApplicationDefaults, new(false), hoststats.WithoutCache, false},
+		"a new node":                {instance.RestartDefaults, nil, hoststats.KernelEstimate, false},
+		"a new node opts out":       {instance.RestartDefaults, new(false), hoststats.WithoutCache, false},
+	} {
+		e := &environment{cfg: nodeconfig.Config{UseMemAvailable: test.setting}, in: &instance.Instance{Defaults: test.generation}}
+		if got, warns := e.memoryModel(), e.ignoresMemAvailableByDefault(); got != test.want || warns != test.warns {
+			t.Errorf("%s: got model %d and warning %t, want %d and %t", name, got, warns, test.want, test.warns)
 		}
 	}
 }

@@ -73,7 +73,9 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,
 
-		ContainerLimits: env.containerLimits(),
+		ContainerLimits:    env.containerLimits(),
+		MemoryModel:        env.memoryModel(),
+		WarnOfMemAvailable: env.ignoresMemAvailableByDefault(),
 
 		Client:             client,
 		LeaseReaders:       api.Heartbeats().Lease,

@@ -149,6 +149,10 @@ type Config struct {
 	// The default is true for a node that 0.6.0 or later has created.
 	RestartOnChange *bool `json:"restartOnChange,omitempty"`
 
+	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
+	// The default is true for a node that 0.6.0 or later has created.
+	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`
+
 	// FollowContainerLimits is whether a node in a container offers only the container's memory and CPU.
 	// Default: true, but false on a node that was created before 0.4.0.
 	FollowContainerLimits *bool `json:"followContainerLimits,omitempty"`

@@ -37,12 +37,28 @@ func TestKernelEstimate(t *testing.T) {
 				t.Errorf("by upstream's definition %d MiB are available, want %d", got, total-tc.anon)
 			}
 
-			h.KernelEstimate = true
+			h.MemoryModel = KernelEstimate
 			memory := h.memoryOf(meminfo)
 			if got, used := *memory.AvailableBytes>>20, *memory.WorkingSetBytes>>20; got != tc.want || got+used != total {
 				t.Errorf("%d MiB are available and %d used, want %d and the rest", got, used, tc.want)
 			}
 		})
+	}
+}
+
+// TestMemoryModels reads a host whose kernel holds 300 MiB, and whose pods have read 500 MiB of files twice.
+func TestMemoryModels(t *testing.T) {
+	meminfo := map[string]int64{
+		"MemTotal": 4000 << 20, "MemAvailable": 550 << 20, "AnonPages": 3000 << 20, "Shmem": 100 << 20,
+		"Cached": 650 << 20, "Active(file)": 500 << 20, "Inactive(file)": 50 << 20,
+	}
+	for model, want := range map[MemoryModel]uint64{Upstream: 400, WithoutCache: 900, KernelEstimate: 550} {
+		h := fakeHost(t, nil)
+		h.MemoryModel = model
+		memory := h.memoryOf(meminfo)
+		if got, used := *memory.AvailableBytes>>20, *memory.WorkingSetBytes>>20; got != want || got+used != 4000 {
+			t.Errorf("model %d: %d MiB are available and %d used, want %d and the rest", model, got, used, want)
+		}
 	}
 }
 

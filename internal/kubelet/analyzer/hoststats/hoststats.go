@@ -27,11 +27,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
+// A MemoryModel defines which memory is available. The working set is the rest.
+type MemoryModel int
+
+const (
+	// Upstream counts as available all but anonymous memory, shared memory and the active page cache.
+	Upstream MemoryModel = iota
+	// WithoutCache is like Upstream, but counts the active page cache as available too. It never reports less
+	// than the releases before 0.6.0 did.
+	WithoutCache
+	// KernelEstimate counts as available what processes can still allocate, according to the kernel.
+	KernelEstimate
+)
+
 // A Host reads the stats of the local host.
 type Host struct {
-	// KernelEstimate makes Free report as available the memory that processes can still allocate, according to
-	// the kernel. The working set is then the rest. Without it, Free uses upstream's definitions.
-	KernelEstimate bool
+	// MemoryModel applies to the results of Free.
+	MemoryModel MemoryModel
 
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
@@ -116,14 +128,17 @@ func (h *Host) Free() (stats.NodeStats, error) {
 // memoryOf computes what upstream reads from the root cgroup, which a host may lack. Usage is
 // anonymous memory plus the page cache, so kernel caches do not count as used. The working set is
 // the usage without inactive file pages. All other memory is available, except for reserved huge pages.
-// It applies [Host.KernelEstimate].
+// It applies [Host.MemoryModel].
 func (h *Host) memoryOf(meminfo map[string]int64) *stats.MemoryStats {
 	anon := meminfo["AnonPages"]
 	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
 	workingSet := max(usage-meminfo["Inactive(file)"], 0)
+	if h.MemoryModel != Upstream {
+		workingSet = max(workingSet-meminfo["Active(file)"], 0)
+	}
 	total := max(meminfo["MemTotal"]-meminfo["Hugetlb"], 0)
 	available := max(total-workingSet, 0)
-	if _, known := meminfo["MemAvailable"]; known && h.KernelEstimate {
+	if _, known := meminfo["MemAvailable"]; known && h.MemoryModel == KernelEstimate {
 		available = min(h.availableMemory(meminfo), total)
 		workingSet = total - available
 	}

@@ -59,8 +59,8 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 		return nil, fmt.Errorf("read the memory usage of the node's container: %w", err)
 	}
 
-	if h.KernelEstimate {
-		// A cgroup has no MemAvailable. As in that estimate, its page cache counts as available.
+	if h.MemoryModel != Upstream {
+		// A cgroup has no MemAvailable. As on the host, its page cache counts as available.
 		usage.WorkingSet.N -= usage.ActiveCache.N
 	}
 	belowLimit := limit - min(usage.WorkingSet.N, limit)

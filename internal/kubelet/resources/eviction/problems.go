@@ -24,9 +24,10 @@ type crossing struct {
 // Problems returns a problem, without an object, for each resource that is below a threshold. It is a
 // warning while the pressure blocks no pod. A recent OOM kill on the host is a warning too.
 func (m *Manager) Problems() []health.Problem {
+	problems := m.advisoryProblems()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var problems []health.Problem
 	for _, c := range m.mu.crossings {
 		p := health.Problem{Code: health.ResourcePressure, Severity: health.Warning, Field: string(c.signal), Message: c.text, Hint: c.hint}
 		if slices.Contains(m.mu.blocking, c.signal.condition()) {
@@ -41,6 +42,30 @@ func (m *Manager) Problems() []health.Problem {
 		problems = append(problems, m.mu.oomProblem)
 	}
 	return problems
+}
+
+// advisoryProblems returns a warning if Config.Advisory reads less memory than the hard threshold requires.
+func (m *Manager) advisoryProblems() []health.Problem {
+	if m.cfg.Advisory == nil {
+		return nil
+	}
+	free, err := m.cfg.Advisory.Free()
+	if err != nil || free.Memory == nil {
+		return nil // Run logs the errors of the same files.
+	}
+	available := value(free.Memory.AvailableBytes)
+	t, _ := m.cfg.Policy.hardThreshold(MemoryAvailable)
+	required := t.value.of(available + value(free.Memory.WorkingSetBytes))
+	if available >= required {
+		return nil
+	}
+	return []health.Problem{{
+		Code: health.ResourcePressure, Severity: health.Warning, Field: "useMemAvailable",
+		Message: fmt.Sprintf("the kernel reports %s of available memory, less than %s; a node that was created before 0.6.0 ignores that number, "+
+			"so the OOM killer may act before an eviction", units.Size(available), units.Size(required)),
+		Hint: `stop or limit pods or other processes. With "useMemAvailable: true" in its configuration, ` +
+			`the node evicts a pod that grows during a shortage, and delays new pods during a severe one`,
+	}}
 }
 
 // crossings describes the crossed thresholds, most urgent first. Of the thresholds for one amount, such as those of
