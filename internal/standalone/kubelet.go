@@ -84,7 +84,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
 		CheckLocalVolume:   storage.checkMount,
-		CheckHostPath:      storage.gate.CheckHostPath,
+		CheckHostPath:      storage.checkHostPath,
 		APIFailed:          api.store.isDamaged,
 		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -100,11 +101,23 @@ func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, c
 	return s.provisioner.CheckMount(pv, claim)
 }
 
+// checkHostPath returns an error for a pod's own hostPath volume that the pod may not use now.
+func (s *storage) checkHostPath(path string, isData bool) error {
+	if isData {
+		if err := s.gate.CheckHostDisk(path); err != nil {
+			return err
+		}
+	}
+	return s.gate.CheckHostPath(path)
+}
+
 // problems returns the volumes and pools that need an operator's attention. pods are the node's pods.
 func (s *storage) problems(pods []*corev1.Pod) []health.Problem {
-	isUsed := func(claim string) bool {
+	isUsed := func(name string) bool {
+		isHostDir := func(v corev1.Volume) bool { return v.HostPath != nil && filepath.Clean(v.HostPath.Path) == name }
 		return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool {
-			return !workloads.HasEnded(pod) && slices.Contains(freezer.ClaimsOf(pod), claim)
+			uses := slices.Contains(freezer.ClaimsOf(pod), name) || slices.ContainsFunc(pod.Spec.Volumes, isHostDir)
+			return uses && !workloads.HasEnded(pod)
 		})
 	}
 	return slices.Concat(s.provisioner.Problems(), s.gate.Problems(isUsed))

@@ -14,6 +14,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -124,4 +126,30 @@ func testOneWriterInAChart(t *testing.T, method string) {
 	}
 
 	n.handOver(dir, "renamed", func() { write("renamed", "") })
+}
+
+func TestHostDirectoryWaitsForItsDisk(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	device, point := testenv.LoopDevice(t, 64<<20), t.TempDir()
+	disktest.Mkfs(t, "ext4", device)
+	disktest.Mount(t, device, point, "ext4")
+	n := newIsolatedHost(t).startNode(t)
+	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
+	n.waitForApp("db")
+	writeFile(t, point+"/db/note", "precious")
+
+	n.holdfast("down")
+	disktest.Unmount(t, point)
+	n.up()
+	n.awaitProblem(health.VolumeDiskMissing, "")
+	if _, err := os.Stat(point + "/db"); err == nil {
+		t.Error("the node has created the directory on the bare mount point")
+	}
+
+	disktest.Mount(t, device, point, "ext4")
+	n.awaitEnd(health.VolumeDiskMissing, "")
+	n.waitForApp("db")
+	n.wantOutput(n.kubectl("exec", "deployment/db", "--", "/demo", "cat", "/data/note"), "precious")
+	n.holdfast("down")
 }

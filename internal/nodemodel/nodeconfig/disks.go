@@ -37,6 +37,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
 		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.HasCautiousDefaults()),
+		WaitForHostDisks:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.RestartDefaults),
 		EvictionThreshold: c.DiskEvictionThreshold(in),
 	}
 	if c.Disks.Confine {

@@ -76,6 +76,8 @@ type Config struct {
 	// WaitForDisks makes a pod wait while the disk of its volume is not mounted. Otherwise that is
 	// only a warning.
 	WaitForDisks bool
+	// WaitForHostDisks is WaitForDisks for a pod's own hostPath volumes.
+	WaitForHostDisks bool
 	// EvictionThreshold is as in [ondemand.Config].
 	EvictionThreshold func(size int64) int64
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 )
 
-// A missingDisk is the finding that the disk of a claim is not mounted.
+// A missingDisk is the finding that the disk of a claim or a host directory is not mounted.
 type missingDisk struct {
 	*MissingDiskError
 	since time.Time
@@ -25,6 +25,8 @@ type missingDisk struct {
 	resolved string
 	// point is the mount point that resolved was below at the time of the finding.
 	point string
+	// waits is set if pods wait for the disk.
+	waits bool
 }
 
 // CheckMount returns an error if no pod may use a local or hostPath PersistentVolume now. It completes
@@ -36,7 +38,7 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 		return err
 	}
 	if v.Kind == Path {
-		if err := g.checkDiskForPod(v); err != nil {
+		if err := g.checkDiskForPod(v, g.cfg.WaitForDisks); err != nil {
 			return err
 		}
 	}
@@ -99,9 +101,14 @@ func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
 	}
 }
 
+// CheckHostDisk returns an error if a pod must wait for the disk of its own hostPath volume.
+func (g *Gate) CheckHostDisk(path string) error {
+	return g.checkDiskForPod(HostDirectory(path), g.cfg.WaitForHostDisks)
+}
+
 // checkDiskForPod records which disk a volume is on, or that its disk is missing. A missing disk is an
-// error only with Config.WaitForDisks.
-func (g *Gate) checkDiskForPod(v *Volume) error {
+// error only if the pod is to wait.
+func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	path := g.confine(v.Path)
 	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
 	if !isMissing {
@@ -110,10 +117,10 @@ func (g *Gate) checkDiskForPod(v *Volume) error {
 		_ = g.acceptDisk(path)
 		return nil
 	}
-	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path)}
+	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path), waits: wait}
 	found.point, _ = mountPointOf(found.resolved) // checkDisk has just read the mount table
 	g.setMissing(v.Claim, &found)
-	if g.cfg.WaitForDisks {
+	if wait {
 		return missing
 	}
 	return nil
@@ -133,8 +140,8 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 	g.missing[claim] = *found
 }
 
-// Problems returns what CheckMount has found about the claims for which isUsed returns true. It
-// touches no volume, so a filesystem that hangs does not block it.
+// Problems returns what the checks have found about the claims and host directories for which isUsed returns true.
+// It touches no volume, so a filesystem that hangs does not block it.
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 	return slices.Concat(
 		g.missingDisks(isUsed),
@@ -188,7 +195,11 @@ func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
 			Hint:     found.remedy(),
 			Since:    found.since,
 		}
-		if !g.cfg.WaitForDisks {
+		if filepath.IsAbs(claim) {
+			problem.Object = health.Object{Kind: "Host"}
+			problem.Field = claim
+		}
+		if !found.waits {
 			problem.Severity = health.Warning
 			problem.Message += ", and its pods were started without their data"
 			problem.Hint += "; then delete the pods. With disks.waitForMounts: true they would have waited"

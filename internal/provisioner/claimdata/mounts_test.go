@@ -100,6 +100,33 @@ func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
 	}
 }
 
+func TestMissingDiskOfHostDirectory(t *testing.T) {
+	testenv.Need(t, "root")
+	for name, waits := range map[string]bool{"a new node": true, "an upgraded node": false} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.cfg.WaitForHostDisks = waits
+			gate, dir := New(n.cfg), n.path("disk/photos")
+			disktest.Tmpfs(t, n.path("disk"))
+			testkit.Must(t, gate.CheckHostDisk(dir))
+			disktest.Unmount(t, n.path("disk"))
+
+			if err := gate.CheckHostDisk(dir); isMissingDisk(err) != waits {
+				t.Errorf("got %v, want to wait: %t", err, waits)
+			}
+			if got := gate.Problems(allUsed); len(got) != 1 || got[0].Field != dir || got[0].IsError() != waits {
+				t.Errorf("got the problems %v", got)
+			}
+
+			testkit.Must(t, gate.Takeover(dir))
+			testkit.Must(t, gate.CheckHostDisk(dir))
+			if got := gate.Problems(allUsed); len(got) > 0 {
+				t.Errorf("after the takeover: got %v", got)
+			}
+		})
+	}
+}
+
 func TestRestoredNodeWaitsForDisk(t *testing.T) {
 	n, v := unmountedVolume(t)
 	records, err := New(n.cfg).Mounts()

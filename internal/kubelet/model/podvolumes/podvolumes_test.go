@@ -261,7 +261,8 @@ func TestResolveDisk(t *testing.T) {
 		{"memory, pod's limit", nil, v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory}}, nil, Volume{ID: ID{Kind: EmptyDir, Dir: "v"}, Medium: v1.StorageMediumMemory, SizeLimit: 64 << 20}, ""},
 		{"memory, own limit", nil, v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory, SizeLimit: &limit}}, nil, Volume{ID: ID{Kind: EmptyDir, Dir: "v"}, Medium: v1.StorageMediumMemory, SizeLimit: 1 << 20}, ""},
 		{"memory, node's", func(p *v1.Pod) { p.Spec.Containers[0].Resources.Limits = nil }, v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory}}, nil, Volume{ID: ID{Kind: EmptyDir, Dir: "v"}, Medium: v1.StorageMediumMemory, SizeLimit: 1 << 30}, ""},
-		{"hostPath keeps its group", fsGroup, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/x/../y", Type: new(v1.HostPathFile)}}, nil, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/y", HostPathType: v1.HostPathFile, FSPolicy: v1.FSGroupChangeOnRootMismatch}, ""},
+		{"hostPath keeps its group", fsGroup, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/x/../y", Type: new(v1.HostPathFile)}}, nil, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/y", HostPathType: v1.HostPathFile, HostData: true, FSPolicy: v1.FSGroupChangeOnRootMismatch}, ""},
+		{"hostPath of the system", nil, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/etc/localtime"}}, nil, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/etc/localtime"}, ""},
 		{"nfs keeps its group", fsGroup, v1.VolumeSource{NFS: &v1.NFSVolumeSource{Server: "s", Path: "/p", ReadOnly: true}}, nil, Volume{ID: ID{Kind: NFS, Dir: "v"}, NFSServer: "s", NFSPath: "/p", ReadOnly: true, FSPolicy: v1.FSGroupChangeOnRootMismatch}, ""},
 		{"iscsi", nil, v1.VolumeSource{ISCSI: &v1.ISCSIVolumeSource{}}, nil, Volume{}, "iscsi: this version cannot mount such volumes"},
 		{"nfs behind a claim", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
@@ -272,7 +273,7 @@ func TestResolveDisk(t *testing.T) {
 		{"read-only by its modes", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany} })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", ReadOnly: true}, ""},
 		{"hostPath behind a claim", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
 			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/data"}}
-		})}, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/data"}, ""},
+		})}, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/data", HostData: true}, ""},
 		{"hostPath of nowhere", nil, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "data"}}, nil, Volume{}, `volume "v": hostPath.path "data" must be an absolute path`},
 		{"local of nowhere", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Local.Path = "disks/1" })}, Volume{}, `volume "v": local.path of PersistentVolume pv "disks/1" must be an absolute path`},
 		{"for one pod at a time", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {

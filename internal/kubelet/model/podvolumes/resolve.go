@@ -18,6 +18,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/component-helpers/storage/ephemeral"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -140,6 +141,8 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	if source.Type != nil {
 		out.HostPathType = *source.Type
 	}
+	// A pod that requests mount propagation expects a mount to appear later, or creates that mount itself.
+	out.HostData = hostvolume.IsData(source) && !propagated(r.pod, r.volume.Name)
 	out.FSGroup = nil
 	return r.confine(out), nil
 }

@@ -26,11 +26,11 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 
 // checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its volume.
 // That happens to a PersistentVolume from an older backup, and the pod would then see another claim's data.
-// checkCurrent also fails for a pod's own hostPath whose files are being replaced.
+// checkCurrent also fails for a pod's own hostPath whose disk is missing, or whose files are being replaced.
 func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err error) {
 	switch {
 	case v.PV == nil && h.checkHostPath != nil:
-		return h.checkHostPath(v.HostPath)
+		return h.checkHostPath(v.HostPath, v.HostData)
 	case v.PV == nil:
 	case h.checkLocal != nil:
 		err = h.checkLocal(ctx, v.PV, v.Claim)
