@@ -38,6 +38,8 @@ type plan struct {
 	fallbackPins revision.Pins
 	// undoes is set if the owner has undone the edit that is on trial.
 	undoes bool
+	// unproven is set if from has not been good so far.
+	unproven bool
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -74,6 +76,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 
 	p.edit.Restores = p.to.Restored
+	p.edit.Unproven = p.unproven
 	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
@@ -94,7 +97,15 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		}
 	}
 
-	p.problems = findings.All()
+	moved, err := c.cfg.Cluster.CheckMounts(ctx, p.edit)
+	if err != nil {
+		moved = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
+	}
+	p.problems = slices.Concat(moved, findings.All())
+	if len(moved) > 0 {
+		return p
+	}
+
 	for _, rejection := range findings.Immutable {
 		p.immutable = append(p.immutable, rejection.Key)
 	}
@@ -197,6 +208,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.cancel = cancel
 	k.result = result
 
+	k.plan.unproven = a.Trial != nil && !a.IsRestarting()
 	p, others := k.plan, c.others(a, k.plan)
 	c.running.Go(func() {
 		defer cancel()

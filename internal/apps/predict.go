@@ -43,7 +43,11 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
-		prediction := Prediction{Problems: findings.All()}
+		moved, err := cluster.CheckMounts(ctx, edit)
+		if err != nil {
+			return nil, fmt.Errorf("check %s: %w", app.Name, err)
+		}
+		prediction := Prediction{Problems: slices.Concat(moved, findings.All())}
 		for _, d := range slices.Concat(edit.Before, app.Documents) {
 			prediction.Blocked = append(prediction.Blocked, d.Key)
 		}

@@ -21,6 +21,11 @@ func (k *Kubelet) DeclaredVolumes(uid types.UID) []ephemeral.DeclaredVolume {
 	return k.analyzer.podFiles.Usage(uid).Declared
 }
 
+// ImageVolumes returns the directories of an image's VOLUME instructions, or none if the runtime lacks the image.
+func (k *Kubelet) ImageVolumes(ctx context.Context, image string) ([]string, error) {
+	return k.env.runtime.client.DeclaredVolumes(ctx, image)
+}
+
 // MeasureFiles updates the result of DeclaredVolumes. It waits for the pod's first status, and gives up on a
 // slow runtime or a slow measurement.
 func (k *Kubelet) MeasureFiles(ctx context.Context, pod *v1.Pod) {

@@ -28,6 +28,25 @@ func TestClaimWinsOverImageVolume(t *testing.T) {
 	n.wantOutput(n.mustShell("cd "+tables+"; cat note; stat -c %u:%g ."), "precious", "999:998")
 }
 
+// TestMistypedMountPath mistypes a mountPath in the edit that changes the image, and corrects it.
+func TestMistypedMountPath(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.holdfast("image", "load", databaseImage(t))
+	dir := t.TempDir()
+	writeFile(t, dir+"/note", "precious")
+	write := func(image, path string) {
+		n.write("db.yaml", demoWorkload("Deployment", "db", "", image, "serve", "volumeMounts: [{name: data, mountPath: "+path+"}]", hostData(dir)))
+	}
+	write(demoImage, "/srv")
+	n.waitForApp("db")
+
+	write("holdfast.local/db:latest", "/data/tabels")
+	n.awaitState("db", "Held", "from /srv to /data/tabels")
+	write("holdfast.local/db:latest", "/data/tables")
+	n.awaitOutput("kubectl get deployment db -o jsonpath={..mountPath}", "/data/tables")
+}
+
 // TestHiddenDataHoldsChanges upgrades a node whose container has its data in a VOLUME, with an edit pending.
 func TestHiddenDataHoldsChanges(t *testing.T) {
 	t.Parallel()

@@ -18,7 +18,7 @@ import (
 )
 
 // Findings are the result of the checks before an edit. The edit may be applied if it has no problems,
-// once its images have been pulled.
+// once its images have been pulled and it has passed [Cluster.CheckMounts].
 type Findings struct {
 	// Problems hold the edit until their causes are gone.
 	Problems []manifest.Problem
@@ -88,9 +88,6 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 
 	c.checkHiddenData(ctx, e, s, &f)
 	if err := c.checkHostDirs(ctx, e, &f); err != nil {
-		return Findings{}, err
-	}
-	if err := c.checkMountPaths(ctx, e, s, &f); err != nil {
 		return Findings{}, err
 	}
 	err = c.checkClaims(ctx, e, &f)

@@ -5,19 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // A remount moves a volume with persistent data to another path of a container, or changes its subPath.
 type remount struct {
-	doc                         manifest.Document
-	container, volume, from, to string
+	// doc and container are those of the new version.
+	doc       manifest.Document
+	container v1.Container
+	from, to  v1.VolumeMount
 	// dir is the volume's host directory, or "" for a claim.
 	dir string
 }
@@ -27,14 +29,25 @@ type remount struct {
 const remountRemedy = "if the new mount is a mistake, correct it; if it is right, what the container has written outside its volumes will be erased: " +
 	"stop its clients and save that data outside the pod, without overwriting the volume; then " + skipChecks
 
-// checkMountPaths holds an edit that moves a volume away from the path at which an unchanged program expects it.
-// The program would start without its data, and write to a directory that is erased with the container.
-func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *Findings) error {
-	if e.Restores {
-		return nil
+// CheckMounts returns a problem for each volume with data that an edit moves to where its program is not known
+// to look. The program would start without its data, and write to a directory that is erased with the container.
+// CheckMounts inspects the new images, so they should have been pulled.
+func (c *Cluster) CheckMounts(ctx context.Context, e Edit) ([]manifest.Problem, error) {
+	remounts := e.remounts()
+	if len(remounts) == 0 {
+		return nil, nil
 	}
-	for _, r := range e.remounts() {
-		if w := s.workloads[ObjectOf(r.doc.Key)]; w != nil && w.desired > 0 && countReady(w.pods()) == 0 {
+	s, err := c.Snapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.checkRemounts(ctx, e, remounts, s)
+}
+
+func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount, s *Snapshot) ([]manifest.Problem, error) {
+	var f Findings
+	for _, r := range remounts {
+		if w := s.workloads[ObjectOf(r.doc.Key)]; e.Unproven && w != nil && countReady(w.pods()) == 0 {
 			continue // the present mount may be why the workload does not start
 		}
 		if r.dir != "" {
@@ -43,34 +56,81 @@ func (c *Cluster) checkMountPaths(ctx context.Context, e Edit, s *Snapshot, f *F
 				continue
 			}
 			if err != nil {
-				return err
+				return nil, err
 			}
 		}
-		f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but container %s has the same image and no new setting for that path, so it may start without its data", r.volume, r.from, r.to, r.container),
-			remountRemedy)
+
+		known, err := c.knownPaths(ctx, e, r)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(known, r.reaches) {
+			f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
+				r.from.Name, describeMount(r.from), describeMount(r.to), r.container.Name), remountRemedy)
+		}
 	}
-	return nil
+	return f.Problems, nil
 }
 
-// remounts returns the remounts in containers whose program and configuration the edit does not change.
+// reaches reports whether the move brings a path of the container into the volume.
+func (r remount) reaches(name string) bool {
+	isIn := func(m v1.VolumeMount) bool {
+		return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
+	}
+	return isIn(r.to) && !isIn(r.from)
+}
+
+var absolutePath = regexp.MustCompile(`/[^\s"'<>,;:=]+`)
+
+// knownPaths returns the paths that the program of a container is told about: the VOLUME directories of its
+// image, and the absolute paths in its command line, environment, ConfigMaps and Secrets.
+func (c *Cluster) knownPaths(ctx context.Context, e Edit, r remount) ([]string, error) {
+	settings := slices.Concat(r.container.Command, r.container.Args, []string{r.container.WorkingDir})
+	for _, variable := range r.container.Env {
+		settings = append(settings, variable.Value)
+	}
+	for _, key := range ConfigOf(r.doc) {
+		live, err := c.Data(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		for _, value := range live.after(Edit{After: e.Expected}, key).after(e, key) {
+			settings = append(settings, string(value))
+		}
+	}
+	paths := absolutePath.FindAllString(strings.Join(settings, " "), -1)
+
+	if c.ImageVolumes == nil {
+		return paths, nil
+	}
+	declared, err := c.ImageVolumes(ctx, r.container.Image)
+	return append(paths, declared...), err
+}
+
+// remounts returns the remounts in the containers of the edit's servers. A return to a good revision has none.
 func (e Edit) remounts() []remount {
+	if e.Restores {
+		return nil
+	}
 	var remounts []remount
 	for _, c := range e.Changed() {
-		if !IsServer(c.New.Key) || len(e.changedUses(c.New)) > 0 || !slices.Equal(ConfigOf(c.Old), ConfigOf(c.New)) {
+		if !IsServer(c.New.Key) {
 			continue
 		}
 		before, _ := c.Old.Pod()
 		after, _ := c.New.Pod()
+		stores := storesOf(c.Old)
 		for _, old := range before.Spec.Containers {
-			i := slices.IndexFunc(after.Spec.Containers, func(other v1.Container) bool { return runsSameProgram(old, other) })
+			i := slices.IndexFunc(after.Spec.Containers, func(other v1.Container) bool { return other.Name == old.Name })
 			if i < 0 {
 				continue
 			}
-			for _, m := range old.VolumeMounts {
-				s, isStore := storesOf(c.Old)[path.Clean(m.MountPath)]
-				isData := !m.ReadOnly && (isStore || hasClaimTemplate(c.Old, m.Name))
-				if to := movedTo(m, after.Spec.Containers[i].VolumeMounts); isData && to != "" {
-					remounts = append(remounts, remount{doc: c.New, container: old.Name, volume: m.Name, from: describeMount(m), to: to, dir: s.dir})
+			container := after.Spec.Containers[i]
+			for _, from := range old.VolumeMounts {
+				s, isStore := stores[path.Clean(from.MountPath)]
+				isData := !from.ReadOnly && (isStore || hasClaimTemplate(c.Old, from.Name))
+				if to, moved := movedTo(from, old.VolumeMounts, container.VolumeMounts); isData && moved {
+					remounts = append(remounts, remount{doc: c.New, container: container, from: from, to: to, dir: s.dir})
 				}
 			}
 		}
@@ -78,38 +138,29 @@ func (e Edit) remounts() []remount {
 	return remounts
 }
 
-// runsSameProgram reports whether two containers agree in everything that can name a data directory.
-func runsSameProgram(a, b v1.Container) bool {
-	mounts := slices.Concat(a.VolumeMounts, b.VolumeMounts)
-	namesNoMount := func(text string) bool {
-		return !slices.ContainsFunc(mounts, func(m v1.VolumeMount) bool { return strings.Contains(text, path.Clean(m.MountPath)) })
+// movedTo returns the mount of after to which a mount of before has moved. If its path gets another volume,
+// that is no move: the checks of claims and host directories cover it.
+func movedTo(from v1.VolumeMount, before, after []v1.VolumeMount) (_ v1.VolumeMount, moved bool) {
+	if to, ok := mountAt(after, from.MountPath); ok {
+		return to, to.Name == from.Name && !sameSubPath(to, from)
 	}
-	program := func(c v1.Container) v1.Container {
-		return v1.Container{
-			Name: c.Name, Image: c.Image, WorkingDir: c.WorkingDir, EnvFrom: c.EnvFrom,
-			Args: slices.DeleteFunc(slices.Concat(c.Command, c.Args), namesNoMount),
-			Env:  slices.DeleteFunc(slices.Clone(c.Env), func(e v1.EnvVar) bool { return e.ValueFrom == nil && namesNoMount(e.Value) }),
+	for _, to := range after {
+		if _, wasMounted := mountAt(before, to.MountPath); !wasMounted && to.Name == from.Name && sameSubPath(to, from) {
+			return to, true
 		}
 	}
-	return equality.Semantic.DeepEqual(program(a), program(b))
+	return v1.VolumeMount{}, false
 }
 
-// movedTo describes where a mount has moved, or "". It ignores a move whose old path gets another
-// volume, and a move to a subdirectory, which is the remedy for a volume that an image's VOLUME hides.
-func movedTo(old v1.VolumeMount, mounts []v1.VolumeMount) string {
-	from, to := path.Clean(old.MountPath), ""
-	for _, m := range mounts {
-		switch at := path.Clean(m.MountPath); {
-		case at == from && m.Name == old.Name && path.Clean(m.SubPath) != path.Clean(old.SubPath):
-			return describeMount(m)
-		case at == from, m.Name == old.Name && strings.HasPrefix(at, from+"/"):
-			return ""
-		case m.Name == old.Name && m.SubPath == old.SubPath:
-			to = describeMount(m)
-		}
+func mountAt(mounts []v1.VolumeMount, at string) (_ v1.VolumeMount, ok bool) {
+	i := slices.IndexFunc(mounts, func(m v1.VolumeMount) bool { return path.Clean(m.MountPath) == path.Clean(at) })
+	if i < 0 {
+		return v1.VolumeMount{}, false
 	}
-	return to
+	return mounts[i], true
 }
+
+func sameSubPath(a, b v1.VolumeMount) bool { return path.Clean(a.SubPath) == path.Clean(b.SubPath) }
 
 func describeMount(m v1.VolumeMount) string {
 	if m.SubPath == "" {

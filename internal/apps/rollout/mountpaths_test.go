@@ -2,50 +2,73 @@ package rollout
 
 import (
 	"cmp"
-	"os"
+	"context"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func TestCheckMountPaths(t *testing.T) {
+func TestCheckMounts(t *testing.T) {
 	data := t.TempDir()
-	if err := os.WriteFile(filepath.Join(data, "table"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	on := func(source string) string { return web("app", mount, "volumes: [{name: v, "+source+"}]") }
-	onClaim := web("app", mount, claim)
+	testkit.WriteFile(t, filepath.Join(data, "table"), "")
+	const at = "volumeMounts: [{name: v, mountPath: /lib/db}]"
+	on := func(source string) string { return web("app:1", at, "volumes: [{name: v, "+source+"}]") }
+	onClaim := web("app:1", at, claim)
 	onTemplate := strings.NewReplacer("Deployment", "StatefulSet", "selector:",
 		"volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}], selector:",
-	).Replace(web("app", mount, ""))
+	).Replace(web("app:1", at, ""))
+	const usesSettings = ", envFrom: [{configMapRef: {name: settings}}]"
 
 	for name, tc := range map[string]struct {
-		before, path, fields, pod string
-		restores, held            bool
+		// before is onClaim by default. The edit gives it this path, these fields and the image app:2.
+		before, path, fields string
+		// volume is the VOLUME of the new image, and config the data of its ConfigMap.
+		volume, config, pod      string
+		unproven, restores, held bool
 	}{
-		"a claim":            {before: onClaim, path: "/w", held: true},
-		"a claim template":   {before: onTemplate, path: "/w", held: true},
-		"a host directory":   {before: on("hostPath: {path: " + data + "}"), path: "/w", held: true},
-		"a subPath":          {before: onClaim, path: "/v, subPath: db", held: true},
-		"a repair":           {before: onClaim, path: "/v, subPath: db", pod: "crashing"},
-		"nothing to lose":    {before: on("hostPath: {path: " + t.TempDir() + "}"), path: "/w"},
-		"a temporary volume": {before: on("emptyDir: {}"), path: "/w"},
-		"another spelling":   {before: onClaim, path: "/v/"},
-		"a subdirectory":     {before: onClaim, path: "/v/data"},
-		"new arguments":      {before: onClaim, path: "/w", fields: ", args: [--dir=/w]"},
-		"another setting":    {before: onClaim, path: "/w", fields: ", env: [{name: TZ, value: Etc/UTC}]", held: true},
-		"a rollback":         {before: onClaim, path: "/w", restores: true},
+		"a claim":            {path: "/lib/bd", held: true},
+		"a claim template":   {before: onTemplate, path: "/lib/bd", held: true},
+		"a host directory":   {before: on("hostPath: {path: " + data + "}"), path: "/lib/bd", held: true},
+		"nothing to lose":    {before: on("hostPath: {path: " + t.TempDir() + "}"), path: "/lib/bd"},
+		"a temporary volume": {before: on("emptyDir: {}"), path: "/lib/bd"},
+		"another spelling":   {path: "/lib/db/"},
+		"a second mount":     {path: "/lib/db}, {name: v, mountPath: /copy"},
+		"a rollback":         {path: "/lib/bd", restores: true},
+
+		"a subPath":                         {path: "/lib/db, subPath: db", volume: "/lib/db", held: true},
+		"the repair of a failing revision":  {path: "/lib/db, subPath: db", pod: "crashing", unproven: true},
+		"a good revision that is not ready": {path: "/lib/bd", pod: "crashing", held: true},
+		"a revision on trial that is ready": {path: "/lib/bd", unproven: true, held: true},
+
+		"away from the VOLUME":         {path: "/lib/bd", volume: "/lib/db", held: true},
+		"to the VOLUME":                {path: "/data", volume: "/data"},
+		"above the VOLUME":             {path: "/srv", volume: "/srv/data"},
+		"the VOLUME has moved up":      {path: "/lib", volume: "/lib"},
+		"the VOLUME has not moved up":  {path: "/lib", volume: "/lib/db", held: true},
+		"down to a VOLUME that it had": {path: "/lib/db/data", volume: "/lib/db/data", held: true},
+
+		"an argument names it":       {path: "/data", fields: ", args: [--dir=/data]"},
+		"a variable names a file":    {path: "/data", fields: `, env: [{name: DB, value: "sqlite:///data/db"}]`},
+		"a ConfigMap names it":       {path: "/data", fields: usesSettings, config: `conf: "dir /data;"`},
+		"an unrelated ConfigMap":     {path: "/lib/bd", fields: usesSettings, config: `conf: "dir /lib/db;"`, held: true},
+		"a setting with that prefix": {path: "/lib/d", fields: ", args: [--dir=/lib/db]", held: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			after := strings.Replace(tc.before, "mountPath: /v}]", "mountPath: "+tc.path+"}]"+tc.fields, 1)
-			edit := Edit{Before: parse(t, tc.before), After: parse(t, after), Restores: tc.restores}
-			s := snapshotOf(1, podIn(cmp.Or(tc.pod, "ready"), "old", epoch), epoch)
-			var f Findings
-			if err := new(Cluster).checkMountPaths(t.Context(), edit, s, &f); err != nil {
-				t.Fatal(err)
-			}
-			if held := len(f.Problems) > 0; held != tc.held {
-				t.Errorf("got %v, want held: %t", f.Problems, tc.held)
+			before := cmp.Or(tc.before, onClaim)
+			after := strings.NewReplacer("mountPath: /lib/db}]", "mountPath: "+tc.path+"}]"+tc.fields, "app:1", "app:2").Replace(before)
+			edit := Edit{Before: parse(t, before), After: parse(t, after, settings(tc.config)), Restores: tc.restores, Unproven: tc.unproven}
+			cluster := Cluster{Client: fake.NewClientset(), ImageVolumes: func(_ context.Context, image string) ([]string, error) {
+				return strings.Fields(map[string]string{"app:2": tc.volume}[image]), nil
+			}}
+
+			problems, err := cluster.checkRemounts(t.Context(), edit, edit.remounts(), snapshotOf(1, podIn(cmp.Or(tc.pod, "ready"), "old", epoch), epoch))
+			testkit.Must(t, err)
+			if held := len(problems) > 0; held != tc.held {
+				t.Errorf("got %v, want held: %t", problems, tc.held)
 			}
 		})
 	}

@@ -26,6 +26,8 @@ type Cluster struct {
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.
 	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
+	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it. It may be nil in a preview.
+	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
