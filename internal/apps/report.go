@@ -100,6 +100,8 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		warn("the change waits until its images have been pulled", "the applied revision keeps running meanwhile")
 	}
 
+	problems = append(problems, a.skippedChecks()...)
+
 	// A correction that fails the checks leaves the failed revision in place, so it stays reported.
 	switch obstacle := a.obstacle(f); {
 	case a.Mode == revision.Stopped:
@@ -107,6 +109,22 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		problems = append(problems, a.failedProblem(obstacle))
 	case a.Rollback != nil:
 		problems = append(problems, a.rolledBackProblem())
+	}
+	return problems
+}
+
+// skippedChecks warns of the annotations that turn the checks off, once the edit that needed them is good.
+func (a *application) skippedChecks() []health.Problem {
+	if a.Phase != revision.Good {
+		return nil
+	}
+	var problems []health.Problem
+	for _, d := range a.allDocuments() {
+		if rollout.SkipsPreflight([]manifest.Document{d}) {
+			problems = append(problems, d.Warning(health.ChecksSkipped, "metadata.annotations["+rollout.PreflightAnnotation+"]",
+				fmt.Sprintf("edits of application %s are applied unchecked, even if they would start it without its data", a.name),
+				"remove the annotation, which restarts nothing"))
+		}
 	}
 	return problems
 }

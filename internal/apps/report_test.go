@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
@@ -60,5 +62,33 @@ func TestRemedyOfAFailedUpdate(t *testing.T) {
 	p := c.apps["web"].failedProblem("data may have changed")
 	if !strings.HasPrefix(p.Message, "the update") || !strings.Contains(p.Hint, "holdfast update web") {
 		t.Errorf("got %q with the remedy %q, want both to name the update", p.Message, p.Hint)
+	}
+}
+
+func TestRollbackToWhatTheFilesSay(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	first := a.Active
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	a.Accept()
+
+	a.Revert(first, first.Digest()) // The owner has undone the edit in the file, and that change is held.
+	if got := a.rolloutProblems(c.facts(a)); len(got) > 0 {
+		t.Errorf("got %v, want no problem", got)
+	}
+}
+
+func TestForgottenPreflightAnnotation(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	a.allDocuments()[0].Meta().SetAnnotations(map[string]string{rollout.PreflightAnnotation: "false"})
+	if got := a.rolloutProblems(c.facts(a)); len(got) > 0 {
+		t.Errorf("during the trial: got %v, want no problem", got)
+	}
+
+	a.Accept()
+	if got := a.rolloutProblems(c.facts(a)); !health.Has(got, health.ChecksSkipped) {
+		t.Errorf("after the trial: got %v, want %s", got, health.ChecksSkipped)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // withoutCommand has the codes whose remedy is only advice. The helpers that wait for a problem verify that.
 var withoutCommand = strings.Fields(`
 	AuditLogFailing BackupIncomplete BackupNotIncremental BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
-	ClaimFrozen ClaimNotExpanded ContainerLimitIgnored DNSDown DNSForwardingFailing DRACheckpointDamaged DataInImageVolume
+	ChecksSkipped ClaimFrozen ClaimNotExpanded ContainerLimitIgnored DNSDown DNSForwardingFailing DRACheckpointDamaged DataInImageVolume
 	DependencyNotReady DeviceCheckpointDamaged EncryptionIncomplete ExportRecordDamaged FieldContested GracefulShutdownUnavailable
 	HelmObjectMissing HelmReleaseFailed HelmRemovalPending HistoryNotSaved HostPathNotBackedUp ImageArchiveInvalid ImageCleanupFailed
 	ImageListFailed IneffectiveField IngressCertificateExpiring IngressCertificateMissing IngressServiceMissing

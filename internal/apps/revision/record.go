@@ -179,9 +179,11 @@ func (r *Record) RollBack(restored *Revision, now time.Time) {
 
 // Revert returns to restored at the owner's request, until the source no longer has the digest source.
 func (r *Record) Revert(restored *Revision, source string) {
+	leavesOtherFiles := r.Active.Digest() != source
 	r.leave(restored, &Rollback{Source: source})
-	if restored.Digest() == source && restored.Number == r.History[len(r.History)-1].Number {
-		r.Rollback = nil // the owner has undone a rollback
+	// The source is what runs now, so there is no change to hold back, unless the owner has left an update of its images.
+	if restored.Digest() == source && (leavesOtherFiles || restored.Number == r.History[len(r.History)-1].Number) {
+		r.Rollback = nil
 	}
 }
 

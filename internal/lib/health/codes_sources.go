@@ -8,6 +8,8 @@ const (
 	ManifestInvalid Code = "ManifestInvalid"
 	// ManifestNotApplied means that the API rejects a valid document, or an edit waits for an image, a Secret, a ConfigMap or a claim.
 	ManifestNotApplied Code = "ManifestNotApplied"
+	// ChecksSkipped means that an application has the annotation `holdfast.dev/preflight: "false"`, so its edits are applied unchecked.
+	ChecksSkipped Code = "ChecksSkipped"
 	// RevisionRejected means that the newest commit of the manifest repository lacks one of the node's paths, is too large, is not signed as required, or waits for a confirmation; the last good commit remains applied.
 	RevisionRejected Code = "RevisionRejected"
 	// RepositoryUnreachable means that the manifest repository has not been fetched for three intervals, or never; the last good commit remains applied.

@@ -19,6 +19,7 @@ var knownCodes = []Code{
 	CPUsNotExclusive,
 	CertificateInvalid,
 	CheckpointFailed,
+	ChecksSkipped,
 	ClaimDeleting,
 	ClaimFrozen,
 	ClaimNotExpanded,
