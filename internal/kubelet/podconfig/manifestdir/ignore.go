@@ -15,6 +15,9 @@ import (
 // IgnoreFile lists the paths in and below its directory that are not read, as .gitignore does.
 const IgnoreFile = ".holdfastignore"
 
+// maxIgnoreSize bounds an ignore file, because each of its lines is matched against each path.
+const maxIgnoreSize = 64 << 10
+
 // A pattern is one line of an ignore file.
 type pattern struct {
 	dir      string // of the ignore file
@@ -45,6 +48,9 @@ func (w *walk) readIgnoreFile(dir string) error {
 }
 
 func parseIgnoreFile(dir string, data []byte) ([]pattern, error) {
+	if len(data) > maxIgnoreSize {
+		return nil, fmt.Errorf("it is larger than %d KiB", maxIgnoreSize>>10)
+	}
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return nil, err

@@ -47,6 +47,16 @@ func TestIgnoreFileAsSaved(t *testing.T) {
 	}
 }
 
+func TestIgnoreFileIsLimited(t *testing.T) {
+	largest := []byte(strings.Repeat("a\n", maxIgnoreSize/2))
+	if _, err := parseIgnoreFile("top", largest); err != nil {
+		t.Errorf("at the limit: %v", err)
+	}
+	if _, err := parseIgnoreFile("top", append(largest, 'a')); err == nil {
+		t.Error("a larger file is accepted")
+	}
+}
+
 func TestIgnoreFile(t *testing.T) {
 	dir := t.TempDir()
 	testkit.WriteFile(t, filepath.Join(dir, "a", "x.yaml"), configMap("x", "1"))
