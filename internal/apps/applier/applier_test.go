@@ -378,7 +378,7 @@ func TestApplier(t *testing.T) {
 		r.update(docs(t, strings.Replace(everyKind, "accessModes: [ReadWriteOnce], storageClassName: fast", "accessModes: [ReadWriteMany], storageClassName: fast", 1)))
 		eventually(t, func() string {
 			got := r.reported()
-			for _, want := range []string{"a.yaml:4: PersistentVolumeClaim shop/claim: spec: rejected by the API server: ", "immutable after creation except resources.requests and volumeAttributesClassName for bound claims; undo the edit"} {
+			for _, want := range []string{"a.yaml:4: PersistentVolumeClaim shop/claim: spec: rejected by the API server: ", "immutable after creation except resources.requests and volumeAttributesClassName for bound claims; the claim has no volume yet"} {
 				if !strings.Contains(got, want) {
 					return "want " + want + " in: " + got
 				}

@@ -79,6 +79,12 @@ func hint(key manifest.Key, err error) string {
 
 // recreateHint returns the remedy for the edit of an immutable field.
 func (s session) recreateHint(ctx context.Context, key manifest.Key, live *object) string {
+	if kindOf(key) == claimKind {
+		claim, err := get[corev1.PersistentVolumeClaim](ctx, s, key)
+		if err == nil && claim.Spec.VolumeName == "" {
+			return fmt.Sprintf(`the claim has no volume yet, so run "holdfast kubectl delete pvc %s -n %s", and it is created again`, key.Name, key.Namespace)
+		}
+	}
 	switch kindOf(key) {
 	case claimKind, volumeKind:
 		return "undo the edit; deleting the claim instead erases its data, unless the reclaim policy is Retain"
