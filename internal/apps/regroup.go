@@ -34,7 +34,7 @@ func match(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
 	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
-	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource} {
+	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource, sharesPrograms} {
 		for _, source := range in.applications {
 			for _, name := range slices.Sorted(maps.Keys(left)) {
 				if apps[source.Name] == nil && matches(left[name], source) {
@@ -111,6 +111,13 @@ func sharesFile(a *application, source grouping.Application) bool {
 // because unrelated applications often share one, such as a media library.
 func sharesResource(a *application, source grouping.Application) bool {
 	return resourcesOf(slices.Concat(a.documents(), a.objects)).HasAny(resourcesOf(source.Documents).UnsortedList()...)
+}
+
+// sharesPrograms reports whether a source runs the same images on claims as an application, at the same paths.
+// A rename by search and replace leaves nothing else in common, and would start them on new, empty claims.
+func sharesPrograms(a *application, source grouping.Application) bool {
+	mounts := rollout.ClaimMountsOf(a.documents())
+	return mounts.Len() > 0 && mounts.Equal(rollout.ClaimMountsOf(source.Documents))
 }
 
 func resourcesOf(docs []manifest.Document) sets.Set[string] {

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
@@ -10,11 +11,20 @@ import (
 
 func TestSuccessorByVolume(t *testing.T) {
 	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: %s}, spec: {selector: {matchLabels: {a: b}}, template: {
-  metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}], volumes: [{name: v, %s}]}}}}`
+  metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: %s, volumeMounts: [{name: v, mountPath: /v}]}], volumes: [{name: v, %s}]}}}}`
 
-	for volume, want := range map[string]bool{"persistentVolumeClaim: {claimName: data}": true, "hostPath: {path: /srv/media}": false} {
+	for _, tc := range []struct {
+		image, volume string // NAME is that of the application
+		want          bool
+	}{
+		{"NAME", "persistentVolumeClaim: {claimName: data}", true},
+		{"NAME", "persistentVolumeClaim: {claimName: NAME}", false},
+		{"redis", "persistentVolumeClaim: {claimName: NAME}", true},
+		{"redis", "hostPath: {path: /srv/media}", false},
+	} {
 		only := func(name string) *input {
-			parsed := apikinds.NewParser().Parse(name+".yaml", fmt.Appendf(nil, deployment, name, volume))
+			text := strings.ReplaceAll(fmt.Sprintf(deployment, name, tc.image, tc.volume), "NAME", name)
+			parsed := apikinds.NewParser().Parse(name+".yaml", []byte(text))
 			return newInput(manifestdir.Set{Documents: parsed.Documents}, true)
 		}
 		c := &Controller{}
@@ -22,8 +32,8 @@ func TestSuccessorByVolume(t *testing.T) {
 		c.apps["player"].Accept()
 
 		follow(c, only("downloader"))
-		if got := c.apps["downloader"].Active != nil; got != want {
-			t.Errorf("%s: continues the removed application: got %v, want %v", volume, got, want)
+		if got := c.apps["downloader"].Active != nil; got != tc.want {
+			t.Errorf("%s on %s: continues the removed application: got %v, want %v", tc.image, tc.volume, got, tc.want)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -137,6 +138,29 @@ func ClaimsOf(docs []manifest.Document) sets.Set[manifest.Key] {
 		}
 	}
 	return claims
+}
+
+// A ClaimMount is a place where a program stores data in a claim, without the names of any objects.
+type ClaimMount struct{ Image, Path string }
+
+// ClaimMountsOf returns where the containers of the documents' servers mount claims.
+func ClaimMountsOf(docs []manifest.Document) sets.Set[ClaimMount] {
+	mounts := sets.New[ClaimMount]()
+	for _, d := range docs {
+		if !IsServer(d.Key) {
+			continue
+		}
+		pod, _ := d.Pod()
+		stores := storesOf(d)
+		for _, c := range pod.Spec.Containers {
+			for _, m := range c.VolumeMounts {
+				if at := path.Clean(m.MountPath); stores[at].claim.Name != "" || hasClaimTemplate(d, m.Name) {
+					mounts.Insert(ClaimMount{Image: c.Image, Path: at})
+				}
+			}
+		}
+	}
+	return mounts
 }
 
 // generatedClaims returns the claims of one replica of a StatefulSet, counted from its first.
