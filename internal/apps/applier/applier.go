@@ -41,6 +41,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -50,7 +51,7 @@ const (
 	// Manager is the field manager of all applied objects.
 	Manager = "holdfast-manifests"
 	// Label marks managed objects. Its value is LabelValue or LabelAdopted.
-	Label = "holdfast.dev/manifest"
+	Label = wellknown.ManifestLabel
 	// LabelValue marks an object that the Applier created.
 	LabelValue = "folder"
 	// LabelAdopted marks an object that existed before its document.

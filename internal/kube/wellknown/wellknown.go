@@ -6,3 +6,6 @@ package wellknown
 // volumes. It is a valid CSIDriver name, which the scheduler requires before it
 // considers storage capacity.
 const DirectoryProvisioner = "directory.holdfast.dev"
+
+// ManifestLabel marks the objects that a standalone node has applied from its manifests.
+const ManifestLabel = "holdfast.dev/manifest"

@@ -13,8 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -30,7 +32,7 @@ func (e *evaluation) serviceProblems() []health.Problem {
 			problems = append(problems, missingPorts(s, own)...)
 			continue
 		}
-		if maySelectNothing(s) || e.Stopped.Has(object) || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
+		if maySelectNothing(s) || e.Stopped.Has(object) || e.isInTransition(s) || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
 			continue
 		}
 		// A selected workload without ready pods has its own problem, or is scaled to zero.
@@ -49,6 +51,17 @@ func (e *evaluation) serviceProblems() []health.Problem {
 		}
 	}
 	return problems
+}
+
+// isInTransition reports whether a Service of the manifests may lack its workload only for now: its application
+// is being stopped or started, or an edit has removed the Service, which is pruned after its workload.
+func (e *evaluation) isInTransition(s *v1.Service) bool {
+	for _, app := range e.Applications {
+		if slices.Contains(app.Services, workloads.Ref("Service", s)) {
+			return app.State == appstatus.Paused || (app.State == appstatus.Good && app.Pending)
+		}
+	}
+	return len(e.Applications) > 0 && s.Labels[wellknown.ManifestLabel] != ""
 }
 
 // maySelectNothing reports whether a Service without pods is probably intended. A Kubernetes operator

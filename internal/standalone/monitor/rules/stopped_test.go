@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 func TestStoppedApplicationHasNoProblems(t *testing.T) {
@@ -23,4 +24,24 @@ func TestStoppedApplicationHasNoProblems(t *testing.T) {
 	// The autoscaler has not noticed the start yet.
 	started := object("apps/v1", "Deployment", "web", "creationTimestamp: "+at("11:59:55"), "spec: {template: {metadata: {labels: {app: web}}}}")
 	expect(t, input(t, service, autoscaler, started))
+}
+
+func TestServiceInTransition(t *testing.T) {
+	web := []health.Object{health.ParseObject("Service ns/web")}
+	for name, tc := range map[string]struct {
+		app  control.Application
+		want bool
+	}{
+		"at rest":        {control.Application{State: "Good", Services: web}, true},
+		"on trial":       {control.Application{State: "OnTrial", Pending: true, Services: web}, true},
+		"being stopped":  {control.Application{State: "Paused", Services: web}, false},
+		"being started":  {control.Application{State: "Good", Pending: true, Services: web}, false},
+		"awaits pruning": {control.Application{State: "OnTrial", Pending: true}, false},
+	} {
+		in := input(t, object("v1", "Service", "web", "labels: {holdfast.dev/manifest: folder}", "spec: {selector: {app: web}}"))
+		in.Applications = []control.Application{tc.app}
+		if got := Evaluate(in); health.Has(got, health.ServiceWithoutEndpoints) != tc.want {
+			t.Errorf("%s: got %v, want the warning: %t", name, got, tc.want)
+		}
+	}
 }
