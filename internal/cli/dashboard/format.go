@@ -67,7 +67,6 @@ func templateFuncs() template.FuncMap {
 		"age":         func(t time.Time) string { return cli.Age(t, time.Now()) },
 		"bytes":       formatBytes,
 		"clock":       formatClock,
-		"lasted":      cli.Age,
 		"claimURL":    claimURL,
 		"podURL":      podURL,
 		"workloadURL": workloadURL,

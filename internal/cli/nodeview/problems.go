@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/duration"
-
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -108,14 +106,10 @@ func PrintPast(w io.Writer, r *control.Report, format cli.Format, now time.Time)
 	var text strings.Builder
 	grid := cli.NewGrid(&text, "began", "lasted", "severity", "code", "problem")
 	for _, p := range timeline {
-		lasted := "-"
-		if p.Until.After(p.Since) {
-			lasted = duration.HumanDuration(p.Until.Sub(p.Since))
-		}
 		if p.Exit != nil && format == cli.Wide {
 			p.Message += fmt.Sprintf(" (pod %s, exit code %d, image %s)", p.Pod, p.Exit.Code, p.Exit.ImageID)
 		}
-		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), lasted, cmp.Or(p.Severity, "-"), cmp.Or(p.Code, "-"), p.Summary())
+		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), cmp.Or(p.Lasted(), "-"), cmp.Or(p.Severity, "-"), cmp.Or(p.Code, "-"), p.Summary())
 	}
 	if err := grid.Flush(); err != nil {
 		return err

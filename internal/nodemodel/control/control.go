@@ -84,6 +84,8 @@ type VolumeBackup struct {
 type PastProblem struct {
 	health.Problem
 	Until time.Time `json:"until,omitzero"`
+	// Relapses is how often the problem ended and returned before Until.
+	Relapses int `json:"relapses,omitempty"`
 	// Exit is set for an entry of the journal of exits.
 	Exit *Exit `json:"exit,omitempty"`
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/duration"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -37,6 +39,18 @@ func Timeline(past []PastProblem, applications []Application, now time.Time) []P
 	}
 	slices.SortStableFunc(timeline, func(a, b PastProblem) int { return b.Since.Compare(a.Since) })
 	return timeline
+}
+
+// Lasted describes how long a problem lasted, or returns "" for a single event.
+func (p PastProblem) Lasted() string {
+	if !p.Until.After(p.Since) {
+		return ""
+	}
+	span := duration.HumanDuration(p.Until.Sub(p.Since))
+	if p.Relapses > 0 {
+		return fmt.Sprintf("%d times in %s", p.Relapses+1, span)
+	}
+	return span
 }
 
 // CollapsePast is [health.Collapse] for past problems.

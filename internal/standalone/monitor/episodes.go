@@ -55,6 +55,9 @@ func (e *episode) see(p health.Problem, now time.Time) (changed bool) {
 	if absent && now.Sub(e.Until) > maxGap {
 		e.firstSeen = now
 	}
+	if absent {
+		e.Relapses++
+	}
 
 	// The Since of a file's problem advances when another edit fails. Any other Since also advances while
 	// one problem lasts, for example at each crash of a loop.

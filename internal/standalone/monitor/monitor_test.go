@@ -77,7 +77,7 @@ func (n *node) notification() []health.Problem {
 func (n *node) past() string {
 	var lines []string
 	for _, p := range n.Past() {
-		lines = append(lines, fmt.Sprint(p.Severity, " ", p.Message, " for ", p.Until.Sub(p.Since)))
+		lines = append(lines, fmt.Sprint(p.Severity, " ", p.Message, " for ", p.Lasted()))
 	}
 	return strings.Join(lines, "; ")
 }
@@ -106,7 +106,7 @@ func TestEpisodes(t *testing.T) {
 		n.have(time.Hour)
 		n.have(time.Minute, milder)
 		n.have(time.Hour)
-		if got, want := n.past(), "warning recovers for 1m0s; error exits for 20m0s"; got != want {
+		if got, want := n.past(), "warning recovers for 60s; error exits for 2 times in 20m"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		if n.have(retention); n.past() != "" {
