@@ -144,7 +144,7 @@ func TestHealth(t *testing.T) {
 			texts      []string
 		}{
 			{"overview", "", []string{"5 errors", "demo: open /etc/api.conf", "10 of 15", "PersistentVolumeClaim default/uploads", "History", "eviction at"}},
-			{"workload", "workloads/default/deployment/shop?window=day", []string{"revision 1", "1 to 2 replicas", ":8080", "29 MiB of 10 MiB", "24 h ago"}},
+			{"workload", "workloads/default/deployment/shop?window=day", []string{"1 of 1 updated", "1 to 2 replicas", ":8080", "29 MiB of 10 MiB", "24 h ago"}},
 			{"cronjob", "workloads/default/cronjob/backup", []string{"0 3 1 1 *", "Last success never"}},
 			{"claim", "storage/default/uploads", []string{"290%", "size 10 MiB"}},
 			{"crash", "workloads/default/deployment/api", []string{"api Failing", "/main demo: open /etc/api.conf"}},

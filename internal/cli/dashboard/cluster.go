@@ -129,7 +129,7 @@ func trimPod(pod *v1.Pod) {
 
 // trimWorkload is like trimPod. template may be nil.
 func trimWorkload(meta *metav1.ObjectMeta, template *v1.PodTemplateSpec) {
-	retainAnnotations(meta, revisionAnnotation, health.SilenceAnnotation)
+	retainAnnotations(meta, health.SilenceAnnotation)
 	if template != nil {
 		template.Annotations = nil
 		trimPodSpec(&template.Spec)

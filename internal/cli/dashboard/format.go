@@ -72,6 +72,7 @@ func templateFuncs() template.FuncMap {
 		"workloadURL": workloadURL,
 		"problemURL":  problemURL,
 		"level":       problemLevel,
+		"isAboutHost": isAboutHost,
 		"subject":     problemSubject,
 		"splitRemedy": splitRemedy,
 		"plural":      plural,

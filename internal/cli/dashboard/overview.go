@@ -55,7 +55,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	o.Errors = len(errors)
 	o.Warnings = len(warnings)
 	o.Problems = paginate(p, "problems", health.Collapse(problems), shortPage)
-	o.Past = paginate(p, "past", control.CollapsePast(past), shortPage)
+	o.Past = paginate(p, "past", control.CollapsePast(control.Timeline(past, nil, p.now)), shortPage)
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
 
 	apps := c.applicationRows(ctx, p, objects)

@@ -139,11 +139,17 @@ func problemLevel(p health.Problem) level {
 
 // problemSubject names where a problem is.
 func problemSubject(p health.Problem) string {
+	if isAboutHost(p) {
+		return p.Object.String() + " " + p.Field
+	}
 	if p.File == "" || p.Object.Kind == "" {
 		return p.Place() + p.Object.String()
 	}
 	return p.Place() + ", " + p.Object.String()
 }
+
+// isAboutHost reports whether only its field, such as a path, tells a problem from the host's other problems.
+func isAboutHost(p health.Problem) bool { return p.Object.Kind == "Host" && p.Field != "" }
 
 // problemURL returns the page that says more about a problem, or "".
 func problemURL(p health.Problem) string {

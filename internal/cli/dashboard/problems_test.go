@@ -37,7 +37,7 @@ func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 		Past:     []control.PastProblem{{Problem: lastNight, Until: lastNight.Since.Add(5 * time.Minute)}},
 	})
 	s := start(t, api)
-	s.shows(t, "", "2 errors and 1 warning", "unrelated", "Pod a/web CrashLoop exits panic: <b>boom</b> fix it", "Host swap: is on", "History", "ran out of memory", "5m")
+	s.shows(t, "", "2 errors and 1 warning", "unrelated", "Pod a/web CrashLoop exits panic: <b>boom</b> fix it", "Warning Host swap is on", "History", "ran out of memory", "5m")
 	s.shows(t, "pods/a/web", "Age Error Pod a/web CrashLoop exits panic: <b>boom</b> fix it Usage", "History", "ran out of memory")
 	s.shows(t, "pods?show=problems", "Pods 1", "web")
 }

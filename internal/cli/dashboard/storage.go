@@ -22,8 +22,10 @@ import (
 
 // A storage is the data of the storage page.
 type storage struct {
-	Volumes   table[volumeRow]
-	Chains    table[chain]
+	Volumes table[volumeRow]
+	Chains  table[chain]
+	// Folded hides the chains, because each leads to a pod, and none has a problem.
+	Folded    bool
 	ShowNodes bool
 	Backups   *control.Backups // nil unless the node schedules backups
 }
@@ -73,6 +75,8 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	chains = slices.DeleteFunc(chains, func(c chain) bool { return node != "" && s.ShowNodes && !c.isOn(node) })
 	sortDescending(chains, chain.severity)
 	s.Chains = paginate(p, "chains", chains, pageSize/2)
+	isNotable := func(c chain) bool { return len(c.Pods) == 0 || c.severity() > neutral.severity() }
+	s.Folded = len(chains) > 0 && !slices.ContainsFunc(chains, isNotable) && p.Param("chains") == ""
 	return s
 }
 

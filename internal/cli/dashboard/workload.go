@@ -20,9 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
-// revisionAnnotation counts a Deployment's rollouts.
-const revisionAnnotation = "deployment.kubernetes.io/revision"
-
 // A workloadDetail is the data of a workload's page.
 type workloadDetail struct {
 	workloadRow
@@ -177,9 +174,6 @@ func rollout(w workloads.Workload) string {
 		text += ", past its deadline"
 	case w.Updating:
 		text += ", older pods remain"
-	}
-	if revision := w.Meta.Annotations[revisionAnnotation]; revision != "" {
-		text = "revision " + revision + ": " + text
 	}
 	return text
 }

@@ -58,7 +58,7 @@ func TestWorkloadPage(t *testing.T) {
 
 	s := start(t, api)
 	const web = "workloads/a/deployment/web?window=week"
-	s.shows(t, web, "web Failing", "Ready 1/2", "revision 3: 1 of 2 updated, older pods remain", "Image web:2",
+	s.shows(t, web, "web Failing", "Ready 1/2", "Rollout 1 of 2 updated, older pods remain", "Image web:2",
 		"1 to 5 replicas, now 2, scaling to 3 cpu 90%, target 70%", "shop.example.test/cart", "imagePullPolicy is Never", "more than its size",
 		"in the last week", "7 days ago", "peak 7 B", "web-5d-x", "10.96.0.5:80", "data 293% 293 B of 100 B", "Log of all pods")
 	markup := s.markup(t, web)
