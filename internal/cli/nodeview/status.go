@@ -45,11 +45,10 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	}
 	printVerdict(w, r, format, width, now)
 
-	repository := slices.IndexFunc(r.Sources, func(s control.Source) bool { return s.Repository != nil })
-	sources := r.Sources
 	if format != cli.Wide {
 		r = abridged(*r)
 	}
+	repository := slices.IndexFunc(r.Sources, func(s control.Source) bool { return s.Repository != nil })
 	return printSections(w, rowWidth, []section{
 		{len(r.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, r.Workloads) }},
 		{len(r.Services) > 0, func(w io.Writer) error { return printServices(w, r.Services) }},
@@ -58,7 +57,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, r.Problems, now) }},
 		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
 		{repository >= 0, func(w io.Writer) error {
-			printRevisions(w, sources[repository], r.Applications, now)
+			printRevisions(w, r.Sources[repository], r.Applications, now)
 			return nil
 		}},
 		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},
@@ -67,7 +66,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 }
 
 // abridged returns a report without what the rows of the applications summarize, and without the
-// components, sources and image archives that work.
+// components, sources and image archives that work. It mentions backups only while one runs.
 func abridged(r control.Report) *control.Report {
 	r.Workloads, r.Services, r.Pods = appstatus.Unowned(&r)
 	r.Components = slices.DeleteFunc(slices.Clone(r.Components), func(c control.Component) bool {
@@ -75,9 +74,11 @@ func abridged(r control.Report) *control.Report {
 	})
 	r.Sources = slices.DeleteFunc(slices.Clone(r.Sources), func(s control.Source) bool { return s.State == control.SourceOK })
 	r.Images = slices.DeleteFunc(slices.Clone(r.Images), func(i control.Image) bool { return i.State == "imported" })
-	if r.Backups != nil {
+	if r.Backups != nil && r.Backups.Running {
 		r.Backups = new(*r.Backups)
 		r.Backups.Volumes = nil
+	} else {
+		r.Backups = nil
 	}
 	return &r
 }

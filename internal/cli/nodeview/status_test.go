@@ -172,8 +172,7 @@ func TestBackupFromTheFuture(t *testing.T) {
 	r := report()
 	r.Backups = &control.Backups{Repository: "/mnt/usb", Last: now.AddDate(1, 0, 0), Checked: now.Add(-5 * time.Minute)}
 	var out strings.Builder
-	var format cli.Format
-	if err := nodeview.PrintReport(&out, r, format, now); err != nil {
+	if err := nodeview.PrintReport(&out, r, cli.Wide, now); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"(in the future)", "last checked 5m ago"} {
