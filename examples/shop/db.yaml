@@ -16,7 +16,6 @@ spec:
               valueFrom: {secretKeyRef: {name: db, key: DB_PASSWORD}}
           readinessProbe: # healthcheck
             exec: {command: [pg_isready, -U, postgres]}
-            periodSeconds: 30
             timeoutSeconds: 10
           volumeMounts:
             - {name: data, mountPath: /var/lib/postgresql/data}
