@@ -84,6 +84,25 @@ func TestImageCommand(t *testing.T) {
 	}
 }
 
+func TestImagePrune(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	image := newRecordingRegistry(t, w.host, "", false).address + "/app:1"
+	n := w.startNode(t)
+	n.write("web.yaml", demoWorkload("Deployment", "web", "", image, "serve", "", ""))
+	n.waitForApp("web")
+	n.holdfast("stop", "web")
+	n.wantOutput(n.holdfast("image", "prune"), "No pulled image is unused")
+
+	n.remove("web.yaml")
+	n.awaitOutput("image prune --dry-run", "Would remove "+image)
+	n.wantOutput(n.holdfast("image", "ls"), image, "(unused)")
+	n.wantOutput(n.holdfast("image", "prune"), "Removed "+image)
+	if out := n.holdfast("image", "ls"); strings.Contains(out, image) || !strings.Contains(out, demoImage) {
+		t.Errorf("want only the built-in images:\n%s", out)
+	}
+}
+
 // A recordingRegistry holds app:1. It accepts a password, or an identity token in exchange for a bearer
 // token, and records what it receives.
 type recordingRegistry struct {

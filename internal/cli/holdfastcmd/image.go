@@ -32,7 +32,7 @@ func newImage(g *global) *cobra.Command {
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newImageLoad(g), newImageList(g), newImageRemove(g), newImageExport())
+	cmd.AddCommand(newImageLoad(g), newImageList(g), newImageRemove(g), newImagePrune(g), newImageExport())
 	return cmd
 }
 
@@ -182,9 +182,10 @@ func newImageList(g *global) *cobra.Command {
 		Use:     "ls",
 		Aliases: []string{"list"},
 		Short:   "List the node's images",
-		Long: `Lists the images of the node's container runtime. A pinned image is exempt from
-garbage collection: it is built in, was loaded, or comes from an archive in the
-images directory.`,
+		Long: `Lists the images of the node's container runtime, and the applications, workloads
+and pods that use each. A retained image is exempt from garbage collection and
+from "holdfast image prune": it is built in, was loaded, or comes from the images
+directory. In JSON, that is the key "pinned".`,
 		Example: "  sudo holdfast image ls\n  sudo holdfast image ls -o wide",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -196,27 +197,46 @@ images directory.`,
 			if err != nil {
 				return err
 			}
-			if done, err := format.Data(cmd.OutOrStdout(), images); done {
+			users, err := s.imageUsers(cmd.Context(), images)
+			if err != nil {
+				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: %v\n", err)
+			}
+			listed := make([]listedImage, len(images))
+			for i, image := range images {
+				listed[i] = listedImage{StoredImage: image, UsedBy: users[image.ID]}
+			}
+			if done, err := format.Data(cmd.OutOrStdout(), listed); done {
 				return err
 			}
-			return s.print(cmd.OutOrStdout(), images, format == cli.Wide)
+			return s.print(cmd.OutOrStdout(), listed, format == cli.Wide)
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	return cmd
 }
 
-func (s *imageStore) print(w io.Writer, images []runtimehost.StoredImage, wide bool) error {
-	headers := []string{"name", "id", "size", "pinned", "archive"}
+// A listedImage is a row of "holdfast image ls". Its JSON keys are a public interface.
+type listedImage struct {
+	runtimehost.StoredImage
+	// UsedBy is nil if the users are unknown.
+	UsedBy []string `json:"usedBy"`
+}
+
+func (s *imageStore) print(w io.Writer, images []listedImage, wide bool) error {
+	headers := []string{"name", "id", "size", "retained", "archive"}
 	if wide {
 		headers = append(headers, "digests")
 	}
-	grid := cli.NewGrid(w, headers...)
+	grid := cli.NewGrid(w, append(headers, "used by")...)
 	for _, image := range images {
 		id := fmt.Sprintf("%.12s", strings.TrimPrefix(image.ID, "sha256:"))
 		_, archive := filepath.Split(s.archives[image.Name])
+		users := strings.Join(image.UsedBy, ",")
+		if image.UsedBy != nil && users == "" && image.Name != runtimehost.PauseImage {
+			users = "(unused)"
+		}
 		cells := []any{image.Name, id, cli.Size(image.Size), image.Pinned, archive, strings.Join(image.Digests, ",")}
-		grid.Row(cells[:len(headers)]...)
+		grid.Row(append(cells[:len(headers)], users)...)
 	}
 	return grid.Flush()
 }
