@@ -1,0 +1,55 @@
+//go:build full
+
+package e2e
+
+import (
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+)
+
+// TestDataRecipes follows docs/change/data.md. Both tags of PostgreSQL are the host's version.
+func TestDataRecipes(t *testing.T) {
+	t.Parallel()
+	const page = "change/data.md"
+	n := newIsolatedHost(t).startNode(t, newRepository(t).settings(""))
+	r := reader{n, t.TempDir(), strings.NewReplacer("/var/lib/holdfast", n.root)}
+
+	image, bin := postgresImage(t), postgresBinDir(t)
+	image.Refs = []string{"docker.io/library/postgres:15", "docker.io/library/postgres:17"}
+	for _, client := range []string{"psql", "pg_dump", "pg_dumpall"} {
+		maps.Copy(image.Files, programFiles(t, map[string]string{bin + "/" + client: bin + "/" + client}))
+	}
+	r.importImage(image)
+	r.mustShell("cp -r ../../examples/db " + n.root + "/manifests")
+
+	// query retries, because the server starts some time after its container.
+	query := func(namespace, server, sql, want string) {
+		t.Helper()
+		r.eventually(sql, func() error {
+			out, err := r.tryKubectl("", "-n", namespace, "exec", "deployment/"+server, "--", "psql", "-U", "postgres", "-Atc", sql)
+			if err != nil || strings.TrimSpace(out) != want {
+				return errors.Join(err, errors.New(out))
+			}
+			return nil
+		})
+	}
+	query("default", "db", "create table orders as select 'teapot' as item", "SELECT 1")
+	r.holdfast("backup", "--now")
+
+	copying := r.section(page, "Trying something on a copy")
+	r.mustShell(copying[0])
+	query("test", "db", "update orders set item = 'broken' where item = 'teapot'", "UPDATE 1")
+	r.mustShell(copying[1])
+
+	out := r.mustShell(strings.Join(r.section(page, "Upgrading PostgreSQL to a new major version"), "\n"))
+	if got := strings.Count(out, "ERROR"); got != 1 {
+		t.Errorf("got %d errors, want the one that the page names:\n%s", got, out)
+	}
+	query("default", "db17", "select item from orders", "teapot")
+
+	r.mustShell(r.section(page, "Starting over with empty data")[0])
+	query("default", "db", "select count(*) from pg_tables where tablename = 'orders'", "0")
+	r.holdfast("status")
+}
