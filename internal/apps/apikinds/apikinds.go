@@ -96,9 +96,9 @@ import (
 func NewParser() *manifest.Parser {
 	extensions := runtime.NewScheme()
 	install.Install(extensions)
-	crd := kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", customresourcedefinition.NewStrategy(extensions), "")
+	crd := kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", customresourcedefinition.NewStrategy(extensions))
 	crd.Scheme = extensions
-	apiService := kind("apiregistration.k8s.io/v1", "APIService", apiservicestrategy.NewStrategy(aggregatorscheme.Scheme), "")
+	apiService := kind("apiregistration.k8s.io/v1", "APIService", apiservicestrategy.NewStrategy(aggregatorscheme.Scheme))
 	apiService.Scheme = aggregatorscheme.Scheme
 
 	const (
@@ -109,65 +109,64 @@ func NewParser() *manifest.Parser {
 		storage    = "storage.k8s.io/v1"
 	)
 	return manifest.New().WithAllKinds([]manifest.Kind{
-		kind("apps/v1", "Deployment", deployment.Strategy, "spec.template"),
-		kind("apps/v1", "StatefulSet", statefulset.Strategy, "spec.template"),
-		kind("apps/v1", "DaemonSet", daemonset.Strategy, "spec.template"),
-		kind("apps/v1", "ReplicaSet", replicaset.Strategy, "spec.template"),
-		kind("apps/v1", "ControllerRevision", controllerrevision.Strategy, ""),
-		kind("batch/v1", "Job", job.Strategy, "spec.template"),
-		kind("batch/v1", "CronJob", cronjob.Strategy, "spec.jobTemplate.spec.template"),
-		kind("v1", "ReplicationController", replicationcontroller.Strategy, "spec.template"),
-		kind("v1", "PodTemplate", podtemplate.Strategy, "template"),
-		kind("v1", "Service", serviceStrategy{service.Strategy}, ""),
-		kind("v1", "Endpoints", endpoint.Strategy, ""),
-		kind("v1", "LimitRange", limitrange.Strategy, ""),
-		kind("v1", "ResourceQuota", resourcequota.Strategy, ""),
-		kind("autoscaling/v2", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
-		kind("autoscaling/v1", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
-		kind("certificates.k8s.io/v1", "CertificateSigningRequest", certificates.Strategy, ""),
-		kind("policy/v1", "PodDisruptionBudget", poddisruptionbudget.Strategy, ""),
-		kind("coordination.k8s.io/v1", "Lease", lease.Strategy, ""),
-		kind("discovery.k8s.io/v1", "EndpointSlice", endpointslice.Strategy, ""),
-		kind("flowcontrol.apiserver.k8s.io/v1", "FlowSchema", flowschema.Strategy, ""),
-		kind("flowcontrol.apiserver.k8s.io/v1", "PriorityLevelConfiguration", prioritylevelconfiguration.Strategy, ""),
-		kind(networking, "Ingress", ingress.Strategy, ""),
-		kind(networking, "IngressClass", ingressclass.Strategy, ""),
-		kind(networking, "NetworkPolicy", networkpolicy.Strategy, ""),
-		kind(networking, "IPAddress", ipaddress.Strategy, ""),
-		kind(networking, "ServiceCIDR", servicecidr.Strategy, ""),
-		kind(rbac, "Role", role.Strategy, ""),
-		kind(rbac, "RoleBinding", rolebinding.Strategy, ""),
-		kind(rbac, "ClusterRole", clusterrole.Strategy, ""),
-		kind(rbac, "ClusterRoleBinding", clusterrolebinding.Strategy, ""),
-		kind(storage, "CSIDriver", csidriver.Strategy, ""),
-		kind(storage, "CSINode", csinode.Strategy, ""),
-		kind(storage, "VolumeAttachment", volumeattachment.Strategy, ""),
-		kind(storage, "CSIStorageCapacity", csistoragecapacity.Strategy, ""),
-		kind(storage, "VolumeAttributesClass", volumeattributesclass.Strategy, ""),
-		kind("storagemigration.k8s.io/v1", "StorageVersionMigration", storagemigration.Strategy, ""),
-		kind(resource, "DeviceClass", deviceclass.Strategy, ""),
-		kind(resource, "DeviceTaintRule", devicetaintrule.Strategy, ""),
-		kind(resource, "ResourceClaim", resourceclaim.NewStrategy(adminNamespaces{}, nil), ""),
-		kind(resource, "ResourceClaimTemplate", resourceclaimtemplate.NewStrategy(adminNamespaces{}), ""),
-		kind(resource, "ResourceSlice", resourceslice.Strategy, ""),
-		kind(admission, "MutatingWebhookConfiguration", mutatingwebhookconfiguration.Strategy, ""),
-		kind(admission, "ValidatingWebhookConfiguration", validatingwebhookconfiguration.Strategy, ""),
+		kind("apps/v1", "Deployment", deployment.Strategy),
+		kind("apps/v1", "StatefulSet", statefulset.Strategy),
+		kind("apps/v1", "DaemonSet", daemonset.Strategy),
+		kind("apps/v1", "ReplicaSet", replicaset.Strategy),
+		kind("apps/v1", "ControllerRevision", controllerrevision.Strategy),
+		kind("batch/v1", "Job", job.Strategy),
+		kind("batch/v1", "CronJob", cronjob.Strategy),
+		kind("v1", "ReplicationController", replicationcontroller.Strategy),
+		kind("v1", "PodTemplate", podtemplate.Strategy),
+		kind("v1", "Service", serviceStrategy{service.Strategy}),
+		kind("v1", "Endpoints", endpoint.Strategy),
+		kind("v1", "LimitRange", limitrange.Strategy),
+		kind("v1", "ResourceQuota", resourcequota.Strategy),
+		kind("autoscaling/v2", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy),
+		kind("autoscaling/v1", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy),
+		kind("certificates.k8s.io/v1", "CertificateSigningRequest", certificates.Strategy),
+		kind("policy/v1", "PodDisruptionBudget", poddisruptionbudget.Strategy),
+		kind("coordination.k8s.io/v1", "Lease", lease.Strategy),
+		kind("discovery.k8s.io/v1", "EndpointSlice", endpointslice.Strategy),
+		kind("flowcontrol.apiserver.k8s.io/v1", "FlowSchema", flowschema.Strategy),
+		kind("flowcontrol.apiserver.k8s.io/v1", "PriorityLevelConfiguration", prioritylevelconfiguration.Strategy),
+		kind(networking, "Ingress", ingress.Strategy),
+		kind(networking, "IngressClass", ingressclass.Strategy),
+		kind(networking, "NetworkPolicy", networkpolicy.Strategy),
+		kind(networking, "IPAddress", ipaddress.Strategy),
+		kind(networking, "ServiceCIDR", servicecidr.Strategy),
+		kind(rbac, "Role", role.Strategy),
+		kind(rbac, "RoleBinding", rolebinding.Strategy),
+		kind(rbac, "ClusterRole", clusterrole.Strategy),
+		kind(rbac, "ClusterRoleBinding", clusterrolebinding.Strategy),
+		kind(storage, "CSIDriver", csidriver.Strategy),
+		kind(storage, "CSINode", csinode.Strategy),
+		kind(storage, "VolumeAttachment", volumeattachment.Strategy),
+		kind(storage, "CSIStorageCapacity", csistoragecapacity.Strategy),
+		kind(storage, "VolumeAttributesClass", volumeattributesclass.Strategy),
+		kind("storagemigration.k8s.io/v1", "StorageVersionMigration", storagemigration.Strategy),
+		kind(resource, "DeviceClass", deviceclass.Strategy),
+		kind(resource, "DeviceTaintRule", devicetaintrule.Strategy),
+		kind(resource, "ResourceClaim", resourceclaim.NewStrategy(adminNamespaces{}, nil)),
+		kind(resource, "ResourceClaimTemplate", resourceclaimtemplate.NewStrategy(adminNamespaces{})),
+		kind(resource, "ResourceSlice", resourceslice.Strategy),
+		kind(admission, "MutatingWebhookConfiguration", mutatingwebhookconfiguration.Strategy),
+		kind(admission, "ValidatingWebhookConfiguration", validatingwebhookconfiguration.Strategy),
 		// Without an authorizer, these skip checking that the user may read the policy's parameters.
-		kind(admission, "MutatingAdmissionPolicy", mutatingadmissionpolicy.NewStrategy(nil, nil), ""),
-		kind(admission, "MutatingAdmissionPolicyBinding", mutatingadmissionpolicybinding.NewStrategy(nil, nil, nil), ""),
-		kind(admission, "ValidatingAdmissionPolicy", validatingadmissionpolicy.NewStrategy(nil, nil), ""),
-		kind(admission, "ValidatingAdmissionPolicyBinding", validatingadmissionpolicybinding.NewStrategy(nil, nil, nil), ""),
+		kind(admission, "MutatingAdmissionPolicy", mutatingadmissionpolicy.NewStrategy(nil, nil)),
+		kind(admission, "MutatingAdmissionPolicyBinding", mutatingadmissionpolicybinding.NewStrategy(nil, nil, nil)),
+		kind(admission, "ValidatingAdmissionPolicy", validatingadmissionpolicy.NewStrategy(nil, nil)),
+		kind(admission, "ValidatingAdmissionPolicyBinding", validatingadmissionpolicybinding.NewStrategy(nil, nil, nil)),
 		crd,
 		apiService,
 	})
 }
 
-// kind describes a kind that is validated like a create request. podTemplate is the path of the kind's pod
-// template, or "" if it has none.
-func kind(apiVersion, name string, strategy rest.RESTCreateStrategy, podTemplate string) manifest.Kind {
+// kind describes a kind that is validated like a create request.
+func kind(apiVersion, name string, strategy rest.RESTCreateStrategy) manifest.Kind {
 	gvk := schema.FromAPIVersionAndKind(apiVersion, name)
 	return manifest.Kind{
-		GVK: gvk, Scheme: legacyscheme.Scheme, Namespaced: strategy.NamespaceScoped(), PodTemplate: podTemplate,
+		GVK: gvk, Scheme: legacyscheme.Scheme, Namespaced: strategy.NamespaceScoped(),
 		Validate: func(obj runtime.Object) field.ErrorList {
 			ctx := request.WithRequestInfo(request.NewContext(), &request.RequestInfo{APIGroup: gvk.Group, APIVersion: gvk.Version})
 			rest.FillObjectMetaSystemFields(obj.(metav1.Object)) // a Job's selector is generated from its UID

@@ -117,7 +117,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 
 	written := d.written(root, k)
 	doc := Document{
-		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, podTemplate: k.PodTemplate,
+		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root,
 	}
 	if isEncrypted {
 		written = d.written(plain, k)

@@ -46,8 +46,6 @@ type Kind struct {
 	Namespaced bool
 	// Validate checks a defaulted object of the internal type, which it may modify.
 	Validate func(internal runtime.Object) field.ErrorList
-	// PodTemplate is the field path of the kind's pod template, if it has one.
-	PodTemplate string
 }
 
 // isCustom reports whether k stands for a custom resource, of which only the GVK is known.

@@ -64,10 +64,9 @@ type Document struct {
 	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root        *value  // source positions; nil for a restored or generated document
-	sources     Sources // the objects from which a generated document may come
-	podTemplate string  // see Kind.PodTemplate
-	original    []byte  // see EncryptedFile
+	root     *value  // source positions; nil for a restored or generated document
+	sources  Sources // the objects from which a generated document may come
+	original []byte  // see EncryptedFile
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -278,7 +277,7 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	if !ok {
 		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.problems[0].Message)
 	}
-	doc := Document{File: file, Line: line, Key: d.key, GVK: k.GVK, Written: d.written(root, k), podTemplate: k.PodTemplate}
+	doc := Document{File: file, Line: line, Key: d.key, GVK: k.GVK, Written: d.written(root, k)}
 	plain := doc.Written
 	if doc.IsEncrypted() {
 		plain = d.written(withPlaceholders(root), k)

@@ -3,13 +3,14 @@ package manifest
 import (
 	"fmt"
 	"path"
-	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // minLimit is a size in bytes below which no container can start. A smaller
@@ -22,22 +23,17 @@ const minLimit = 128 << 10
 // is nil for other kinds, and for a template that selects another operating
 // system. The caller must not modify it.
 func (d Document) Pod() (pod *corev1.Pod, prefix string) {
-	if pod, ok := d.Object.(*corev1.Pod); ok || d.podTemplate == "" {
+	if pod, ok := d.Object.(*corev1.Pod); ok {
 		return pod, ""
 	}
-	v := reflect.ValueOf(d.Object).Elem()
-	for step := range strings.SplitSeq(d.podTemplate, ".") {
-		// On these paths, a Go field has its JSON name with a capital letter.
-		v = reflect.Indirect(v.FieldByName(strings.ToUpper(step[:1]) + step[1:]))
-		if !v.IsValid() {
-			return nil, ""
-		}
+	template, at := workload.Template(d.Object)
+	if template == nil {
+		return nil, ""
 	}
-	template := v.Interface().(corev1.PodTemplateSpec)
 	if os, ok := template.Spec.NodeSelector[corev1.LabelOSStable]; ok && os != string(corev1.Linux) {
 		return nil, ""
 	}
-	return &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}, d.podTemplate + "."
+	return &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}, at + "."
 }
 
 // CheckRunnable returns the problems of a Pod or pod template that upstream's

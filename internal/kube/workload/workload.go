@@ -1,6 +1,6 @@
 // Package workload groups pods by the object that a user wrote, so that replicas, replacements and runs
 // are accounted together. It reads only the pod, and relies on the names that upstream's controllers give to
-// ReplicaSets and Jobs. It also lists the claims of a pod.
+// ReplicaSets and Jobs. It also finds the claims of a pod, and the pod template of a workload.
 package workload
 
 import (

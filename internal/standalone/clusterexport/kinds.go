@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // The kinds that have rules of their own, as kindOf returns them.
@@ -58,10 +60,9 @@ func podSpecPath(kind string) []string {
 	switch kind {
 	case kindPod:
 		return []string{"spec"}
-	case kindCronJob:
-		return []string{"spec", "jobTemplate", "spec", "template", "spec"}
-	case kindDaemonSet, kindJob, "Deployment.apps", "ReplicaSet.apps", "ReplicationController", "StatefulSet.apps":
-		return []string{"spec", "template", "spec"}
+	case kindCronJob, kindDaemonSet, kindJob, "Deployment.apps", "ReplicaSet.apps", "ReplicationController", "StatefulSet.apps":
+		name, _, _ := strings.Cut(kind, ".")
+		return strings.Split(workload.TemplatePath(name)+".spec", ".")
 	default:
 		return nil
 	}

@@ -98,27 +98,13 @@ func (e *evaluation) unusedClaims() []*v1.PersistentVolumeClaim {
 	for _, pod := range e.Pods {
 		referenced.Insert(workloads.ClaimsOf(pod)...)
 	}
-	addTemplate := func(namespace string, template *v1.PodTemplateSpec) {
-		for _, name := range workload.PersistentClaims(&template.Spec) {
-			referenced.Insert(workloads.Claim(namespace, name))
+	for _, w := range e.workloads {
+		if w.Template == nil {
+			continue
 		}
-	}
-	for _, w := range e.Deployments {
-		addTemplate(w.Namespace, &w.Spec.Template)
-	}
-
-	for _, w := range e.StatefulSets {
-		addTemplate(w.Namespace, &w.Spec.Template)
-	}
-	for _, w := range e.DaemonSets {
-		addTemplate(w.Namespace, &w.Spec.Template)
-	}
-
-	for _, w := range e.Jobs {
-		addTemplate(w.Namespace, &w.Spec.Template)
-	}
-	for _, w := range e.CronJobs {
-		addTemplate(w.Namespace, &w.Spec.JobTemplate.Spec.Template)
+		for _, name := range workload.PersistentClaims(&w.Template.Spec) {
+			referenced.Insert(workloads.Claim(w.Object.Namespace, name))
+		}
 	}
 
 	var unused []*v1.PersistentVolumeClaim
