@@ -2,7 +2,6 @@ package provisioner
 
 import (
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
@@ -33,9 +32,5 @@ func TestNoGoroutineOutlivesRun(t *testing.T) {
 		t.Error("ready before it runs")
 	}
 	defer testkit.Run(t, p.Run)()
-	for deadline := time.Now().Add(time.Minute); p.Ready() != nil; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal(p.Ready())
-		}
-	}
+	testkit.Eventually(t, "the provisioner is ready", p.Ready)
 }

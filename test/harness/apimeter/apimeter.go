@@ -30,6 +30,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // Usage is what a Meter has counted in a period.
@@ -161,11 +163,11 @@ func (m *Meter) EndWatches() error {
 func (m *Meter) Kubeconfig(t testing.TB, server *rest.Config) string {
 	t.Helper()
 	target, err := url.Parse(server.Host)
-	must(t, err)
+	testkit.Must(t, err)
 	server = rest.CopyConfig(server)
 	server.DisableCompression = true // the program decides
 	transport, err := rest.TransportFor(server)
-	must(t, err)
+	testkit.Must(t, err)
 	proxy := &httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport:      transport,
@@ -188,7 +190,7 @@ func (m *Meter) Kubeconfig(t testing.TB, server *rest.Config) string {
 
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	must(t, clientcmd.WriteToFile(clientcmdapi.Config{
+	testkit.Must(t, clientcmd.WriteToFile(clientcmdapi.Config{
 		Clusters:       map[string]*clientcmdapi.Cluster{"meter": {Server: front.URL, CertificateAuthorityData: ca}},
 		AuthInfos:      map[string]*clientcmdapi.AuthInfo{"meter": {Token: "unused"}},
 		Contexts:       map[string]*clientcmdapi.Context{"meter": {Cluster: "meter", AuthInfo: "meter"}},
@@ -295,11 +297,4 @@ func (b *watchBody) Close() error {
 	delete(b.meter.watches, b)
 	b.meter.mu.Unlock()
 	return b.ReadCloser.Close()
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

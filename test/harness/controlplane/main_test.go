@@ -12,11 +12,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // runEnv makes the test binary run a control plane in the directory that it names, for
@@ -95,17 +95,10 @@ func TestDiesWithItsProcess(t *testing.T) {
 // awaitEnd waits until a process is a zombie or has been reaped.
 func awaitEnd(t *testing.T, pid string) {
 	t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	for {
+	testkit.Until(t, "process "+pid+" ends", func() bool {
 		data, err := os.ReadFile("/proc/" + pid + "/stat")
-		if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) || strings.Contains(string(data), ") Z ") {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("process %s still runs: %s", pid, data)
-		}
-		time.Sleep(healthInterval)
-	}
+		return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) || strings.Contains(string(data), ") Z ")
+	})
 }
 
 func TestConfigIsChecked(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A Device is a loop device. It is not safe for concurrent use.
@@ -37,8 +38,8 @@ func LoopIn(t testing.TB, dir string, size int64) *Device {
 	t.Helper()
 	testenv.Need(t, "root", "loop")
 	file, err := os.CreateTemp(dir, "disk-*.img")
-	must(t, err)
-	must(t, errors.Join(file.Truncate(size), file.Close()))
+	testkit.Must(t, err)
+	testkit.Must(t, errors.Join(file.Truncate(size), file.Close()))
 	d := &Device{Backing: file.Name(), t: t}
 	d.Reattach()
 	t.Cleanup(d.Detach)
@@ -66,14 +67,14 @@ func (d *Device) Detach() {
 // Grow sets the size in bytes. It also shrinks a device, and repairs a broken one.
 func (d *Device) Grow(size int64) {
 	d.t.Helper()
-	must(d.t, os.Truncate(d.Backing, size))
+	testkit.Must(d.t, os.Truncate(d.Backing, size))
 	Run(d.t, "losetup", "--set-capacity", d.Path)
 }
 
 // Break loses the device's bytes, and makes reading them fail with EIO.
 func (d *Device) Break() {
 	d.t.Helper()
-	must(d.t, os.Truncate(d.Backing, 0))
+	testkit.Must(d.t, os.Truncate(d.Backing, 0))
 }
 
 // Partition adds a partition of size bytes at start to the kernel, and returns its path. It writes
@@ -90,7 +91,7 @@ func Zram(t testing.TB, size int64) string {
 	t.Helper()
 	testenv.Need(t, "root")
 	dirs, err := filepath.Glob("/sys/block/zram*")
-	must(t, err)
+	testkit.Must(t, err)
 	var dir string
 	err = whileBusy(func() error {
 		err := os.ErrNotExist
@@ -105,7 +106,7 @@ func Zram(t testing.TB, size int64) string {
 	if err != nil {
 		t.Fatalf("no unused zram device (modprobe zram): %v", err)
 	}
-	t.Cleanup(func() { must(t, whileBusy(func() error { return os.WriteFile(dir+"/reset", []byte("1"), 0) })) })
+	t.Cleanup(func() { testkit.Must(t, whileBusy(func() error { return os.WriteFile(dir+"/reset", []byte("1"), 0) })) })
 	return "/dev/" + filepath.Base(dir)
 }
 
@@ -143,14 +144,14 @@ func MountTmpfs(dir string) error {
 // Bind mounts the directory source on dir. It creates both.
 func Bind(t testing.TB, source, dir string) {
 	t.Helper()
-	must(t, os.MkdirAll(source, 0o755))
+	testkit.Must(t, os.MkdirAll(source, 0o755))
 	mount(t, source, dir, "", unix.MS_BIND, "")
 }
 
 func mount(t testing.TB, source, dir, fsType string, flags uintptr, options string) {
 	t.Helper()
 	testenv.Need(t, "root")
-	must(t, os.MkdirAll(dir, 0o755))
+	testkit.Must(t, os.MkdirAll(dir, 0o755))
 	if err := whileBusy(func() error { return unix.Mount(source, dir, fsType, flags, options) }); err != nil {
 		t.Fatalf("mount %s on %s: %v", source, dir, err)
 	}
@@ -170,26 +171,26 @@ func Link(t testing.TB, target, link string) {
 	t.Helper()
 	// Staged outside the link's directory, where it could be discovered.
 	staged := filepath.Dir(link) + ".link"
-	must(t, os.Symlink(target, staged))
-	must(t, os.Rename(staged, link))
+	testkit.Must(t, os.Symlink(target, staged))
+	testkit.Must(t, os.Rename(staged, link))
 }
 
 // Fill creates a file that takes all the space of its filesystem, which must be small.
 func Fill(t testing.TB, path string) {
 	t.Helper()
 	var stat unix.Statfs_t
-	must(t, unix.Statfs(filepath.Dir(path), &stat))
+	testkit.Must(t, unix.Statfs(filepath.Dir(path), &stat))
 	if int64(stat.Blocks)*stat.Bsize > 1<<30 {
 		t.Fatalf("%s is not on a filesystem that a test made", path)
 	}
 	file, err := os.Create(path)
-	must(t, err)
+	testkit.Must(t, err)
 	defer file.Close()
 	for size, step := int64(0), int64(16<<20); step >= 1024; {
 		if err := unix.Fallocate(int(file.Fd()), 0, size, step); errors.Is(err, unix.ENOSPC) {
 			step /= 4
 		} else {
-			must(t, err)
+			testkit.Must(t, err)
 			size += step
 		}
 	}
@@ -215,12 +216,5 @@ func whileBusy(attempt func() error) error {
 			return err
 		}
 		<-time.After(5 * time.Millisecond)
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // PodWithDevice creates what a kubelet keeps in its pods directory while a pod uses the raw block
@@ -13,9 +15,9 @@ import (
 func PodWithDevice(t testing.TB, podsDir, uid, pv, device string) (stop func()) {
 	t.Helper()
 	dir := filepath.Join(podsDir, uid, "volumeDevices/kubernetes.io~local-volume")
-	must(t, os.MkdirAll(dir, 0o750))
-	must(t, os.Symlink(device, filepath.Join(dir, pv)))
-	return func() { must(t, os.RemoveAll(filepath.Join(podsDir, uid))) }
+	testkit.Must(t, os.MkdirAll(dir, 0o750))
+	testkit.Must(t, os.Symlink(device, filepath.Join(dir, pv)))
+	return func() { testkit.Must(t, os.RemoveAll(filepath.Join(podsDir, uid))) }
 }
 
 // PodWithMount is like PodWithDevice for a filesystem volume at the directory source.
@@ -24,7 +26,7 @@ func PodWithMount(t testing.TB, podsDir, uid, pv, source string) (stop func()) {
 	dir := filepath.Join(podsDir, uid, "volumes/kubernetes.io~local-volume", pv)
 	Bind(t, source, dir)
 	return func() {
-		must(t, unix.Unmount(dir, unix.MNT_DETACH))
-		must(t, os.RemoveAll(filepath.Join(podsDir, uid)))
+		testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH))
+		testkit.Must(t, os.RemoveAll(filepath.Join(podsDir, uid)))
 	}
 }

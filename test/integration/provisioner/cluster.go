@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A Cluster is a control plane with accounts for provisioners.
@@ -34,7 +35,7 @@ func Start(t testing.TB) *Cluster {
 		controlplane.ControllerManager: {"--kube-api-qps=500", "--kube-api-burst=500", "--pvclaimbinder-sync-period=1s"},
 	}})}
 	cfg, err := c.Config(c.Kubeconfig())
-	must(t, err)
+	testkit.Must(t, err)
 	cfg.QPS = -1
 	c.Client = kubernetes.NewForConfigOrDie(cfg)
 
@@ -58,24 +59,17 @@ func (c *Cluster) account(t testing.TB, user string, rules []rbacv1.PolicyRule) 
 	t.Helper()
 	meta := metav1.ObjectMeta{Name: user}
 	_, err := c.Client.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: rules}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = c.Client.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
 		ObjectMeta: meta, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: user}, Subjects: []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: user}},
 	}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	kubeconfig, err = c.Cluster.Client(user, user)
-	must(t, err)
+	testkit.Must(t, err)
 	client := c.Clientset(kubeconfig)
 	c.Eventually("the role is active", func(ctx context.Context) (bool, error) {
 		_, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 		return err == nil, err
 	})
 	return kubeconfig
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // asCommand is the argv[0] under which the test binary is the provisioner.
@@ -52,11 +53,11 @@ func testCommand(t *testing.T, c *Cluster) {
 	run("", "configuration in /nowhere", "-config-dir", "/nowhere")
 
 	log, err := os.Create(filepath.Join(dir, "log"))
-	must(t, err)
+	testkit.Must(t, err)
 	defer log.Close()
 	agent := command("-config-dir", n.Config.ConfigDir, "-listen-address=127.0.0.1:0", "-metrics-path", "/m", "-discovery-period", "1s", "--kubelet-pods-dir=/nowhere", "-v", "2", "-logtostderr")
 	agent.Stderr = log
-	must(t, agent.Start())
+	testkit.Must(t, agent.Start())
 	var address [][]byte
 	n.Await("it listens", func() bool {
 		text, _ := os.ReadFile(log.Name())
@@ -65,7 +66,7 @@ func testCommand(t *testing.T, c *Cluster) {
 	})
 	serves := func(path, want string) bool {
 		resp, err := http.Get("http://" + string(address[1]) + path)
-		must(t, err)
+		testkit.Must(t, err)
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK && strings.Contains(string(body), want)
@@ -84,6 +85,6 @@ func testCommand(t *testing.T, c *Cluster) {
 	run("", "Warning: cannot read the kubelet's pods directory", "status")
 	run("", "by the method remove, and offered again", "check", "--config-dir", n.Config.ConfigDir)
 	run("", "1 of 1 volumes would not be wiped", "check", "--config-dir", t.TempDir(), "-o", "json")
-	must(t, agent.Process.Signal(syscall.SIGTERM))
-	must(t, agent.Wait())
+	testkit.Must(t, agent.Process.Signal(syscall.SIGTERM))
+	testkit.Must(t, agent.Wait())
 }

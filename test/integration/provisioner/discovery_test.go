@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testTwoClasses(t *testing.T, c *Cluster) {
@@ -88,7 +89,7 @@ func testAtOnce(t *testing.T, c *Cluster) {
 	free, bound := n.AwaitOffer("mount"), n.Bind("device")
 
 	disktest.Unmount(t, n.Path("mount"))
-	must(t, os.Remove(n.Path("device")))
+	testkit.Must(t, os.Remove(n.Path("device")))
 	n.AwaitGone(free)
 	n.AwaitEvent(free.Name, "VolumeVanished", "")
 	n.AwaitEvent(bound.Name, "VolumeVanished", "")
@@ -107,7 +108,7 @@ func testAtOnce(t *testing.T, c *Cluster) {
 
 func testStrays(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
-	must(t, errors.Join(
+	testkit.Must(t, errors.Join(
 		os.Mkdir(n.Path("directory"), 0o755), os.WriteFile(n.Path("file"), nil, 0o644),
 		syscall.Mkfifo(n.Path("fifo"), 0o644), os.Symlink("nowhere", n.Path("dangling")),
 	))
@@ -134,7 +135,7 @@ func testBrokenClasses(t *testing.T, c *Cluster) {
 	})
 	tainted := func(key string) bool {
 		node, err := c.Client.CoreV1().Nodes().Get(t.Context(), n.Object.Name, metav1.GetOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 		return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == key })
 	}
 	n.Kubeconfig = c.UpstreamKubeconfig
@@ -156,7 +157,7 @@ func testBrokenClasses(t *testing.T, c *Cluster) {
 	if !tainted("not-ready") {
 		t.Error("the taint went while a directory was missing")
 	}
-	must(t, os.Mkdir(n.Path("nowhere"), 0o755))
+	testkit.Must(t, os.Mkdir(n.Path("nowhere"), 0o755))
 	n.Await("only the one taint is gone", func() bool { return !tainted("not-ready") && tainted("other") })
 }
 
@@ -186,7 +187,7 @@ func testAliases(t *testing.T, c *Cluster) {
 	// The disk stays its tenant's when the name of its PV goes.
 	use(t, n, winner)
 	n.Stop()
-	must(t, os.Remove(n.Path(winner)))
+	testkit.Must(t, os.Remove(n.Path(winner)))
 	n.SetClass("dirtyVolumePolicy: Wipe")
 	n.Start()
 	for _, name := range names {
@@ -278,7 +279,7 @@ func testCapacity(t *testing.T, c *Cluster) {
 	n.AwaitEvent(bound.Name, "VolumeGrown", "allowVolumeExpansion")
 	awaitSize("bound", "16Mi")
 	_, err := c.Client.StorageV1().StorageClasses().Patch(t.Context(), n.Class, types.MergePatchType, []byte(`{"allowVolumeExpansion":true}`), metav1.PatchOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	awaitSize("bound", "32Mi")
 
 	a.Grow(12 << 20)

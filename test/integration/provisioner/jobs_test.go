@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // testJobs uses the real Job controller and simulates the kubelet.
@@ -67,7 +68,7 @@ func testJobs(t *testing.T, c *Cluster) {
 		t.Errorf("-got +want:\n%s", diff)
 	}
 	_, err := time.Parse(time.RFC3339Nano, job.Annotations["start-time"])
-	must(t, err)
+	testkit.Must(t, err)
 
 	t.Log("the Job is taken back when the link leads to another disk")
 	n.addDevice("a")
@@ -80,7 +81,7 @@ func testJobs(t *testing.T, c *Cluster) {
 
 	t.Log("one that fails is replaced")
 	_, err = jobs.Patch(t.Context(), job.Name, types.MergePatchType, []byte(`{"spec":{"activeDeadlineSeconds":0}}`), metav1.PatchOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	n.AwaitEvent(pv.Name, "VolumeFailedDelete", "deadline")
 	awaitNextJob()
 
@@ -107,10 +108,10 @@ func succeed(t *testing.T, n *Node, job *batchv1.Job) {
 	pods := n.Cluster.Client.CoreV1().Pods(job.Namespace)
 	n.Await("the Job has a pod", func() bool {
 		list, err := pods.List(t.Context(), metav1.ListOptions{LabelSelector: batchv1.ControllerUidLabel + "=" + string(job.UID)})
-		must(t, err)
+		testkit.Must(t, err)
 		for _, pod := range list.Items {
 			_, err := pods.Patch(t.Context(), pod.Name, types.MergePatchType, []byte(`{"status":{"phase":"Succeeded"}}`), metav1.PatchOptions{}, "status")
-			must(t, err)
+			testkit.Must(t, err)
 		}
 		return len(list.Items) > 0
 	})

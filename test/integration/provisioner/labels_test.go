@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestNodeLabels checks that a PV that the watch omits because of its labels weakens no decision.
@@ -113,7 +114,7 @@ func testRelabelled(t *testing.T, c *Cluster) {
 	n.Start()
 	pv := use(t, n, "a")
 	relabel, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": localpv.NodeLabels("another node")}})
-	must(t, err)
+	testkit.Must(t, err)
 	wantUntouched := func() {
 		t.Helper()
 		n.awaitLabels("a")
@@ -198,9 +199,9 @@ func testSilentWatch(t *testing.T, c *Cluster) {
 func (n *Node) label(key, value string) {
 	n.t.Helper()
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": map[string]string{key: value}}})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	_, err = n.Cluster.Client.CoreV1().Nodes().Patch(n.t.Context(), n.Object.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 }
 
 // selectByLabel creates a PV for an entry that selects the node by the label db.
@@ -287,24 +288,24 @@ func testRenamedNode(t *testing.T, c *Cluster) {
 	nodes, volumes := c.Client.CoreV1().Nodes(), c.Client.CoreV1().PersistentVolumes()
 	name := "renamed-" + n.Object.Name
 	_, err := nodes.Create(t.Context(), &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	n.Config.NodeName = name
 	n.Start()
 	n.AwaitState("free", lifecycle.StateFailed, "do not delete the Node first")
 	n.wantSame("free", free)
-	must(t, nodes.Delete(t.Context(), n.Object.Name, metav1.DeleteOptions{}))
+	testkit.Must(t, nodes.Delete(t.Context(), n.Object.Name, metav1.DeleteOptions{}))
 	n.AwaitGone(free)
 	n.AwaitOffer("free", free)
 
 	recreate := func(entry string, pv *v1.PersistentVolume) *v1.PersistentVolume {
 		n.AwaitState(entry, lifecycle.StateFailed, "another node name")
-		must(t, volumes.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
+		testkit.Must(t, volumes.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
 		n.Patch(pv, `{"metadata":{"finalizers":null}}`)
 		n.AwaitState(entry, lifecycle.StateHeld, "")
 		pv.ResourceVersion = ""
 		pv.Spec.NodeAffinity.Required.NodeSelectorTerms = []v1.NodeSelectorTerm{term(v1.LabelHostname, name)}
 		pv, err := volumes.Create(t.Context(), pv, metav1.CreateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 		return pv
 	}
 
@@ -339,7 +340,7 @@ func testFollowLabels(t *testing.T, c *Cluster) {
 
 			relabel := []byte(`{"metadata":{"labels":{"rack":"b","row":null}}}`)
 			_, err := c.Client.CoreV1().Nodes().Patch(t.Context(), n.Object.Name, types.MergePatchType, relabel, metav1.PatchOptions{})
-			must(t, err)
+			testkit.Must(t, err)
 			n.addDevice("new") // its offer reads the Node, so that the test need not wait for a poll
 			n.AwaitPV("free", "has the Node's labels", func(pv *v1.PersistentVolume) bool {
 				return pv.Labels["rack"] == "b" && !metav1.HasLabel(pv.ObjectMeta, "row")

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -113,16 +114,16 @@ func secretFile(path string) string {
 func writeSecret(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.OpenFile(secretFile(path), os.O_WRONLY|os.O_CREATE|os.O_SYNC, 0o600)
-	must(t, err)
+	testkit.Must(t, err)
 	_, err = f.WriteAt([]byte(secret), deviceSize/2)
-	must(t, errors.Join(err, f.Close()))
+	testkit.Must(t, errors.Join(err, f.Close()))
 }
 
 func wantSecret(t *testing.T, path string, want bool) {
 	t.Helper()
 	data, err := os.ReadFile(secretFile(path))
 	if !errors.Is(err, os.ErrNotExist) {
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	if got := bytes.Contains(data, []byte(secret)); got != want {
 		t.Fatalf("%s holds the tenant's data: %v, want %v", path, got, want)
@@ -169,11 +170,11 @@ func (n *Node) awaitMetric(sample string) {
 	n.t.Helper()
 	n.Await("the metrics have "+sample, func() bool {
 		families, err := n.Metrics.Gather()
-		must(n.t, err)
+		testkit.Must(n.t, err)
 		var text strings.Builder
 		for _, f := range families {
 			_, err := expfmt.MetricFamilyToText(&text, f)
-			must(n.t, err)
+			testkit.Must(n.t, err)
 		}
 		return strings.Contains(text.String(), sample)
 	})
@@ -200,7 +201,7 @@ func (n *Node) upstreamPV(entry, size string, edit ...func(*v1.PersistentVolume)
 		e(pv)
 	}
 	pv, err := n.Cluster.Client.CoreV1().PersistentVolumes().Create(n.t.Context(), pv, metav1.CreateOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return pv
 }
 
@@ -234,7 +235,7 @@ func newGate(n *Node) gate {
 	return g
 }
 
-func (g gate) open() { must(g.n.t, os.WriteFile(g.dir+"/open", nil, 0o600)) }
+func (g gate) open() { testkit.Must(g.n.t, os.WriteFile(g.dir+"/open", nil, 0o600)) }
 
 // awaitRuns waits for exactly want runs.
 func (g gate) awaitRuns(want int) {

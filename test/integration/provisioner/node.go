@@ -58,7 +58,7 @@ func (c *Cluster) NewNode(t testing.TB, edit ...func(*v1.Node)) *Node {
 	}
 	var err error
 	n.Object, err = c.Client.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	n.Config = provisioner.Config{
 		NodeName: node.Name, ConfigDir: t.TempDir(), ConfigSyncPeriod: 50 * time.Millisecond, DiscoveryPeriod: 200 * time.Millisecond,
 		PodsDir: filepath.Join(t.TempDir(), "missing"), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -76,13 +76,13 @@ func (n *Node) AddStorageClass(name string, edit ...func(*storagev1.StorageClass
 		e(sc)
 	}
 	_, err := n.Cluster.Client.StorageV1().StorageClasses().Create(n.t.Context(), sc, metav1.CreateOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 }
 
 // Set writes a key of the configuration.
 func (n *Node) Set(key, value string) {
 	n.t.Helper()
-	must(n.t, atomicfile.Write(filepath.Join(n.Config.ConfigDir, key), []byte(value), 0o644))
+	testkit.Must(n.t, atomicfile.Write(filepath.Join(n.Config.ConfigDir, key), []byte(value), 0o644))
 }
 
 // SetClass configures the node's one class with more fields, such as "volumeMode: Block".
@@ -114,7 +114,7 @@ func (n *Node) Link(device, entry string) {
 func (n *Node) Start() {
 	n.t.Helper()
 	rest, err := n.Cluster.Config(n.Kubeconfig)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	rest.QPS = -1
 	if intercept := n.Intercept; intercept != nil {
 		rest.Wrap(func(next http.RoundTripper) http.RoundTripper {
@@ -124,7 +124,7 @@ func (n *Node) Start() {
 	n.Metrics = prometheus.NewRegistry()
 	n.Config.Client, n.Config.Registerer = kubernetes.NewForConfigOrDie(rest), n.Metrics
 	n.Provisioner, err = provisioner.New(n.Config)
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	n.stop = testkit.Run(n.t, n.Run)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testAdoption(t *testing.T, c *Cluster) {
@@ -30,7 +31,7 @@ func testAdoption(t *testing.T, c *Cluster) {
 	for _, entry := range []string{"released", "retained", "failed", "terminating", "deeper/down"} {
 		n.Release(pvs[entry])
 	}
-	must(t, c.Client.CoreV1().PersistentVolumes().Delete(t.Context(), pvs["terminating"].Name, metav1.DeleteOptions{}))
+	testkit.Must(t, c.Client.CoreV1().PersistentVolumes().Delete(t.Context(), pvs["terminating"].Name, metav1.DeleteOptions{}))
 
 	n.Start()
 	n.awaitReady()
@@ -78,11 +79,11 @@ func testAdoptedTwins(t *testing.T, c *Cluster) {
 func testNewNode(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	replaceNode := func(name string) {
-		must(t, c.Client.CoreV1().Nodes().Delete(t.Context(), n.Config.NodeName, metav1.DeleteOptions{}))
+		testkit.Must(t, c.Client.CoreV1().Nodes().Delete(t.Context(), n.Config.NodeName, metav1.DeleteOptions{}))
 		n.Config.NodeName = name
 		n.Start() // and waits for its Node
 		_, err := c.Client.CoreV1().Nodes().Create(t.Context(), &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: n.Object.Labels}}, metav1.CreateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	n.addDevice("same")
 	n.addDevice("other")
@@ -96,7 +97,7 @@ func testNewNode(t *testing.T, c *Cluster) {
 	awaitWiped(t, n, "same", same)
 	n.AwaitEvent(other.Name, "VolumeUnidentified", "")
 	wantSecret(t, n.Path("other"), true)
-	must(t, n.Wipe(t.Context(), n.HostPath("other")))
+	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("other")))
 	awaitWiped(t, n, "other", other)
 
 	same = use(t, n, "same")

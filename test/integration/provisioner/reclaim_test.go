@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testTurnaround(t *testing.T, c *Cluster) {
@@ -32,7 +33,7 @@ func testTurnaround(t *testing.T, c *Cluster) {
 		n.Release(old)
 		pv := awaitWiped(t, n, mode, old)
 		var proof lifecycle.Proof
-		must(t, json.Unmarshal([]byte(pv.Annotations[localpv.AnnLastWipe]), &proof))
+		testkit.Must(t, json.Unmarshal([]byte(pv.Annotations[localpv.AnnLastWipe]), &proof))
 		if pv.Name != old.Name || proof.PVUID != old.UID || proof.Method == "" || proof.Verified == "" || proof.Started.IsZero() || proof.Seconds <= 0 {
 			t.Errorf("after %s (%s): %s with %+v", old.Name, old.UID, pv.Name, proof)
 		}
@@ -89,9 +90,9 @@ func testRetain(t *testing.T, c *Cluster) {
 		n.awaitRefusal(entry, lifecycle.StateHeld, "retained")
 		wantSecret(t, n.Path(entry), true)
 	}
-	must(t, os.Remove(secretFile(n.Path("mount"))))
+	testkit.Must(t, os.Remove(secretFile(n.Path("mount"))))
 	n.AwaitOffer("mount")
-	must(t, n.Wipe(t.Context(), n.HostPath("device")))
+	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("device")))
 	awaitWiped(t, n, "device")
 }
 
@@ -125,7 +126,7 @@ func testWrongDisk(t *testing.T, c *Cluster) {
 	awaitWiped(t, n, "mount", mountPV)
 
 	// The wipe remains due after the PV is deleted and the disk is renamed.
-	must(t, os.Remove(n.Path("device")))
+	testkit.Must(t, os.Remove(n.Path("device")))
 	n.Delete(devicePV)
 	n.Link(device.Path, "renamed")
 	awaitWiped(t, n, "renamed")
@@ -151,7 +152,7 @@ func testSwappedLinks(t *testing.T, c *Cluster) {
 
 	restartWith(own, spare)
 	n.awaitRefusal("spare", lifecycle.StateHeld, "a claim's data")
-	must(t, n.Wipe(t.Context(), n.HostPath("spare")))
+	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("spare")))
 	awaitWiped(t, n, "spare")
 	wantSecret(t, own.Path, true)
 }
@@ -299,7 +300,7 @@ func testDeletedByHand(t *testing.T, c *Cluster) {
 
 	t.Log("the PV first, then its claim")
 	pv = use(t, n, "a")
-	must(t, c.Client.CoreV1().PersistentVolumes().Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
+	testkit.Must(t, c.Client.CoreV1().PersistentVolumes().Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
 	n.AwaitState("a", lifecycle.StateBound, "being deleted")
 	wantSecret(t, n.Path("a"), true)
 	n.Release(pv)
@@ -325,7 +326,7 @@ func testDeletedByHand(t *testing.T, c *Cluster) {
 		n.Start()
 		n.awaitRefusal("a", lifecycle.StateHeld, "a claim's data")
 	}
-	must(t, n.Wipe(t.Context(), n.HostPath("a")))
+	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("a")))
 	awaitWiped(t, n, "a", pv)
 }
 
@@ -380,7 +381,7 @@ func testClaimedByHand(t *testing.T, c *Cluster) {
 		n.SetClass("dirtyVolumePolicy: " + policy)
 		n.addDevice("a")
 		useByHand(t, n, "a")
-		must(t, n.Wipe(t.Context(), n.HostPath("a")))
+		testkit.Must(t, n.Wipe(t.Context(), n.HostPath("a")))
 		awaitWiped(t, n, "a")
 	}
 }

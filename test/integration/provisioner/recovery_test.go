@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestRecovery(t *testing.T) {
@@ -61,7 +62,7 @@ func testReplacedWhenReleased(t *testing.T, c *Cluster) {
 	writeSecret(t, n.addDevice("not-blank").Path)
 	disktest.Unmount(t, n.Path("mount"))
 	n.mountNewDisk("mount")
-	must(t, os.Chown(n.Path("mount"), 1000, 1000))
+	testkit.Must(t, os.Chown(n.Path("mount"), 1000, 1000))
 	n.Start()
 	for entry, pv := range pvs {
 		n.AwaitState(entry, lifecycle.StateFailed, "put the volume back")
@@ -177,11 +178,11 @@ func testEntryRemoved(t *testing.T, c *Cluster) {
 	n.Patch(pv, retain)
 	n.Release(pv)
 	disktest.Unmount(t, n.Path("free"))
-	must(t, os.Remove(n.Path("used")))
+	testkit.Must(t, os.Remove(n.Path("used")))
 	vanished := `holdfast_provisioner_volumes{class="` + n.Class + `",state="vanished"} `
 	n.awaitMetric(vanished + "2")
 
-	must(t, os.Remove(n.Path("free")))
+	testkit.Must(t, os.Remove(n.Path("free")))
 	n.Delete(pv)
 	n.awaitMetric(vanished + "0")
 	n.Stop()
@@ -214,7 +215,7 @@ func testCheck(t *testing.T, c *Cluster) {
 	n.upstreamPV("device", "16Mi")
 
 	rest, err := c.Config(c.UpstreamKubeconfig)
-	must(t, err)
+	testkit.Must(t, err)
 	rest.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if r.Method != http.MethodGet {
@@ -226,7 +227,7 @@ func testCheck(t *testing.T, c *Cluster) {
 	cfg := n.Config
 	cfg.Client, cfg.StateDir = kubernetes.NewForConfigOrDie(rest), t.TempDir()+"/state"
 	forecasts, warnings, err := provisioner.Check(t.Context(), cfg)
-	must(t, err)
+	testkit.Must(t, err)
 	want := []struct{ outcome, why string }{
 		{"wiped", "method remove"}, {"ignored", ""}, {"wiped", "method discard"}, {"blocked", "allow mountedElsewhere"}, {"retained", "Retain"}, {"blocked", "not a mount point"},
 	}
@@ -254,7 +255,7 @@ func testCheck(t *testing.T, c *Cluster) {
 // testFirstReleaseRecords starts from records that have only the fields of the first release.
 func testFirstReleaseRecords(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
-	must(t, os.Mkdir(n.Path(".holdfast"), 0o700))
+	testkit.Must(t, os.Mkdir(n.Path(".holdfast"), 0o700))
 	const proof = `,"proof":{"method":"discard","verified":"every byte read back as zero","started":"2026-01-02T03:04:05Z","seconds":1.5,"content":%q}`
 	pvs := map[string]*v1.PersistentVolume{}
 	for entry, rec := range map[string]struct{ phase, more string }{
@@ -282,7 +283,7 @@ func testFirstReleaseRecords(t *testing.T, c *Cluster) {
 		if rec.phase != "Offered" {
 			writeSecret(t, n.Path(entry))
 		}
-		must(t, os.WriteFile(n.Path(".holdfast/"+entry+".json"), fmt.Appendf(nil,
+		testkit.Must(t, os.WriteFile(n.Path(".holdfast/"+entry+".json"), fmt.Appendf(nil,
 			`{"version":1,"generation":3,"id":%q,"phase":%q,"identity":%s,"path":%q,"class":{"hostDir":%q,"mountDir":%q,`+
 				`"blockCleanerCommand":["/scripts/blkdiscard.sh"],"volumeMode":"Filesystem","accessMode":"ReadWriteOnce","namePattern":"*",`+
 				`"cleanTimeout":"168h0m0s","dirtyVolumePolicy":"Hold"}%s}`,

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestEtcdRestore restores etcd without a revision bump. The watch of disks' PVs is a listwatch.Loop,
@@ -43,7 +44,7 @@ func TestEtcdRestore(t *testing.T) {
 				Resources:        v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Mi")}},
 			},
 		}, metav1.CreateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 		n.Await("claim "+name+" has a volume", func() bool {
 			_, err := c.Client.CoreV1().PersistentVolumes().Get(t.Context(), "pvc-"+string(claim.UID), metav1.GetOptions{})
 			return err == nil
@@ -53,22 +54,22 @@ func TestEtcdRestore(t *testing.T) {
 	data := filepath.Join(filepath.Dir(c.Kubeconfig()), "etcd")
 	backup := filepath.Join(t.TempDir(), "etcd")
 	c.Freeze(controlplane.Etcd)
-	must(t, os.CopyFS(backup, os.DirFS(data)))
+	testkit.Must(t, os.CopyFS(backup, os.DirFS(data)))
 	c.Thaw(controlplane.Etcd)
 
 	// The watches advance to versions that the restored cluster does not reach during the test.
 	for range 500 {
 		filler := &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{GenerateName: "filler-"}}
 		_, err := c.Client.CoreV1().ConfigMaps(metav1.NamespaceDefault).Create(t.Context(), filler, metav1.CreateOptions{})
-		must(t, err)
+		testkit.Must(t, err)
 	}
 	n.Patch(pv, `{"spec": {"claimRef": {"namespace": "default", "name": "lost"}}}`)
 	n.Await("the reservation is seen", func() bool { return n.Entries()[0].Claim == "default/lost" })
 	provision("before")
 
 	c.Kill(controlplane.ControllerManager, controlplane.APIServer, controlplane.Etcd)
-	must(t, os.RemoveAll(data))
-	must(t, os.Rename(backup, data))
+	testkit.Must(t, os.RemoveAll(data))
+	testkit.Must(t, os.Rename(backup, data))
 	c.Resume(controlplane.Etcd, controlplane.APIServer, controlplane.ControllerManager)
 
 	n.Bind("a")

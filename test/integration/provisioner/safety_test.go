@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler/ledger"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestDataSafety(t *testing.T) {
@@ -74,12 +75,12 @@ func testContainerOutlivesClaim(t *testing.T, c *Cluster) {
 	t.Log("without mount propagation only the mount point's name is visible")
 	pv := n.Bind("mount")
 	dir := n.Config.PodsDir + "/uid/volumes/kubernetes.io~local-volume/" + pv.Name
-	must(t, os.MkdirAll(dir, 0o750))
+	testkit.Must(t, os.MkdirAll(dir, 0o750))
 	writeSecret(t, n.Path("mount"))
 	n.Release(pv)
 	n.AwaitState("mount", lifecycle.StateReleased, "pod with UID uid")
 	wantSecret(t, n.Path("mount"), true)
-	must(t, os.Remove(dir))
+	testkit.Must(t, os.Remove(dir))
 	awaitWiped(t, n, "mount", pv)
 	if warnings := n.Warnings(); len(warnings) > 0 {
 		t.Errorf("warnings: %q", warnings)
@@ -131,7 +132,7 @@ func local(path string) v1.PersistentVolumeSource {
 func testSecondPath(t *testing.T, c *Cluster) {
 	for name, setUp := range map[string]func(n *Node, other string) v1.PersistentVolumeSource{
 		"link to the device": func(n *Node, other string) v1.PersistentVolumeSource {
-			must(t, os.Symlink(n.addDevice("a").Path, other))
+			testkit.Must(t, os.Symlink(n.addDevice("a").Path, other))
 			return local(other)
 		},
 		"partition": func(n *Node, _ string) v1.PersistentVolumeSource {
@@ -178,19 +179,19 @@ func testSecondPath(t *testing.T, c *Cluster) {
 	n.deleteAnyPV(byHand)
 	n.AwaitState("a", lifecycle.StateHeld, "another PersistentVolume")
 	wantSecret(t, device.Path, true)
-	must(t, n.Wipe(t.Context(), n.HostPath("a")))
+	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("a")))
 	awaitWiped(t, n, "a", pv)
 }
 
 func (n *Node) deleteAnyPV(pv *v1.PersistentVolume) {
 	n.t.Helper()
-	must(n.t, n.Cluster.Client.CoreV1().PersistentVolumes().Delete(n.t.Context(), pv.Name, metav1.DeleteOptions{}))
+	testkit.Must(n.t, n.Cluster.Client.CoreV1().PersistentVolumes().Delete(n.t.Context(), pv.Name, metav1.DeleteOptions{}))
 }
 
 func testPoolOnEntry(t *testing.T, c *Cluster) {
 	n, link := c.NewNode(t), t.TempDir()+"/link"
 	disktest.Tmpfs(t, n.Path("a"))
-	must(t, os.Symlink(n.Path("a"), link))
+	testkit.Must(t, os.Symlink(n.Path("a"), link))
 	n.SetClass("dirtyVolumePolicy: Wipe")
 	n.Set("directoryClassMap", "pool-"+n.Class+": {hostDir: "+link+"/pool}")
 	n.Start()
@@ -215,7 +216,7 @@ func testUsedWhileOffered(t *testing.T, c *Cluster) {
 		n.AwaitGone(pv)
 		n.awaitRefusal(entry, lifecycle.StateHeld, "while no claim had it")
 		wantSecret(t, n.Path(entry), true)
-		must(t, n.Wipe(t.Context(), n.HostPath(entry)))
+		testkit.Must(t, n.Wipe(t.Context(), n.HostPath(entry)))
 		awaitWiped(t, n, entry)
 	}
 
@@ -258,7 +259,7 @@ func testClaimWinsTheRace(t *testing.T, c *Cluster) {
 		} else {
 			n.AwaitState("a", lifecycle.StateHeld, "retained")
 			wantSecret(t, device.Path, true)
-			must(t, n.Wipe(t.Context(), n.HostPath("a")))
+			testkit.Must(t, n.Wipe(t.Context(), n.HostPath("a")))
 		}
 		awaitWiped(t, n, "a", pv)
 		n.Stop()
@@ -268,7 +269,7 @@ func testClaimWinsTheRace(t *testing.T, c *Cluster) {
 // setPolicy recreates the node's StorageClass, whose reclaim policy is immutable.
 func (n *Node) setPolicy(policy v1.PersistentVolumeReclaimPolicy) {
 	n.t.Helper()
-	must(n.t, n.Cluster.Client.StorageV1().StorageClasses().Delete(n.t.Context(), n.Class, metav1.DeleteOptions{}))
+	testkit.Must(n.t, n.Cluster.Client.StorageV1().StorageClasses().Delete(n.t.Context(), n.Class, metav1.DeleteOptions{}))
 	n.AddStorageClass(n.Class, func(sc *storagev1.StorageClass) { sc.ReclaimPolicy = &policy })
 }
 
@@ -319,11 +320,11 @@ func testRootDirectory(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	dir := n.Path("a")
 	disktest.Tmpfs(t, dir)
-	must(t, errors.Join(os.Chown(dir, 1000, 1000), unix.Chmod(dir, 0o750)))
+	testkit.Must(t, errors.Join(os.Chown(dir, 1000, 1000), unix.Chmod(dir, 0o750)))
 	n.Start()
 	for _, retained := range []bool{false, true} {
 		pv := n.Bind("a")
-		must(t, errors.Join(os.Chown(dir, 7, 7), unix.Chmod(dir, 0o2700), unix.Setxattr(dir, "user.note", []byte(secret), 0)))
+		testkit.Must(t, errors.Join(os.Chown(dir, 7, 7), unix.Chmod(dir, 0o2700), unix.Setxattr(dir, "user.note", []byte(secret), 0)))
 		if retained { // and empty, so that it is offered without a wipe
 			n.Patch(pv, retain)
 		}
@@ -332,7 +333,7 @@ func testRootDirectory(t *testing.T, c *Cluster) {
 		}
 		n.AwaitOffer("a", pv)
 		var stat unix.Stat_t
-		must(t, unix.Stat(dir, &stat))
+		testkit.Must(t, unix.Stat(dir, &stat))
 		if _, err := unix.Getxattr(dir, "user.note", nil); stat.Uid != 1000 || stat.Gid != 1000 || stat.Mode&0o7777 != 0o750 || !errors.Is(err, unix.ENODATA) {
 			t.Errorf("retained %v: owner %d:%d, mode %o, attribute: %v", retained, stat.Uid, stat.Gid, stat.Mode, err)
 		}
@@ -361,7 +362,7 @@ func testWipeResumes(t *testing.T, c *Cluster) {
 	written := func() int64 {
 		inv := diskprobe.New()
 		found, err := inv.Recheck(t.Context(), inv.Inspect(t.Context(), device.Path))
-		must(t, err)
+		testkit.Must(t, err)
 		return int64(found.Writes.Sectors) * 512
 	}
 	before := written()

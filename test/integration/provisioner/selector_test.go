@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // Every selector here lists the test's own loop devices, so that it can match no other.
@@ -46,8 +47,8 @@ func testDeviceSelector(t *testing.T, c *Cluster) {
 	n.Stop()
 	for _, name := range []string{claimed, unclaimed, held} {
 		target, err := os.Readlink(n.Path(name))
-		must(t, err)
-		must(t, os.Remove(target))
+		testkit.Must(t, err)
+		testkit.Must(t, os.Remove(target))
 	}
 	first.Reattach()
 	selectAbove("8Mi") // the old name may now be another test's device
@@ -58,7 +59,7 @@ func testDeviceSelector(t *testing.T, c *Cluster) {
 	}
 
 	t.Log("a disk that is no longer selected remains until its claim's data is wiped")
-	must(t, os.WriteFile(first.Path, []byte("data"), 0o600))
+	testkit.Must(t, os.WriteFile(first.Path, []byte("data"), 0o600))
 	selectAbove("1Ti")
 	awaitLinks(claimed)
 	n.AwaitGone(offer)
@@ -72,8 +73,8 @@ func testDeviceSelector(t *testing.T, c *Cluster) {
 func linkName(t *testing.T, path string) string {
 	t.Helper()
 	devices, err := diskprobe.Devices()
-	must(t, err)
+	testkit.Must(t, err)
 	id, err := diskprobe.New().StableIDs()(devices[slices.IndexFunc(devices, func(d diskprobe.Device) bool { return d.Path == path })])
-	must(t, err)
+	testkit.Must(t, err)
 	return diskselector.LinkName(id)
 }

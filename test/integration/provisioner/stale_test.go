@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // useRecorded is use, and waits until the record shows that the PV names its claim.
@@ -43,7 +44,7 @@ func testExportApplied(t *testing.T, c *Cluster) {
 	n.Delete(export)
 	export.UID, export.ResourceVersion = "", ""
 	copied, err := c.Client.CoreV1().PersistentVolumes().Create(t.Context(), export, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	n.Start()
 	n.AwaitPV("a", "is released", localpv.Reclaimable)
 	n.awaitCondition("a", lifecycle.ReasonStale)
@@ -59,7 +60,7 @@ func testExportApplied(t *testing.T, c *Cluster) {
 			Resources: v1.VolumeResourceRequirements{Requests: export.Spec.Capacity},
 		},
 	}, metav1.CreateOptions{})
-	must(t, err)
+	testkit.Must(t, err)
 	n.AwaitPV("a", "is bound to the heir", func(pv *v1.PersistentVolume) bool { return localpv.Bound(pv) && localpv.ClaimUID(pv) == heir.UID })
 	wantSecret(t, n.Path("a"), true)
 }

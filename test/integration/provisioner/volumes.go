@@ -10,13 +10,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // PVs returns the PVs in the node's directory.
 func (n *Node) PVs() []v1.PersistentVolume {
 	n.t.Helper()
 	list, err := n.Cluster.Client.CoreV1().PersistentVolumes().List(n.t.Context(), metav1.ListOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return slices.DeleteFunc(list.Items, func(pv v1.PersistentVolume) bool {
 		return pv.Spec.Local == nil || !strings.HasPrefix(pv.Spec.Local.Path, n.HostDir+"/")
 	})
@@ -67,7 +68,7 @@ func (n *Node) AwaitEvent(object, reason, text string) {
 	n.t.Helper()
 	n.Await(fmt.Sprintf("%s has an event %s (%s)", object, reason, text), func() bool {
 		list, err := n.Cluster.Client.CoreV1().Events("").List(n.t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=" + object + ",reason=" + reason})
-		must(n.t, err)
+		testkit.Must(n.t, err)
 		return slices.ContainsFunc(list.Items, func(e v1.Event) bool { return strings.Contains(e.Message, text) })
 	})
 }
@@ -83,14 +84,14 @@ func (n *Node) Bind(entry string) *v1.PersistentVolume {
 			Resources: v1.VolumeResourceRequirements{Requests: pv.Spec.Capacity},
 		},
 	}, metav1.CreateOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 	return n.AwaitPV(entry, "is bound", func(pv *v1.PersistentVolume) bool { return pv.Status.Phase == v1.VolumeBound })
 }
 
 // Release deletes the claim of a bound PV, and waits until the PV is no longer bound.
 func (n *Node) Release(pv *v1.PersistentVolume) {
 	n.t.Helper()
-	must(n.t, n.Cluster.Client.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault).Delete(n.t.Context(), pv.Spec.ClaimRef.Name, metav1.DeleteOptions{}))
+	testkit.Must(n.t, n.Cluster.Client.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault).Delete(n.t.Context(), pv.Spec.ClaimRef.Name, metav1.DeleteOptions{}))
 	n.Await(pv.Name+" is released", func() bool {
 		return !slices.ContainsFunc(n.PVs(), func(now v1.PersistentVolume) bool { return now.UID == pv.UID && now.Status.Phase == v1.VolumeBound })
 	})
@@ -100,13 +101,13 @@ func (n *Node) Release(pv *v1.PersistentVolume) {
 func (n *Node) Patch(pv *v1.PersistentVolume, patch string) {
 	n.t.Helper()
 	_, err := n.Cluster.Client.CoreV1().PersistentVolumes().Patch(n.t.Context(), pv.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
-	must(n.t, err)
+	testkit.Must(n.t, err)
 }
 
 // Delete deletes a PV that is not bound, as an operator does, and waits until it is gone.
 func (n *Node) Delete(pv *v1.PersistentVolume) {
 	n.t.Helper()
-	must(n.t, n.Cluster.Client.CoreV1().PersistentVolumes().Delete(n.t.Context(), pv.Name, metav1.DeleteOptions{}))
+	testkit.Must(n.t, n.Cluster.Client.CoreV1().PersistentVolumes().Delete(n.t.Context(), pv.Name, metav1.DeleteOptions{}))
 	n.AwaitGone(pv)
 }
 

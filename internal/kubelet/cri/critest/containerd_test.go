@@ -16,7 +16,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -147,19 +146,16 @@ func runDaemon(t *testing.T, bin, root string) {
 
 func awaitReady(t *testing.T, s subject) {
 	t.Helper()
-	deadline := time.Now().Add(3 * time.Minute)
-	for range time.Tick(50 * time.Millisecond) {
+	testkit.Eventually(t, "containerd is ready", func() error {
 		status, err := s.Status(t.Context())
-		ready := err == nil && !slices.ContainsFunc(status.GetStatus().GetConditions(), func(c *runtimeapi.RuntimeCondition) bool {
+		isUnready := func(c *runtimeapi.RuntimeCondition) bool {
 			return (c.GetType() == runtimeapi.RuntimeReady || c.GetType() == runtimeapi.NetworkReady) && !c.GetStatus()
-		})
-		if ready {
-			return
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("containerd is not ready: %v, %v", status, err)
+		if slices.ContainsFunc(status.GetStatus().GetConditions(), isUnready) {
+			return fmt.Errorf("its status is %v", status)
 		}
-	}
+		return err
+	})
 }
 
 // importImages imports the demo and pause images, which contain the same binary.

@@ -569,15 +569,8 @@ func testClientDies(t *testing.T, s subject) {
 		id := p.create("runs", func(c *runtimeapi.ContainerConfig) { c.Metadata.Attempt = i })
 		after := time.Duration(2*i) * time.Millisecond
 		startAndDie(t, s.endpoint, id, after)
-		var err error
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-			if err = s.RemoveContainer(t.Context(), id); err == nil {
-				break
-			}
-		}
-		if err != nil {
-			t.Fatalf("client died %v after the start: %v", after, err)
-		}
+		what := fmt.Sprintf("the container can be removed, whose client died %v after the start", after)
+		testkit.Eventually(t, what, func() error { return s.RemoveContainer(t.Context(), id) })
 	}
 }
 

@@ -205,14 +205,10 @@ func TestRealRuntime(t *testing.T) {
 			{Name: "side", Image: demoImage, Args: []string{"sleep", "1h"}, RestartPolicy: new(v1.ContainerRestartPolicyAlways), ImagePullPolicy: v1.PullIfNotPresent},
 			{Name: "first", Image: demoImage, Args: []string{"echo", "hello"}, ImagePullPolicy: v1.PullIfNotPresent},
 		}
-		for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); {
+		testkit.Until(t, "the main container and the sidecar run", func() bool {
 			w.mustSync()
-			if w.running() == "main side" {
-				break
-			}
-			<-time.After(20 * time.Millisecond)
-		}
-		w.wantRunning("main side")
+			return w.running() == "main side"
+		})
 		log, err := os.ReadFile(w.root + "/logs/shop_order_uid-order/first/0.log")
 		if err != nil || !strings.Contains(string(log), "stdout F hello") {
 			t.Errorf("log of the init container: %v\n%s", err, log)

@@ -152,13 +152,7 @@ func TestSubdirectories(t *testing.T) {
 		t.Errorf("a hidden socket was queried: %v", calls)
 	}
 	// A socket may be seen before its driver listens, which is a problem until it does.
-	deadline := time.Now().Add(10 * time.Second)
-	for problems := w.registry.Problems(); len(problems) > 0; problems = w.registry.Problems() {
-		if time.Now().After(deadline) {
-			t.Fatal(problems)
-		}
-		time.Sleep(time.Millisecond)
-	}
+	testkit.Until(t, "the registry has no problem", func() bool { return len(w.registry.Problems()) == 0 })
 }
 
 func TestRejected(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -36,11 +36,7 @@ func watch(t *testing.T, look func() bool) (w *Watcher, await func(want bool)) {
 	})
 	return w, func(want bool) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); seen.Load() != want; time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatal("the change was not announced")
-			}
-		}
+		testkit.Until(t, "the change is announced", func() bool { return seen.Load() == want })
 	}
 }
 
