@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-//go:generate go test -count=1 -run ^TestCommandReference$ . -update
+//go:generate go test -vet=off -count=1 -run ^TestCommandReference$ . -update
 
 var update = flag.Bool("update", false, "rewrite the generated pages")
 

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-//go:generate go test -count=1 -run ^TestPage$ . -update
+//go:generate go test -vet=off -count=1 -run ^TestPage$ . -update
 
 var update = flag.Bool("update", false, "rewrite the generated page")
 

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-//go:generate go test -count=1 -run ^TestCodesAreDocumented$ . -update
+//go:generate go test -vet=off -count=1 -run ^TestCodesAreDocumented$ . -update
 
 var update = flag.Bool("update", false, "rewrite the list of codes")
 
