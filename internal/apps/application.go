@@ -75,6 +75,11 @@ func newApplication(name string, record *revision.Record) *application {
 // isSuspended reports whether the application is paused, stopped or being stopped.
 func (a *application) isSuspended() bool { return a.Mode != "" || a.activity == stopping }
 
+// mayChangeSoon reports whether a change is still being written, or has passed its checks so far.
+func (a *application) mayChangeSoon() bool {
+	return (a.source != nil && a.source.Settling) || a.forward.isUndecided()
+}
+
 func (a *application) observeSoon() { a.observeAt = time.Now() }
 
 // observeLater schedules an observation unless one is scheduled.

@@ -45,7 +45,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if a.isSuspended() {
 		return nil
 	}
-	if a.activity == confirming && !a.forward.isUndecided() {
+	if a.activity == confirming && !a.mayChangeSoon() {
 		a.activity = following
 		a.observeSoon()
 	}

@@ -153,3 +153,25 @@ func TestHostDirectoryWaitsForItsDisk(t *testing.T) {
 	n.wantOutput(n.kubectl("exec", "deployment/db", "--", "/demo", "cat", "/data/note"), "precious")
 	n.holdfast("down")
 }
+
+// TestStartOverWithAnotherClaim removes an application and its data, and adds it again with a new claim.
+func TestStartOverWithAnotherClaim(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	write := func(claim string) {
+		const spec = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}"
+		volumes := "volumes: [{name: data, persistentVolumeClaim: {claimName: " + claim + "}}]"
+		n.write("db.yaml", "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: "+claim+"}, "+spec+"}\n---\n"+
+			demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, volumes))
+		n.waitForApp("db")
+	}
+	write("first")
+	n.remove("db.yaml")
+	n.kubectl("wait", "--for=delete", "deployment/db", "--timeout="+waitTimeout.String())
+	n.kubectl("delete", "pvc", "first")
+
+	write("second")
+	if got := n.kubectl("get", "pvc", "-o", "name"); strings.Contains(got, "first") {
+		t.Errorf("the deleted claim is back: %s", got)
+	}
+}
