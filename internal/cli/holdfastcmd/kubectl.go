@@ -62,6 +62,9 @@ func runKubectl(ctx context.Context, args []string) error {
 // namesCluster reports whether kubectl's arguments select a cluster.
 func namesCluster(args []string) bool {
 	for _, arg := range args {
+		if arg == "--" {
+			break // the rest is the command of a container
+		}
 		for _, flag := range []string{"--kubeconfig", "--server", "-s"} {
 			if arg == flag || strings.HasPrefix(arg, flag+"=") {
 				return true
