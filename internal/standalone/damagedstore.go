@@ -7,7 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
@@ -94,11 +95,11 @@ func damageProblem(in *instance.Instance, damage *etcdstore.DamageError) health.
 		Severity: health.Error,
 		Message:  fmt.Sprintf("the store is damaged, so there is no API and only static pods start: %v", damage.Cause),
 		Hint: fmt.Sprintf(`there is no snapshot; restore a backup with holdfast restore FILE, or run "%s", which loses the objects that were created through the API`,
-			backup.RestoreCommand(in, "--empty")),
+			restore.Command(in, "--empty")),
 	}
-	if snapshot, ok := backup.NewestSnapshot(in); ok {
+	if snapshot, ok := nodesnapshot.Newest(in); ok {
 		p.Hint = fmt.Sprintf(`run "%s" to restore the newest snapshot; changes to objects and manifests since %s are lost`,
-			backup.RestoreCommand(in, snapshot.Path), snapshot.Created.UTC().Format("2006-01-02 15:04 MST"))
+			restore.Command(in, snapshot.Path), snapshot.Created.UTC().Format("2006-01-02 15:04 MST"))
 	}
 	return p
 }

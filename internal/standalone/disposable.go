@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
@@ -36,7 +36,7 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 	if container.Detect() != container.Application || container.IsDisposable(n.in.Root) {
 		return nil
 	}
-	keyFile := backup.KeyFileOf(n.in.Root)
+	keyFile := archive.KeyFileOf(n.in.Root)
 	paths := []storedPath{{
 		object:      health.Object{Kind: "Encryption"},
 		description: "the encryption key",

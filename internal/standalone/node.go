@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
@@ -35,7 +35,7 @@ type node struct {
 	storage    *storage
 	archives   *imagedir.Dir
 	imageLists *imagedir.Lists
-	snapshots  *backup.Snapshotter
+	snapshots  *nodesnapshot.Writer
 	backups    *offsite.Scheduler // nil unless configured
 	freezes    *freeze.Server
 
@@ -91,7 +91,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	}
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
 	n.archives = newArchives(env, n.runtime, n.sources, n.imageLists)
-	n.snapshots = newSnapshotter(env, n.api, n.storage)
+	n.snapshots = newSnapshotWriter(env, n.api, n.storage)
 	if n.backups, err = newBackupScheduler(env); err != nil {
 		return nil, err
 	}

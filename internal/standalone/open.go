@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -54,7 +54,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 // finishRestore completes any committed restore that was interrupted, and returns the resulting
 // instance.
 func finishRestore(in *instance.Instance) (*instance.Instance, error) {
-	if err := backup.Finish(in.Root); err != nil {
+	if err := rootswap.Finish(in.Root); err != nil {
 		return in, err
 	}
 	return instance.Open(in.Root)

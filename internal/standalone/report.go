@@ -10,7 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -70,7 +70,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.sources.repositoryProblems()...)
 	r.AddProblems(n.freezes.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
-	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
+	r.AddProblems(unfinished.Problems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)
 	r.Applications = n.sources.apps.Applications()
 	described := n.sources.describe(n.api.Address())

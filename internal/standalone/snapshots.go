@@ -3,13 +3,13 @@ package standalone
 import (
 	"context"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 )
 
-// newSnapshotter creates the component that backs the node up periodically.
-func newSnapshotter(env *environment, api *apiServer, storage *storage) *backup.Snapshotter {
-	return backup.NewSnapshotter(backup.SnapshotterConfig{
+// newSnapshotWriter creates the component that backs the node up periodically.
+func newSnapshotWriter(env *environment, api *apiServer, storage *storage) *nodesnapshot.Writer {
+	return nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
 		Instance: env.in,
 		Settings: env.cfg.Snapshots,
 		Store:    api.Snapshot,

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -195,12 +195,12 @@ func TestDamagedStore(t *testing.T) {
 	n.write("static.yaml", servePod("static", "{containerPort: 8080, hostPort: 8002}"))
 	n.write("web.yaml", exposed("web", 8001))
 	n.eventually("the Deployment serves", host.lan.serves(hostAddress+":8001"))
-	before, _ := backup.NewestSnapshot(n.openInstance())
+	before, _ := nodesnapshot.Newest(n.openInstance())
 	n.kubectl("create", "configmap", "retained")
 	for range 2 { // the first may have begun before the ConfigMap existed
 		n.kubectl("annotate", "configmap", "retained", "--overwrite", "after="+filepath.Base(before.Path))
 		n.eventually("there is a new snapshot", func() error {
-			newest, ok := backup.NewestSnapshot(n.openInstance())
+			newest, ok := nodesnapshot.Newest(n.openInstance())
 			if !ok || newest.Path == before.Path {
 				return errors.New("not yet")
 			}

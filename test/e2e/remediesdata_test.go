@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 	"k8s.io/client-go/kubernetes/scheme"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -108,7 +108,7 @@ func TestRemedyOfDamagedStore(t *testing.T) {
 	corrupt()
 
 	listed := n.followRemedy(health.SnapshotOverdue, "")
-	newest, _ := backup.NewestSnapshot(n.openInstance())
+	newest, _ := nodesnapshot.Newest(n.openInstance())
 	n.wantOutput(listed, newest.Path)
 	n.holdfast("down")
 	n.startAsPrinted(n.holdfast("restore", newest.Path))

@@ -80,3 +80,21 @@ func TestTrashInsideAVolume(t *testing.T) {
 	n.wantOutput(n.holdfast("uninstall", "--yes"), "is kept in "+host+"/.holdfast-trash/")
 	n.mustShell("grep monday " + host + "/.holdfast-trash/*/note")
 }
+
+// TestErasureIsConfirmedOnATerminal imports into a claim whose class has no trash. The archive takes up standard input.
+func TestErasureIsConfirmedOnATerminal(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "script")
+	n := newIsolatedHost(t).startNode(t, "disks: {directoryClassMap: {local-path: {trashPeriod: 0s}}}")
+	n.createClaim("app", "")
+	dir := t.TempDir()
+	n.mustShell("cd " + dir + "; for day in friday monday; do echo $day >note; tar -czf $day.tar.gz ./note; done; holdfast volume import app <friday.tar.gz")
+	inTerminal := func(answer string) string {
+		return fmt.Sprintf("echo %s | script -qec 'holdfast volume import --overwrite app <%s/monday.tar.gz' /dev/null", answer, dir)
+	}
+
+	n.fails(inTerminal("no"), "was not confirmed")
+	n.wantOutput(n.noteOf("app"), "friday")
+	n.wantOutput(n.mustShell(inTerminal("yes")), "ERASED", "Type yes")
+	n.wantOutput(n.noteOf("app"), "monday")
+}

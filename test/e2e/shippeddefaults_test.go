@@ -19,7 +19,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
@@ -124,7 +124,7 @@ func TestDefaultPeriods(t *testing.T) {
 		return n.kubectl("get", "configmap", "site", "-o", "jsonpath={.data.version}") == "second"
 	})
 	n.awaitMinutes("the first snapshot is written", func() bool {
-		_, found := backup.NewestSnapshot(n.openInstance())
+		_, found := nodesnapshot.Newest(n.openInstance())
 		return found
 	})
 }

@@ -10,19 +10,20 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 )
 
 // awaitSnapshotOfNow returns a snapshot that was begun after the call.
-func (n *node) awaitSnapshotOfNow() (snapshot backup.Snapshot) {
+func (n *node) awaitSnapshotOfNow() (snapshot nodesnapshot.Snapshot) {
 	n.t.Helper()
 	// The store is copied before the manifests are read, so only the second snapshot is certain.
 	for range 2 {
 		marker := "." + rand.Text()
 		writeFile(n.t, filepath.Join(n.root, "manifests", marker), "")
 		n.eventually("a snapshot is written", func() error {
-			snapshot, _ = backup.NewestSnapshot(n.openInstance())
-			if !slices.ContainsFunc(snapshot.Files, func(e backup.Entry) bool { return strings.HasSuffix(e.Name, marker) }) {
+			snapshot, _ = nodesnapshot.Newest(n.openInstance())
+			if !slices.ContainsFunc(snapshot.Files, func(e archive.Entry) bool { return strings.HasSuffix(e.Name, marker) }) {
 				return errors.New("not yet")
 			}
 			return nil
@@ -53,7 +54,7 @@ func TestSnapshotsOutliveAnEmptiedStore(t *testing.T) {
 	n.kubectl("create", "configmap", "precious")
 	n.awaitSnapshotOfNow()
 	n.holdfast("down")
-	good, _ := backup.NewestSnapshot(n.openInstance())
+	good, _ := nodesnapshot.Newest(n.openInstance())
 
 	n.startAsPrinted(n.holdfast("restore", "--empty"))
 	n.kubectl("create", "configmap", "other")

@@ -12,7 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -24,16 +25,16 @@ const standardStream = "-"
 // claimFlags are the values of --claim (only) and --exclude-claim (except).
 type claimFlags struct{ only, except []string }
 
-func (f *claimFlags) selection() (backup.Selection, error) {
+func (f *claimFlags) selection() (archive.Selection, error) {
 	only, err := claimKeys(f.only)
 	if err != nil {
-		return backup.Selection{}, fmt.Errorf("--claim: %w", err)
+		return archive.Selection{}, fmt.Errorf("--claim: %w", err)
 	}
 	except, err := claimKeys(f.except)
 	if err != nil {
-		return backup.Selection{}, fmt.Errorf("--exclude-claim: %w", err)
+		return archive.Selection{}, fmt.Errorf("--exclude-claim: %w", err)
 	}
-	return backup.Selection{Only: only, Except: except}, nil
+	return archive.Selection{Only: only, Except: except}, nil
 }
 
 // backupFlags are the flags of "holdfast backup".
@@ -120,7 +121,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		return err
 	}
 	selectsClaims := len(claims.Only)+len(claims.Except) > 0
-	cfg := backup.CreateConfig{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims}
+	cfg := backupfile.Config{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims}
 
 	out := newMeter(cmd.OutOrStdout())
 	if len(args) == 1 && args[0] == standardStream {
@@ -141,7 +142,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	done, err := backup.Create(ctx, cfg)
+	done, err := backupfile.Create(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("back up the node in %s: %w", in.Root, err)
 	}
@@ -157,7 +158,7 @@ func openAsRoot(cmd *cobra.Command, g *global) (*instance.Instance, error) {
 	return in, cli.NeedRoot(cmd)
 }
 
-func reportBackup(out *meter, done backup.Created) error {
+func reportBackup(out *meter, done backupfile.Created) error {
 	for _, omission := range done.Omitted {
 		out.Step("Skipped: " + omission.String())
 	}
@@ -203,7 +204,7 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
-		path = filepath.Join(path, "holdfast-"+in.ID+"-"+now.UTC().Format(backup.TimeLayout)+suffix)
+		path = filepath.Join(path, "holdfast-"+in.ID+"-"+now.UTC().Format(archive.TimeLayout)+suffix)
 	case err == nil && !info.Mode().IsRegular():
 		return "", fmt.Errorf(`%s is not a regular file or a directory; to write to standard output, name "-"`, path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -23,8 +23,8 @@ func TestBackupFile(t *testing.T) {
 
 func TestRestorePrintsKeyChange(t *testing.T) {
 	var out strings.Builder
-	start := backup.Start{KeyChange: backup.KeyChange{Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"}}
-	printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", backup.Restored{Start: start})
+	start := restore.Start{KeyChange: restore.KeyChange{Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"}}
+	printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", restore.Restored{Start: start})
 	if want := "set security.encryptionKeyFile to /new.key in /etc/node.yaml"; !strings.Contains(out.String(), want) {
 		t.Errorf("got %q, want it to contain %q", out.String(), want)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 )
 
@@ -21,8 +21,8 @@ type backupFileFlags struct {
 }
 
 // source returns the backup that an argument names. Without the flag, the key file is the node's.
-func (f *backupFileFlags) source(cmd *cobra.Command, name string) (backup.Source, error) {
-	return backupSource(cmd, name, cmp.Or(f.keyFile, backup.KeyFileOf(f.global.rootDir)))
+func (f *backupFileFlags) source(cmd *cobra.Command, name string) (archive.Source, error) {
+	return backupSource(cmd, name, cmp.Or(f.keyFile, archive.KeyFileOf(f.global.rootDir)))
 }
 
 func newBackupFile(g *global) *cobra.Command {
@@ -60,7 +60,7 @@ data it holds, and all that it omits. -o json prints the backup's index.`,
 				return err
 			}
 			progress := newMeter(cmd.ErrOrStderr())
-			index, err := backup.Verify(cmd.Context(), source, progress)
+			index, err := archive.Verify(cmd.Context(), source, progress)
 			progress.endLine()
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ data it holds, and all that it omits. -o json prints the backup's index.`,
 	return cmd
 }
 
-func printIndex(w io.Writer, index backup.Index, format cli.Format) error {
+func printIndex(w io.Writer, index archive.Index, format cli.Format) error {
 	fmt.Fprintf(cli.Escape(w), "The backup is intact: node %s, as of %s, written by Holdfast %s.\n",
 		index.Node, index.Created.Local().Format(time.DateTime), index.Holdfast)
 	if len(index.Volumes) > 0 {
@@ -124,10 +124,10 @@ are in volumes/NAMESPACE/CLAIM. -o wide adds modes, sizes and times.`,
 }
 
 // listBackup prints each line as it is read, because a backup may have millions of files.
-func listBackup(cmd *cobra.Command, source backup.Source, dir string, format cli.Format) error {
+func listBackup(cmd *cobra.Command, source archive.Source, dir string, format cli.Format) error {
 	out := bufio.NewWriter(cmd.OutOrStdout())
-	var files []backup.File
-	err := backup.List(cmd.Context(), source, dir, func(file backup.File) (err error) {
+	var files []archive.File
+	err := archive.List(cmd.Context(), source, dir, func(file archive.File) (err error) {
 		switch format {
 		case cli.Table:
 			_, err = fmt.Fprintln(out, cli.Visible(file.Name))
@@ -165,7 +165,7 @@ rest of the backup is read too, and the exit code is 0 only if it is intact.`,
 			if err != nil {
 				return err
 			}
-			return backup.ExtractFile(cmd.Context(), source, args[1], cmd.OutOrStdout())
+			return archive.ExtractFile(cmd.Context(), source, args[1], cmd.OutOrStdout())
 		},
 	}
 }

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -40,7 +40,7 @@ To write a backup to a file that is named "list" or "ls", write ./list or ./ls.`
 
 			ctx, stop := interruptible(cmd)
 			defer stop()
-			entries, err := backup.ListRepository(ctx, config.Backups, catalog.Query{}, func(warning string) { cmd.PrintErrln(warning) })
+			entries, err := restore.ListRepository(ctx, config.Backups, catalog.Query{}, func(warning string) { cmd.PrintErrln(warning) })
 			if err != nil {
 				return err
 			}

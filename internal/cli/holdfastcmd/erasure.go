@@ -10,13 +10,13 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 )
 
 // confirmation returns the question that precedes an erasure. It returns nil unless an operator can see the
 // question on out and answer it. inputIsData indicates that the command reads an archive from standard input.
-func confirmation(cmd *cobra.Command, out io.Writer, inputIsData bool) backup.Confirm {
+func confirmation(cmd *cobra.Command, out io.Writer, inputIsData bool) restore.Confirm {
 	switch {
 	case !isTerminal(out):
 		return nil
@@ -34,7 +34,7 @@ func confirmation(cmd *cobra.Command, out io.Writer, inputIsData bool) backup.Co
 }
 
 // askBeforeErasing asks about each erasure once, although a restore may plan twice.
-func askBeforeErasing(in io.Reader, out io.Writer) backup.Confirm {
+func askBeforeErasing(in io.Reader, out io.Writer) restore.Confirm {
 	accepted := sets.New[string]()
 	return func(ctx context.Context, erasures []string) error {
 		if accepted.HasAll(erasures...) {

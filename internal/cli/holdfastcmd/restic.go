@@ -12,9 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
+	"github.com/holdfast-dev/holdfast/internal/backup/upload"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -37,7 +40,7 @@ retains the data that it replaces. "holdfast restore --list" lists the backups.`
   holdfast restic check --read-data`,
 		DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
-			return backup.ExecRestic(&instance.Instance{Root: g.rootDir}, args)
+			return repository.ExecRestic(&instance.Instance{Root: g.rootDir}, args)
 		},
 	}
 }
@@ -48,12 +51,12 @@ func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	done, err := backup.Upload(ctx, backup.UploadConfig{Instance: in, Scheduled: f.scheduled, Check: f.check, Repair: f.repair, Progress: out})
+	done, err := upload.Run(ctx, upload.Config{Instance: in, Scheduled: f.scheduled, Check: f.check, Repair: f.repair, Progress: out})
 	if f.scheduled {
 		return err // the agent reads the rest from the status
 	}
 	if err != nil {
-		return errors.New("the backup has failed: " + withHint(backup.FailureOf(err, in)))
+		return errors.New("the backup has failed: " + withHint(repository.FailureOf(err, in)))
 	}
 	return reportUpload(out, done, f.check || f.repair)
 }
@@ -65,7 +68,7 @@ func withHint(f offsite.Failure) string {
 	return f.Message + "; " + f.Hint
 }
 
-func reportUpload(out *meter, done backup.Uploaded, mustCheck bool) error {
+func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 	status := done.Status
 	for _, omission := range done.Omitted {
 		// The failures follow below.
@@ -180,7 +183,7 @@ func (f *repositoryFlags) settings(g *global) (_ nodeconfig.Backups, err error) 
 	return settings, err
 }
 
-func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, claims backup.Selection) error {
+func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, claims archive.Selection) error {
 	flags := &f.repository
 	settings, err := flags.settings(g)
 	if err != nil {
@@ -197,13 +200,13 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	if flags.list {
-		entries, err := backup.ListRepository(ctx, settings, query, func(warning string) { cmd.PrintErrln(warning) })
+		entries, err := restore.ListRepository(ctx, settings, query, func(warning string) { cmd.PrintErrln(warning) })
 		if err != nil {
 			return err
 		}
 		return printBackupList(cmd.OutOrStdout(), entries, f.format)
 	}
-	return backup.WithRepository(ctx, g.rootDir, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
+	return restore.WithRepository(ctx, g.rootDir, settings, query, newMeter(cmd.OutOrStdout()), func(source restore.Source) error {
 		node, at := source.Selected()
 		flags.selectedFlags = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
 		if settings.EnvironmentFile != "" {

@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/upload"
 )
 
 func TestPostponedCheck(t *testing.T) {
@@ -18,7 +18,7 @@ func TestPostponedCheck(t *testing.T) {
 		{"it was postponed", false, true, true},
 		{"it was not requested", false, false, false},
 	} {
-		done := backup.Uploaded{Checked: test.checked}
+		done := upload.Result{Checked: test.checked}
 		if err := reportUpload(newMeter(io.Discard), done, test.mustCheck); (err != nil) != test.wantErr {
 			t.Errorf("%s: got %v", test.name, err)
 		}

@@ -14,7 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -41,7 +42,7 @@ type restoreFlags struct {
 	repository  repositoryFlags
 
 	// confirm is nil if no operator is asked before an erasure.
-	confirm backup.Confirm
+	confirm restore.Confirm
 }
 
 func newRestore(g *global) *cobra.Command {
@@ -161,7 +162,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		f.confirm = confirmation(cmd, cmd.OutOrStdout(), slices.Contains(args, standardStream))
 	}
 	if f.undo {
-		return f.withClaims(cmd, g, func(ctx context.Context, cfg backup.ClaimConfig) error { return f.undoRestore(ctx, cfg, claims) })
+		return f.withClaims(cmd, g, func(ctx context.Context, cfg restore.ClaimConfig) error { return f.undoRestore(ctx, cfg, claims) })
 	}
 	if f.repository.isSet() {
 		return f.restoreFromRepository(cmd, g, claims)
@@ -170,11 +171,11 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
-	return f.restore(cmd, g, source, claims)
+	return f.restore(cmd, g, restore.Source{Source: source}, claims)
 }
 
 // selection returns the claims and host directories that the flags select.
-func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s backup.Selection, err error) {
+func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selection, err error) {
 	s.Only, err = volumeKeys(f.claims.only)
 	if err != nil {
 		return s, fmt.Errorf("--claim: %w", err)
@@ -188,7 +189,7 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s backup.Select
 		if err != nil {
 			return s, err
 		}
-		s.Only, err = backup.VolumesOfApplication(cmd.Context(), in, f.application)
+		s.Only, err = restore.VolumesOfApplication(cmd.Context(), in, f.application)
 		if err != nil {
 			return s, fmt.Errorf("--application: %w", err)
 		}
@@ -220,9 +221,9 @@ func volumeKeys(names []string) ([]string, error) {
 	return keys, err
 }
 
-func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source backup.Source, claims backup.Selection) error {
+func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source restore.Source, claims archive.Selection) error {
 	if len(claims.Only) > 0 {
-		return f.withClaims(cmd, g, func(ctx context.Context, cfg backup.ClaimConfig) error {
+		return f.withClaims(cmd, g, func(ctx context.Context, cfg restore.ClaimConfig) error {
 			return f.restoreClaims(ctx, cfg, source, claims)
 		})
 	}
@@ -235,26 +236,26 @@ func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source backup.Sour
 }
 
 // backupSource returns the backup that an argument names.
-func backupSource(cmd *cobra.Command, name, keyFile string) (backup.Source, error) {
+func backupSource(cmd *cobra.Command, name, keyFile string) (archive.Source, error) {
 	switch {
 	case name == "":
-		return backup.Source{}, errors.New("the name of the backup is empty")
+		return archive.Source{}, errors.New("the name of the backup is empty")
 	case name != standardStream:
-		return backup.Source{File: name, KeyFile: keyFile}, nil
+		return archive.Source{File: name, KeyFile: keyFile}, nil
 	case isTerminal(cmd.InOrStdin()):
-		return backup.Source{}, errors.New("standard input is a terminal: redirect it from a file or a pipe")
+		return archive.Source{}, errors.New("standard input is a terminal: redirect it from a file or a pipe")
 	default:
-		return backup.Source{Input: cmd.InOrStdin(), KeyFile: keyFile}, nil
+		return archive.Source{Input: cmd.InOrStdin(), KeyFile: keyFile}, nil
 	}
 }
 
 const dryRunEnd = "This was a dry run: the restore is possible, and nothing was changed."
 
-func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.Source, exclude []string) error {
+func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	out := newMeter(cmd.OutOrStdout())
-	cfg := backup.RestoreConfig{
+	cfg := restore.NodeConfig{
 		Source:      source,
 		RootDir:     g.rootDir,
 		NewIdentity: f.newIdentity,
@@ -269,7 +270,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	case f.keepVolumes:
 		cfg.Conflict = claimdata.Preserve
 	}
-	done, err := backup.Restore(ctx, cfg)
+	done, err := restore.Node(ctx, cfg)
 	out.endLine()
 	if err != nil {
 		return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
@@ -297,7 +298,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	for _, left := range done.LeftHostPaths {
 		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Path, left.Cause))
 		out.Step(fmt.Sprintf("  To restore it: %s restore%s --claim %s --overwrite", in.Command(), f.repository.selectedFlags, shellword.Quote(left.Path)))
-		out.Step(fmt.Sprintf("  To copy its files elsewhere: %s restic%s restore %s --target DIR", in.Command(), f.repository.resticFlags, shellword.Quote(left.Snapshot)))
+		out.Step(fmt.Sprintf("  To copy its files elsewhere: %s restic%s restore %s --target DIR", in.Command(), f.repository.resticFlags, shellword.Quote(left.ResticSource)))
 	}
 	if f.dryRun {
 		out.Step(dryRunEnd)
@@ -308,14 +309,14 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	case f.repository.isSet():
 		restoreCommand = in.Command() + " restore" + f.repository.selectedFlags
 	case source.File != "":
-		restoreCommand = backup.RestoreCommand(in, source.File)
+		restoreCommand = restore.Command(in, source.File)
 	}
 	printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil
 }
 
 // printInstants says as of when a scheduled backup has the data of each application.
-func printInstants(out *meter, parts []backup.Part) {
+func printInstants(out *meter, parts []archive.Part) {
 	volumes := map[string][]string{}
 	for _, p := range parts {
 		if p.Volume == nil {
@@ -334,7 +335,7 @@ func printInstants(out *meter, parts []backup.Part) {
 }
 
 // withClaims runs a restore or an undo of some claims, which a signal interrupts.
-func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(context.Context, backup.ClaimConfig) error) error {
+func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(context.Context, restore.ClaimConfig) error) error {
 	in, err := g.open()
 	if err != nil {
 		return err
@@ -343,16 +344,16 @@ func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(contex
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	return run(ctx, backup.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
+	return run(ctx, restore.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
 }
 
-func (f *restoreFlags) restoreClaims(ctx context.Context, cfg backup.ClaimConfig, source backup.Source, selection backup.Selection) error {
+func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfig, source restore.Source, selection archive.Selection) error {
 	claims, out := selection.Only, cfg.Progress
 	cfg.Overwrite = f.overwrite
 	cfg.AnyClaim = f.application != ""
 	cfg.Exclude = selection.Except
 	cfg.UndoCommand = f.undoCommand(cfg.Instance, claims)
-	index, err := backup.RestoreClaims(ctx, cfg, claims, source)
+	index, err := restore.Claims(ctx, cfg, claims, source)
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
 	}
@@ -395,12 +396,12 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return err
 	}
-	aside, err := backup.EmptyStore(in)
+	aside, err := restore.EmptyStore(in)
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
 	saved, _ := nodeconfig.LoadSaved(in) // If the settings are damaged, the next start reports it.
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, startHint(in, backup.Start{Unit: saved.Invocation.Unit}))
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, startHint(in, restore.Start{Unit: saved.Invocation.Unit}))
 	return nil
 }
 
@@ -431,7 +432,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 
 // printRestored reports the restore of a node. restoreCommand is the command that reads the same
 // backup again. It is "" if the backup was a stream.
-func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done backup.Restored) {
+func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done restore.Restored) {
 	index := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", index.Node, index.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
@@ -466,7 +467,7 @@ func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, 
 			when = "Save the backup to a FILE. " + when
 		}
 		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s --claim %s\n",
-			claim, when, cmp.Or(restoreCommand, backup.RestoreCommand(in, "FILE")), shellword.Quote(claim))
+			claim, when, cmp.Or(restoreCommand, restore.Command(in, "FILE")), shellword.Quote(claim))
 	}
 	if done.IsCopy {
 		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine). It takes no scheduled backups, and sends no heartbeat.")
@@ -479,7 +480,7 @@ func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, 
 }
 
 // startHint returns the lines that say how to start a restored node with its configuration.
-func startHint(in *instance.Instance, start backup.Start) string {
+func startHint(in *instance.Instance, start restore.Start) string {
 	const lead = "Start it with: "
 	switch {
 	case start.Unit != "" && start.Config != "":

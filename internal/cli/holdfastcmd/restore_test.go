@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -15,7 +15,7 @@ func TestCommandForDeferredClaimNamesFile(t *testing.T) {
 		"":                              "holdfast restore FILE --claim shop/db",
 	} {
 		var out strings.Builder
-		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, again, backup.Restored{Deferred: []string{"shop/db"}})
+		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, again, restore.Restored{Deferred: []string{"shop/db"}})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("got %q, want it to contain %q", out.String(), want)
 		}

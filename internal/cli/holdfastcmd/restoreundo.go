@@ -6,15 +6,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // undoRestore implements "restore --undo".
-func (f *restoreFlags) undoRestore(ctx context.Context, cfg backup.ClaimConfig, claims backup.Selection) error {
+func (f *restoreFlags) undoRestore(ctx context.Context, cfg restore.ClaimConfig, claims archive.Selection) error {
 	out := cfg.Progress
-	done, err := backup.Undo(ctx, cfg, claims, f.repository.partial)
+	done, err := restore.Undo(ctx, cfg, claims, f.repository.partial)
 	if err != nil {
 		return fmt.Errorf("undo the restore: %w", err)
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -41,7 +41,7 @@ resources outside kube-system. A sudden drop shows where they were lost.`,
 			if err != nil {
 				return err
 			}
-			snapshots, err := backup.Snapshots(in)
+			snapshots, err := nodesnapshot.List(in)
 			if err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ resources outside kube-system. A sudden drop shows where they were lost.`,
 	return cmd
 }
 
-func printSnapshots(out io.Writer, in *instance.Instance, snapshots []backup.Snapshot, format cli.Format) error {
+func printSnapshots(out io.Writer, in *instance.Instance, snapshots []nodesnapshot.Snapshot, format cli.Format) error {
 	rows := make([]snapshotRow, len(snapshots))
 	for i, s := range snapshots {
 		rows[i] = snapshotRow{File: s.Path, Bytes: s.Size, Created: s.Created, ID: s.ID, Holdfast: s.Holdfast, Objects: s.Objects}
@@ -64,7 +64,7 @@ func printSnapshots(out io.Writer, in *instance.Instance, snapshots []backup.Sna
 		return err
 	}
 	if len(rows) == 0 {
-		fmt.Fprintf(cli.Escape(out), "No snapshots in %s.\n", backup.SnapshotDir(in))
+		fmt.Fprintf(cli.Escape(out), "No snapshots in %s.\n", nodesnapshot.Dir(in))
 		return nil
 	}
 	headers := []string{"file", "age", "size", "objects", "state", "version", "error"}

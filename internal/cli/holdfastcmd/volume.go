@@ -9,7 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -50,10 +51,9 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 			if err != nil {
 				return err
 			}
-			cfg := backup.ClaimConfig{Instance: in, Progress: progress}
 			// Signals are not caught, because the export may be blocked on the pipe. A signal thus ends the
 			// process, and the agent cleans up.
-			if err := backup.Export(cmd.Context(), cfg, claim, cmd.OutOrStdout()); err != nil {
+			if err := backupfile.Export(cmd.Context(), in, claim, cmd.OutOrStdout(), progress); err != nil {
 				return fmt.Errorf("export claim %s: %w", claim, err)
 			}
 			return nil
@@ -90,11 +90,11 @@ room to retain it, the command says so first, and asks on a terminal.`,
 			}
 			ctx, stop := interruptible(cmd)
 			defer stop()
-			cfg := backup.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
+			cfg := restore.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
 			if !yes {
 				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), true)
 			}
-			if err := backup.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
+			if err := restore.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
 				return fmt.Errorf("import claim %s: %w", claim, err)
 			}
 			progress.Step("Claim " + claim + " is imported.")

@@ -108,7 +108,7 @@ func TestLayoutIsComplete(t *testing.T) {
 }
 
 var (
-	instancePath = regexp.MustCompile(`(^|\.)(in|Instance|staged)\.Path$`)
+	instancePath = regexp.MustCompile(`(^|\.)(in|Instance|Node|staged)\.Path$`)
 	rootDir      = regexp.MustCompile(`(\.Root|\.RootDir|^rootDir)$`)
 )
 

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -58,7 +58,7 @@ func dirCopy(dir string, kind Kind) Copy {
 
 func otherCopies(in *instance.Instance) ([]Copy, error) {
 	var copies []Copy
-	snapshots, errSnapshots := backup.Snapshots(in)
+	snapshots, errSnapshots := nodesnapshot.List(in)
 	for _, s := range snapshots {
 		copies = append(copies, snapshotCopy(s))
 	}
@@ -73,7 +73,7 @@ func otherCopies(in *instance.Instance) ([]Copy, error) {
 // snapshotCopy describes a snapshot. Any unencrypted snapshot counts as plaintext: it contains the
 // manifest directory, and the CA's key, which opens the API. The store in an encrypted snapshot needs a
 // second key if the snapshot was written during a rotation.
-func snapshotCopy(s backup.Snapshot) Copy {
+func snapshotCopy(s nodesnapshot.Snapshot) Copy {
 	c := Copy{Path: s.Path, Kind: Snapshot}
 	if missing, ok := errors.AsType[*keyring.MissingKeyError](s.Err); ok {
 		c.addKeys(missing.ID)

@@ -17,7 +17,8 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/secretbox"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -313,7 +314,7 @@ func TestPlanPruning(t *testing.T) {
 	keys, err := keyring.Load(file)
 	testkit.Must(t, err)
 	ids := keys.IDs()
-	duringRotation := snapshotCopy(backup.Snapshot{Key: ids[1], Index: backup.Index{EncryptionKeys: []string{string(ids[3])}}})
+	duringRotation := snapshotCopy(nodesnapshot.Snapshot{Key: ids[1], Index: archive.Index{EncryptionKeys: []string{string(ids[3])}}})
 	duringRotation.Path = "snapshot"
 	got, err := planPruning(file, keys, []Copy{duringRotation})
 	testkit.Must(t, err)
@@ -323,7 +324,7 @@ func TestPlanPruning(t *testing.T) {
 	if want := []NeededKey{{ids[1], "snapshot"}, {ids[3], "snapshot"}}; !slices.Equal(got.Needed, want) {
 		t.Errorf("needed: got %v, want %v", got.Needed, want)
 	}
-	if got, err := planPruning(file, keys, []Copy{snapshotCopy(backup.Snapshot{Err: fs.ErrPermission})}); err == nil {
+	if got, err := planPruning(file, keys, []Copy{snapshotCopy(nodesnapshot.Snapshot{Err: fs.ErrPermission})}); err == nil {
 		t.Errorf("with an unreadable snapshot: got %v", got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/backup"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
@@ -52,7 +52,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (r
 	}
 
 	// The snapshots are listed now, because the settings that name their directory are removed next.
-	notes = append(notes, backup.SnapshotNotes(in)...)
+	notes = append(notes, nodesnapshot.Notes(in)...)
 	step("removing ephemeral volumes, store, credentials and logs")
 	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
 		retained = append(retained, last.ManifestDir)

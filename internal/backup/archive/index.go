@@ -1,0 +1,211 @@
+// Package archive is the format of a backup file. A backup is a compressed tar archive, mode 0600, whose
+// first file is an index with checksums. The data of claims, if any, comes last. A scheduled backup stores
+// the same archive in its repository, uncompressed and without volumes.
+//
+// The package also reads the tar archives that are imported into a claim. No type is safe for concurrent use.
+package archive
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// The versions of the archive format. A backup has the lowest version that can represent it, so that 0.1.0
+// and 0.2.0 can restore it.
+const (
+	StateVersion   = 1 // compressed with gzip
+	VolumesVersion = 2 // with Index.Volumes, compressed with zstd
+	newestVersion  = VolumesVersion
+)
+
+// indexName is the first file of an archive, and indexLimit its maximum size.
+const (
+	indexName  = "holdfast-backup.json"
+	indexLimit = 64 << 20
+)
+
+// Errors for unusable backups.
+var (
+	// ErrDamaged is returned when a file is not a backup, or is corrupt or truncated.
+	ErrDamaged = errors.New("the backup is damaged")
+	// ErrNewer is returned when a newer Holdfast created the backup.
+	ErrNewer = errors.New("the backup was created by a newer Holdfast")
+)
+
+// An Index describes the content of a backup.
+type Index struct {
+	Version int       `json:"version"`
+	Created time.Time `json:"created"`
+	// Holdfast is the version of Holdfast that created the backup.
+	Holdfast    string  `json:"holdfast"`
+	StoreFormat int     `json:"storeFormat"`
+	Node        string  `json:"node"`
+	ID          string  `json:"id"`
+	RootDir     string  `json:"rootDir"`
+	ManifestDir string  `json:"manifestDir"`
+	Files       []Entry `json:"files"` // in the archive's order
+
+	// The fields below are absent from the backups of 0.1.0 and 0.2.0.
+
+	// Sequence numbers a node's snapshots, so that their order does not depend on its clock.
+	Sequence int `json:"sequence,omitempty"`
+	// StoreUID, Objects and EncryptionKeys describe the store; see [storefile.Contents].
+	StoreUID       types.UID `json:"storeUID,omitempty"`
+	Objects        int       `json:"objects,omitempty"`
+	EncryptionKeys []string  `json:"encryptionKeys,omitempty"`
+	// Digest is the same for all backups of the same objects and files.
+	Digest string `json:"digest,omitempty"`
+
+	Volumes []*claimdata.Volume `json:"volumes,omitempty"` // in the archive's order
+
+	// The fields below are also absent from the backups of 0.3.0.
+
+	// StoreRestored is the time of the store's last restore; see [storefile.Contents].
+	StoreRestored string `json:"storeRestored,omitempty"`
+
+	// Omitted names what the backup lacks, and why.
+	Omitted []claimdata.Omission `json:"omitted,omitempty"`
+	// Mounts are the node's records of the mounts that its volumes are on.
+	Mounts []claimdata.Mount `json:"mounts,omitempty"`
+	// Parts are set for a backup in a repository, whose archive has no volumes.
+	Parts []Part `json:"parts,omitempty"`
+}
+
+// A Part is the restic snapshot of a claim, a host directory or the images in a repository.
+type Part struct {
+	// Name, Identity and Origin are as in [catalog.Part].
+	Name           string `json:"name"`
+	Identity       string `json:"identity,omitempty"`
+	Origin         string `json:"origin,omitempty"`
+	ResticSnapshot string `json:"snapshot"` // its ID
+	// Application is the application that used the volume, if that is known.
+	Application string `json:"application,omitempty"`
+	// Time is the instant at which the data was copied.
+	Time time.Time `json:"time"`
+	// IsCarriedOver indicates that the volume could not be read, so ResticSnapshot is its last good one.
+	IsCarriedOver bool              `json:"carriedOver,omitempty"`
+	Volume        *claimdata.Volume `json:"volume,omitempty"` // nil for the images
+}
+
+// IsHostPath reports whether the part is a host directory.
+func (p Part) IsHostPath() bool { return p.Volume != nil && strings.HasPrefix(p.Name, "/") }
+
+// Path returns the directory of a volume in its restic snapshot, the image of a raw device, or the archive of images.
+func (p Part) Path() string {
+	if p.Volume == nil {
+		return catalog.ImagesPath
+	}
+	if p.Volume.Kind == claimdata.Block {
+		return catalog.VolumePath(p.Name) + "/" + claimdata.ImageName
+	}
+	return catalog.VolumePath(p.Name)
+}
+
+// Part returns the part with a name, or nil.
+func (i Index) Part(name string) *Part {
+	for n, p := range i.Parts {
+		if p.Name == name {
+			return &i.Parts[n]
+		}
+	}
+	return nil
+}
+
+// Follow gives the parts the IDs that their restic snapshots have now.
+func (i Index) Follow(run catalog.Run) {
+	for _, present := range run.Parts {
+		if p := i.Part(present.Name); p != nil {
+			p.ResticSnapshot = present.Snapshot
+		}
+	}
+}
+
+// Has reports whether the backup has the data of a claim or a host directory.
+func (i Index) Has(name string) bool { return i.Volume(name) != nil || i.Part(name) != nil }
+
+// Enclosing returns the innermost host directory of the backup that has the files of a path, or "".
+func (i Index) Enclosing(path string) (dir string) {
+	for _, p := range i.Parts {
+		if !p.IsHostPath() || !isWithin(path, p.Name) || len(p.Name) < len(dir) {
+			continue
+		}
+		omits := func(relative string) bool { return isWithin(path, filepath.Join(p.Name, relative)) }
+		if !slices.ContainsFunc(coverage.Uncovered(p.Volume, i.Omitted), omits) {
+			dir = p.Name
+		}
+	}
+	return dir
+}
+
+// TimeOf returns the instant at which the data of a claim was copied.
+func (i Index) TimeOf(claim string) time.Time {
+	if p := i.Part(claim); p != nil {
+		return p.Time
+	}
+	return i.Created
+}
+
+// Volume returns the volume of a claim, or nil.
+func (i Index) Volume(claim string) *claimdata.Volume {
+	for _, v := range i.Volumes {
+		if v.Claim == claim {
+			return v
+		}
+	}
+	return nil
+}
+
+// An Entry is one file of a backup.
+type Entry struct {
+	Name   string      `json:"name"` // slash-separated, relative to the root directory
+	Mode   fs.FileMode `json:"mode"`
+	Size   int64       `json:"size"`
+	SHA256 string      `json:"sha256"` // hexadecimal
+}
+
+// Missing returns the omissions to report to the operator. A disk inside a volume is not missing if the backup
+// has that disk as a host directory.
+func (i Index) Missing() []claimdata.Omission {
+	return slices.DeleteFunc(slices.Clone(i.Omitted), func(o claimdata.Omission) bool { return o.IsMount() && i.Has(o.Path) })
+}
+
+// A Selection chooses among claims, which it names as NAMESPACE/NAME. The zero value selects all.
+type Selection struct {
+	Only   []string // if not empty, no other claim is selected
+	Except []string
+}
+
+// Has reports whether a claim is selected.
+func (s Selection) Has(claim string) bool {
+	if slices.Contains(s.Except, claim) {
+		return false
+	}
+	return len(s.Only) == 0 || slices.Contains(s.Only, claim)
+}
+
+// needOf returns what the data of a backup's volume occupies. The result is never zero, because the top
+// directory of the volume counts as a file.
+func needOf(v *claimdata.Volume) claimdata.Usage {
+	if v.Usage != (claimdata.Usage{}) {
+		return v.Usage
+	}
+	return claimdata.Usage{Space: v.Bytes, Files: 1} // 0.3.0 recorded only this estimate
+}
+
+// Target returns a volume of the backup as the target of a restore.
+func (i Index) Target(v *claimdata.Volume) claimdata.Target {
+	return claimdata.Target{Volume: v, Need: needOf(v), Excluded: coverage.Uncovered(v, i.Omitted)}
+}
+
+// isWithin reports whether path is dir or is below it.
+func isWithin(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }

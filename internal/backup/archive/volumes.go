@@ -1,0 +1,122 @@
+package archive
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+const (
+	// zstdWindow is the window of the zstd command at its default level. Together with maxCompressors it
+	// bounds the memory of a backup.
+	zstdWindow     = 2 << 20
+	maxCompressors = 4
+	// StreamBuffer joins the small writes of tar headers.
+	StreamBuffer = 256 << 10
+)
+
+// volumeDir returns the directory of a claim's data in a backup.
+func volumeDir(claim string) string { return "volumes/" + claim }
+
+// WriteWithVolumes writes a backup that ends with the data of the index's volumes, each group of which is read as
+// of one instant. content yields the index's files, one after the other.
+func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, groups [][]*claimdata.Volume, content io.Reader, session *claimdata.Session) (err error) {
+	zip, err := zstd.NewWriter(w, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
+		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			// A stream that is closed would end with a valid checksum, and could pass for complete.
+			zip.Reset(io.Discard)
+		}
+		errClose := zip.Close()
+		if err == nil {
+			err = errClose
+		}
+	}()
+
+	archive := session.NewWriter(zip)
+	index.Volumes = slices.Concat(groups...)
+	index.Version = VolumesVersion
+	if err := writeState(archive.Writer, index, content); err != nil {
+		return err
+	}
+	for _, group := range groups {
+		err := session.Read(ctx, group, archive, volumeDir)
+		if err != nil && len(group) == 1 {
+			return fmt.Errorf("claim %s: %w", group[0].Claim, err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return archive.Close()
+}
+
+// EntriesOf returns the entries of the next volume, which must be v, with names relative to it.
+func (r *Reader) EntriesOf(v *claimdata.Volume) claimdata.Stream {
+	return &volumeStream{Reader: damageReader{r.archive}, backup: r, prefix: volumeDir(v.Claim) + "/"}
+}
+
+// A volumeStream is the entries of one volume in a backup's archive. It ends at the first entry whose name
+// lacks prefix.
+type volumeStream struct {
+	io.Reader
+	backup *Reader
+	prefix string
+	// begun indicates that Next has returned an entry.
+	begun bool
+}
+
+func (s *volumeStream) Next() (*tar.Header, error) {
+	h, err := s.backup.next()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if err != nil || !strings.HasPrefix(h.Name, s.prefix) {
+		s.backup.pushedBack = h
+		if !s.begun {
+			return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, s.prefix)
+		}
+		return nil, io.EOF
+	}
+	s.begun = true
+	h.Name = "./" + strings.TrimPrefix(h.Name, s.prefix)
+	if h.Typeflag == tar.TypeLink {
+		h.Linkname = strings.TrimPrefix(h.Linkname, s.prefix)
+	}
+	return h, nil
+}
+
+// SkipVolume reads past the next volume, which must be v, and returns what its data occupies.
+func (r *Reader) SkipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) (usage claimdata.Usage, _ error) {
+	stream := r.EntriesOf(v)
+	h, err := stream.Next()
+	for err == nil {
+		if ctx.Err() != nil {
+			return usage, context.Cause(ctx)
+		}
+		// The size of a file includes its holes, which take no room in the archive.
+		current := h
+		start := r.consumed.bytes
+		h, err = stream.Next()
+		stored := min(current.Size, r.consumed.bytes-start)
+		usage.Add(stored, current.Typeflag == tar.TypeDir)
+		progress.Add(stored)
+	}
+	if !errors.Is(err, io.EOF) {
+		return usage, fmt.Errorf("read %s: %w", r.name, err)
+	}
+	return usage, nil
+}

@@ -1,0 +1,240 @@
+// Package backupfile writes a backup of a node, or the data of one claim, to a file or a stream.
+//
+// A backup never replaces a file that may have the last copy of a claim's data; see placement.go.
+package backupfile
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// Config says which node to back up, and where.
+type Config struct {
+	Instance *instance.Instance
+	// File is the absolute path of the backup, without symlinks. If it is empty, the backup is written
+	// to Output.
+	File   string
+	Output io.Writer
+
+	// Volumes includes the data of the claims that Claims selects.
+	Volumes bool
+	Claims  archive.Selection
+	// Images are the node's images that may be in no registry. The backup names them as omitted.
+	Images   []string
+	Progress claimdata.Progress
+}
+
+// Created is the result of Create.
+type Created struct {
+	Placement
+	// KeyFile is needed to restore the backup. It is "" if the backup is not encrypted.
+	KeyFile string
+	Omitted []claimdata.Omission
+}
+
+// Missing returns the claims whose data should be in the backup, and could not be read.
+func (c Created) Missing() (missing []claimdata.Omission) {
+	for _, o := range c.Omitted {
+		if o.Missing {
+			missing = append(missing, o)
+		}
+	}
+	return missing
+}
+
+// Create writes a backup of the node, whether or not it is running. A claim that is known to be unreadable
+// beforehand is left out, so that one lost disk does not prevent the backup of all other claims. An
+// existing file is replaced only once the backup is complete, and only if the replacement loses no data.
+func Create(ctx context.Context, c Config) (Created, error) {
+	var done Created
+	err := nodeaccess.With(c.Instance, func(a nodeaccess.Access) error {
+		b := &creation{Config: c, Access: a, dir: a.TempDir()}
+		if c.File != "" {
+			b.dir = filepath.Dir(c.File)
+			if err := a.Gate.CheckDestination(b.dir); err != nil {
+				return err
+			}
+		}
+		b.reserved = tempfile.ReserveFor(b.dir, a.Node.Root, a.Gate)
+		if !c.Volumes {
+			b.reserved.Node = 0 // The state of a node whose disk is full can still be saved.
+		}
+
+		c.Progress.Step("copying the store")
+		err := a.WithStoreCopy(ctx, b.dir, b.reserved, func(store string) error { return b.run(ctx, store) })
+		done = b.done
+		if err != nil {
+			return err
+		}
+		offsite.RecordCopies(a.Node, b.copied, time.Now())
+		return nil
+	})
+	return done, err
+}
+
+// A creation is one call of Create.
+type creation struct {
+	Config
+	nodeaccess.Access
+
+	dir      string // for temporary files
+	reserved tempfile.Reserve
+	done     Created
+	copied   []types.UID // the claims whose data is in the backup
+}
+
+// run writes the backup. store is the path of a copy of the store.
+func (b *creation) run(ctx context.Context, store string) (err error) {
+	encryption, err := keyring.ReadSettings(b.Node.Path("state"))
+	if err != nil {
+		return err
+	}
+	b.done.KeyFile = encryption.KeyFile
+	// A restore that ends during the backup may have replaced a claim after the backup had read it.
+	wasRestoring := unfinished.Exists(b.Node.Root)
+
+	// The files are created before the volumes are measured, because a volume may contain them.
+	var file *tempfile.File
+	output := b.Output
+	backups := archive.StreamFiles(b.Output)
+	if b.File != "" {
+		file, err = tempfile.New(b.dir, b.reserved)
+		if err != nil {
+			return fmt.Errorf("write %s: %w", b.File, err)
+		}
+		defer func() { err = errors.Join(err, file.Remove()) }()
+		output = file.Writer()
+		backups = archive.BackupsBeside(b.File)
+	}
+
+	b.Progress.Step("reading manifests, certificates and settings")
+	s, err := nodestate.Read(b.Node, b.Gate, store, nodestate.Options{Backups: backups})
+	if err != nil {
+		return err
+	}
+	if len(b.Images) > 0 {
+		reason := "these images, which may be in no registry; keep a copy of each: " + strings.Join(b.Images, ", ")
+		s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Reason: reason})
+	}
+
+	var unreadable []string
+	err = s.WithContent(b.dir, b.reserved, func(content io.Reader) error {
+		if !b.Volumes {
+			return b.writeWithoutVolumes(output, s, content)
+		}
+		if b.File != "" {
+			backups = archive.BackupsBeside(b.File) // WithContent has added a temporary file.
+		}
+		return b.WithClaims(ctx, b.Progress, backups, func(session *claimdata.Session) (err error) {
+			unreadable, err = b.survey(ctx, session, s)
+			if err != nil {
+				return err
+			}
+			groups := coverage.Groups(s.Index.Volumes, s.VolumesOfPods)
+			return b.write(output, func(w io.Writer) error { return archive.WriteWithVolumes(ctx, w, s.Index, groups, content, session) })
+		})
+	})
+	b.done.Omitted = s.Index.Omitted
+	if err != nil || file == nil {
+		return err
+	}
+
+	next := successor{
+		Index:             s.Index,
+		withVolumes:       b.Volumes,
+		claims:            b.Claims,
+		objects:           s.Objects,
+		unreadable:        unreadable,
+		hasIntactCopy:     b.Gate.HasIntactCopy,
+		restoreUnfinished: wasRestoring || unfinished.Exists(b.Node.Root),
+	}
+	b.done.Placement, err = place(file, b.File, next, archive.KeyFileOf(b.Node.Root))
+	return err
+}
+
+// writeWithoutVolumes writes a backup that has only the state, and names all volumes as omitted.
+func (b *creation) writeWithoutVolumes(output io.Writer, s *nodestate.State, content io.Reader) error {
+	volumes := nodestate.OmitVolumes(s.Objects, "--volumes includes it")
+	s.Index.Omitted = slices.Concat(s.Index.Omitted, volumes, b.Gate.Unbound(s.Objects))
+	s.OmitHostPaths(nil)
+	return b.write(output, func(w io.Writer) error { return archive.Write(w, s.Index, content) })
+}
+
+// write runs write with a writer that leads to output, and that encrypts if the node does.
+func (b *creation) write(output io.Writer, write func(io.Writer) error) error {
+	name := b.File
+	if name == "" {
+		name = "the backup"
+	}
+	b.Progress.Step("writing " + name)
+	buffered := bufio.NewWriterSize(output, archive.StreamBuffer)
+	err := archive.Seal(b.Node, buffered, write)
+	if err == nil {
+		err = buffered.Flush()
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return nil
+}
+
+// survey adds the selected volumes to the index, and names all other volumes as omitted. It returns the
+// claims that are not selected and whose data cannot be read.
+func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *nodestate.State) (unreadable []string, _ error) {
+	for _, claim := range b.Claims.Only {
+		if _, err := s.Objects.Find(claim); err != nil {
+			return nil, fmt.Errorf("--claim %s: %w", claim, err)
+		}
+	}
+	for _, claim := range b.Claims.Except {
+		if s.Objects.Claim(claim) == nil {
+			b.Progress.Step(fmt.Sprintf("Warning: --exclude-claim %s: the node has no such claim", claim))
+		}
+	}
+
+	b.Progress.Step("measuring the claims")
+	session.SetObjects(s.Objects)
+	volumes, others := s.Objects.List()
+	for _, v := range volumes {
+		if !b.Claims.Has(v.Claim) {
+			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: "it is excluded"})
+			if session.Check(ctx, v) != nil {
+				unreadable = append(unreadable, v.Claim)
+			}
+			continue
+		}
+		omittedInside, err := session.Survey(ctx, v)
+		if err != nil {
+			isMissing := !errors.Is(err, claimdata.ErrNoData)
+			omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: isMissing}
+			s.Index.Omitted = append(s.Index.Omitted, omission)
+			continue
+		}
+		s.Index.Volumes = append(s.Index.Volumes, v)
+		b.copied = append(b.copied, v.ClaimUID)
+		s.Index.Omitted = append(s.Index.Omitted, omittedInside...)
+	}
+	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(s.Objects))
+	s.OmitHostPaths(s.Index.Volumes)
+	return unreadable, context.Cause(ctx)
+}

@@ -1,0 +1,267 @@
+// Package nodestate collects what every backup of a node contains: a copy of its store, its manifests, its
+// certificates and its settings. It changes no file of the node.
+package nodestate
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/version"
+)
+
+// A State is what every backup of a node contains. The content of its files is never in memory.
+type State struct {
+	Index   archive.Index
+	Objects claimdata.Objects
+	// HostPaths are the paths of the host that pods write to without a claim.
+	HostPaths []hostvolume.Volume
+	// VolumesOfPods has the volumes of each pod that has several.
+	VolumesOfPods [][]string
+
+	// Files are all files besides the store.
+	Files []File
+
+	store       string // the path of a copy of the store
+	storeDigest string
+}
+
+// A File is a file of the node that belongs to its state. It may change at any time.
+type File struct {
+	// Name is the file's name in the backup, and Path is its location on the host.
+	Name string
+	Path string
+}
+
+// Options say which files are not part of a state.
+type Options struct {
+	OmitGit bool
+	// Backups are the paths of backup files, which would otherwise contain each other.
+	Backups []string
+}
+
+// Read lists the node's files. It also checks and summarizes the copy of the store, whose path is
+// store.
+func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Options) (*State, error) {
+	config, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, err
+	}
+	contents, err := ReadStore(store)
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := gate.Mounts()
+	if err != nil {
+		return nil, err
+	}
+
+	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
+	s := &State{
+		Objects:       ObjectsOf(contents),
+		HostPaths:     contents.HostPaths,
+		VolumesOfPods: contents.VolumesOfPods,
+		store:         store,
+		storeDigest:   contents.Digest,
+		Index: archive.Index{
+			Created:        time.Now().UTC().Truncate(time.Second),
+			Holdfast:       version.Version,
+			StoreFormat:    etcdstore.Format,
+			Node:           config.NodeName,
+			ID:             in.ID,
+			RootDir:        in.Root,
+			ManifestDir:    manifests,
+			StoreUID:       contents.UID,
+			StoreRestored:  contents.Restored,
+			Objects:        contents.Objects,
+			EncryptionKeys: contents.EncryptionKeys,
+			Mounts:         mounts,
+		},
+	}
+
+	for _, dir := range instance.BackedUpDirs() {
+		if err := s.addDir(in.Path(dir), dir, options); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.addDir(manifests, archive.ManifestsName, options); err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat(manifests); errors.Is(err, fs.ErrNotExist) && manifests != in.ManifestDir() {
+		s.Omit(manifests, "the manifest directory does not exist")
+	}
+	s.Files = append(s.Files, File{Name: archive.InstanceName, Path: in.Path(archive.InstanceName)})
+	return s, nil
+}
+
+// Omit records that the backup lacks a path.
+func (s *State) Omit(path, reason string) {
+	s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Path: path, Reason: reason})
+}
+
+// OmitHostPaths names the pods' own hostPath volumes as omitted from a file that has all data of those volumes.
+func (s *State) OmitHostPaths(volumes []*claimdata.Volume) {
+	var targets []coverage.Target
+	for _, v := range volumes {
+		targets = append(targets, coverage.Target{Volume: v})
+	}
+	node := coverage.Node{HostVolumes: s.HostPaths, RootDir: s.Index.RootDir, Host: claimdata.Host{}}
+	for _, gap := range node.Gaps(targets) {
+		s.Index.Omitted = append(s.Index.Omitted, gap.Omission(false))
+	}
+}
+
+// addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the
+// directory's consumers do.
+func (s *State) addDir(dir, name string, options Options) error {
+	dir = instance.RealPath(dir) // the walk would not follow a link
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if options.OmitGit && d.Name() == archive.GitDir {
+			s.Omit(path, "snapshots omit git's own files, and a restore leaves them in place")
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+			return nil
+		}
+
+		isLink := d.Type() == fs.ModeSymlink
+		info, err := os.Stat(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist) && isLink:
+			s.Omit(path, "it is a dangling symlink")
+		case errors.Is(err, fs.ErrNotExist):
+			// The entry was the temporary file of a concurrent write.
+		case err != nil:
+			return err
+		case info.IsDir() && isLink:
+			s.Omit(path, "it is a symlink to a directory")
+		case info.IsDir(), strings.HasPrefix(d.Name(), tempfile.Prefix):
+			// A backup contains neither entries for directories nor its own temporary files.
+		case !info.Mode().IsRegular():
+			s.Omit(path, "it is not a regular file")
+		case slices.Contains(options.Backups, path):
+			s.Omit(path, "it is a backup")
+		default:
+			below, err := filepath.Rel(dir, path)
+			if err != nil {
+				return err
+			}
+			s.Files = append(s.Files, File{Name: filepath.ToSlash(filepath.Join(name, below)), Path: path})
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read %s: %w", dir, err)
+	}
+	return nil
+}
+
+// CopyFiles writes the content of s.files to w, one after the other, and returns their entries.
+// It leaves out the files that were removed since they were listed.
+func (s *State) CopyFiles(w io.Writer) ([]archive.Entry, error) {
+	var entries []archive.Entry
+	for _, file := range s.Files {
+		e, err := copyFile(w, file)
+		if errors.Is(err, fs.ErrNotExist) && file.Name != archive.InstanceName {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("copy %s: %w", file.Path, err)
+		}
+		entries = append(entries, e)
+	}
+	return entries, nil
+}
+
+func copyFile(w io.Writer, file File) (archive.Entry, error) {
+	f, err := os.Open(file.Path)
+	if err != nil {
+		return archive.Entry{}, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return archive.Entry{}, err
+	}
+	hash := sha256.New()
+	size, err := io.Copy(io.MultiWriter(w, hash), f)
+	return archive.Entry{Name: file.Name, Mode: info.Mode().Perm(), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}, err
+}
+
+// Digest combines the digest of the store with the entries of the other files. It omits git's own
+// files, which change with every fetch.
+func (s *State) Digest(entries []archive.Entry) string {
+	hash := sha256.New()
+	fmt.Fprintln(hash, s.storeDigest)
+	for _, e := range entries {
+		if !strings.Contains(e.Name, "/"+archive.GitDir+"/") {
+			fmt.Fprintf(hash, "%q %v %s\n", e.Name, e.Mode, e.SHA256)
+		}
+	}
+	return hex.EncodeToString(hash.Sum(nil))
+}
+
+// WithContent completes the index, and runs use with a reader of the content of all its files. The
+// checksums come first in a backup, and the node may change a file at any time, so the content is
+// first copied to a temporary file in dir.
+func (s *State) WithContent(dir string, reserved tempfile.Reserve, use func(content io.Reader) error) (err error) {
+	storeEntry, err := copyFile(io.Discard, File{Name: archive.StoreName, Path: s.store})
+	if err != nil {
+		return fmt.Errorf("read the copy of the store: %w", err)
+	}
+	store, err := os.Open(s.store)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+
+	spool, err := tempfile.New(dir, reserved)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, spool.Remove()) }()
+	entries, err := s.CopyFiles(spool.Writer())
+	if err != nil {
+		return err
+	}
+	if _, err := spool.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+
+	s.Index.Files = append([]archive.Entry{storeEntry}, entries...)
+	s.Index.Digest = s.Digest(entries)
+	return use(io.MultiReader(store, spool))
+}
+
+// OmitVolumes names the data of all claims as omitted. It touches no volume.
+func OmitVolumes(objects claimdata.Objects, reason string) []claimdata.Omission {
+	volumes, others := objects.List()
+	var omitted []claimdata.Omission
+	for _, v := range volumes {
+		omitted = append(omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
+	}
+	return append(omitted, others...)
+}

@@ -1,0 +1,142 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/backup/readers"
+	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// VolumesOfApplication returns the claims and host directories of an application of a running node.
+func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) ([]string, error) {
+	apps, err := nodeaccess.ListApplications(ctx, in)
+	if err != nil {
+		return nil, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
+	}
+	i := slices.IndexFunc(apps, func(app control.Application) bool { return app.Name == name })
+	if i < 0 {
+		return nil, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
+	}
+	volumes := coverage.OfApplication(apps[i], apps)
+	if len(volumes) == 0 {
+		return nil, fmt.Errorf("application %s has neither claims nor host directories of its own", name)
+	}
+	return volumes, nil
+}
+
+// fillApplications fills claims of a running node. Where possible, it writes the new data first, and stops
+// the applications that use the claims only for the swap.
+func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, session *claimdata.Session) (err error) {
+	ahead := f
+	ahead.ignoreOwnPods = true
+	// A restore that is rejected stops nothing.
+	plan, unbound, err := ahead.plan(ctx, a, session)
+	if err != nil {
+		return err
+	}
+	if err := f.Confirm.ask(ctx, plan); err != nil {
+		return err
+	}
+
+	users := f.runningUsers(ctx, plan)
+	if len(users) == 0 {
+		return f.fillUnused(ctx, a, session)
+	}
+	if f.DryRun {
+		f.Progress.Step("These applications would be stopped meanwhile: " + strings.Join(users, ", "))
+		return ahead.fill(ctx, a, session)
+	}
+	if len(unbound) > 0 || !plan.CanWriteAhead() {
+		return f.whileStopped(ctx, users, func() error { return f.fillUnused(ctx, a, session) })
+	}
+
+	announce(f.Progress, plan, false)
+	defer func() { err = errors.Join(err, plan.Discard()) }()
+	if err := plan.WriteAhead(ctx, f.source); err != nil {
+		return err
+	}
+	return f.whileStopped(ctx, users, func() error {
+		return session.Exclude(ctx, f.names(), func(ctx context.Context) error {
+			if err := plan.AwaitUnmounted(ctx); err != nil {
+				return err
+			}
+			return f.apply(ctx, a, plan)
+		})
+	})
+}
+
+// runningUsers returns the applications that are not stopped, and that use the data through a claim or can
+// write to it.
+func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (names []string) {
+	apps, err := nodeaccess.ListApplications(ctx, f.Instance)
+	if err != nil {
+		f.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so none is stopped: %v", err))
+	}
+	isAffected := func(name string) bool { return slices.Contains(f.names(), name) || plan.Affects(name) }
+	for _, app := range apps {
+		if !slices.ContainsFunc(slices.Concat(app.Claims, app.HostPaths), isAffected) {
+			continue
+		}
+		if app.Stopped {
+			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until "%s start %[1]s".`, app.Name, f.Instance.Command()))
+			continue
+		}
+		names = append(names, app.Name)
+	}
+	return names
+}
+
+// whileStopped runs restore while applications are stopped. It starts them again even after a failure or an
+// interruption, unless only some of their claims have the new data.
+func (f filling) whileStopped(ctx context.Context, apps []string, restore func() error) (err error) {
+	agent := control.NewClient(f.Instance.ControlSocket())
+	for _, name := range apps {
+		// A request to stop that has failed may have taken effect.
+		defer func() {
+			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
+				f.Progress.Step(fmt.Sprintf("Application %s stays stopped, because its data may be of different instants.", name))
+				return
+			}
+			err = errors.Join(err, f.start(context.WithoutCancel(ctx), agent, name))
+		}()
+		f.Progress.Step("stopping application " + name)
+		if err := agent.StopApplication(ctx, name); err != nil {
+			return fmt.Errorf("stop application %s: %w", name, err)
+		}
+	}
+	return restore()
+}
+
+func (f filling) start(ctx context.Context, agent *control.Client, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeaccess.AgentTimeout)
+	defer cancel()
+	f.Progress.Step("starting application " + name)
+	if err := agent.StartApplication(ctx, name); err != nil {
+		return fmt.Errorf(`start application %s: %w: run "%s start %[1]s"`, name, err, f.Instance.Command())
+	}
+	return nil
+}
+
+// restartReaders restarts the pods that have kept running on replaced data. The data is in place, so a failure
+// is only a warning.
+func (f filling) restartReaders(ctx context.Context, a nodeaccess.Access, plan *claimdata.Plan) {
+	client, err := a.Client()
+	if err == nil {
+		agent := control.NewClient(f.Instance.ControlSocket())
+		err = readers.Restart(ctx, readers.Config{Client: client, Affects: plan.Affects, RestartPod: agent.RestartPod, Step: f.Progress.Step})
+	}
+	if err != nil {
+		f.Progress.Step(fmt.Sprintf("Warning: a pod may still see the former data: %v", err))
+	}
+}

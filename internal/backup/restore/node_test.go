@@ -1,0 +1,230 @@
+package restore
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
+	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// snapshotOf writes a snapshot of the node, and returns it as a source.
+func snapshotOf(n *backuptest.Node) Source {
+	n.T.Helper()
+	gate, err := nodeconfig.SavedGate(n.Instance)
+	testkit.Must(n.T, err)
+	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, Log: slog.New(slog.DiscardHandler)})
+	testkit.Must(n.T, s.Write(1, ""))
+	snapshot, _ := nodesnapshot.Newest(n.Instance)
+	return Source{Source: archive.Source{File: snapshot.Path, KeyFile: archive.KeyFileOf(n.Root)}}
+}
+
+func mustRestore(n *backuptest.Node, cfg NodeConfig) Restored {
+	n.T.Helper()
+	cfg.Progress = backuptest.Quiet{}
+	done, err := Node(n.T.Context(), cfg)
+	testkit.Must(n.T, err)
+	return done
+}
+
+func TestRestoreLeavesGitAndLinks(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	outside := t.TempDir()
+	backuptest.WriteTree(t, outside, map[string]string{"linked.yaml": "monday", "dir/app.yaml": "monday"})
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{".git/HEAD": "monday", "sub/.git": "gitdir"})
+	links := map[string]string{"linked.yaml": filepath.Join(outside, "linked.yaml"), "dir": filepath.Join(outside, "dir"), "alias.yaml": "web.yaml"}
+	for name, target := range links {
+		testkit.Must(t, os.Symlink(target, filepath.Join(n.ManifestDir(), name)))
+	}
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{".git/HEAD": "friday", "web.yaml": "friday", "later.yaml": "friday"})
+	testkit.Must(t, os.Symlink("later.yaml", filepath.Join(n.ManifestDir(), "later-alias.yaml")))
+
+	done := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if slices.ContainsFunc(done.Index.Files, func(e archive.Entry) bool { return strings.Contains(e.Name, archive.GitDir) }) {
+		t.Errorf("the snapshot has git's files: %v", done.Index.Files)
+	}
+	for name, want := range links {
+		if got, err := os.Readlink(filepath.Join(n.ManifestDir(), name)); got != want {
+			t.Errorf("%s: got %q, %v; want a link to %s", name, got, err, want)
+		}
+	}
+	for name, want := range map[string]string{".git/HEAD": "friday", "sub/.git": "gitdir", "web.yaml": "kind: Pod"} {
+		if got, err := os.ReadFile(filepath.Join(n.ManifestDir(), name)); string(got) != want {
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
+		}
+	}
+	if exists(filepath.Join(n.ManifestDir(), "later-alias.yaml")) {
+		t.Error("a link to a file that the restore has removed is retained")
+	}
+}
+
+func TestRestoreLeavesLinkedManifestDir(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	checkout := filepath.Join(t.TempDir(), "checkout")
+	testkit.Must(t, os.Rename(n.ManifestDir(), checkout))
+	testkit.Must(t, os.Symlink(checkout, n.ManifestDir()))
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, checkout, map[string]string{"web.yaml": "friday"})
+
+	start := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Start
+	if got, _ := os.ReadFile(filepath.Join(n.ManifestDir(), "web.yaml")); string(got) != "friday" {
+		t.Errorf("the node reads %q", got)
+	}
+	if diff := cmp.Diff(backuptest.ReadTree(t, start.RestoredManifests), map[string]string{"web.yaml": "kind: Pod"}); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestDryRunChangesNothing(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"web.yaml": "friday"})
+	want := backuptest.ReadTree(t, n.Root)
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: true})
+	if diff := cmp.Diff(backuptest.ReadTree(t, n.Root), want); diff != "" {
+		t.Error(diff)
+	}
+	missing := filepath.Join(t.TempDir(), "root")
+	mustRestore(n, NodeConfig{RootDir: missing, Source: source, DryRun: true})
+	if exists(missing) {
+		t.Error("the root directory was created")
+	}
+}
+
+func TestRestoreFromStream(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	whole, err := os.ReadFile(snapshotOf(n).File)
+	testkit.Must(t, err)
+	root := t.TempDir()
+	truncated := Source{Source: archive.Source{Input: bytes.NewReader(whole[:len(whole)-4])}}
+	if _, err := Node(t.Context(), NodeConfig{RootDir: root, Source: truncated, Progress: backuptest.Quiet{}}); !errors.Is(err, archive.ErrDamaged) {
+		t.Errorf("without its end: got %v", err)
+	}
+	if _, err := instance.Open(root); !errors.Is(err, instance.ErrNone) {
+		t.Errorf("after the failure: got %v, want no node", err)
+	}
+	mustRestore(n, NodeConfig{RootDir: root, Source: Source{Source: archive.Source{Input: bytes.NewReader(whole)}}})
+	if in, err := instance.Open(root); err != nil || in.ID != n.ID {
+		t.Errorf("got %+v, %v", in, err)
+	}
+}
+
+func encrypt(n *backuptest.Node) (keyFile string) {
+	n.T.Helper()
+	keyFile = filepath.Join(n.T.TempDir(), "key")
+	testkit.Must(n.T, keyring.Create(keyFile))
+	testkit.Must(n.T, keyring.WriteSettings(n.Path("state"), keyring.Settings{KeyFile: keyFile}))
+	return keyFile
+}
+
+func TestCopyHasItsOwnKey(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	want, err := os.ReadFile(encrypt(n))
+	testkit.Must(t, err)
+	root := t.TempDir()
+	start := mustRestore(n, NodeConfig{RootDir: root, Source: snapshotOf(n), NewIdentity: true}).Start
+
+	keyFile := archive.KeyFileOf(root)
+	if got, _ := os.ReadFile(keyFile); filepath.Dir(keyFile) != root || !bytes.Equal(got, want) {
+		t.Errorf("the copy uses %s, of %d bytes", keyFile, len(got))
+	}
+	if cfg, err := nodeconfig.Load(start.Config); err != nil || !cfg.Disks.Confine {
+		t.Errorf("got %+v, %v; want the copy confined", cfg.Disks, err)
+	}
+}
+
+func TestRestoreRetainsReclaimPolicy(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	putVolume := func(policy corev1.PersistentVolumeReclaimPolicy) {
+		n.Put("persistentvolumes/pv", `{"apiVersion":"v1","kind":"PersistentVolume","metadata":{"name":"pv","uid":"1"},`+
+			`"spec":{"hostPath":{"path":"/srv"},"persistentVolumeReclaimPolicy":"`+string(policy)+`"}}`)
+	}
+	putVolume(corev1.PersistentVolumeReclaimDelete)
+	source := snapshotOf(n)
+	putVolume(corev1.PersistentVolumeReclaimRetain)
+	database := etcdstore.DatabaseFile(n.Path("etcd"))
+	testkit.Must(t, os.MkdirAll(filepath.Dir(database), 0o700))
+	var present bytes.Buffer
+	testkit.Must(t, n.Store.Snapshot(&present))
+	testkit.Must(t, os.WriteFile(database, present.Bytes(), 0o600))
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	store, err := nodestate.ReadStore(database)
+	testkit.Must(t, err)
+	if len(store.Volumes) != 1 || store.Volumes[0].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
+		t.Errorf("got %v", store.Volumes)
+	}
+	if store.Restored == "" {
+		t.Error("the store does not show that it was restored")
+	}
+}
+
+func TestInspectEncryptedBackup(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	encrypt(n)
+	source := snapshotOf(n).Source
+	if index, err := archive.Verify(t.Context(), source, backuptest.Quiet{}); err != nil || index.ID != n.ID {
+		t.Errorf("Verify: got %q, %v", index.ID, err)
+	}
+	var names []string
+	testkit.Must(t, archive.List(t.Context(), source, "/manifests/", func(f archive.File) error {
+		names = append(names, f.Name)
+		return nil
+	}))
+	if !slices.Equal(names, []string{"manifests/web.yaml"}) {
+		t.Errorf("List: got %q", names)
+	}
+	var content strings.Builder
+	if err := archive.ExtractFile(t.Context(), source, names[0], &content); err != nil || content.String() != "kind: Pod" {
+		t.Errorf("ExtractFile: got %q, %v", content.String(), err)
+	}
+	if err := archive.ExtractFile(t.Context(), source, "manifests/missing.yaml", io.Discard); err == nil {
+		t.Error("a missing file was extracted")
+	}
+
+	info, err := os.Stat(source.File)
+	testkit.Must(t, err)
+	testkit.Must(t, os.Truncate(source.File, info.Size()-1))
+	if err := archive.ExtractFile(t.Context(), source, names[0], io.Discard); !errors.Is(err, archive.ErrDamaged) {
+		t.Errorf("a truncated backup: got %v", err)
+	}
+	source.KeyFile += ".missing"
+	if _, err := archive.Verify(t.Context(), source, backuptest.Quiet{}); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("without the key: got %v", err)
+	}
+}
+
+func TestUnfinishedRestoreIsReportedUntilItIsRepeated(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, n.Root, map[string]string{instance.UnfinishedRestore: ""})
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: true})
+	if problems := unfinished.Problems(n.Root); len(problems) != 1 {
+		t.Errorf("after a dry run: got %v, want one problem", problems)
+	}
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if problems := unfinished.Problems(n.Root); len(problems) != 0 {
+		t.Errorf("after the restore: got %v", problems)
+	}
+}

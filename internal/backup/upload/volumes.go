@@ -1,0 +1,265 @@
+package upload
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// storeParts stores the claims, the host directories and the images, and sends their outcomes. It returns an
+// error only if the run cannot go on.
+func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) {
+	u.Progress.Step("copying the store")
+	u.store, err = u.Contents(ctx)
+	if err != nil {
+		return err
+	}
+	u.store.HostPaths, err = u.AllHostPaths(ctx, u.store.HostPaths)
+	if err != nil {
+		return err
+	}
+	// A full disk must not fail a backup to another disk.
+	if err := u.SaveHostPaths(u.store.HostPaths); err != nil {
+		u.Progress.Step(fmt.Sprintf("Warning: cannot record the annotations of host directories: %v", err))
+	}
+	u.samples = nil
+
+	var backups []string
+	if dir := u.Settings.Backups.Dir(); dir != "" {
+		backups = []string{dir} // a volume may contain it
+	}
+	err = u.WithClaims(ctx, u.Progress, backups, func(session *claimdata.Session) error {
+		v := &volumeUpload{job: u, session: session, modes: map[string]string{}, outcomes: map[string]*outcome{}}
+		return v.storeVolumes(ctx, batches)
+	})
+	if err != nil {
+		return err
+	}
+	return u.storeBatch(ctx, []string{catalog.ImagesName}, batches, func() ([]outcome, error) { return u.storeImages(ctx) })
+}
+
+// storeBatch locks the parts with the given IDs, runs store, and sends its outcomes along with the locks.
+func (u *job) storeBatch(ctx context.Context, ids []string, batches chan<- batch, store func() ([]outcome, error)) (err error) {
+	var onWait func()
+	if !u.Scheduled {
+		onWait = func() { u.Progress.Step("waiting for the backup that is in progress") }
+	}
+	var b batch
+	for _, id := range slices.Sorted(slices.Values(ids)) {
+		lock, err := nodeaccess.AwaitLock(ctx, u.Node, nodeaccess.PartLock(id), unix.LOCK_EX, onWait)
+		if errors.Is(err, filelock.ErrLocked) {
+			b.release()
+			u.hasPassedOver = true
+			return nil
+		}
+		if err != nil {
+			b.release()
+			return err
+		}
+		b.locks = append(b.locks, lock)
+	}
+
+	b.outcomes, err = store()
+	batches <- b
+	return err
+}
+
+// A volumeUpload stores the volumes of a run. Its maps have an entry for each volume, by name.
+type volumeUpload struct {
+	*job
+	session  *claimdata.Session
+	modes    map[string]string
+	outcomes map[string]*outcome
+}
+
+func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) error {
+	objects := nodestate.ObjectsOf(u.store)
+	u.session.SetObjects(objects)
+
+	var all, readable []*claimdata.Volume
+	for _, t := range u.CoverageOf(objects, u.store.HostPaths).Targets {
+		all = append(all, t.Volume)
+		if t.IsExcluded() {
+			continue
+		}
+		o := &outcome{Part: archive.Part{Name: t.Claim, Identity: string(t.ClaimUID), Volume: t.Volume}}
+		var err error
+		o.omitted, err = u.survey(ctx, t)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err == nil:
+			u.modes[t.Claim] = t.Mode
+			u.outcomes[t.Claim] = o
+			readable = append(readable, t.Volume)
+			continue
+		case errors.Is(err, claimdata.ErrNoData) && t.ClaimUID != "":
+			o.skipped = err.Error()
+		default:
+			o.failure = repository.FailureOf(err, u.Node)
+		}
+		batches <- batch{outcomes: []outcome{*o}}
+	}
+	if err := claimdata.CleanWorkDir(u.workDir, all); err != nil {
+		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
+	}
+
+	for _, group := range u.groups(ctx, readable) {
+		var ids []string
+		for _, v := range group {
+			ids = append(ids, v.ID())
+		}
+		if err := u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// survey checks a volume and its annotations, and returns what is inside it and will not be read.
+func (u *volumeUpload) survey(ctx context.Context, t coverage.Target) ([]claimdata.Omission, error) {
+	if t.Err != nil {
+		return nil, t.Err
+	}
+	if slices.Contains(unfinished.Claims(u.Node.Root), t.Claim) {
+		return nil, errors.New("its restore is unfinished: repeat the restore")
+	}
+
+	omitted, err := u.session.Survey(ctx, t.Volume)
+	return append(omitted, t.Omissions()...), err
+}
+
+// groups returns the volumes that are stored as of one instant, the smallest group first: those of an
+// application, or else of a pod. A live volume is a group by itself.
+func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) [][]*claimdata.Volume {
+	related := slices.Clone(u.store.VolumesOfPods)
+	if u.Running && len(volumes) > 0 {
+		apps, err := nodeaccess.ListApplications(ctx, u.Node)
+		if err != nil {
+			u.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so only the volumes of each pod are of one instant: %v", err))
+		}
+		for _, app := range apps {
+			own := coverage.OfApplication(app, apps)
+			related = append(related, own)
+			for _, name := range own {
+				if o := u.outcomes[name]; o != nil {
+					o.Application = cmp.Or(o.Application, app.Name)
+				}
+			}
+		}
+	}
+	for i, names := range related {
+		related[i] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return u.modes[name] == wellknown.BackupLive })
+	}
+
+	groups := coverage.Groups(volumes, related)
+	slices.SortStableFunc(groups, func(a, b []*claimdata.Volume) int { return cmp.Compare(sizeOf(a), sizeOf(b)) })
+	return groups
+}
+
+// sizeOf estimates the bytes in surveyed volumes. For a device, which a survey does not read, it takes the request.
+func sizeOf(volumes []*claimdata.Volume) (bytes int64) {
+	for _, v := range volumes {
+		bytes += cmp.Or(v.Usage.Space, v.Spec.Resources.Requests.Storage().Value())
+	}
+	return bytes
+}
+
+// storeGroup returns an outcome for each volume, or an error if the run cannot go on.
+func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume) (outcomes []outcome, err error) {
+	var stored []claimdata.Stored
+	isLive := u.modes[group[0].Claim] == wellknown.BackupLive
+	if isLive {
+		stored, err = u.storeLive(ctx, group[0])
+	} else {
+		stored, err = u.storeConsistent(ctx, group)
+	}
+	if ctx.Err() != nil || repository.IsFailure(err) {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+
+	for i, v := range group {
+		o := *u.outcomes[v.Claim]
+		if err != nil {
+			o.failure = repository.FailureOf(err, u.Node)
+		} else {
+			o.ResticSnapshot = stored[i].Snapshot
+			o.Time = stored[i].Time
+			o.Origin = originOf(v, o.omitted, u.store.Restored)
+			u.samples = append(u.samples, sample{v, stored[i]})
+		}
+		if !isLive && u.session.NeedsFullRead(ctx, v) {
+			o.fullRead = v.Usage.Space
+		}
+		if o.fullRead > 0 && errors.Is(err, claimdata.ErrNoSpace) {
+			// The usual remedy, the mode frozen, would stop the pods until all of the volume is read, in each run.
+			o.failure.Hint = "on its filesystem, each backup copies all files: free that much space; or, " + offsite.FullReadHint(v.ClaimUID != "")
+		}
+		outcomes = append(outcomes, o)
+	}
+	return outcomes, nil
+}
+
+// storeConsistent stores volumes as of one instant, for which their pods are frozen.
+func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.Volume) ([]claimdata.Stored, error) {
+	cfg := claimdata.StoreConfig{
+		Repository: volumeRepository{u.job},
+		WorkDir:    u.workDir,
+		InPlace:    slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return u.modes[v.Claim] == wellknown.BackupFrozen }),
+	}
+	stored, err := u.session.Store(ctx, group, cfg)
+	if err == nil || ctx.Err() != nil || repository.IsFailure(err) || errors.Is(err, claimdata.ErrNoSpace) {
+		return stored, err
+	}
+	if cfg.InPlace && !errors.Is(err, claimdata.ErrIncomplete) {
+		return stored, err // If the storage has stalled, another attempt would double the outage.
+	}
+	// One more attempt may succeed: a pod may have been terminated during the freeze, or the parent restic snapshot
+	// may have lacked a file.
+	u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
+	return u.session.Store(ctx, group, cfg)
+}
+
+// storeLive stores a volume while its pods keep running, so its files may be of different instants.
+func (u *volumeUpload) storeLive(ctx context.Context, v *claimdata.Volume) ([]claimdata.Stored, error) {
+	volumes := volumeRepository{u.job}
+	_, last, _ := u.catalog.Load().LastWith(u.Node.ID, v.Claim, string(v.ClaimUID))
+	stored, err := u.session.StoreLive(ctx, v, last.Snapshot, volumes)
+	if errors.Is(err, claimdata.ErrIncomplete) && last.Snapshot != "" {
+		stored, err = u.session.StoreLive(ctx, v, "", volumes) // the parent may be damaged
+	}
+	if errors.Is(err, claimdata.ErrReplaced) {
+		u.discard(ctx, stored.Snapshot)
+	}
+	return []claimdata.Stored{stored}, err
+}
+
+// originOf returns a digest that changes if a volume gets a new directory, another disk or a mount
+// inside it, or if the node is restored, perhaps to an earlier time or without this volume.
+func originOf(v *claimdata.Volume, omitted []claimdata.Omission, storeRestored string) string {
+	digest := sha256.New()
+	fmt.Fprintln(digest, v.Created.UTC(), v.Filesystem, storeRestored)
+	for _, o := range omitted {
+		if o.IsMount() {
+			fmt.Fprintln(digest, o.Path)
+		}
+	}
+	return fmt.Sprintf("%.4x", digest.Sum(nil))
+}
