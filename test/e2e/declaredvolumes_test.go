@@ -34,7 +34,6 @@ func TestMistypedMountPath(t *testing.T) {
 	n := startNode(t)
 	n.holdfast("image", "load", databaseImage(t))
 	dir := t.TempDir()
-	writeFile(t, dir+"/note", "precious")
 	write := func(image, path string) {
 		n.write("db.yaml", demoWorkload("Deployment", "db", "", image, "serve", "volumeMounts: [{name: data, mountPath: "+path+"}]", hostData(dir)))
 	}

@@ -87,7 +87,7 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	c.checkHiddenData(ctx, e, s, &f)
-	if err := c.checkHostDirs(ctx, e, &f); err != nil {
+	if err := c.checkHostDirs(ctx, e, s, &f); err != nil {
 		return Findings{}, err
 	}
 	err = c.checkClaims(ctx, e, &f)

@@ -68,6 +68,8 @@ func storesOf(d manifest.Document) map[string]store {
 
 // A move gives a workload another store at the same mount path.
 type move struct {
+	// old is the workload before the edit, which may have renamed it.
+	old      manifest.Key
 	doc      manifest.Document
 	from, to store
 }
@@ -91,7 +93,7 @@ func (e Edit) hostMoves() []move {
 			for _, at := range slices.Sorted(maps.Keys(after)) {
 				from, wasMounted := before[at]
 				if to := after[at]; wasMounted && (from.dir != "" || to.dir != "") && !slices.Contains(used, from) {
-					moves = append(moves, move{doc: c.New, from: from, to: to})
+					moves = append(moves, move{old: old.Key, doc: c.New, from: from, to: to})
 				}
 			}
 		}
@@ -100,23 +102,25 @@ func (e Edit) hostMoves() []move {
 }
 
 // checkHostDirs is checkClaims for an edit in which the old or the new store is a host directory.
-func (c *Cluster) checkHostDirs(ctx context.Context, e Edit, f *Findings) error {
+func (c *Cluster) checkHostDirs(ctx context.Context, e Edit, s *Snapshot, f *Findings) error {
 	for _, m := range e.hostMoves() {
-		leaves, err := c.leavesData(ctx, e, m)
+		leaves, err := c.leavesData(ctx, e, m, s)
 		if err != nil && !errors.Is(err, errUnresponsive) {
 			return err
 		}
 		if leaves {
-			f.hold(m.doc, "", fmt.Sprintf("it would start on the empty %s, while the data is in %s", m.to, m.from),
+			f.hold(m.doc, "", fmt.Sprintf("it would start on the empty %s, while it stores its data in %s", m.to, m.from),
 				"undo the edit; or stop the application, copy the data, and start it; to start empty, "+skipChecks)
 		}
 	}
 	return nil
 }
 
-// leavesData reports whether a move leads from a store with data to an empty store.
-func (c *Cluster) leavesData(ctx context.Context, e Edit, m move) (bool, error) {
-	if wasEmpty, err := c.isEmpty(ctx, e, m.from); wasEmpty || err != nil {
+// leavesData reports whether a move leads from a store with data to an empty store. A running program may write
+// its first file only when it stops, as Redis does.
+func (c *Cluster) leavesData(ctx context.Context, e Edit, m move, s *Snapshot) (bool, error) {
+	wasEmpty, err := c.isEmpty(ctx, e, m.from)
+	if err != nil || (wasEmpty && !s.hasReadyPod(m.old)) {
 		return false, err
 	}
 	return c.isEmpty(ctx, e, m.to)

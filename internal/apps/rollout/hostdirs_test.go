@@ -18,19 +18,22 @@ func TestCheckHostDirs(t *testing.T) {
 
 	for name, tc := range map[string]struct {
 		before, after string
+		pod           string
 		held          bool
 	}{
-		"a typo":           {on(data), on(data + "x"), true},
-		"an empty one":     {on(data), on(empty), true},
-		"with a rename":    {on(data), strings.ReplaceAll(on(empty), "web", "site"), true},
-		"a copy":           {on(data), on(copied), false},
-		"nothing to lose":  {on(empty), on(empty + "x"), false},
-		"another spelling": {on(data), on(data + "/"), false},
-		"no volume":        {on(data), web("app", "", ""), false},
+		"a typo":           {on(data), on(data + "x"), "ready", true},
+		"an empty one":     {on(data), on(empty), "ready", true},
+		"with a rename":    {on(data), strings.ReplaceAll(on(empty), "web", "site"), "ready", true},
+		"a copy":           {on(data), on(copied), "ready", false},
+		"nothing to lose":  {on(empty), on(empty + "x"), "crashing", false},
+		"not saved yet":    {on(empty), on(empty + "x"), "ready", true},
+		"another spelling": {on(data), on(data + "/"), "ready", false},
+		"no volume":        {on(data), web("app", "", ""), "ready", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var f Findings
-			if err := new(Cluster).checkHostDirs(t.Context(), Edit{Before: parse(t, tc.before), After: parse(t, tc.after)}, &f); err != nil {
+			s := snapshotOf(1, podIn(tc.pod, "old", epoch), epoch)
+			if err := new(Cluster).checkHostDirs(t.Context(), Edit{Before: parse(t, tc.before), After: parse(t, tc.after)}, s, &f); err != nil {
 				t.Fatal(err)
 			}
 			if held := len(f.Problems) > 0; held != tc.held {

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"regexp"
@@ -20,8 +19,6 @@ type remount struct {
 	doc       manifest.Document
 	container v1.Container
 	from, to  v1.VolumeMount
-	// dir is the volume's host directory, or "" for a claim.
-	dir string
 }
 
 // remountRemedy must not advise a copy into the volume. If the edit corrects an earlier typo, the volume has the
@@ -47,19 +44,9 @@ func (c *Cluster) CheckMounts(ctx context.Context, e Edit) ([]manifest.Problem, 
 func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount, s *Snapshot) ([]manifest.Problem, error) {
 	var f Findings
 	for _, r := range remounts {
-		if w := s.workloads[ObjectOf(r.doc.Key)]; e.Unproven && w != nil && countReady(w.pods()) == 0 {
+		if e.Unproven && !s.hasReadyPod(r.doc.Key) {
 			continue // the present mount may be why the workload does not start
 		}
-		if r.dir != "" {
-			empty, err := c.isEmpty(ctx, e, store{dir: r.dir})
-			if empty || errors.Is(err, errUnresponsive) {
-				continue
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
-
 		known, err := c.knownPaths(ctx, e, r)
 		if err != nil {
 			return nil, err
@@ -127,10 +114,10 @@ func (e Edit) remounts() []remount {
 			}
 			container := after.Spec.Containers[i]
 			for _, from := range old.VolumeMounts {
-				s, isStore := stores[path.Clean(from.MountPath)]
+				_, isStore := stores[path.Clean(from.MountPath)]
 				isData := !from.ReadOnly && (isStore || hasClaimTemplate(c.Old, from.Name))
 				if to, moved := movedTo(from, old.VolumeMounts, container.VolumeMounts); isData && moved {
-					remounts = append(remounts, remount{doc: c.New, container: container, from: from, to: to, dir: s.dir})
+					remounts = append(remounts, remount{doc: c.New, container: container, from: from, to: to})
 				}
 			}
 		}

@@ -3,7 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -13,8 +12,6 @@ import (
 )
 
 func TestCheckMounts(t *testing.T) {
-	data := t.TempDir()
-	testkit.WriteFile(t, filepath.Join(data, "table"), "")
 	const at = "volumeMounts: [{name: v, mountPath: /lib/db}]"
 	on := func(source string) string { return web("app:1", at, "volumes: [{name: v, "+source+"}]") }
 	onClaim := web("app:1", at, claim)
@@ -32,8 +29,7 @@ func TestCheckMounts(t *testing.T) {
 	}{
 		"a claim":            {path: "/lib/bd", held: true},
 		"a claim template":   {before: onTemplate, path: "/lib/bd", held: true},
-		"a host directory":   {before: on("hostPath: {path: " + data + "}"), path: "/lib/bd", held: true},
-		"nothing to lose":    {before: on("hostPath: {path: " + t.TempDir() + "}"), path: "/lib/bd"},
+		"a host directory":   {before: on("hostPath: {path: /srv/db}"), path: "/lib/bd", held: true},
 		"a temporary volume": {before: on("emptyDir: {}"), path: "/lib/bd"},
 		"another spelling":   {path: "/lib/db/"},
 		"a second mount":     {path: "/lib/db}, {name: v, mountPath: /copy"},

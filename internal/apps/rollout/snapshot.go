@@ -77,6 +77,11 @@ func (s *Snapshot) Stamp(object health.Object) string {
 	return ""
 }
 
+func (s *Snapshot) hasReadyPod(key manifest.Key) bool {
+	w := s.workloads[ObjectOf(key)]
+	return w != nil && countReady(w.pods()) > 0
+}
+
 func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
 	w.created = obj.GetCreationTimestamp().Time
 	w.object = obj
