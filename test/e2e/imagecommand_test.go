@@ -21,6 +21,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestImageCommand follows a developer's loop: load, rebuild, roll out, remove.
@@ -87,8 +88,10 @@ func TestImageCommand(t *testing.T) {
 func TestImagePrune(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)
-	image := newRecordingRegistry(t, w.host, "", false).address + "/app:1"
-	n := w.startNode(t)
+	address := newRecordingRegistry(t, w.host, "sesame", false).address
+	image, password := address+"/sesame:1", filepath.Join(t.TempDir(), "password")
+	testkit.Must(t, os.WriteFile(password, []byte("sesame"), 0o600))
+	n := w.startNode(t, fmt.Sprintf("images: {credentials: [{registry: %q, username: ann, passwordFile: %s}]}", address, password))
 	n.write("web.yaml", demoWorkload("Deployment", "web", "", image, "serve", "", ""))
 	n.waitForApp("web")
 	n.holdfast("stop", "web")
