@@ -38,8 +38,8 @@ type plan struct {
 	fallbackPins revision.Pins
 	// undoes is set if the owner has undone the edit that is on trial.
 	undoes bool
-	// unproven is set if from has not been good so far.
-	unproven bool
+	// neverWorked is [rollout.Edit.NeverWorked].
+	neverWorked bool
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -76,7 +76,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 
 	p.edit.Restores = p.to.Restored
-	p.edit.Unproven = p.unproven
+	p.edit.NeverWorked = p.neverWorked
 	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
@@ -208,7 +208,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.cancel = cancel
 	k.result = result
 
-	k.plan.unproven = a.Trial != nil && !a.IsRestarting()
+	k.plan.neverWorked = a.Phase == revision.Failed && a.Fallback == nil
 	p, others := k.plan, c.others(a, k.plan)
 	c.running.Go(func() {
 		defer cancel()

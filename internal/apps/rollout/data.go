@@ -146,18 +146,9 @@ type ClaimMount struct{ Image, Path string }
 // ClaimMountsOf returns where the containers of the documents' servers mount claims.
 func ClaimMountsOf(docs []manifest.Document) sets.Set[ClaimMount] {
 	mounts := sets.New[ClaimMount]()
-	for _, d := range docs {
-		if !IsServer(d.Key) {
-			continue
-		}
-		pod, _ := d.Pod()
-		stores := storesOf(d)
-		for _, c := range pod.Spec.Containers {
-			for _, m := range c.VolumeMounts {
-				if at := path.Clean(m.MountPath); stores[at].claim.Name != "" || hasClaimTemplate(d, m.Name) {
-					mounts.Insert(ClaimMount{Image: c.Image, Path: at})
-				}
-			}
+	for _, m := range dataMountsOf(docs) {
+		if m.store.dir == "" {
+			mounts.Insert(ClaimMount{Image: m.container.Image, Path: path.Clean(m.MountPath)})
 		}
 	}
 	return mounts

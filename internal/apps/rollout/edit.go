@@ -32,8 +32,8 @@ type Edit struct {
 	Restart bool
 	// Restores is set if After is a revision that has been good.
 	Restores bool
-	// Unproven is set if Before is a revision that has not been good.
-	Unproven bool
+	// NeverWorked is set if Before has failed, and no revision has been good.
+	NeverWorked bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
 	Since time.Time
 	// PausedAt is the start of a pause whose changes may still be in effect, or zero.

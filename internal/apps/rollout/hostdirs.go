@@ -45,16 +45,7 @@ func storesOf(d manifest.Document) map[string]store {
 		return nil
 	}
 
-	volumes := map[string]store{}
-	for _, v := range pod.Spec.Volumes {
-		switch {
-		case v.HostPath != nil && hostvolume.IsData(v.HostPath):
-			volumes[v.Name] = store{dir: path.Clean(v.HostPath.Path)}
-		case v.PersistentVolumeClaim != nil && !hasClaimTemplate(d, v.Name):
-			volumes[v.Name] = store{claim: manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: v.PersistentVolumeClaim.ClaimName}}
-		}
-	}
-
+	volumes := storesByVolume(d, pod)
 	stores := map[string]store{}
 	for _, c := range pod.Spec.Containers {
 		for _, m := range c.VolumeMounts {
@@ -64,6 +55,20 @@ func storesOf(d manifest.Document) map[string]store {
 		}
 	}
 	return stores
+}
+
+// storesByVolume returns the stores of the volumes of a document's pod, by volume name.
+func storesByVolume(d manifest.Document, pod *v1.Pod) map[string]store {
+	volumes := map[string]store{}
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.HostPath != nil && hostvolume.IsData(v.HostPath):
+			volumes[v.Name] = store{dir: path.Clean(v.HostPath.Path)}
+		case v.PersistentVolumeClaim != nil && !hasClaimTemplate(d, v.Name):
+			volumes[v.Name] = store{claim: manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: v.PersistentVolumeClaim.ClaimName}}
+		}
+	}
+	return volumes
 }
 
 // A move gives a workload another store at the same mount path.

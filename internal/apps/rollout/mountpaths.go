@@ -8,23 +8,28 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distribution/reference"
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A remount moves a volume with persistent data to another path of a container, or changes its subPath.
-type remount struct {
-	// doc and container are those of the new version.
+// A dataMount is a writable mount of a store in a container of a server.
+type dataMount struct {
+	v1.VolumeMount
+	store     store
 	doc       manifest.Document
 	container v1.Container
-	from, to  v1.VolumeMount
 }
+
+// A remount moves a store to another path of a program, or changes its subPath.
+type remount struct{ from, to dataMount }
 
 // remountRemedy must not advise a copy into the volume. If the edit corrects an earlier typo, the volume has the
 // real data, and the container a new, empty database.
-const remountRemedy = "if the new mount is a mistake, correct it; if it is right, what the container has written outside its volumes will be erased: " +
-	"stop its clients and save that data outside the pod, without overwriting the volume; then " + skipChecks
+const remountRemedy = "if the new mount is a mistake, correct it; if the program is to use the new path, name it in the container's arguments or environment; " +
+	"or, if the program will find its files there anyway, " + skipChecks + "; any edit erases the files that the container has outside its volumes"
 
 // CheckMounts returns a problem for each volume with data that an edit moves to where its program is not known
 // to look. The program would start without its data, and write to a directory that is erased with the container.
@@ -44,16 +49,16 @@ func (c *Cluster) CheckMounts(ctx context.Context, e Edit) ([]manifest.Problem, 
 func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount, s *Snapshot) ([]manifest.Problem, error) {
 	var f Findings
 	for _, r := range remounts {
-		if e.Unproven && !s.hasReadyPod(r.doc.Key) {
+		if e.NeverWorked && !s.hasReadyPod(r.from.doc.Key) {
 			continue // the present mount may be why the workload does not start
 		}
-		known, err := c.knownPaths(ctx, e, r)
+		known, err := c.knownPaths(ctx, e, r.to)
 		if err != nil {
 			return nil, err
 		}
 		if !slices.ContainsFunc(known, r.reaches) {
-			f.hold(r.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
-				r.from.Name, describeMount(r.from), describeMount(r.to), r.container.Name), remountRemedy)
+			f.hold(r.to.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
+				r.to.Name, r.from.place(), r.to.place(), r.to.container.Name), remountRemedy)
 		}
 	}
 	return f.Problems, nil
@@ -61,7 +66,7 @@ func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount,
 
 // reaches reports whether the move brings a path of the container into the volume.
 func (r remount) reaches(name string) bool {
-	isIn := func(m v1.VolumeMount) bool {
+	isIn := func(m dataMount) bool {
 		return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
 	}
 	return isIn(r.to) && !isIn(r.from)
@@ -71,12 +76,12 @@ var absolutePath = regexp.MustCompile(`/[^\s"'<>,;:=]+`)
 
 // knownPaths returns the paths that the program of a container is told about: the VOLUME directories of its
 // image, and the absolute paths in its command line, environment, ConfigMaps and Secrets.
-func (c *Cluster) knownPaths(ctx context.Context, e Edit, r remount) ([]string, error) {
-	settings := slices.Concat(r.container.Command, r.container.Args, []string{r.container.WorkingDir})
-	for _, variable := range r.container.Env {
+func (c *Cluster) knownPaths(ctx context.Context, e Edit, m dataMount) ([]string, error) {
+	settings := slices.Concat(m.container.Command, m.container.Args, []string{m.container.WorkingDir})
+	for _, variable := range m.container.Env {
 		settings = append(settings, variable.Value)
 	}
-	for _, key := range ConfigOf(r.doc) {
+	for _, key := range ConfigOf(m.doc) {
 		live, err := c.Data(ctx, key)
 		if err != nil {
 			return nil, err
@@ -90,68 +95,109 @@ func (c *Cluster) knownPaths(ctx context.Context, e Edit, r remount) ([]string, 
 	if c.ImageVolumes == nil {
 		return paths, nil
 	}
-	declared, err := c.ImageVolumes(ctx, r.container.Image)
+	declared, err := c.ImageVolumes(ctx, m.container.Image)
 	return append(paths, declared...), err
 }
 
-// remounts returns the remounts in the containers of the edit's servers. A return to a good revision has none.
+// remounts returns the remounts of an edit, even if it renames workloads, containers or volumes. A return to a
+// good revision has none.
 func (e Edit) remounts() []remount {
 	if e.Restores {
 		return nil
 	}
+	before, after := dataMountsOf(e.Before), dataMountsOf(e.After)
+
 	var remounts []remount
-	for _, c := range e.Changed() {
-		if !IsServer(c.New.Key) {
+	for _, from := range before {
+		successors := from.successors(before, after)
+		if slices.ContainsFunc(successors, from.hasSamePlace) {
 			continue
 		}
-		before, _ := c.Old.Pod()
-		after, _ := c.New.Pod()
-		stores := storesOf(c.Old)
-		for _, old := range before.Spec.Containers {
-			i := slices.IndexFunc(after.Spec.Containers, func(other v1.Container) bool { return other.Name == old.Name })
-			if i < 0 {
-				continue
-			}
-			container := after.Spec.Containers[i]
-			for _, from := range old.VolumeMounts {
-				_, isStore := stores[path.Clean(from.MountPath)]
-				isData := !from.ReadOnly && (isStore || hasClaimTemplate(c.Old, from.Name))
-				if to, moved := movedTo(from, old.VolumeMounts, container.VolumeMounts); isData && moved {
-					remounts = append(remounts, remount{doc: c.New, container: container, from: from, to: to})
-				}
+		for _, to := range successors {
+			existed := slices.ContainsFunc(before, func(old dataMount) bool {
+				return old.store == to.store && old.hasSameContainer(from) && old.hasSamePlace(to)
+			})
+			changesOnePart := path.Clean(to.MountPath) == path.Clean(from.MountPath) || path.Clean(to.SubPath) == path.Clean(from.SubPath)
+			if !existed && changesOnePart && !from.isReplaced(to, after) {
+				remounts = append(remounts, remount{from: from, to: to})
 			}
 		}
 	}
 	return remounts
 }
 
-// movedTo returns the mount of after to which a mount of before has moved. If its path gets another volume,
-// that is no move: the checks of claims and host directories cover it.
-func movedTo(from v1.VolumeMount, before, after []v1.VolumeMount) (_ v1.VolumeMount, moved bool) {
-	if to, ok := mountAt(after, from.MountPath); ok {
-		return to, to.Name == from.Name && !sameSubPath(to, from)
-	}
-	for _, to := range after {
-		if _, wasMounted := mountAt(before, to.MountPath); !wasMounted && to.Name == from.Name && sameSubPath(to, from) {
-			return to, true
+// successors returns the mounts of m's store in the container that replaces m's container. That is the container of
+// the same name and workload, or else a new container with the same image, in any version.
+func (m dataMount) successors(before, after []dataMount) []dataMount {
+	var same, renamed []dataMount
+	for _, other := range after {
+		switch {
+		case other.store != m.store:
+		case other.hasSameContainer(m):
+			same = append(same, other)
+		case !slices.ContainsFunc(before, other.hasSameContainer) && repositoryOf(other.container.Image) == repositoryOf(m.container.Image):
+			renamed = append(renamed, other)
 		}
 	}
-	return v1.VolumeMount{}, false
-}
-
-func mountAt(mounts []v1.VolumeMount, at string) (_ v1.VolumeMount, ok bool) {
-	i := slices.IndexFunc(mounts, func(m v1.VolumeMount) bool { return path.Clean(m.MountPath) == path.Clean(at) })
-	if i < 0 {
-		return v1.VolumeMount{}, false
+	if len(same) > 0 {
+		return same
 	}
-	return mounts[i], true
+	return renamed
 }
 
-func sameSubPath(a, b v1.VolumeMount) bool { return path.Clean(a.SubPath) == path.Clean(b.SubPath) }
+// isReplaced reports whether another store has m's path in the container of to. The checks of claims and host
+// directories cover such an edit.
+func (m dataMount) isReplaced(to dataMount, after []dataMount) bool {
+	return slices.ContainsFunc(after, func(other dataMount) bool {
+		return other.store != m.store && other.hasSameContainer(to) && path.Clean(other.MountPath) == path.Clean(m.MountPath)
+	})
+}
 
-func describeMount(m v1.VolumeMount) string {
+func (m dataMount) hasSameContainer(other dataMount) bool {
+	return m.doc.Key == other.doc.Key && m.container.Name == other.container.Name
+}
+
+func (m dataMount) hasSamePlace(other dataMount) bool {
+	return path.Clean(m.MountPath) == path.Clean(other.MountPath) && path.Clean(m.SubPath) == path.Clean(other.SubPath)
+}
+
+func (m dataMount) place() string {
 	if m.SubPath == "" {
 		return m.MountPath
 	}
 	return m.MountPath + " with subPath " + m.SubPath
+}
+
+// repositoryOf returns an image's name without its tag and digest.
+func repositoryOf(image string) string {
+	named, err := reference.ParseNormalizedNamed(image)
+	if err != nil {
+		return image
+	}
+	return named.Name()
+}
+
+// dataMountsOf returns the data mounts of the servers among docs. The store of a claim template is its first claim.
+func dataMountsOf(docs []manifest.Document) []dataMount {
+	var mounts []dataMount
+	for _, d := range docs {
+		pod, _ := d.Pod()
+		if pod == nil || !IsServer(d.Key) {
+			continue
+		}
+		stores := storesByVolume(d, pod)
+		if set, ok := d.Object.(*appsv1.StatefulSet); ok {
+			for i, claim := range generatedClaims(d, 0) {
+				stores[set.Spec.VolumeClaimTemplates[i].Name] = store{claim: claim}
+			}
+		}
+		for _, c := range pod.Spec.Containers {
+			for _, m := range c.VolumeMounts {
+				if s, ok := stores[m.Name]; ok && !m.ReadOnly {
+					mounts = append(mounts, dataMount{VolumeMount: m, store: s, doc: d, container: c})
+				}
+			}
+		}
+	}
+	return mounts
 }

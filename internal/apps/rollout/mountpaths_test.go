@@ -23,9 +23,11 @@ func TestCheckMounts(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// before is onClaim by default. The edit gives it this path, these fields and the image app:2.
 		before, path, fields string
+		// rename has further replacements in the new version.
+		rename []string
 		// volume is the VOLUME of the new image, and config the data of its ConfigMap.
-		volume, config, pod      string
-		unproven, restores, held bool
+		volume, config, pod    string
+		failed, restores, held bool
 	}{
 		"a claim":            {path: "/lib/bd", held: true},
 		"a claim template":   {before: onTemplate, path: "/lib/bd", held: true},
@@ -35,10 +37,16 @@ func TestCheckMounts(t *testing.T) {
 		"a second mount":     {path: "/lib/db}, {name: v, mountPath: /copy"},
 		"a rollback":         {path: "/lib/bd", restores: true},
 
+		"a renamed workload":  {path: "/lib/bd", rename: []string{"web", "site"}, held: true},
+		"other renames":       {path: "/lib/bd", rename: []string{"name: c,", "name: main,", "name: v,", "name: data,"}, held: true},
+		"only renames":        {path: "/lib/db", rename: []string{"web", "site", "name: v,", "name: data,"}},
+		"another image":       {path: "/lib/bd", rename: []string{"app:2", "fork:1"}, held: true},
+		"a different program": {path: "/lib/bd", rename: []string{"web", "site", "app:2", "other:1"}},
+
 		"a subPath":                         {path: "/lib/db, subPath: db", volume: "/lib/db", held: true},
-		"the repair of a failing revision":  {path: "/lib/db, subPath: db", pod: "crashing", unproven: true},
+		"the repair of a failing revision":  {path: "/lib/db, subPath: db", pod: "crashing", failed: true},
 		"a good revision that is not ready": {path: "/lib/bd", pod: "crashing", held: true},
-		"a revision on trial that is ready": {path: "/lib/bd", unproven: true, held: true},
+		"another workload has failed":       {path: "/lib/bd", failed: true, held: true},
 
 		"away from the VOLUME":         {path: "/lib/bd", volume: "/lib/db", held: true},
 		"to the VOLUME":                {path: "/data", volume: "/data"},
@@ -56,7 +64,8 @@ func TestCheckMounts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			before := cmp.Or(tc.before, onClaim)
 			after := strings.NewReplacer("mountPath: /lib/db}]", "mountPath: "+tc.path+"}]"+tc.fields, "app:1", "app:2").Replace(before)
-			edit := Edit{Before: parse(t, before), After: parse(t, after, settings(tc.config)), Restores: tc.restores, Unproven: tc.unproven}
+			after = strings.NewReplacer(tc.rename...).Replace(after)
+			edit := Edit{Before: parse(t, before), After: parse(t, after, settings(tc.config)), Restores: tc.restores, NeverWorked: tc.failed}
 			cluster := Cluster{Client: fake.NewClientset(), ImageVolumes: func(_ context.Context, image string) ([]string, error) {
 				return strings.Fields(map[string]string{"app:2": tc.volume}[image]), nil
 			}}
