@@ -28,7 +28,7 @@ func TestLeaks(t *testing.T) {
 		n.fastLeak("fast")
 		n.leakBetweenChecks("unseen")
 
-		sh(t, n.m, fmt.Sprintf("fallocate -l %dM /swap; chmod 600 /swap; mkswap /swap; swapon /swap", swapMiB))
+		n.addSwapFile()
 		n.slowLeak("slow-swap")
 		n.fastLeak("fast-swap")
 
@@ -39,6 +39,9 @@ func TestLeaks(t *testing.T) {
 		n := newLeakNode(t, 4096)
 		n.slowLeak("slow")
 		n.fastLeak("fast")
+
+		n.addSwapFile()
+		n.slowLeak("slow-swap")
 	})
 }
 
@@ -66,6 +69,11 @@ func newLeakNode(t *testing.T, memoryMiB int) leakNode {
 	n.steadyMiB = n.availableMiB() * 7 / 10
 	n.deploy("steady", fmt.Sprintf("exec /demo burn memory %dMi", n.steadyMiB))
 	return n
+}
+
+func (n leakNode) addSwapFile() {
+	n.t.Helper()
+	sh(n.t, n.m, fmt.Sprintf("fallocate -l %dM /swap; chmod 600 /swap; mkswap /swap; swapon /swap", swapMiB))
 }
 
 // slowLeak expects a leak of about half a minute to be evicted before the kernel kills any process, but not

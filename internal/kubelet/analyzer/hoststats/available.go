@@ -24,7 +24,7 @@ func (h *Host) availableMemory(meminfo map[string]int64) int64 {
 // swappableMemory returns how many bytes the kernel can free by swapping.
 func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 	free := meminfo["SwapFree"]
-	if free == 0 {
+	if free+meminfo["SwapCached"] == 0 {
 		return 0
 	}
 
@@ -33,7 +33,9 @@ func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 		cost := zramCost(h.readTrimmed(path.Join("sys/block", device, "mm_stat")))
 		free -= int64(float64(space) * cost)
 	}
-	return min(max(free, 0), meminfo["Active(anon)"]+meminfo["Inactive(anon)"])
+
+	// A page in the swap cache occupies both memory and swap, so the kernel can drop it without further space.
+	return min(max(free, 0)+meminfo["SwapCached"], meminfo["Active(anon)"]+meminfo["Inactive(anon)"])
 }
 
 // freeZram returns the free bytes of each zram device in /proc/swaps, whose columns are the path, the type, the size

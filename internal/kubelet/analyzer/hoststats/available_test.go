@@ -12,6 +12,7 @@ func TestKernelEstimate(t *testing.T) {
 	const total = 4000 // like all amounts here, in MiB
 	for name, tc := range map[string]struct {
 		memAvailable, swapFree, anon int64
+		swapCached                   int64
 		swaps, mmStat, arcstats      string
 		want                         uint64
 	}{
@@ -19,6 +20,7 @@ func TestKernelEstimate(t *testing.T) {
 		"page cache":                {memAvailable: 3000, anon: 500, want: 3000},
 		"swap file":                 {memAvailable: 20, swapFree: 800, anon: 3700, swaps: swapsHeader + "/zram.img file 819200 0 -2", want: 820},
 		"little to swap out":        {memAvailable: 20, swapFree: 800, anon: 30, want: 50},
+		"already written to swap":   {memAvailable: 60, swapCached: 200, anon: 3500, want: 260},
 		"new zram":                  {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "4096 60 20480", want: 400},
 		"zram at 4:1":               {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "200000000 1 50000000 0", want: 600},
 		"incompressible data":       {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "200000000 1 210000000 0"},
@@ -31,10 +33,10 @@ func TestKernelEstimate(t *testing.T) {
 			h := fakeHost(t, map[string]string{"proc/swaps": tc.swaps, "sys/block/zram0/mm_stat": tc.mmStat, "proc/spl/kstat/zfs/arcstats": tc.arcstats})
 			meminfo := map[string]int64{
 				"MemTotal": total << 20, "MemAvailable": tc.memAvailable << 20, "SwapFree": tc.swapFree << 20,
-				"AnonPages": tc.anon << 20, "Inactive(anon)": tc.anon << 20,
+				"AnonPages": tc.anon << 20, "Inactive(anon)": tc.anon << 20, "SwapCached": tc.swapCached << 20,
 			}
-			if got := int64(*h.memoryOf(meminfo).AvailableBytes >> 20); got != total-tc.anon {
-				t.Errorf("by upstream's definition %d MiB are available, want %d", got, total-tc.anon)
+			if got, want := int64(*h.memoryOf(meminfo).AvailableBytes>>20), total-tc.anon-tc.swapCached; got != want {
+				t.Errorf("by upstream's definition %d MiB are available, want %d", got, want)
 			}
 
 			h.MemoryModel = KernelEstimate

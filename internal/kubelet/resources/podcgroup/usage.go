@@ -73,6 +73,11 @@ func (m *Manager) workingSet(group string) (uint64, error) {
 	if m.cfg.CountAllocated {
 		active, _ := statValue(content, activeKey)
 		workingSet -= min(active, workingSet)
+		if t.unified {
+			// These pages count as swap too. A steady pod would seem to grow while the kernel swaps it out.
+			swapCached, _ := statValue(content, "swapcached")
+			workingSet -= min(swapCached, workingSet)
+		}
 	}
 	return workingSet, nil
 }

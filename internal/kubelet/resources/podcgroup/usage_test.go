@@ -29,8 +29,8 @@ func TestUsage(t *testing.T) {
 	const group = "hf/kubepods/besteffort/podu1"
 	v2, v1Memory, v1Pids := t.TempDir(), t.TempDir(), t.TempDir()
 	withUsage(t, filepath.Join(v2, group), map[string]string{
-		"memory.current": "1000", "memory.stat": "anon 5\ninactive_file 300\ninactive_file_x 7\nactive_file 500\nfile_mapped 100", "pids.current": "12",
-		"memory.swap.current": "40",
+		"memory.current": "1000", "memory.stat": "anon 5\ninactive_file 300\ninactive_file_x 7\nactive_file 500\nfile_mapped 100\nswapcached 30",
+		"memory.swap.current": "70", "pids.current": "12",
 	})
 	withUsage(t, filepath.Join(v1Memory, group), map[string]string{
 		"memory.usage_in_bytes": "1000", "memory.stat": "inactive_file 1\ntotal_inactive_file 300\ntotal_active_file 500\ntotal_mapped_file 100",
