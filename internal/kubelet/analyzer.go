@@ -86,7 +86,17 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		statsConfig.Layers = layers
 	}
 	collector := stats.New(statsConfig)
-	systemOOM := &systemoom.Watcher{Recorder: e.events, Node: e.nodeInfo.Reference(), OnKill: collector.Trigger, Log: e.logger("systemoom")}
+	systemOOM := &systemoom.Watcher{
+		Recorder:   e.events,
+		Node:       e.nodeInfo.Reference(),
+		PodsCgroup: e.CgroupParent,
+		OnFollow:   pods.journal.ExpectOOMKills,
+		OnKill: func(cgroup string) {
+			pods.journal.RecordOOMKill(cgroup)
+			collector.Trigger()
+		},
+		Log: e.logger("systemoom"),
+	}
 	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, layers: layers, stats: collector, systemOOM: systemOOM}, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 
 	v1 "k8s.io/api/core/v1"
@@ -27,25 +28,31 @@ import (
 const maxRecord = 8192
 
 // killRecord matches the record of a kill, which unlike the OOM report is not rate limited. A
-// priority below 8 is the kernel's own facility, which no process can write. For a cgroup the text
-// begins with "Memory cgroup out of memory".
-const killRecord = `^[0-7],[^;]*;Out of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:\d+kB, anon-rss:(\d{1,15})kB`
+// priority below 8 is the kernel's own facility, which no process can write.
+const killRecord = `^[0-7],[^;]*;(Memory cgroup out|Out) of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:\d+kB, anon-rss:(\d{1,15})kB`
 
-// victimRecord matches the line of an OOM report that names the victim's cgroup. It precedes the kill.
-const victimRecord = `^[0-7],[^;]*;oom-kill:.*,task_memcg=([^,]*),task=.*,pid=(\d+),uid=`
+// victimRecord matches the line of an OOM report that names the exhausted cgroup, if any, and the victim's.
+// It precedes the kill.
+const victimRecord = `^[0-7],[^;]*;oom-kill:.*,(?:global_oom|oom_memcg=([^,]*)),task_memcg=([^,]*),task=.*,pid=(\d+),uid=`
 
-// anyKillRecord also matches the kills in a cgroup.
-const anyKillRecord = `^[0-7],[^;]*;[^:]*ut of memory[^:]*: Killed process `
+// A victim is what an OOM report says about the process that will be killed.
+type victim struct{ exhausted, cgroup, pid string }
 
-// A Watcher reports OOM kills. All fields but the callbacks are required.
+// A Watcher reports OOM kills. Recorder, Node and Log are required.
 type Watcher struct {
 	Recorder record.EventRecorder
 	Node     *v1.ObjectReference
 	Log      *slog.Logger
-	// OnKill is called after each OOM kill, also in a cgroup. It must not block.
-	OnKill func()
+	// PodsCgroup is the parent cgroup of all pods. A limit above it, such as that of the node's own container, counts
+	// as the host's for OnHostKill.
+	PodsCgroup string
+	// OnFollow is called when the Watcher begins and ends to read the kernel's log. It must not block.
+	OnFollow func(following bool)
+	// OnKill is called after each OOM kill, also in a cgroup, with the victim's cgroup. That is empty if the kernel
+	// has not logged it. OnKill must not block.
+	OnKill func(cgroup string)
 	// OnHostKill is called after a kill because the host is out of memory, with the victim's name, cgroup and bytes
-	// of anonymous memory. The cgroup is empty if the kernel has not logged it. OnHostKill must not block.
+	// of anonymous memory. It must not block.
 	OnHostKill func(process, cgroup string, memory int64)
 }
 
@@ -71,16 +78,19 @@ func (w *Watcher) follow(ctx context.Context) error {
 
 	stop := context.AfterFunc(ctx, func() { kmsg.Close() })
 	defer stop()
+	if w.OnFollow != nil {
+		w.OnFollow(true)
+		defer w.OnFollow(false)
+	}
 	return w.report(kmsg)
 }
 
 // report emits an event for each kill in log, which returns one record per read, until a read
 // fails.
 func (w *Watcher) report(log io.Reader) error {
-	kill := regexp.MustCompile(killRecord)
-	anyKill := regexp.MustCompile(anyKillRecord)
-	victim := regexp.MustCompile(victimRecord)
-	var cgroups map[string]string // of the last report's victim, by PID
+	killPattern := regexp.MustCompile(killRecord)
+	victimPattern := regexp.MustCompile(victimRecord)
+	var last victim
 	buffer := make([]byte, maxRecord)
 	for {
 		n, err := log.Read(buffer)
@@ -90,22 +100,29 @@ func (w *Watcher) report(log io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if w.OnKill != nil && anyKill.Match(buffer[:n]) {
-			w.OnKill()
-		}
-		if match := victim.FindSubmatch(buffer[:n]); match != nil {
-			cgroups = map[string]string{string(match[2]): string(match[1])}
+		if match := victimPattern.FindSubmatch(buffer[:n]); match != nil {
+			last = victim{string(match[1]), string(match[2]), string(match[3])}
 		}
 
-		match := kill.FindSubmatch(buffer[:n])
+		match := killPattern.FindSubmatch(buffer[:n])
 		if match == nil {
 			continue
 		}
-		pid, process := string(match[1]), string(match[2])
-		w.Recorder.Eventf(w.Node, v1.EventTypeWarning, reason.SystemOOM, "System OOM encountered, victim process: %s, pid: %s", process, pid)
-		if w.OnHostKill != nil {
-			kib, _ := strconv.ParseInt(string(match[3]), 10, 64) // The pattern admits only numbers in range.
-			w.OnHostKill(process, cgroups[pid], kib<<10)
+		global, pid, process := string(match[1]) == "Out", string(match[2]), string(match[3])
+		if last.pid != pid {
+			last = victim{}
+		}
+		if w.OnKill != nil {
+			w.OnKill(last.cgroup)
+		}
+		if global {
+			w.Recorder.Eventf(w.Node, v1.EventTypeWarning, reason.SystemOOM, "System OOM encountered, victim process: %s, pid: %s", process, pid)
+		}
+
+		aboveAllPods := strings.Contains(last.cgroup, w.PodsCgroup) && !strings.Contains(last.exhausted, w.PodsCgroup)
+		if w.OnHostKill != nil && (global || aboveAllPods) {
+			kib, _ := strconv.ParseInt(string(match[4]), 10, 64) // The pattern admits only numbers in range.
+			w.OnHostKill(process, last.cgroup, kib<<10)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestReport(t *testing.T) {
 	const usage = " total-vm:1052432kB, anon-rss:901120kB, file-rss:4kB, shmem-rss:0kB, UID:0 pgtables:1820kB oom_score_adj:1000\n"
 	recorder := record.NewFakeRecorder(10)
 	kills := 0
-	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}, OnKill: func() { kills++ }}
+	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}, OnKill: func(string) { kills++ }}
 	var victims []string
 	w.OnHostKill = func(process, cgroup string, memory int64) {
 		victims = append(victims, fmt.Sprintf("%s in %q with %d MiB", process, cgroup, memory>>20))
@@ -67,6 +67,30 @@ func TestReport(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestLimitOfTheNodesContainer(t *testing.T) {
+	const pod = "/node/holdfast-1/podu1"
+	for name, tc := range map[string]struct {
+		exhausted, cgroup string
+		byHost            bool
+	}{
+		"the node's container": {"/node", pod, true},
+		"the pod's own limit":  {pod, pod, false},
+		"another container":    {"/other", "/other", false},
+	} {
+		var cgroup string
+		var byHost bool
+		w := Watcher{PodsCgroup: "/holdfast-1", OnKill: func(c string) { cgroup = c }, OnHostKill: func(string, string, int64) { byHost = true }}
+		err := w.report(&records{
+			"6,1,5,-;oom-kill:constraint=CONSTRAINT_MEMCG,nodemask=(null),cpuset=/,mems_allowed=0,oom_memcg=" + tc.exhausted +
+				",task_memcg=" + tc.cgroup + ",task=redis,pid=41,uid=0\n",
+			"3,2,5,-;Memory cgroup out of memory: Killed process 41 (redis) total-vm:9kB, anon-rss:8kB\n",
+		})
+		if !errors.Is(err, io.EOF) || cgroup != tc.cgroup || byHost != tc.byHost {
+			t.Errorf("%s: got a kill in %q, by the host: %t; %v", name, cgroup, byHost, err)
+		}
 	}
 }
 

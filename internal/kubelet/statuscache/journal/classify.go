@@ -48,13 +48,9 @@ type stop struct {
 }
 
 // classify returns how an exited container has ended.
-func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns bool) ending {
+func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns, outOfMemory bool) ending {
 	spec := regular(pod, c.Name)
 	serves := spec != nil && podutil.ContainerShouldRestart(*spec, pod.Spec, 0)
-	// A shell or a supervisor may exit with 0 after the OOM killer has killed its child. The runtime also
-	// retains the reason of a kill that the container survived, so a graceful stop can have it too.
-	stopped := deletedBefore(pod, c.FinishedAt) || !sandboxRuns && !r.watched
-	outOfMemory := c.Reason == reason.OOMKilled && (c.ExitCode != 0 || !stopped)
 
 	switch {
 	case slices.ContainsFunc(pod.Spec.EphemeralContainers, func(e v1.EphemeralContainer) bool { return e.Name == c.Name }):

@@ -64,6 +64,11 @@ func (w *world) do(t *testing.T, step string) {
 		c := &w.status.Containers[0]
 		c.State, c.FinishedAt = observed.Exited, time.Now()
 		_, _ = fmt.Sscanf(arg, "%d,%s", &c.ExitCode, &c.Reason) // The reason is optional.
+	case "follow":
+		w.recorder.ExpectOOMKills(true)
+		time.Sleep(time.Minute)
+	case "oom":
+		w.recorder.RecordOOMKill(arg)
 	case "backdate":
 		w.status.Containers[0].FinishedAt = w.status.Containers[0].StartedAt.Add(time.Millisecond)
 	case "stop":
@@ -85,42 +90,47 @@ func (w *world) do(t *testing.T, step string) {
 func TestCauses(t *testing.T) {
 	const crashed = "itself: exited with code 1"
 	for name, tc := range map[string]struct{ steps, want string }{
-		"healthy":                       {"wait", ""},
-		"crash":                         {"exit:1 sync start", crashed},
-		"segmentation fault":            {"exit:139", "itself: exited with code 139 (SIGSEGV)"},
-		"kill -9":                       {"exit:137", "signal: exited with code 137 (SIGKILL)"},
-		"out of memory":                 {"exit:137,OOMKilled", "kernel: ran out of memory"},
-		"out of memory, exit code 0":    {"exit:0,OOMKilled", "kernel: ran out of memory"},
-		"a Job's child is OOM-killed":   {"job exit:0,OOMKilled", "kernel: ran out of memory"},
-		"rollout after an OOM kill":     {"delete terminate kubelet exit:0,OOMKilled", ""},
-		"reboot after an OOM kill":      {"kubelet exit:0,OOMKilled sandbox-ends", ""},
-		"a server finishes":             {"exit:0", "itself: exited with code 0"},
-		"crash loop":                    {"exit:1 sync start exit:1 sync kubelet sync start exit:1", crashed + ", 3 times"},
-		"two crashes":                   {"exit:1 sync start wait exit:1", crashed + "; " + crashed},
-		"liveness":                      {"stop:livenessProbe exit:0 start", "livenessProbe: was killed because its liveness probe failed"},
-		"deleted during a probe's kill": {"stop:startupProbe delete terminate exit:137", "startupProbe: was killed because its startup probe failed"},
-		"the probe fails after a crash": {"exit:1 stop:livenessProbe", crashed},
-		"restart on request":            {"stop:request exit:143 start", ""},
-		"rollout":                       {"delete terminate exit:137 sandbox-ends", ""},
-		"rollout across two kubelets":   {"delete terminate kubelet exit:143", ""},
-		"crash just before a rollout":   {"exit:1 delete terminate sandbox-ends", crashed},
-		"rollout of a starting pod":     {"delete terminate:unready exit:143", ""},
-		"rollout of an unready pod":     {"wait delete terminate:unready exit:143", "request: was not ready"},
-		"evicted":                       {"terminate:Evicted stop:request exit:0 sandbox-ends", "eviction: was evicted"},
-		"deadline":                      {"terminate:DeadlineExceeded exit:137", "deadline: exceeded its deadline"},
-		"crash without a kubelet":       {"exit:1 kubelet", crashed},
-		"reboot":                        {"kubelet exit:255,Unknown sandbox-ends", ""},
-		"crash, and then a reboot":      {"exit:1 sync start kubelet exit:255,Unknown sandbox-ends", crashed},
-		"the shim dies":                 {"kubelet sync exit:137 sandbox-ends", "sandbox: ended because its pod's sandbox died"},
-		"the exit is seen late":         {"sandbox-ends sync stop:request exit:255 backdate", "sandbox: ended because its pod's sandbox died"},
-		"the shim's death is seen late": {"exit:255 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
-		"so is its cleanup":             {"exit:137 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
-		"255 long before a shim dies":   {"exit:255 sync wait sandbox-ends", "itself: exited with code 255"},
-		"Job fails with 255":            {"job exit:255 sync terminate sandbox-ends", "itself: exited with code 255"},
-		"the sandbox dies":              {"sandbox-ends sync stop:request exit:0", "sandbox: ended because its pod's sandbox died"},
-		"Job succeeds":                  {"job exit:0", ""},
-		"Job fails":                     {"job exit:1", crashed},
-		"Job is deleted":                {"job delete terminate exit:143", "request: was stopped before it finished"},
+		"healthy":                        {"wait", ""},
+		"crash":                          {"exit:1 sync start", crashed},
+		"segmentation fault":             {"exit:139", "itself: exited with code 139 (SIGSEGV)"},
+		"kill -9":                        {"exit:137", "signal: exited with code 137 (SIGKILL)"},
+		"out of memory":                  {"exit:137,OOMKilled", "kernel: ran out of memory"},
+		"out of memory, exit code 0":     {"oom:/pod/0 exit:0,OOMKilled", "kernel: ran out of memory"},
+		"an OOM kill without its cgroup": {"follow oom exit:1,OOMKilled", "kernel: ran out of memory"},
+		"an exit long after an OOM kill": {"follow oom:/pod/0 wait exit:0,OOMKilled", "itself: exited with code 0"},
+		"an OOM kill in another cgroup":  {"follow oom:/pod/7 exit:1,OOMKilled", crashed},
+		"no kernel log, exit code 1":     {"exit:1,OOMKilled", "kernel: ran out of memory"},
+		"no kernel log, exit code 0":     {"exit:0,OOMKilled", "itself: exited with code 0"},
+		"a Job's child is OOM-killed":    {"job oom:/pod/0 exit:0,OOMKilled", "kernel: ran out of memory"},
+		"rollout after an OOM kill":      {"delete terminate kubelet exit:0,OOMKilled", ""},
+		"reboot after an OOM kill":       {"kubelet exit:0,OOMKilled sandbox-ends", ""},
+		"a server finishes":              {"exit:0", "itself: exited with code 0"},
+		"crash loop":                     {"exit:1 sync start exit:1 sync kubelet sync start exit:1", crashed + ", 3 times"},
+		"two crashes":                    {"exit:1 sync start wait exit:1", crashed + "; " + crashed},
+		"liveness":                       {"stop:livenessProbe exit:0 start", "livenessProbe: was killed because its liveness probe failed"},
+		"deleted during a probe's kill":  {"stop:startupProbe delete terminate exit:137", "startupProbe: was killed because its startup probe failed"},
+		"the probe fails after a crash":  {"exit:1 stop:livenessProbe", crashed},
+		"restart on request":             {"stop:request exit:143 start", ""},
+		"rollout":                        {"delete terminate exit:137 sandbox-ends", ""},
+		"rollout across two kubelets":    {"delete terminate kubelet exit:143", ""},
+		"crash just before a rollout":    {"exit:1 delete terminate sandbox-ends", crashed},
+		"rollout of a starting pod":      {"delete terminate:unready exit:143", ""},
+		"rollout of an unready pod":      {"wait delete terminate:unready exit:143", "request: was not ready"},
+		"evicted":                        {"terminate:Evicted stop:request exit:0 sandbox-ends", "eviction: was evicted"},
+		"deadline":                       {"terminate:DeadlineExceeded exit:137", "deadline: exceeded its deadline"},
+		"crash without a kubelet":        {"exit:1 kubelet", crashed},
+		"reboot":                         {"kubelet exit:255,Unknown sandbox-ends", ""},
+		"crash, and then a reboot":       {"exit:1 sync start kubelet exit:255,Unknown sandbox-ends", crashed},
+		"the shim dies":                  {"kubelet sync exit:137 sandbox-ends", "sandbox: ended because its pod's sandbox died"},
+		"the exit is seen late":          {"sandbox-ends sync stop:request exit:255 backdate", "sandbox: ended because its pod's sandbox died"},
+		"the shim's death is seen late":  {"exit:255 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
+		"so is its cleanup":              {"exit:137 sync sandbox-ends", "sandbox: ended because its pod's sandbox died"},
+		"255 long before a shim dies":    {"exit:255 sync wait sandbox-ends", "itself: exited with code 255"},
+		"Job fails with 255":             {"job exit:255 sync terminate sandbox-ends", "itself: exited with code 255"},
+		"the sandbox dies":               {"sandbox-ends sync stop:request exit:0", "sandbox: ended because its pod's sandbox died"},
+		"Job succeeds":                   {"job exit:0", ""},
+		"Job fails":                      {"job exit:1", crashed},
+		"Job is deleted":                 {"job delete terminate exit:143", "request: was stopped before it finished"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

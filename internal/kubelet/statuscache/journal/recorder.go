@@ -19,8 +19,9 @@ type Recorder struct {
 	store *Store
 	log   *slog.Logger
 
-	mu   sync.Mutex                    // guards pods and the runs in it
-	pods map[types.UID]map[string]*run // by container ID
+	mu    sync.Mutex                    // guards the fields below, and the runs
+	pods  map[types.UID]map[string]*run // by container ID
+	kills oomKills
 }
 
 // A run is what this process knows about one execution of a container.
@@ -37,7 +38,7 @@ type run struct {
 
 // NewRecorder returns a Recorder that writes to store.
 func NewRecorder(store *Store, log *slog.Logger) *Recorder {
-	return &Recorder{store: store, log: log, pods: map[types.UID]map[string]*run{}}
+	return &Recorder{store: store, log: log, pods: map[types.UID]map[string]*run{}, kills: oomKills{last: map[string]time.Time{}}}
 }
 
 // Observe records the exits that are new in a pod's status. It must get each status before anything starts
@@ -79,7 +80,7 @@ func (r *Recorder) settle(pod *v1.Pod, status *observed.Status) []Exit {
 			}
 		case c.State == observed.Exited && !state.settled:
 			state.settled = true
-			end := classify(pod, c, state, sandboxRuns)
+			end := classify(pod, c, state, sandboxRuns, r.kills.caused(c))
 			if end != ordinary {
 				exits = append(exits, newExit(pod, c, end))
 			}

@@ -111,7 +111,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		return health.Problem{}, false
 	}
 	p := health.Problem{
-		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit), Message: describeExit(s.Name, exit), Log: logOf(s),
+		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit), Message: e.describeExit(s.Name, exit), Log: logOf(s),
 		Hint: previousLog(pod, s.Name),
 	}
 	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
@@ -119,7 +119,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	}
 
 	switch record, failed := e.recorded(exit); {
-	case exit.Reason == reason.OOMKilled && (exit.ExitCode != 0 || !e.isStandalone() || record.EndedBy == journal.Kernel):
+	case e.ranOutOfMemory(exit):
 		p.Code = health.OutOfMemory
 		p.Hint = memoryRemedy(pod)
 		p.Since = exit.FinishedAt.Time
@@ -209,15 +209,24 @@ func memoryRemedy(pod *v1.Pod) string {
 	return moreMemory
 }
 
-func describeExit(container string, exit *v1.ContainerStateTerminated) string {
+func (e *evaluation) describeExit(container string, exit *v1.ContainerStateTerminated) string {
 	switch {
-	case exit.Reason == reason.OOMKilled:
+	case e.ranOutOfMemory(exit):
 		return "container " + container + " ran out of memory"
 	case diagnosis.NeverStarted(exit):
 		return fmt.Sprintf("%s: container %s cannot start", diagnosis.StartCause(exit.Message), container)
 	default:
 		return fmt.Sprintf("container %s exited with code %d", container, exit.ExitCode)
 	}
+}
+
+// ranOutOfMemory reports whether the OOM killer has ended a run. The runtime's reason can be left from an earlier
+// kill, so the journal's record decides if there is one.
+func (e *evaluation) ranOutOfMemory(exit *v1.ContainerStateTerminated) bool {
+	if record, _ := e.recorded(exit); record.EndedBy != "" {
+		return record.EndedBy == journal.Kernel
+	}
+	return exit.Reason == reason.OOMKilled && (exit.ExitCode != 0 || !e.isStandalone())
 }
 
 // logOf refers to the log of a container's last completed run, if that run started.

@@ -60,7 +60,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 		}
 		if pod := lastPods[job.UID]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
 			p.Pod = pod.Name
-			p.Message, p.Log = failure(pod)
+			p.Message, p.Log = e.failure(pod)
 		}
 		p.Message = strings.TrimSpace(fmt.Sprintf("%s (%s)", p.Message, outcome.Reason))
 		if owner.Kind == "CronJob" {

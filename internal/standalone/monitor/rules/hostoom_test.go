@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -39,5 +40,16 @@ func TestOOMKillByHostOrLimit(t *testing.T) {
 				t.Errorf("got %v, want %q with the remedy %q", problems, tc.message, tc.hint)
 			}
 		})
+	}
+}
+
+func TestJournalOverridesTheRuntimesReason(t *testing.T) {
+	for endedBy, want := range map[journal.Ender]bool{journal.Kernel: true, journal.Itself: false} {
+		in := input(t, pod("p", "", container("state: {terminated: {containerID: 'c://1', reason: OOMKilled, exitCode: 1, finishedAt: "+at("11:59")+"}}")))
+		in.Exits = []journal.Exit{{ContainerID: "1", EndedBy: endedBy}}
+		problems := Evaluate(in)
+		if got := slices.ContainsFunc(problems, func(p health.Problem) bool { return strings.Contains(p.Message, "out of memory") }); got != want {
+			t.Errorf("ended by %s: got %v", endedBy, problems)
+		}
 	}
 }

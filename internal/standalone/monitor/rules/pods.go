@@ -184,7 +184,7 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	case pod.Status.Message != "":
 		p.Severity = health.Error
 	default:
-		p.Message, p.Log = failure(pod)
+		p.Message, p.Log = e.failure(pod)
 	}
 
 	if staticpod.IsStatic(pod) || staticpod.IsMirror(pod) {
@@ -214,10 +214,10 @@ func createdAt(pod *v1.Pod) time.Time {
 }
 
 // failure returns why a pod failed, and the run whose log says more.
-func failure(pod *v1.Pod) (string, health.Log) {
+func (e *evaluation) failure(pod *v1.Pod) (string, health.Log) {
 	for _, s := range workloads.ContainerStatuses(pod) {
 		if exit := s.State.Terminated; exit != nil && exit.ExitCode != 0 {
-			return describeExit(s.Name, exit), logOf(s)
+			return e.describeExit(s.Name, exit), logOf(s)
 		}
 	}
 	return cmp.Or(pod.Status.Message, "the pod has failed"), health.Log{}
