@@ -74,6 +74,7 @@ func TestDefaultDiskThresholds(t *testing.T) {
 
 	// The pressure must last until the image has reached imageMinimumGCAge.
 	videos := fillDisk("videos")
+	n.wantOutput(n.followRemedy(health.ResourcePressure, n.name), "crasher-edge-1")
 	n.awaitMinutes("the unused image is removed", func() bool { return !strings.Contains(n.images(), unused) })
 	if err := os.Remove(videos); err != nil {
 		t.Fatal(err)

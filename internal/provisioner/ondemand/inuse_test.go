@@ -120,7 +120,7 @@ func TestVolumeThatFillsTheDisk(t *testing.T) {
 		for _, step := range []struct {
 			size int64
 			want string
-		}{{5 * mebibyte, ""}, {9 * mebibyte, "default/large (size 1Mi) uses 9Mi"}, {0, ""}} {
+		}{{5 * mebibyte, ""}, {9 * mebibyte, "default/large (size 1Mi) used 9Mi at "}, {0, ""}} {
 			testkit.Must(t, file.Truncate(0))
 			_, err := io.CopyN(io.NewOffsetWriter(file, 0), rand.Reader, step.size)
 			testkit.Must(t, err)

@@ -31,8 +31,8 @@ type meter struct {
 	used map[string]int64 // bytes by path; replaced, never modified
 }
 
-// usage returns the last results, and starts measuring paths if those are old or incomplete.
-func (m *meter) usage(ctx context.Context, paths []string) map[string]int64 {
+// usage returns the last results and their time, and starts measuring paths if those are old or incomplete.
+func (m *meter) usage(ctx context.Context, paths []string) (map[string]int64, time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	incomplete := slices.ContainsFunc(paths, func(path string) bool {
@@ -45,7 +45,7 @@ func (m *meter) usage(ctx context.Context, paths []string) map[string]int64 {
 		m.busy = true
 		m.running.Go(func() { m.measure(ctx, paths) })
 	}
-	return m.used
+	return m.used, m.at
 }
 
 func (m *meter) measure(ctx context.Context, paths []string) {
@@ -80,15 +80,20 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 		}
 	}
 
-	measured := p.meter.usage(ctx, paths)
+	measured, at := p.meter.usage(ctx, paths)
 	warnings := map[*volume]string{}
 	for _, v := range suspects {
 		used := max(v.dir.Used, measured[v.pool.Pool().Path(v.dirName)])
 		fs := v.pool.Filesystem
-		if used >= fs.Size/10 || used > max(v.dir.Bytes, fs.Free) {
-			warnings[v] = fmt.Sprintf("the volume of claim %s (size %s) uses %s, and its filesystem has only %s free: delete data or enlarge the disk",
-				v.dir.Claim, quantity(v.dir.Bytes), approximate(used), approximate(fs.Free))
+		if used < fs.Size/10 && used <= max(v.dir.Bytes, fs.Free) {
+			continue
 		}
+		usage := "uses " + approximate(used)
+		if !v.dir.Counted {
+			usage = "used " + approximate(used) + " at " + at.Format("15:04 MST")
+		}
+		warnings[v] = fmt.Sprintf("the volume of claim %s (size %s) %s, and less than %d%% of its filesystem is free: delete data or enlarge the disk",
+			v.dir.Claim, quantity(v.dir.Bytes), usage, lowSpacePercent)
 	}
 	return warnings
 }

@@ -387,7 +387,7 @@ func TestUnrelievablePressure(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "100", "pid.available", "750"))
 		r.after(time.Second, "DiskPressure PIDPressure", "changed", "remove containers", "Evicted forks disrupted=true", "kill forks in 1s")
 		r.after(5*time.Second, "DiskPressure PIDPressure", "remove containers")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "nodefs.available is 50, less than 100: no evictable pod uses this resource") {
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].String(), "nodefs.available: 50 left, less than 100: no evictable pod uses this resource") {
 			t.Errorf("problems %v", problems)
 		}
 	})
@@ -403,7 +403,7 @@ func TestPodDoesNotTerminate(t *testing.T) {
 		r.after(31*time.Second, "MemoryPressure", "changed", "Evicted a disrupted=true", "kill a in 1s")
 		r.after(time.Second, "MemoryPressure", "Evicted b disrupted=true", "kill b in 1s")
 		r.after(10*time.Minute, "MemoryPressure")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "memory.available is 30, less than 50: no evictable pod uses this resource") {
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].String(), "memory.available: 30 left, less than 50: no evictable pod uses this resource") {
 			t.Errorf("problems %v", problems)
 		}
 		time.Sleep(time.Hour)
@@ -480,7 +480,7 @@ func TestADiskThatOthersFilled(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "10%"))
 		h.do(func() { h.others = 940 }) // 20 left, 80 are missing
 		r.after(11*time.Second, "DiskPressure", "changed", "remove containers")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "nodefs.available is 20, less than 100: evictable pods use only 40 of this filesystem") {
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].String(), "nodefs.available: 20 left, less than 100: evictable pods use only 40 of this filesystem") {
 			t.Errorf("problems %v", problems)
 		}
 		h.do(func() { h.others = 900 }) // 60 left, 40 are missing

@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -101,10 +102,7 @@ func (t volumeTrend) next(v *podvolumes.Measurement, s shortage) volumeTrend {
 	if !v.AsOf().After(t.measured) {
 		return t
 	}
-	next := volumeTrend{used: value(v.UsedBytes), measured: v.AsOf(), available: s.available}
-	if s.signal.resource() == inodes {
-		next.used = value(v.InodesUsed)
-	}
+	next := volumeTrend{used: s.usedBy(v), measured: v.AsOf(), available: s.available}
 	if grown := next.used - t.used; !t.measured.IsZero() && t.available-s.available >= grown/10 {
 		next.rate = float64(grown) / next.measured.Sub(t.measured).Seconds()
 	}
@@ -146,6 +144,50 @@ func (m *Manager) growingVolume(ctx context.Context, s shortage) string {
 	left := time.Duration(float64(s.available)/rate) * time.Second
 	return fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
 		fastest, s.signal.format(trends[fastest].used), s.signal.format(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
+}
+
+// usedBy returns a volume's usage of the resource that is short.
+func (s shortage) usedBy(v *podvolumes.Measurement) int64 {
+	if s.signal.resource() == inodes {
+		return value(v.InodesUsed)
+	}
+	return value(v.UsedBytes)
+}
+
+// A namedVolume is the usage of a claim or a hostPath volume, under its persistentName.
+type namedVolume struct {
+	name string
+	used int64
+}
+
+// largestVolume returns the claim or hostPath volume that uses the most of the disk that is short.
+func (m *Manager) largestVolume(s shortage) (largest namedVolume) {
+	disk, _, err := m.cfg.Machine.Filesystem(m.dirOf(s.signal))
+	if err != nil {
+		return largest // The next observation logs the error.
+	}
+	for _, pod := range m.running() {
+		for _, v := range m.cfg.Volumes.Volumes(pod) {
+			if name := persistentName(pod, &v); name != "" && s.usedBy(&v) > largest.used && mayBeOn(&v, &disk) {
+				largest = namedVolume{name, s.usedBy(&v)}
+			}
+		}
+	}
+	return largest
+}
+
+// mayBeOn reports whether a volume's stats fit those of a disk. Device numbers would not serve, because each btrfs
+// subvolume has its own. The margins allow for the time between the two readings.
+func mayBeOn(v *podvolumes.Measurement, disk *stats.FsStats) bool {
+	const marginDivisor = 10
+	if value(v.AvailableBytes) > value(disk.AvailableBytes)+value(disk.UsedBytes)/marginDivisor {
+		return false
+	}
+	if v.Method != podvolumes.ByWalk || v.Inodes == nil || disk.Inodes == nil {
+		return true
+	}
+	own, other := value(v.Inodes), value(disk.Inodes)
+	return max(own-other, other-own) <= other/marginDivisor
 }
 
 // persistentName names a directory whose data outlives the pod. It returns "" for any other volume.

@@ -67,7 +67,7 @@ func (n *walkedNode) Measure(ctx context.Context, path string) (podvolumes.Usage
 func (r *rig) wantProblem(text string) {
 	r.t.Helper()
 	synctest.Wait()
-	if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].Message+"; "+got[0].Hint, text) {
+	if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].String()+"; "+got[0].Hint, text) {
 		r.t.Errorf("got %v, want one problem with %q", got, text)
 	}
 }
@@ -130,7 +130,7 @@ func TestProblemEndsDuringCleanup(t *testing.T) {
 		h := newHost(subjectOf("app", volume(1000, 1)))
 		h.slow = 20 * time.Second
 		r := start(t, h, hard("nodefs.available", "100"), singleNode)
-		r.wantProblem("nodefs.available is 0")
+		r.wantProblem("nodefs.available: 0 left")
 		h.do(func() { h.pods["app"].usage.VolumeStats[0].FsStats = *filesystem(500, 1) })
 		time.Sleep(2 * time.Second)
 		if len(r.Problems()) > 0 || len(r.Blocking()) > 0 {
@@ -144,7 +144,7 @@ func TestEachDiskIsReportedOnce(t *testing.T) {
 		h := newHost()
 		h.others, h.devices[imageDir] = 950, h.devices[nodeDir]
 		r := start(t, h, hard("nodefs.available", "10%", "imagefs.available", "15%"))
-		r.wantProblem("imagefs.available is 50, less than 150: no evictable pod uses this resource; delete unneeded data on the disk that holds " + nodeDir)
+		r.wantProblem("imagefs.available: 50 left, less than 150: no evictable pod uses this resource; delete unneeded data on the disk that holds " + nodeDir)
 
 		h.do(func() { h.unused, h.devices[imageDir] = 950, 2 })
 		time.Sleep(11 * time.Second)

@@ -90,25 +90,33 @@ func (m *Manager) crossings(seen observations, l layout) []crossing {
 
 func (m *Manager) remedy(s Signal) string {
 	const orConfigure = ", or change the eviction thresholds in the kubelet's configuration"
-	freeDisk := func(dir string) string {
-		return "delete unneeded data on the disk that holds " + dir + " (never in that directory itself)" + orConfigure
-	}
-	switch s {
-	case NodeFSAvailable, NodeFSInodesFree:
-		return freeDisk(m.cfg.Dir)
-	case ImageFSAvailable, ImageFSInodesFree:
-		return freeDisk(m.mounts.images)
-	case ContainerFSAvailable, ContainerFSInodesFree:
-		return freeDisk(m.mounts.layers)
-	default:
+	if !s.isDisk() {
 		return "stop or limit pods or other processes" + orConfigure
+	}
+	remedy := "delete unneeded data on the disk that holds " + m.dirOf(s) + " (never in that directory itself)" + orConfigure
+	if m.cfg.SingleNode {
+		remedy += `; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use`
+	}
+	return remedy
+}
+
+// dirOf returns a directory on the disk of a signal.
+func (m *Manager) dirOf(s Signal) string {
+	switch s {
+	case ImageFSAvailable, ImageFSInodesFree:
+		return m.mounts.images
+	case ContainerFSAvailable, ContainerFSInodesFree:
+		return m.mounts.layers
+	default:
+		return m.cfg.Dir
 	}
 }
 
+// describeCrossed omits the signal's name, which a problem has as its field.
 func describeCrossed(t threshold, seen observations) string {
 	o := seen[t.signal]
 	required := t.value.of(o.capacity)
-	return fmt.Sprintf("%s is %s, less than %s", t.signal, t.signal.format(o.available), t.signal.format(required))
+	return fmt.Sprintf("%s left, less than %s", t.signal.format(o.available), t.signal.format(required))
 }
 
 // format formats an amount of a signal's resource for messages.

@@ -164,12 +164,12 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 			m.renewBaseline(ctx, t, order, s.available)
 		}
 		if !t.signal.isDisk() {
-			return nil, s.explain(order, before, false)
+			return nil, s.explain(order, before, false, namedVolume{})
 		}
 		if why := m.growingVolume(ctx, s); why != "" {
 			return nil, why
 		}
-		return nil, s.explain(order, before, m.predatesLoss(t.signal, l))
+		return nil, s.explain(order, before, m.predatesLoss(t.signal, l), m.largestVolume(s))
 	}
 	if t.signal == MemoryAvailable {
 		m.lastGrower = s.grower(order, before, time.Now())
@@ -282,7 +282,7 @@ func (m *Manager) publish(conditions []v1.NodeConditionType, seen observations, 
 	crossings := m.crossings(seen, l)
 	var why []string
 	for _, c := range crossings {
-		why = append(why, c.text)
+		why = append(why, string(c.signal)+": "+c.text)
 	}
 
 	blocking := m.blocking(conditions, seen)

@@ -1,6 +1,7 @@
 package eviction
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -129,6 +130,39 @@ func (h claimHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	claim := podvolumes.Measurement{Name: "data", Claim: "videos", Time: time.Now()}
 	h.do(func() { claim.Usage = podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(uint64(h.others))} })
 	return append([]podvolumes.Measurement{claim}, h.host.Volumes(pod)...)
+}
+
+// volumeHost reports one more volume for every pod.
+type volumeHost struct {
+	*host
+	usage podvolumes.Usage
+}
+
+func (h volumeHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
+	return append(slices.Clip(h.host.Volumes(pod)), podvolumes.Measurement{Name: "files", Source: "hostPath", Usage: h.usage, Time: time.Now()})
+}
+
+func TestLargestVolumeIsNamedAfterItsGrowth(t *testing.T) {
+	const pod = "of the evictable pods, Pod default/web uses the most, 300"
+	for name, tc := range map[string]struct {
+		used, available uint64
+		want            string
+	}{
+		"the largest":     {620, 80, "hostPath volume files of pod default/web uses the most, 620"},
+		"a small one":     {20, 80, pod},
+		"on another disk": {620, 5000, pod},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHost(subjectOf("web", volume(300, 1)))
+				usage := podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &tc.used, AvailableBytes: &tc.available}
+				r := start(t, h, hard("nodefs.available", "100"), singleNode, func(c *Config) { c.Volumes = volumeHost{h, usage} })
+				h.do(func() { h.others = 620 })
+				time.Sleep(5 * time.Minute)
+				r.wantProblem(tc.want)
+			})
+		})
+	}
 }
 
 func TestGrowingClaimIsNamed(t *testing.T) {

@@ -228,8 +228,9 @@ func (s shortage) holders(used map[workload.Key]int64) map[workload.Key]bool {
 }
 
 // explain says why chooseVictim has chosen no pod. If late is set, some measurements are older than the loss that
-// they would have to explain. Such measurements can show growth, but not its absence.
-func (s shortage) explain(order []candidate, before *baseline, late bool) string {
+// they would have to explain. Such measurements can show growth, but not its absence. volume is the result of
+// largestVolume, or the zero value.
+func (s shortage) explain(order []candidate, before *baseline, late bool, volume namedVolume) string {
 	used := usageByWorkload(order)
 	growth := s.growth(used, before)
 
@@ -249,11 +250,13 @@ func (s shortage) explain(order []candidate, before *baseline, late bool) string
 	switch {
 	case late:
 		return "still measuring the pods and their volumes"
+	case volume.used > max(used[largest], s.noise()):
+		return fmt.Sprintf("eviction would not help; of the pods and their volumes, %s uses the most, %s", volume.name, s.signal.format(volume.used))
 	case len(order) == 0:
 		return "no evictable pod uses this resource"
 	case s.signal.isDisk() && len(s.holders(used)) == 0:
 		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; claims, images or host files use the rest", s.signal.format(total))
 	default:
-		return fmt.Sprintf("no pod's growth explains it so far; %s uses the most, %s", largest, s.signal.format(used[largest]))
+		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s", largest, s.signal.format(used[largest]))
 	}
 }

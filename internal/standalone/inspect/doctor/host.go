@@ -88,7 +88,7 @@ type Disk struct {
 	Path       string // the root directory, or its nearest existing ancestor
 	MountPoint string
 	Type       string
-	Free       int64 // bytes, for the superuser
+	Free       int64 // bytes, without root's reserve, as in df
 	FreeFiles  int64 // inodes; -1 if the filesystem has no limit
 	ReadOnly   bool
 	NoExec     bool

@@ -160,7 +160,7 @@ func disk(path string) Disk {
 	d := Disk{
 		Path:      path,
 		Type:      filesystems[uint32(st.Type)],
-		Free:      int64(st.Bfree * uint64(st.Bsize)),
+		Free:      int64(st.Bavail * uint64(st.Bsize)),
 		FreeFiles: int64(st.Ffree),
 		ReadOnly:  st.Flags&unix.ST_RDONLY != 0,
 		NoExec:    st.Flags&unix.ST_NOEXEC != 0,

@@ -81,6 +81,9 @@ func (e *evaluation) volumeProblems() []health.Problem {
 			continue
 		}
 		object := workloads.Claim(v.Namespace, v.Name)
+		if capacity := ptr.Deref(v.CapacityBytes, 0); e.Unenforced.Has(object) && capacity < *v.UsedBytes && *v.UsedBytes < sizes[object] {
+			continue // The claim was enlarged after this measurement.
+		}
 		p, found := e.claimShortage(object, &v.VolumeUsage, sizes[object])
 		if size := sizes[object]; size > 0 && *v.UsedBytes > size && e.mayOutgrow(object, &v.VolumeUsage, size) {
 			p = overSize(*v.UsedBytes, size)
