@@ -52,4 +52,10 @@ func TestDataRecipes(t *testing.T) {
 	r.mustShell(r.section(page, "Starting over with empty data")[0])
 	query("default", "db", "select count(*) from pg_tables where tablename = 'orders'", "0")
 	r.holdfast("status")
+
+	// An import says that it replaces excluded paths too.
+	r.kubectl("annotate", "pvc", "db17", "holdfast.dev/backup-exclude=pg_stat")
+	r.holdfast("stop", "db17")
+	archive := r.home + "/db.tar.gz"
+	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pg_stat")
 }

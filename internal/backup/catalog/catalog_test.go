@@ -83,7 +83,7 @@ func TestChoose(t *testing.T) {
 		{"a claim that was created again", run("a", "s", 3, 3, "n/db:v:e1"), Query{Claims: db}, "--node a --at"},
 		{"a snapshot is gone", run("a", "s", 3, 3, "n/db:u:-d3"), Query{}, "a2"},
 		{"which is not needed", run("a", "s", 3, 3, "n/db:u:-d3"), Query{Except: db}, "a3"},
-		{"an unknown claim", nil, Query{Claims: []string{"n/other"}}, "has these claims: n/db"},
+		{"an unknown claim", nil, Query{Claims: []string{"n/other"}}, "has these volumes: n/db"},
 		{"an application with an excluded claim", nil, Query{Claims: []string{"n/cache", "n/db"}, AnyClaim: true}, "a2"},
 		{"an unknown node", nil, Query{Node: "c"}, "only of edge (ID a)"},
 	} {

@@ -148,7 +148,9 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		}
 	}
 	if len(matching) == 0 {
-		return nil, fmt.Errorf("no backup has %s; the repository has these claims: %s", strings.Join(q.Claims, " along with "), strings.Join(sets.List(claims), ", "))
+		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; to fill a claim from the backup of another, run "+
+			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`,
+			strings.Join(q.Claims, " along with "), strings.Join(sets.List(claims), ", "))
 	}
 	return matching, nil
 }

@@ -253,6 +253,9 @@ func (f filling) apply(ctx context.Context, a nodeaccess.Access, plan *claimdata
 }
 
 func (f filling) applyImport(ctx context.Context, a nodeaccess.Access, plan *claimdata.Plan) error {
+	if err := f.warnOfExclusions(ctx, a, plan); err != nil {
+		return err
+	}
 	if err := plan.Apply(ctx, f.source); err != nil {
 		return err
 	}
@@ -261,6 +264,22 @@ func (f filling) applyImport(ctx context.Context, a nodeaccess.Access, plan *cla
 		_ = acceptContents(ctx, a, f.claims[0].name)
 	}
 	return markClaimsFinished(a.Node.Root, plan)
+}
+
+// warnOfExclusions names the paths that an import replaces, although no scheduled backup has them.
+func (f filling) warnOfExclusions(ctx context.Context, a nodeaccess.Access, plan *claimdata.Plan) error {
+	objects, err := a.Objects(ctx)
+	if err != nil {
+		return err
+	}
+	present := a.CoverageOf(objects, nil)
+	for _, c := range plan.Changes {
+		if excluded := present.Protect(c.Target).Excluded; c.Action == claimdata.Replace && len(excluded) > 0 {
+			f.Progress.Step(fmt.Sprintf("Warning: %s: an import replaces the whole volume, including what scheduled backups exclude: %s",
+				c.Volume.Claim, strings.Join(excluded, ", ")))
+		}
+	}
+	return nil
 }
 
 // acceptContents tells the node that a claim did not start empty.

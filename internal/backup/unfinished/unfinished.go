@@ -87,9 +87,9 @@ func claimRestoreProblems(root string) []health.Problem {
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
 		Since:    info.ModTime(),
-		Message:  "the restore of these claims has not finished, and backups replace no file meanwhile: " + strings.Join(Claims(root), ", "),
+		Message:  "the restore of these volumes has not finished, and backups replace no file meanwhile: " + strings.Join(Claims(root), ", "),
 		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite, or repeat the undo; `+
-			"or accept the claims as they are, and remove %s; then start any application that the restore has left Stopped", shellword.Quote(file)),
+			"or accept the volumes as they are, and remove %s; then start any application that the restore has left Stopped", shellword.Quote(file)),
 	}}
 }
 

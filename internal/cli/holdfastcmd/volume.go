@@ -3,6 +3,7 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -64,24 +65,35 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 func newVolumeImport(g *global) *cobra.Command {
 	var overwrite, yes bool
 	cmd := &cobra.Command{
-		Use:   "import [NAMESPACE/]CLAIM",
-		Short: "Fill a claim from standard input",
-		Long: `Fills a claim from a tar archive on standard input, which may be compressed with
-gzip or zstd. The claim must exist, and gets a volume if it has none yet or its
-directory is lost. No running pod may use its directory; new pods wait for the import.
+		Use:   "import [NAMESPACE/]CLAIM [FILE]",
+		Short: "Fill a claim from a tar archive",
+		Long: `Fills a claim from a tar archive in FILE or on standard input, which may be
+compressed with gzip or zstd. The claim must exist, and gets a volume if it has
+none yet or its directory is lost. No running pod may use its directory; new pods
+wait for the import.
 
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
 goes to the trash, and "holdfast restore --undo" brings it back. If there is no
 room to retain it, the command says so first, and asks on a terminal.`,
-		Example: `  holdfast volume import db < db.tar.gz
+		Example: `  holdfast volume import db db.tar.gz
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
-		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if isTerminal(cmd.InOrStdin()) {
-				return errors.New("standard input is a terminal: redirect it from a file or a pipe")
+			input := cmd.InOrStdin()
+			readsStdin := len(args) == 1 || args[1] == standardStream
+			if !readsStdin {
+				file, err := os.Open(args[1])
+				if err != nil {
+					return err
+				}
+				defer file.Close()
+				input = file
 			}
+			if isTerminal(input) {
+				return errors.New("standard input is a terminal: name a file, or pipe one in")
+			}
+
 			progress := newMeter(cmd.ErrOrStderr())
 			defer progress.endLine()
 			in, claim, err := openClaim(cmd, g, args[0])
@@ -92,9 +104,9 @@ room to retain it, the command says so first, and asks on a terminal.`,
 			defer stop()
 			cfg := restore.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
 			if !yes {
-				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), true)
+				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), readsStdin)
 			}
-			if err := restore.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
+			if err := restore.Import(ctx, cfg, claim, input); err != nil {
 				return fmt.Errorf("import claim %s: %w", claim, err)
 			}
 			progress.Step("Claim " + claim + " is imported.")

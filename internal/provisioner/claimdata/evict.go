@@ -66,7 +66,7 @@ func (p *Plan) chooseEvictions(ctx context.Context, c *Change, entries undolog.E
 
 // evictionNote announces that the data of an entry makes room for the new data of a claim.
 func evictionNote(e undolog.Entry, claim string) string {
-	note := fmt.Sprintf("to make room, the data that %s had until %s is ERASED from the trash", Describe(e.Claim), e.Time().Format(time.DateTime))
+	note := fmt.Sprintf("to make room, the data that %s had until %s will be ERASED from the trash", Describe(e.Claim), e.Time().Format(time.DateTime))
 	switch {
 	case e.Restore == 0:
 		return note

@@ -245,7 +245,7 @@ func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
 	for _, fill := range []string{"b", "c"} {
 		testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: large(fill)}}, Overwrite, v))
 	}
-	n.wantStep("is ERASED from the trash")
+	n.wantStep("will be ERASED from the trash")
 
 	testkit.Must(t, n.undo())
 	if earlier, err := New(n.cfg).LastRestore(allUsed); err != nil || !earlier.LacksData() {
