@@ -161,6 +161,10 @@ func (s *Stage) Commit(rescue Rescue) error {
 		return errors.Join(err, s.Discard())
 	}
 	err := s.begin()
+	if err != nil && !exists(s.root, oldDir) {
+		// The new content may be what has filled the disk.
+		return errors.Join(err, s.Discard())
+	}
 	if err == nil {
 		err = s.swap("", rescue)
 	}

@@ -130,3 +130,18 @@ func TestIsEmpty(t *testing.T) {
 		}
 	}
 }
+
+func TestCommitThatCannotBeginLeavesNoStage(t *testing.T) {
+	dir := t.TempDir()
+	createFiles(t, dir, "a")
+	stage, err := NewStage(Tree{Dir: dir})
+	must(t, err)
+	createFiles(t, dir, newDir+"/b", foreignFile+"/obstacle") // The record cannot be written, as on a full disk.
+
+	if err := stage.Commit(noRescue); err == nil {
+		t.Error("the commit has succeeded")
+	}
+	if diff := cmp.Diff(filesIn(t, dir), map[string]string{"a": "a"}); diff != "" || HasStage(dir) {
+		t.Errorf("stage left: %t\n%s", HasStage(dir), diff)
+	}
+}

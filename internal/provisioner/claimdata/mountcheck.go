@@ -82,6 +82,11 @@ func (g *Gate) CheckHostPath(path string) error {
 		}
 	}
 
+	if treetar.HasStage(path) && !treetar.IsCommitted(path) {
+		// What a killed restore has written may fill the disk. The pod's data is complete, even if this fails.
+		_ = g.recoverTree(HostDirectory(path), filesystem{dir: path}, false)
+	}
+
 	for dir := path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if treetar.IsCommitted(dir) && !treetar.HasLegacyStage(dir) {
 			return fmt.Errorf("%s has only a part of its files, because an import or a restore is unfinished: "+

@@ -430,6 +430,15 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 		testkit.Must(t, n.checkMount(New(n.cfg), v))
 		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
 	})
+	t.Run("an abandoned download is removed before a pod starts", func(t *testing.T) {
+		n := newTestNode(t)
+		v := n.hostPath("db", "srv/db", files{"b": "old", stage + "new/a": "new"})
+		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
+		wantFiles(t, v.Path, files{"b": "old"})
+		if exists(v.Path + "/" + stage) {
+			t.Error("the stage is left")
+		}
+	})
 	t.Run("the files of a container are not moved", func(t *testing.T) {
 		n := newTestNode(t)
 		v := n.hostPath("db", "srv/db", halfMoved)
