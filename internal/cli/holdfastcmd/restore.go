@@ -311,7 +311,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	case source.File != "":
 		restoreCommand = restore.Command(in, source.File)
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
+	printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, f.overwrite, done)
 	return nil
 }
 
@@ -432,7 +432,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 
 // printRestored reports the restore of a node. restoreCommand is the command that reads the same
 // backup again. It is "" if the backup was a stream.
-func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done restore.Restored) {
+func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, overwrite bool, done restore.Restored) {
 	index := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", index.Node, index.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
@@ -466,8 +466,11 @@ func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, 
 		if restoreCommand == "" { // a raw device is written only from a backup that was verified first
 			when = "Save the backup to a FILE. " + when
 		}
-		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s --claim %s\n",
-			claim, when, cmp.Or(restoreCommand, restore.Command(in, "FILE")), shellword.Quote(claim))
+		command := cmp.Or(restoreCommand, restore.Command(in, "FILE")) + " --claim " + shellword.Quote(claim)
+		if overwrite {
+			command += " --overwrite"
+		}
+		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s\n", claim, when, command)
 	}
 	if done.IsCopy {
 		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine). It takes no scheduled backups, and sends no heartbeat.")

@@ -11,11 +11,11 @@ import (
 
 func TestCommandForDeferredClaimNamesFile(t *testing.T) {
 	for again, want := range map[string]string{
-		"holdfast restore node.tar.zst": "holdfast restore node.tar.zst --claim shop/db",
-		"":                              "holdfast restore FILE --claim shop/db",
+		"holdfast restore node.tar.zst": "holdfast restore node.tar.zst --claim shop/db --overwrite",
+		"":                              "holdfast restore FILE --claim shop/db --overwrite",
 	} {
 		var out strings.Builder
-		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, again, restore.Restored{Deferred: []string{"shop/db"}})
+		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, again, true, restore.Restored{Deferred: []string{"shop/db"}})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("got %q, want it to contain %q", out.String(), want)
 		}
