@@ -88,15 +88,22 @@ type Gate struct {
 	trashChanged notify.Signal
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
-	mu      sync.Mutex
-	missing map[string]missingDisk
+	mu       sync.Mutex
+	missing  map[string]missingDisk
+	bindings map[string]binding
 	// incomplete has the directories of the volumes whose import Holdfast 0.3.0 did not finish.
 	incomplete map[string]string
 }
 
 // New returns a Gate. It does no I/O.
 func New(cfg Config) *Gate {
-	return &Gate{cfg: cfg, trashChanged: notify.NewSignal(), missing: map[string]missingDisk{}, incomplete: map[string]string{}}
+	return &Gate{
+		cfg:          cfg,
+		trashChanged: notify.NewSignal(),
+		missing:      map[string]missingDisk{},
+		bindings:     map[string]binding{},
+		incomplete:   map[string]string{},
+	}
 }
 
 // pools returns every directory that may contain directory volumes, sorted.

@@ -120,6 +120,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 		g.setMissing(v.Claim, nil)
 		// Neither a full disk nor a damaged record may block a pod from its data.
 		_ = g.acceptDisk(path)
+		g.noteBinding(v.Claim, path)
 		return nil
 	}
 	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path), waits: wait}
@@ -128,6 +129,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	if wait {
 		return missing
 	}
+	g.noteBinding(v.Claim, path)
 	return nil
 }
 
@@ -150,6 +152,7 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 	return slices.Concat(
 		g.missingDisks(isUsed),
+		g.coveredVolumes(isUsed),
 		g.incompleteVolumes(isUsed),
 		g.partlyWrittenDevices(isUsed),
 		g.exportProblems(),
@@ -195,21 +198,16 @@ func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
 		problem := health.Problem{
 			Code:     health.VolumeDiskMissing,
 			Severity: health.Error,
-			Object:   claimObject(claim),
 			Message:  found.cause(),
 			Hint:     found.remedy(),
 			Since:    found.since,
-		}
-		if filepath.IsAbs(claim) {
-			problem.Object = health.Object{Kind: "Host"}
-			problem.Field = claim
 		}
 		if !found.waits {
 			problem.Severity = health.Warning
 			problem.Message += ", and its pods were started without their data"
 			problem.Hint += "; then delete the pods. With disks.waitForMounts: true they would have waited"
 		}
-		problems = append(problems, problem)
+		problems = append(problems, about(claim, problem))
 	}
 	return problems
 }

@@ -127,6 +127,22 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 	}
 }
 
+func TestDiskIsMountedOverRunningPod(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	gate, dir := New(n.cfg), n.path("disk/photos")
+	testkit.Must(t, gate.CheckHostDisk(dir))
+	disktest.Tmpfs(t, n.path("disk"))
+	if got := gate.Problems(allUsed); len(got) != 1 || got[0].Field != dir || !got[0].IsError() {
+		t.Errorf("got the problems %v", got)
+	}
+
+	testkit.Must(t, gate.CheckHostDisk(dir))
+	if got := gate.Problems(allUsed); len(got) > 0 {
+		t.Errorf("after a restart of the pod: got %v", got)
+	}
+}
+
 func TestRestoredNodeWaitsForDisk(t *testing.T) {
 	n, v := unmountedVolume(t)
 	records, err := New(n.cfg).Mounts()
