@@ -49,7 +49,7 @@ func (g *Gate) coveredVolumes(isUsed func(name string) bool) []health.Problem {
 			Severity: health.Error,
 			Message: fmt.Sprintf("a disk was mounted at %s after its pods had started: they still use the directory that the disk hides, "+
 				"and backups read the disk", point),
-			Hint: "restart the application, which then uses the data on the disk; what it has written so far stays in the hidden directory, " +
+			Hint: "restart its application with holdfast restart APP, and it then uses the data on the disk; what it has written so far stays in the hidden directory, " +
 				"which is visible again whenever the disk is not mounted",
 		}))
 	}
