@@ -95,7 +95,7 @@ func (m *Manager) remedy(s Signal) string {
 	}
 	remedy := "delete unneeded data on the disk that holds " + m.dirOf(s) + " (never in that directory itself)" + orConfigure
 	if m.cfg.SingleNode {
-		remedy += `; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use`
+		remedy += `; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use, and "holdfast disks" shows all claims`
 	}
 	return remedy
 }

@@ -256,6 +256,9 @@ func (s shortage) explain(order []candidate, before *baseline, late bool, volume
 		return "no evictable pod uses this resource"
 	case s.signal.isDisk() && len(s.holders(used)) == 0:
 		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; claims, images or host files use the rest", s.signal.format(total))
+	case s.signal.isDisk():
+		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s; data that no pod mounts may use more",
+			largest, s.signal.format(used[largest]))
 	default:
 		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s", largest, s.signal.format(used[largest]))
 	}
