@@ -38,9 +38,8 @@ type plan struct {
 	fallbackPins revision.Pins
 	// undoes is set if the owner has undone the edit that is on trial.
 	undoes bool
-	// neverWorked and former are as in [rollout.Edit].
+	// neverWorked is [rollout.Edit.NeverWorked].
 	neverWorked bool
-	former      []manifest.Document
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -78,7 +77,6 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 
 	p.edit.Restores = p.to.Restored
 	p.edit.NeverWorked = p.neverWorked
-	p.edit.Former = p.former
 	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
@@ -211,10 +209,6 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.result = result
 
 	k.plan.neverWorked = a.Phase == revision.Failed && a.Fallback == nil
-	k.plan.former = nil
-	for _, removed := range c.removed {
-		k.plan.former = append(k.plan.former, removed.documents()...)
-	}
 	p, others := k.plan, c.others(a, k.plan)
 	c.running.Go(func() {
 		defer cancel()

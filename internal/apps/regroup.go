@@ -185,10 +185,12 @@ func deferMoves(in *input, records map[string]*application) *input {
 	names := slices.Sorted(maps.Keys(records))
 	for _, source := range in.applications {
 		to := records[source.Name]
+		// A source that is settling may turn out to be a renamed application, once the old file's removal counts.
+		mayReceive := !source.Settling && (to == nil || to.isAtRest())
 		for _, d := range source.Documents {
 			for _, name := range names {
 				from := records[name]
-				if from == to || (from.isAtRest() && (to == nil || to.isAtRest())) {
+				if from == to || (mayReceive && from.isAtRest()) {
 					continue
 				}
 				if from.has(d) && (to == nil || !to.has(d)) {

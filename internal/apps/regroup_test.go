@@ -171,6 +171,22 @@ func TestStoppedApplicationReturnsStopped(t *testing.T) {
 	}
 }
 
+// The documents of a renamed file linger for a moment beside those of the new file.
+func TestRenameOfFileAndWorkload(t *testing.T) {
+	c := running(t, "old=Deployment/old@v1 old=Service/port@80")
+	record := c.apps["old"].Record
+
+	both := inputOf(t, "old=Deployment/old@v1 new=Deployment/new@v1 new=Service/port@80")
+	for i := range both.applications {
+		both.applications[i].Settling = true
+	}
+	follow(c, both)
+	follow(c, inputOf(t, "new=Deployment/new@v1 new=Service/port@80"))
+	if got := c.apps["new"]; got.Record != record || len(got.documents()) != 2 {
+		t.Errorf("the new application has the documents %v, want the record of the old one", got.documents())
+	}
+}
+
 func TestMoveWaitsForRest(t *testing.T) {
 	const edited = "shop=Deployment/web@v2 shop=ConfigMap/added@v2 blog/a=Deployment/blog@v1"
 	moved := strings.ReplaceAll(edited, "shop=", "blog/b=")

@@ -24,11 +24,7 @@ type dataMount struct {
 }
 
 // A remount moves a store to another path of a program, or changes its subPath.
-type remount struct {
-	from, to dataMount
-	// foreign is set if from is in another application, which may be the same one under its former name.
-	foreign bool
-}
+type remount struct{ from, to dataMount }
 
 // remountRemedy must not advise a copy into the volume. If the edit corrects an earlier typo, the volume has the
 // real data, and the container a new, empty database.
@@ -60,9 +56,6 @@ func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount,
 		if err != nil {
 			return nil, err
 		}
-		if r.foreign && !slices.ContainsFunc(known, r.from.contains) {
-			continue // a general-purpose image may mount shared data anywhere
-		}
 		if !slices.ContainsFunc(known, r.reaches) {
 			f.hold(r.to.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
 				r.to.Name, r.from.place(), r.to.place(), r.to.container.Name), remountRemedy)
@@ -72,10 +65,11 @@ func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount,
 }
 
 // reaches reports whether the move brings a path of the container into the volume.
-func (r remount) reaches(name string) bool { return r.to.contains(name) && !r.from.contains(name) }
-
-func (m dataMount) contains(name string) bool {
-	return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
+func (r remount) reaches(name string) bool {
+	isIn := func(m dataMount) bool {
+		return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
+	}
+	return isIn(r.to) && !isIn(r.from)
 }
 
 var absolutePath = regexp.MustCompile(`/[^\s"'<>,;:=]+`)
@@ -111,7 +105,7 @@ func (e Edit) remounts() []remount {
 	if e.Restores {
 		return nil
 	}
-	before, after := dataMountsOf(slices.Concat(e.Before, e.Others, e.Former)), dataMountsOf(e.After)
+	before, after := dataMountsOf(e.Before), dataMountsOf(e.After)
 
 	var remounts []remount
 	for _, from := range before {
@@ -119,14 +113,13 @@ func (e Edit) remounts() []remount {
 		if slices.ContainsFunc(successors, from.hasSamePlace) {
 			continue
 		}
-		_, isOwn := Find(e.Before, from.doc.Key)
 		for _, to := range successors {
 			existed := slices.ContainsFunc(before, func(old dataMount) bool {
 				return old.store == to.store && old.hasSameContainer(from) && old.hasSamePlace(to)
 			})
 			changesOnePart := path.Clean(to.MountPath) == path.Clean(from.MountPath) || path.Clean(to.SubPath) == path.Clean(from.SubPath)
 			if !existed && changesOnePart && !from.isReplaced(to, after) {
-				remounts = append(remounts, remount{from: from, to: to, foreign: !isOwn})
+				remounts = append(remounts, remount{from: from, to: to})
 			}
 		}
 	}

@@ -26,8 +26,8 @@ func TestCheckMounts(t *testing.T) {
 		// rename has further replacements in the new version.
 		rename []string
 		// volume is the VOLUME of the new image, and config the data of its ConfigMap.
-		volume, config, pod            string
-		failed, restores, former, held bool
+		volume, config, pod    string
+		failed, restores, held bool
 	}{
 		"a claim":            {path: "/lib/bd", held: true},
 		"a claim template":   {before: onTemplate, path: "/lib/bd", held: true},
@@ -42,9 +42,6 @@ func TestCheckMounts(t *testing.T) {
 		"only renames":        {path: "/lib/db", rename: []string{"web", "site", "name: v,", "name: data,"}},
 		"another image":       {path: "/lib/bd", rename: []string{"app:2", "fork:1"}, held: true},
 		"a different program": {path: "/lib/bd", rename: []string{"web", "site", "app:2", "other:1"}},
-
-		"a renamed application":   {path: "/lib/bd", rename: []string{"web", "site"}, former: true, volume: "/lib/db", held: true},
-		"a tool on the same data": {path: "/mnt", rename: []string{"web", "site"}, former: true},
 
 		"a subPath":                         {path: "/lib/db, subPath: db", volume: "/lib/db", held: true},
 		"the repair of a failing revision":  {path: "/lib/db, subPath: db", pod: "crashing", failed: true},
@@ -69,9 +66,6 @@ func TestCheckMounts(t *testing.T) {
 			after := strings.NewReplacer("mountPath: /lib/db}]", "mountPath: "+tc.path+"}]"+tc.fields, "app:1", "app:2").Replace(before)
 			after = strings.NewReplacer(tc.rename...).Replace(after)
 			edit := Edit{Before: parse(t, before), After: parse(t, after, settings(tc.config)), Restores: tc.restores, NeverWorked: tc.failed}
-			if tc.former {
-				edit.Before, edit.Former = nil, edit.Before
-			}
 			cluster := Cluster{Client: fake.NewClientset(), ImageVolumes: func(_ context.Context, image string) ([]string, error) {
 				return strings.Fields(map[string]string{"app:2": tc.volume}[image]), nil
 			}}
