@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -40,7 +41,7 @@ func NewNode(t *testing.T, cfg nodeconfig.Config) *Node {
 	testkit.Must(t, err)
 	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Dir: filepath.Join(runDir, "data"), RunDir: runDir, Log: slog.New(slog.DiscardHandler)})
 	testkit.Must(t, err)
-	t.Cleanup(func() { testkit.Must(t, errors.Join(store.Close(), os.RemoveAll(runDir))) })
+	t.Cleanup(func() { testkit.Must(t, errors.Join(store.Close(), filetree.Remove(runDir))) })
 	return &Node{in, t, store}
 }
 
