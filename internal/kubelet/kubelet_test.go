@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -93,7 +94,7 @@ func TestWholeKubelet(t *testing.T) {
 
 // newAPI returns an in-memory API that assigns UIDs, as a real server does.
 func newAPI() *fake.Clientset {
-	api := fake.NewClientset()
+	api := fakewatch.NewClientset()
 	created := 0 // guarded by the API's lock
 	api.PrependReactor("create", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		if object, ok := a.(clienttesting.CreateAction).GetObject().(metav1.Object); ok && object.GetUID() == "" {

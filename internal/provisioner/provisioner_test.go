@@ -7,9 +7,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -18,7 +18,7 @@ func TestNoGoroutineOutlivesRun(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	p, err := New(Config{
 		NodeName: "n",
-		Client: fake.NewClientset(
+		Client: fakewatch.NewClientset(
 			&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", Labels: map[string]string{v1.LabelHostname: "n"}}},
 			&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}},
 		),

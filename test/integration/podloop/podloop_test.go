@@ -41,6 +41,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -99,7 +100,7 @@ type kubelet struct {
 }
 
 func newWorld(t *testing.T, options ...func(*world)) *world {
-	w := &world{t: t, runtime: crifake.Start(t), api: fake.NewClientset(), dir: t.TempDir()}
+	w := &world{t: t, runtime: crifake.Start(t), api: fakewatch.NewClientset(), dir: t.TempDir()}
 	w.runtime.AddImage("demo")
 	w.api.PrependReactor("create", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		p := a.(clienttesting.CreateAction).GetObject().(*v1.Pod)

@@ -18,13 +18,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -63,7 +63,7 @@ func cmpOr(err, other error) error {
 // down until that is nil.
 func withCheckpoint(t *testing.T, down error, checkpoint checkpoint, body func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, api: fake.NewClientset(), calls: map[string]int{}, down: down}
+		w := &world{t: t, api: fakewatch.NewClientset(), calls: map[string]int{}, down: down}
 		w.api.PrependReactor("*", "*", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			err := w.count(action)
 			if err == nil && action.GetSubresource() == "token" {

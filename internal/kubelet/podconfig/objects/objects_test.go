@@ -27,6 +27,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -50,7 +51,7 @@ func run(t *testing.T, body func(t *testing.T, w *world)) { runWith(t, Config{},
 // runWith is like run, with the given Config apart from client and log.
 func runWith(t *testing.T, cfg Config, body func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, api: fake.NewClientset(), calls: map[string]int{}}
+		w := &world{t: t, api: fakewatch.NewClientset(), calls: map[string]int{}}
 		w.api.PrependReactor("*", "*", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			err := w.count(action)
 			if respond := w.takeOnce(action.GetVerb()); respond != nil {

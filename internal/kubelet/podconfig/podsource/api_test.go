@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -287,7 +288,7 @@ func away(names ...string) (client *fake.Clientset, down *atomic.Bool) {
 	for _, name := range names {
 		pods = append(pods, pod(name))
 	}
-	client, down = fake.NewClientset(pods...), new(atomic.Bool)
+	client, down = fakewatch.NewClientset(pods...), new(atomic.Bool)
 	down.Store(true)
 	client.PrependReactor("list", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return down.Load(), nil, errors.New("away")
@@ -391,7 +392,7 @@ func TestAPIEmpty(t *testing.T) {
 
 func TestAPIStopsBeforeReady(t *testing.T) {
 	testkit.Run(t, NewAPI(APIConfig{
-		Node: "n1", Client: kubeapitest.Client(fake.NewClientset()), Ready: make(chan struct{}), Log: log(t),
+		Node: "n1", Client: kubeapitest.Client(fakewatch.NewClientset()), Ready: make(chan struct{}), Log: log(t),
 		Deliver: func(_ context.Context, d desired.Delivery) { t.Error(fmt.Sprint("delivered ", say(d))) },
 	}).Run)
 }

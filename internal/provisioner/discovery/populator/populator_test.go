@@ -24,6 +24,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -37,7 +38,7 @@ func newPV(node, name, version string) *v1.PersistentVolume {
 }
 
 func setUp() (*fake.Clientset, *Populator) {
-	client := fake.NewClientset(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "me", Labels: map[string]string{v1.LabelHostname: "me"}}})
+	client := fakewatch.NewClientset(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "me", Labels: map[string]string{v1.LabelHostname: "me"}}})
 	return client, New(Config{Client: client, NodeName: "me", Cache: volumecache.New(), Log: slog.New(slog.DiscardHandler)})
 }
 

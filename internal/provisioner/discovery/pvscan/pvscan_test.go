@@ -11,9 +11,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -21,7 +21,7 @@ func TestScansAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lists atomic.Int32
 		responses := make(chan error)
-		client := fake.NewClientset()
+		client := fakewatch.NewClientset()
 		client.PrependReactor("list", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
 			lists.Add(1)
 			return true, &v1.PersistentVolumeList{Items: make([]v1.PersistentVolume, 1)}, <-responses
