@@ -154,6 +154,29 @@ func TestHostDirectoryWaitsForItsDisk(t *testing.T) {
 	n.holdfast("down")
 }
 
+// TestDiskIsMountedLate mounts a disk over the hostPath volume of a running pod.
+func TestDiskIsMountedLate(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	device, point := testenv.LoopDevice(t, 64<<20), t.TempDir()
+	disktest.Mkfs(t, "ext4", device)
+	n := newIsolatedHost(t).startNode(t)
+	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
+	n.waitForApp("db")
+
+	disktest.Mount(t, device, point, "ext4")
+	testkit.WriteFile(t, point+"/db/note", "precious")
+	n.awaitProblem(health.VolumeDiskMissing, "")
+	n.holdfast("restart")
+	n.awaitProblem(health.VolumeDiskMissing, "")
+
+	n.holdfast("restart", "db")
+	n.awaitEnd(health.VolumeDiskMissing, "")
+	n.waitForApp("db")
+	n.wantOutput(n.kubectl("exec", "deployment/db", "--", "/demo", "cat", "/data/note"), "precious")
+	n.holdfast("down")
+}
+
 // TestStartOverWithAnotherClaim removes an application and its data, and adds it again with a new claim.
 func TestStartOverWithAnotherClaim(t *testing.T) {
 	t.Parallel()

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -53,7 +54,8 @@ func (inv *Inventory) Writers(path string, except []string) ([]Container, error)
 	if err != nil {
 		return nil, err
 	}
-	return findWriters(region{location{dir.Identity.Superblock, root}, except}, own), nil
+	written := region{location{dir.Identity.Superblock, root}, except}
+	return findContainers(func(container *mountTable, inPod bool) *mount { return writableMount(written, container, own, inPod) }), nil
 }
 
 // A region is a directory without some relative paths inside it.
@@ -71,9 +73,53 @@ func (r region) contains(path string) bool {
 	return contains(r.path, path)
 }
 
-// findWriters checks one process of each mount namespace for a writable mount of dir. own is the mount
-// table of this process.
-func findWriters(dir region, own *mountTable) (found []Container) {
+// UsersOfHidden returns the containers that have mounted an earlier directory at path, which a later mount
+// of the host now hides. path has no symlinks. It reads only mount tables, so a filesystem that hangs does not block it.
+func UsersOfHidden(path string) ([]Container, error) {
+	own, err := readMounts("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	hidden := own.hiddenAt(path)
+	if len(hidden) == 0 {
+		return nil, nil
+	}
+	return findContainers(func(container *mountTable, _ bool) *mount { return container.visibleMountIn(hidden) }), nil
+}
+
+// hiddenAt returns the directories that a path would name if the innermost mounts above it were removed.
+func (t *mountTable) hiddenAt(path string) (hidden []location) {
+	var top *mount
+	var visible location
+	for _, m := range t.all {
+		if !contains(m.point, path) {
+			continue
+		}
+		dir := location{m.superblock, filepath.Join(m.root, strings.TrimPrefix(path, m.point))}
+		hidden = append(hidden, dir)
+		if top == nil || len(m.point) >= len(top.point) {
+			top, visible = m, dir
+		}
+	}
+	// A directory that is bound onto itself hides nothing.
+	return slices.DeleteFunc(hidden, func(dir location) bool { return dir == visible })
+}
+
+// visibleMountIn returns a mount of one of dirs or of a part of it, or nil. It omits a mount that propagation has
+// covered too.
+func (t *mountTable) visibleMountIn(dirs []location) *mount {
+	for _, dir := range dirs {
+		for _, m := range t.bySuperblock[dir.superblock] {
+			if contains(dir.path, m.root) && t.byPoint[m.point] == m {
+				return m
+			}
+		}
+	}
+	return nil
+}
+
+// findContainers checks one process of each mount namespace, and returns those for which match returns a mount.
+func findContainers(match func(container *mountTable, inPod bool) *mount) (found []Container) {
 	ownRoot, err := os.Stat("/")
 	if err != nil {
 		return nil
@@ -100,7 +146,7 @@ func findWriters(dir region, own *mountTable) (found []Container) {
 
 		cgroups, _ := os.ReadFile(process + "/cgroup")
 		pod := podOfCgroup(string(cgroups))
-		if m := writableMount(dir, table, own, pod != ""); m != nil {
+		if m := match(table, pod != ""); m != nil {
 			found = append(found, Container{PID: filepath.Base(process), Pod: pod, Point: m.point, cgroups: string(cgroups)})
 		}
 	}
