@@ -182,6 +182,7 @@ type Manager struct {
 	lastErrors map[string]string // last error of each failing source
 	baselines  map[Signal]*baseline
 	trends     map[Signal]map[string]volumeTrend // by persistentName
+	largest    map[Signal]namedVolume            // see largestVolume
 	started    time.Time
 	releasedAt time.Time // the last call of ReleaseMemory
 
@@ -204,7 +205,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{
 		cfg: cfg.withDefaults(), metrics: newMetrics(), oomKilled: notify.NewSignal(), lastErrors: map[string]string{},
-		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{},
+		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{}, largest: map[Signal]namedVolume{},
 	}
 	m.metrics.register(cfg.Metrics)
 	return m

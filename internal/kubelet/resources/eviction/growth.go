@@ -3,6 +3,7 @@ package eviction
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -25,6 +26,7 @@ func (m *Manager) updateBaselines(ctx context.Context, seen observations, l layo
 			continue
 		}
 		delete(m.trends, t.signal)
+		delete(m.largest, t.signal)
 		if !m.cfg.SingleNode {
 			delete(m.baselines, t.signal)
 			continue
@@ -156,23 +158,36 @@ func (s shortage) usedBy(v *podvolumes.Measurement) int64 {
 
 // A namedVolume is the usage of a claim or a hostPath volume, under its persistentName.
 type namedVolume struct {
-	name string
-	used int64
+	name      string
+	used      int64
+	available int64 // on the disk, when the usage was last seen
+	unmounted bool  // no running pod has the volume any longer
 }
 
-// largestVolume returns the claim or hostPath volume that uses the most of the disk that is short.
+// largestVolume returns the claim or hostPath volume that uses the most of the disk that is short. A volume whose pods
+// stop during the shortage is no longer measured, so its last usage counts until the disk has regained half of that.
 func (m *Manager) largestVolume(s shortage) (largest namedVolume) {
 	disk, _, err := m.cfg.Machine.Filesystem(m.dirOf(s.signal))
 	if err != nil {
 		return largest // The next observation logs the error.
 	}
+	earlier := m.largest[s.signal]
+	earlier.unmounted = true
 	for _, pod := range m.running() {
 		for _, v := range m.cfg.Volumes.Volumes(pod) {
-			if name := persistentName(pod, &v); name != "" && s.usedBy(&v) > largest.used && mayBeOn(&v, &disk) {
-				largest = namedVolume{name, s.usedBy(&v)}
+			name := persistentName(pod, &v)
+			if name == earlier.name {
+				earlier.unmounted = false
+			}
+			if name != "" && s.usedBy(&v) > largest.used && mayBeOn(&v, &disk) {
+				largest = namedVolume{name: name, used: s.usedBy(&v), available: s.available}
 			}
 		}
 	}
+	if earlier.unmounted && earlier.used > largest.used && s.available-earlier.available < earlier.used/2 {
+		largest = earlier
+	}
+	m.largest[s.signal] = largest
 	return largest
 }
 
@@ -197,9 +212,11 @@ func persistentName(pod *v1.Pod, v *podvolumes.Measurement) string {
 		return ""
 	case v.Claim != "":
 		return "claim " + pod.Namespace + "/" + v.Claim
-	case v.Source == "hostPath":
-		return "hostPath volume " + v.Name + " of pod " + pod.Namespace + "/" + pod.Name
-	default:
-		return ""
 	}
+	for i := range pod.Spec.Volumes {
+		if spec := &pod.Spec.Volumes[i]; spec.Name == v.Name && spec.HostPath != nil {
+			return "hostPath " + path.Clean(spec.HostPath.Path)
+		}
+	}
+	return ""
 }

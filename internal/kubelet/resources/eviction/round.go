@@ -166,10 +166,11 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		if !t.signal.isDisk() {
 			return nil, s.explain(order, before, false, namedVolume{})
 		}
-		if why := m.growingVolume(ctx, s); why != "" {
-			return nil, why
+		growing, largest := m.growingVolume(ctx, s), m.largestVolume(s)
+		if growing != "" {
+			return nil, growing
 		}
-		return nil, s.explain(order, before, m.predatesLoss(t.signal, l), m.largestVolume(s))
+		return nil, s.explain(order, before, m.predatesLoss(t.signal, l), largest)
 	}
 	if t.signal == MemoryAvailable {
 		m.lastGrower = s.grower(order, before, time.Now())

@@ -132,7 +132,13 @@ func (h claimHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	return append([]podvolumes.Measurement{claim}, h.host.Volumes(pod)...)
 }
 
-// volumeHost reports one more volume for every pod.
+// hostPathVolume gives a pod the volume "files".
+func hostPathVolume(s *subject) {
+	source := v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/srv/files/"}}
+	s.pod.Spec.Volumes = append(s.pod.Spec.Volumes, v1.Volume{Name: "files", VolumeSource: source})
+}
+
+// volumeHost reports the usage of the volume "files".
 type volumeHost struct {
 	*host
 	usage podvolumes.Usage
@@ -143,18 +149,18 @@ func (h volumeHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 }
 
 func TestLargestVolumeIsNamedAfterItsGrowth(t *testing.T) {
-	const pod = "of the evictable pods, Pod default/web uses the most, 300"
+	const pod = "evictable pods use only 300 of this filesystem"
 	for name, tc := range map[string]struct {
 		used, available uint64
 		want            string
 	}{
-		"the largest":     {620, 80, "hostPath volume files of pod default/web uses the most, 620"},
+		"the largest":     {620, 80, "hostPath /srv/files uses the most, 620"},
 		"a small one":     {20, 80, pod},
 		"on another disk": {620, 5000, pod},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newHost(subjectOf("web", volume(300, 1)))
+				h := newHost(subjectOf("web", volume(300, 1), hostPathVolume))
 				usage := podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &tc.used, AvailableBytes: &tc.available}
 				r := start(t, h, hard("nodefs.available", "100"), singleNode, func(c *Config) { c.Volumes = volumeHost{h, usage} })
 				h.do(func() { h.others = 620 })
@@ -163,6 +169,26 @@ func TestLargestVolumeIsNamedAfterItsGrowth(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestVolumeIsNamedAfterItsPodHasStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("web", volume(300, 1)), subjectOf("uploads", hostPathVolume))
+		usage := podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(uint64(620))}
+		r := start(t, h, hard("nodefs.available", "500"), singleNode, func(c *Config) { c.Volumes = volumeHost{h, usage} })
+		time.Sleep(time.Minute)
+		h.do(func() { h.others = 620 })
+		time.Sleep(5 * time.Minute)
+		r.wantProblem("hostPath /srv/files uses the most, 620")
+
+		h.do(func() { delete(h.pods, "uploads") })
+		time.Sleep(5 * time.Minute)
+		r.wantProblem("hostPath /srv/files used the most, 620, when its last pod stopped")
+
+		h.do(func() { h.others = 250 }) // The owner deletes most of the files.
+		time.Sleep(5 * time.Minute)
+		r.wantProblem("evictable pods use only 300")
+	})
 }
 
 func TestGrowingClaimIsNamed(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 // A shortage is the state of one threshold. Amounts are in the unit of its signal.
 type shortage struct {
 	signal     Signal
+	capacity   int64
 	threshold  int64
 	available  int64
 	missing    int64 // the amount to free, including the minimum reclaim
@@ -19,7 +20,10 @@ type shortage struct {
 
 func (t threshold) shortage(seen observations, singleNode bool) shortage {
 	o := seen[t.signal]
-	return shortage{signal: t.signal, threshold: t.value.of(o.capacity), available: o.available, missing: t.missing(seen, true), singleNode: singleNode}
+	return shortage{
+		signal: t.signal, capacity: o.capacity, threshold: t.value.of(o.capacity), available: o.available,
+		missing: t.missing(seen, true), singleNode: singleNode,
+	}
 }
 
 // noise returns the amount below which usage and growth are ordinary, like a log that grows until it is rotated.
@@ -247,18 +251,20 @@ func (s shortage) explain(order []candidate, before *baseline, late bool, volume
 		total += order[i].used
 	}
 
+	const otherUsers = "claims, hostPath volumes (also of stopped applications), images or host files use the rest"
 	switch {
 	case late:
 		return "still measuring the pods and their volumes"
+	case volume.used > max(used[largest], s.noise()) && volume.unmounted:
+		return fmt.Sprintf("eviction would not help; %s used the most, %s, when its last pod stopped", volume.name, s.signal.format(volume.used))
 	case volume.used > max(used[largest], s.noise()):
 		return fmt.Sprintf("eviction would not help; of the pods and their volumes, %s uses the most, %s", volume.name, s.signal.format(volume.used))
 	case len(order) == 0:
 		return "no evictable pod uses this resource"
 	case s.signal.isDisk() && len(s.holders(used)) == 0:
-		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; claims, images or host files use the rest", s.signal.format(total))
-	case s.signal.isDisk():
-		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s; data that no pod mounts may use more",
-			largest, s.signal.format(used[largest]))
+		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; %s", s.signal.format(total), otherUsers)
+	case s.signal.isDisk() && total < (s.capacity-s.available)/4:
+		return fmt.Sprintf("no pod's growth explains it so far, and evictable pods use only %v of this filesystem; %s", s.signal.format(total), otherUsers)
 	default:
 		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s", largest, s.signal.format(used[largest]))
 	}
