@@ -294,8 +294,15 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 	if err != nil {
 		return demand{}, err
 	}
-	return demand{change: c, disk: d, bytes: max(c.Need.Space-abandoned, 0)}, nil
+	bytes := max(c.Need.Space-abandoned, 0)
+	if bytes > 0 {
+		bytes += stageOverhead
+	}
+	return demand{change: c, disk: d, bytes: bytes}, nil
 }
+
+// stageOverhead is the space for the directories and records that a swap writes beside the new data.
+const stageOverhead = 64 << 10
 
 // sizeVolume sets the size and quota that a new volume for a Directory would have, and returns what
 // that volume would need in its pool.
