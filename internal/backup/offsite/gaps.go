@@ -32,7 +32,7 @@ func gapProblem(p Part) health.Problem {
 		problem.Message = "this hostPath volume is a single file, and scheduled backups include only directories"
 		problem.Hint = fmt.Sprintf("add its directory to backups.hostPaths, or give the pod's template the annotation %s: exclude if it needs no backup", p.Undecided)
 	default:
-		problem.Message = "a pod can write to this hostPath volume, and scheduled backups omit it"
+		problem.Message = "the last scheduled backup omitted this hostPath volume, to which a pod could write"
 		problem.Hint = fmt.Sprintf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
 	}
 	problem.Hint += "; the next backup then ends this warning"

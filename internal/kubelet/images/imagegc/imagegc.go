@@ -28,6 +28,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // runtime is the container runtime. It must be safe for concurrent use.
@@ -110,6 +111,9 @@ func New(cfg Config) *Collector {
 // yet.
 var errNotSynced = errors.New("pod sources have not synced yet")
 
+// errTooFull is returned when the removal of all unused images frees too little space.
+var errTooFull = errors.New("the image filesystem is too full")
+
 // syncRetryInterval is the delay before a retry after errNotSynced.
 const syncRetryInterval = time.Second
 
@@ -136,14 +140,27 @@ func (c *Collector) Run(ctx context.Context) error {
 			c.cfg.Log.Warn("image garbage collection failed; retrying", "err", err, "backoff", wait)
 			failing = true
 		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !c.sleep(ctx, wait, errors.Is(c.Err(), errTooFull)) {
 			return nil
-		case <-timer.C:
 		}
 	}
+}
+
+// spaceCheckInterval is how often the filesystem is read while Err says that it is too full.
+const spaceCheckInterval = 20 * time.Second
+
+// sleep waits for the next collection, and reports false if ctx is done first. With untilFree, it returns as soon
+// as the filesystem has enough space, so that the error does not outlive its cause.
+func (c *Collector) sleep(ctx context.Context, wait time.Duration, untilFree bool) bool {
+	for ; untilFree && wait > spaceCheckInterval; wait -= spaceCheckInterval {
+		if !retry.Sleep(ctx, spaceCheckInterval) {
+			return false
+		}
+		if space, err := c.cfg.Space(ctx); err == nil && space.Capacity > 0 && c.cfg.Policy.excess(space) == 0 {
+			return true
+		}
+	}
+	return retry.Sleep(ctx, wait)
 }
 
 // Err returns the last error once collection has failed, or freed too little space, twice in a row.
@@ -227,8 +244,9 @@ func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now t
 		return fmt.Errorf("free space on the image filesystem: freed %d of %d bytes: %w", freed, excess, err)
 	}
 	if freed < excess {
-		err := fmt.Errorf("the image filesystem is too full (%d%% of %s used): removing all unused images freed %d bytes of the %d needed; "+
-			"check what fills it: images in use, logs, volumes or other data", space.usedPercent(), bytesText(space.Capacity), freed, excess)
+		err := fmt.Errorf("%w (%d%% of %s used): removing all unused images freed %s of the %s needed; "+
+			"check what fills it: images in use, logs, volumes or other data",
+			errTooFull, space.usedPercent(), bytesText(space.Capacity), bytesText(freed), bytesText(excess))
 		c.cfg.Events.Event(c.cfg.Node, v1.EventTypeWarning, reason.FreeDiskSpaceFailed, err.Error())
 		return err
 	}

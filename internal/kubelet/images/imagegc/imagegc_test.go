@@ -186,7 +186,7 @@ func TestCannotFreeEnough(t *testing.T) {
 			t.Errorf("after two failures: %v", err)
 		}
 		m.do(func() { m.other = 0 })
-		r.after(5 * time.Minute)
+		r.after(spaceCheckInterval)
 		r.wantEvents()
 		if err := r.Err(); err != nil {
 			t.Errorf("with room: %v", err)

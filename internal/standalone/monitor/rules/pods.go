@@ -179,6 +179,9 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	case replaced:
 		p.Code = health.PodEvicted
 		p.Hint = "if the pod grows without end, correct that or give it a limit; otherwise raise its requests or limits"
+		if strings.Contains(pod.Status.Message, "EmptyDir volume") {
+			p.Hint = "raise the volume's sizeLimit, or make the pod write less to it"
+		}
 	case evicted:
 		p.Code = health.PodEvicted
 	case pod.Status.Message != "":
