@@ -187,7 +187,7 @@ func TestVolumeIsNamedAfterItsPodHasStopped(t *testing.T) {
 
 		h.do(func() { h.others = 250 }) // The owner deletes most of the files.
 		time.Sleep(5 * time.Minute)
-		r.wantProblem("evictable pods use only 300")
+		r.wantProblem("Pod default/web uses the most, 300")
 	})
 }
 

@@ -263,7 +263,7 @@ func (s shortage) explain(order []candidate, before *baseline, late bool, volume
 		return "no evictable pod uses this resource"
 	case s.signal.isDisk() && len(s.holders(used)) == 0:
 		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; %s", s.signal.format(total), otherUsers)
-	case s.signal.isDisk() && total < (s.capacity-s.available)/4:
+	case s.signal.isDisk() && total < (s.capacity-s.available)/2:
 		return fmt.Sprintf("no pod's growth explains it so far, and evictable pods use only %v of this filesystem; %s", s.signal.format(total), otherUsers)
 	default:
 		return fmt.Sprintf("no pod's growth explains it so far; of the evictable pods, %s uses the most, %s", largest, s.signal.format(used[largest]))
