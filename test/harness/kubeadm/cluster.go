@@ -14,8 +14,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,6 +45,9 @@ type Config struct {
 	NetNS string
 	// Resolver is the address of the nodes' DNS server. Default: the gateway, which has none.
 	Resolver string
+	// APIServerArgs and ControllerManagerArgs are further flags, by name. The API server can read the
+	// first node's /etc/kubernetes/pki.
+	APIServerArgs, ControllerManagerArgs map[string]string
 }
 
 func (c Config) bin(name ...string) string {
@@ -108,7 +113,8 @@ kind: ClusterConfiguration
 kubernetesVersion: ` + version.Kubernetes + `
 networking: {podSubnet: ` + podSubnet + `}
 etcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: "true"}]}}
-controllerManager: {extraArgs: [{name: leader-elect, value: "false"}]}
+apiServer: {extraArgs: [%s]}
+controllerManager: {extraArgs: [%s{name: leader-elect, value: "false"}]}
 scheduler: {extraArgs: [{name: leader-elect, value: "false"}]}
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -124,11 +130,21 @@ kind: KubeProxyConfiguration
 conntrack: {maxPerCore: 0}
 `
 
+// extraArgs returns the items of a YAML flow sequence, each with its comma.
+func extraArgs(args map[string]string) string {
+	var items strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(args)) {
+		fmt.Fprintf(&items, "{name: %s, value: %q}, ", name, args[name])
+	}
+	return items.String()
+}
+
 // Init runs "kubeadm init" on a node, which also accepts ordinary pods. It returns when the node,
 // kube-proxy and CoreDNS are ready.
 func (c *Cluster) Init(ctx context.Context, n *Node) error {
 	const file = "/etc/kubeadm.yaml"
-	if err := os.WriteFile(n.Path(file), []byte(initConfig), 0o644); err != nil {
+	config := fmt.Appendf(nil, initConfig, extraArgs(c.config.APIServerArgs), extraArgs(c.config.ControllerManagerArgs))
+	if err := os.WriteFile(n.Path(file), config, 0o644); err != nil {
 		return err
 	}
 	if err := n.kubeadm(ctx, "kubeadm init --config "+file); err != nil {

@@ -52,10 +52,13 @@ func newNetwork(ctx context.Context, netns string) (_ *network, err error) {
 	return w, nil
 }
 
-// connect gives a node its interface eth0, and adds the routes to its pods and to those of peers.
-func (w *network) connect(ctx context.Context, n *Node, peers []*Node) error {
-	if err := w.shell(ctx, fmt.Sprintf(`ip link add port%d up master nodes type veth peer name eth0 netns %s
-ip route add %s via %s`, len(peers), n.host.NetNSPath(), n.Pods, n.Address)); err != nil {
+// connect gives a node that has just booted its interface eth0, and adds the routes between its pods and those
+// of the other nodes. The node's port on the bridge is down.
+func (w *network) connect(ctx context.Context, n *Node, nodes []*Node) error {
+	// The kernel removes the port of an earlier boot only with a delay. A fixed MAC address keeps neighbour caches valid.
+	if err := w.shell(ctx, fmt.Sprintf(`ip link delete %[1]s 2>/dev/null || true
+ip link add %[1]s master nodes type veth peer name eth0 address 02:00:00:00:01:%02[2]x netns %[3]s
+ip route replace %[4]s via %[5]s`, n.port(), n.Address.As4()[3], n.host.NetNSPath(), n.Pods, n.Address)); err != nil {
 		return err
 	}
 	if _, err := n.Shell(ctx, fmt.Sprintf(`ip link set eth0 up; ip address add %s/24 dev eth0; ip route add default via %s
@@ -63,14 +66,29 @@ echo 1 >/proc/sys/net/ipv4/ip_forward`, n.Address, gateway)); err != nil {
 		return err
 	}
 	route := func(from, to *Node) error {
-		_, err := from.Run(ctx, "ip", "route", "add", to.Pods.String(), "via", to.Address.String())
+		_, err := from.Run(ctx, "ip", "route", "replace", to.Pods.String(), "via", to.Address.String())
 		return err
 	}
 	var errs []error
-	for _, peer := range peers {
-		errs = append(errs, route(n, peer), route(peer, n))
+	for _, peer := range nodes {
+		if peer != n {
+			errs = append(errs, route(n, peer), route(peer, n))
+		}
 	}
 	return errors.Join(errs...)
+}
+
+// port returns the name of a node's port on the bridge.
+func (n *Node) port() string { return fmt.Sprint("port", n.Address.As4()[3]) }
+
+// Connect plugs a node's cable in.
+func (c *Cluster) Connect(ctx context.Context, n *Node) error {
+	return c.network.shell(ctx, "ip link set "+n.port()+" up")
+}
+
+// Disconnect pulls a node's cable.
+func (c *Cluster) Disconnect(ctx context.Context, n *Node) error {
+	return c.network.shell(ctx, "ip link set "+n.port()+" down")
 }
 
 func (w *network) shell(ctx context.Context, script string) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -29,7 +30,7 @@ type Node struct {
 // mounts keep the directories that pods' hostPath volumes create off the outer host.
 const nodeSetup = `dir=$1 name=$2 address=$3 bin=$4
 hostname "$name"; echo "$address $name" >>/etc/hosts
-mkdir "$dir/usr" "$dir/usr.work" "$dir/mnt" /var/lib/home
+mkdir -p "$dir/usr" "$dir/usr.work" "$dir/mnt" /var/lib/home
 mount -t overlay -o "lowerdir=/usr,upperdir=$dir/usr,workdir=$dir/usr.work" usr /usr
 mount -o bind "$dir/mnt" /mnt
 ln -sf "$bin"/holdfast "$bin"/holdfast-kubelet "$bin"/tools/kubeadm "$bin"/tools/kubectl "$bin"/runtime/helm "$bin"/runtime/ctr /usr/bin
@@ -38,15 +39,17 @@ ln -sf holdfast-kubelet /usr/bin/kubelet`
 // AddNode boots a host with a running containerd that has the cluster's images. Its kubelet is not
 // started before Init or Join.
 func (c *Cluster) AddNode(ctx context.Context, name string) (*Node, error) {
-	peers := c.nodes
 	n := &Node{Name: name, host: &systemdhost.Host{Dir: filepath.Join(c.config.Dir, "nodes", name)}, kubelet: "holdfast-kubelet"}
-	n.Address, n.Pods = addresses(len(peers))
+	n.Address, n.Pods = addresses(len(c.nodes))
 	c.nodes = append(c.nodes, n) // Close also cleans up after a failed boot
-	if err := n.boot(ctx, c.config); err != nil {
-		return nil, fmt.Errorf("start node %s: %w", name, err)
+	if err := n.install(c.config); err != nil {
+		return nil, fmt.Errorf("install node %s: %w", name, err)
 	}
-	if err := c.network.connect(ctx, n, peers); err != nil {
-		return nil, fmt.Errorf("connect node %s: %w", name, err)
+	if err := c.boot(ctx, n); err != nil {
+		return nil, err
+	}
+	if err := c.Connect(ctx, n); err != nil {
+		return nil, err
 	}
 	for _, archive := range c.archives {
 		if err := n.Import(ctx, archive); err != nil {
@@ -56,7 +59,26 @@ func (c *Cluster) AddNode(ctx context.Context, name string) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) boot(ctx context.Context, config Config) error {
+// Crash cuts a node's power, and boots it again. It has no network until Connect is called.
+func (c *Cluster) Crash(ctx context.Context, n *Node) error {
+	if err := n.host.CutPower(ctx); err != nil {
+		return err
+	}
+	return c.boot(ctx, n)
+}
+
+func (c *Cluster) boot(ctx context.Context, n *Node) error {
+	if err := n.boot(ctx, c.config); err != nil {
+		return fmt.Errorf("start node %s: %w", n.Name, err)
+	}
+	if err := c.network.connect(ctx, n, c.nodes); err != nil {
+		return fmt.Errorf("connect node %s: %w", n.Name, err)
+	}
+	return nil
+}
+
+// install writes the units of containerd and the kubelet.
+func (n *Node) install(config Config) error {
 	if err := n.host.InstallContainerd(config.bin("runtime"), pauseImage, n.Pods); err != nil {
 		return err
 	}
@@ -69,6 +91,11 @@ func (n *Node) boot(ctx context.Context, config Config) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// boot starts the host. An enabled kubelet fails until /usr has its binary, and systemd then starts it again.
+func (n *Node) boot(ctx context.Context, config Config) error {
 	if err := n.host.Boot(ctx); err != nil {
 		return err
 	}
@@ -115,6 +142,11 @@ func (n *Node) Run(ctx context.Context, argv ...string) (string, error) {
 // Shell is Run for a script, which stops at its first error.
 func (n *Node) Shell(ctx context.Context, script string) (string, error) {
 	return n.Run(ctx, "sh", "-ec", script)
+}
+
+// Dial connects from the node's network namespace.
+func (n *Node) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return n.host.Dial(ctx, network, address)
 }
 
 // Import imports an image archive into the node's containerd.

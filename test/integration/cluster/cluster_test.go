@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -21,31 +20,22 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
-	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/kubeadm"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// The binaries under test, built by "make build" and test/runner/run.
-var (
-	holdfastBin = mustAbs(filepath.Join("..", "..", "..", "bin", "holdfast"))
-	kubeletBin  = mustAbs(filepath.Join("..", "..", "..", "bin", "holdfast-kubelet"))
-	kubectlBin  = mustAbs(filepath.Join("..", "..", "..", "bin", "tools", "kubectl"))
-	kubeadmBin  = mustAbs(filepath.Join("..", "..", "..", "bin", "tools", "kubeadm"))
+const (
+	demoImage = runtimehost.DemoImage
+	// busyboxImage provides a shell and tools.
+	busyboxImage = "example.test/busybox:1"
 )
-
-const demoImage = runtimehost.DemoImage
-
-func mustAbs(path string) string {
-	abs, err := filepath.Abs(path)
-	if err != nil {
-		panic(err)
-	}
-	return abs
-}
 
 // commandTimeout bounds one command. It is not a performance assertion.
 const commandTimeout = 4 * time.Minute
@@ -55,95 +45,142 @@ const auditPolicy = `apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
 rules:
-- {level: Metadata, userGroups: ["` + user.NodesGroup + `"]}
+- {level: Metadata, users: ["system:node:n1", "system:node:n2"]}
 - {level: None}
 `
 
-// A cluster is a control plane and two machines, n1 and n2.
+// A cluster is a node for the control plane, and the nodes n1 and n2 for pods.
 type cluster struct {
-	*controlplane.Test
-	t       testing.TB
-	admin   kubernetes.Interface
-	network *network
-	nodes   []*machine
-	audit   string // path of the audit log
+	*kubeadm.Cluster
+	t     testing.TB
+	admin kubernetes.Interface
+	plane *kubeadm.Node
+	nodes []*kubeadm.Node
 }
 
 // newCluster starts a cluster whose nodes are ready, until t ends.
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	testenv.Need(t, "root", "iptables", "ip", "runtime", "controlplane", "busybox", "nsenter")
-	for _, program := range []string{holdfastBin, kubeletBin, kubectlBin, kubeadmBin} {
-		if _, err := os.Stat(program); err != nil {
-			t.Fatalf("%v: make build bin/tools/kubectl bin/tools/kubeadm", err)
-		}
-	}
-	c := &cluster{t: t, network: newNetwork(t)}
-	dir := t.TempDir()
-	policy := filepath.Join(dir, "policy.yaml")
-	c.audit = filepath.Join(dir, "audit.log")
-	if err := os.WriteFile(policy, []byte(auditPolicy), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.Test = controlplane.Start(t, controlplane.Config{
-		Address: c.network.host().String(),
-		Arguments: map[controlplane.Component][]string{
-			// Only pods that opt in are evicted from an unreachable node.
-			controlplane.APIServer: {"--audit-policy-file=" + policy, "--audit-log-path=" + c.audit, "--default-unreachable-toleration-seconds=3600"},
-			// Mark a node unreachable sooner than by default, but not so soon that a slow host
-			// looks dead.
-			controlplane.ControllerManager: {"--node-monitor-grace-period=30s", "--node-monitor-period=2s"},
-		},
-	})
-	c.admin = c.Admin()
+	const policyFile = "/etc/kubernetes/pki/audit.yaml"
+	c := &cluster{t: t, Cluster: kubeadm.Start(t, kubeadm.Config{
+		Images: []ociimage.Image{busybox(t)},
+		// Only pods that opt in are evicted from an unreachable node.
+		APIServerArgs: map[string]string{"audit-policy-file": policyFile, "audit-log-path": "-", "default-unreachable-toleration-seconds": "3600"},
+		// Mark a node unreachable sooner than by default, but not so soon that a slow host looks dead.
+		ControllerManagerArgs: map[string]string{"node-monitor-grace-period": "30s", "node-monitor-period": "2s"},
+	})}
+	c.plane = c.addNode("plane")
+	testkit.WriteFile(t, c.plane.Path(policyFile), auditPolicy)
+	c.must(c.Init(t.Context(), c.plane))
+	c.kubectl("taint", "node", c.plane.Name, "node-role.kubernetes.io/control-plane:NoSchedule")
+	c.admin = c.client(c.adminConfig())
+
 	// Cover both kubelet binaries.
-	for i, program := range [][]string{{holdfastBin, "kubelet"}, {kubeletBin}} {
-		m := newMachine(t, c.Test, fmt.Sprintf("n%d", i+1), c.network, program...)
-		c.nodes = append(c.nodes, m)
-		m.startAgent()
-	}
-	for _, m := range c.nodes {
-		c.awaitReady(m)
-		m.importBusybox()
+	c.nodes = []*kubeadm.Node{c.addNode("n1"), c.addNode("n2")}
+	c.shell(c.nodes[0], `sed -i 's|/usr/bin/holdfast-kubelet|/usr/bin/holdfast kubelet|' /etc/units/holdfast-kubelet.service.d/*.conf`)
+	c.installPackages(c.nodes[1])
+	for _, n := range c.nodes {
+		c.shell(n, "systemctl daemon-reload")
+		c.must(c.Join(t.Context(), n))
+		c.awaitReady(n)
 	}
 	return c
+}
+
+func busybox(t *testing.T) ociimage.Image {
+	t.Helper()
+	testenv.Need(t, "/bin/busybox")
+	program, err := os.ReadFile("/bin/busybox")
+	testkit.Must(t, err)
+	files := map[string]ociimage.File{"/tmp": {Mode: os.ModeDir | 0o777}}
+	for _, name := range []string{"busybox", "sh", "cat", "sleep", "tar", "test", "ls"} {
+		files["/bin/"+name] = ociimage.File{Mode: 0o755, Content: program}
+	}
+	return ociimage.Image{Refs: []string{busyboxImage}, Files: files, Cmd: []string{"/bin/sh"}, Env: []string{"PATH=/bin"}}
+}
+
+func (c *cluster) addNode(name string) *kubeadm.Node {
+	c.t.Helper()
+	n, err := c.AddNode(c.t.Context(), name)
+	c.must(err)
+	return n
+}
+
+func (c *cluster) adminConfig() *rest.Config {
+	c.t.Helper()
+	config, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig())
+	c.must(err)
+	return config
+}
+
+// client returns a client that connects from inside the cluster's network.
+func (c *cluster) client(config *rest.Config) kubernetes.Interface {
+	c.t.Helper()
+	config.Dial = c.plane.Dial
+	config.Proxy = http.ProxyURL(nil)
+	client, err := kubernetes.NewForConfig(config)
+	c.must(err)
+	return client
 }
 
 // in returns a copy of c that reports failures to the subtest t.
 func (c *cluster) in(t testing.TB) *cluster {
 	sub := *c
-	sub.t, sub.Test = t, c.In(t)
+	sub.t = t
 	return &sub
 }
 
-// node returns the machine of a Node.
-func (c *cluster) node(name string) *machine {
+func (c *cluster) must(err error) {
 	c.t.Helper()
-	i := slices.IndexFunc(c.nodes, func(m *machine) bool { return m.name == name })
+	testkit.Must(c.t, err)
+}
+
+// await waits until ok returns true. Its error describes the state for the case of a timeout.
+func (c *cluster) await(what string, ok func(context.Context) (bool, error)) {
+	c.t.Helper()
+	err := testkit.Poll(commandTimeout, func() error {
+		if done, err := ok(c.t.Context()); !done {
+			return errors.Join(errors.New("timed out"), err)
+		}
+		return nil
+	})
+	if err != nil {
+		c.t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// node returns the node with a name.
+func (c *cluster) node(name string) *kubeadm.Node {
+	c.t.Helper()
+	i := slices.IndexFunc(c.nodes, func(n *kubeadm.Node) bool { return n.Name == name })
 	if i < 0 {
 		c.t.Fatalf("there is no node %q", name)
 	}
 	return c.nodes[i]
 }
 
-// other returns the machine that is not m.
-func (c *cluster) other(m *machine) *machine {
-	if c.nodes[0] == m {
+// other returns the node that is not n.
+func (c *cluster) other(n *kubeadm.Node) *kubeadm.Node {
+	if c.nodes[0] == n {
 		return c.nodes[1]
 	}
 	return c.nodes[0]
 }
 
-// awaitReady waits until pods can be scheduled on a node.
-func (c *cluster) awaitReady(m *machine) {
+// shell runs a script on a node. It must succeed.
+func (c *cluster) shell(n *kubeadm.Node, script string) {
 	c.t.Helper()
-	c.Eventually(m.name+" is ready", func(ctx context.Context) (bool, error) {
-		select {
-		case <-m.agent.done:
-			c.t.Fatalf("the agent of %s has exited: %v", m.name, m.agent.err)
-		default:
-		}
-		node, err := c.admin.CoreV1().Nodes().Get(ctx, m.name, metav1.GetOptions{})
+	ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
+	defer cancel()
+	_, err := n.Shell(ctx, script)
+	c.must(err)
+}
+
+// awaitReady waits until pods can be scheduled on a node.
+func (c *cluster) awaitReady(n *kubeadm.Node) {
+	c.t.Helper()
+	c.await(n.Name+" is ready", func(ctx context.Context) (bool, error) {
+		node, err := c.admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 		if err != nil {
 			return false, err
 		}
@@ -161,12 +198,16 @@ func condition(node *v1.Node, kind v1.NodeConditionType) v1.NodeCondition {
 	return v1.NodeCondition{Reason: "no condition " + string(kind)}
 }
 
-// try runs a binary and returns its output.
+// command returns a command that runs on the control plane's node, as the administrator.
+func (c *cluster) command(ctx context.Context, program string, args ...string) *exec.Cmd {
+	return c.plane.Command(ctx, append([]string{"KUBECONFIG=" + c.Kubeconfig(), program}, args...)...)
+}
+
+// try runs a command and returns its output.
 func (c *cluster) try(stdin, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.t.Context()), commandTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig(), "HOME="+filepath.Dir(c.audit))
+	cmd := c.command(ctx, program, args...)
 	cmd.Stdin = strings.NewReader(stdin)
 	cmd.WaitDelay = 10 * time.Second
 	var out bytes.Buffer
@@ -183,7 +224,7 @@ func (c *cluster) kubectl(args ...string) string {
 
 func (c *cluster) kubectlIn(stdin string, args ...string) string {
 	c.t.Helper()
-	out, err := c.try(stdin, kubectlBin, args...)
+	out, err := c.try(stdin, "kubectl", args...)
 	if err != nil {
 		c.t.Fatalf("kubectl %s: %v: %s", strings.Join(args, " "), err, out)
 	}
@@ -200,8 +241,8 @@ func (c *cluster) apply(text string) {
 func (c *cluster) eventually(what string, ok func(out string) bool, args ...string) string {
 	c.t.Helper()
 	var out string
-	c.Eventually(what, func(context.Context) (_ bool, err error) {
-		out, err = c.try("", kubectlBin, args...)
+	c.await(what, func(context.Context) (_ bool, err error) {
+		out, err = c.try("", "kubectl", args...)
 		if err != nil {
 			return false, fmt.Errorf("%w: %s", err, out)
 		}
@@ -232,7 +273,7 @@ func (c *cluster) pods(ctx context.Context, app string) ([]v1.Pod, error) {
 func (c *cluster) awaitPods(app string, n int, ok func(v1.Pod) bool) []v1.Pod {
 	c.t.Helper()
 	var pods []v1.Pod
-	c.Eventually(fmt.Sprintf("%d pods of %s are ready", n, app), func(ctx context.Context) (_ bool, err error) {
+	c.await(fmt.Sprintf("%d pods of %s are ready", n, app), func(ctx context.Context) (_ bool, err error) {
 		pods, err = c.pods(ctx, app)
 		var seen []string
 		for _, p := range pods {
@@ -248,19 +289,12 @@ func (c *cluster) awaitPods(app string, n int, ok func(v1.Pod) bool) []v1.Pod {
 // pod's binding after its node does, so a request that succeeded on retry does not count.
 func (c *cluster) refused() []string {
 	c.t.Helper()
-	data, err := os.ReadFile(c.audit)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	data = data[:bytes.LastIndexByte(data, '\n')+1] // skip a partially written line
+	log := c.kubectl("logs", "--namespace=kube-system", "kube-apiserver-"+c.plane.Name)
 	bad := map[string]string{}
 	asked := 0
-	for line := range bytes.Lines(data) {
+	for line := range strings.Lines(log) {
 		var e auditv1.Event
-		if err := json.Unmarshal(line, &e); err != nil {
-			c.t.Fatalf("audit log: %v", err)
-		}
-		if e.ResponseStatus == nil {
+		if json.Unmarshal([]byte(line), &e) != nil || e.ResponseStatus == nil { // The server's own messages are in the same log.
 			continue
 		}
 		asked++

@@ -10,8 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 )
@@ -47,7 +45,7 @@ spec:
 	if out := c.kubectl("exec", "shell", "--", "sh", "-c", "echo out; echo err >&2"); !strings.Contains(out, "out") || !strings.Contains(out, "err") {
 		c.t.Errorf("exec printed %q", out)
 	}
-	if out, err := c.try("", kubectlBin, "exec", "shell", "--", "sh", "-c", "exit 7"); err == nil || !strings.Contains(out, "exit code 7") {
+	if out, err := c.try("", "kubectl", "exec", "shell", "--", "sh", "-c", "exit 7"); err == nil || !strings.Contains(out, "exit code 7") {
 		c.t.Errorf("exec of a failing command: %v, %q, want exit code 7", err, out)
 	}
 	c.kubectl("wait", "--for=jsonpath={.status.phase}=Running", "pod/echo", "--timeout=4m")
@@ -55,14 +53,11 @@ spec:
 		c.t.Errorf("attach printed %q, want got hello", out)
 	}
 
-	dir := c.t.TempDir()
-	there, back := filepath.Join(dir, "there"), filepath.Join(dir, "back")
-	if err := os.WriteFile(there, []byte("content"), 0o600); err != nil {
-		c.t.Fatal(err)
-	}
+	const there, back = "/mnt/there", "/mnt/back"
+	c.shell(c.plane, "printf content >"+there)
 	c.kubectl("cp", there, "shell:/tmp/file")
 	c.kubectl("cp", "shell:/tmp/file", back)
-	if got, err := os.ReadFile(back); err != nil || string(got) != "content" {
+	if got, err := os.ReadFile(c.plane.Path(back)); err != nil || string(got) != "content" {
 		c.t.Errorf("copied there and back: %q, %v", got, err)
 	}
 
@@ -73,9 +68,9 @@ spec:
 	c.forward(web.Name)
 
 	for _, args := range [][]string{{"top", "nodes"}, {"top", "pods"}} {
-		want := map[string]string{"nodes": c.nodes[1].name, "pods": web.Name}[args[1]]
-		c.Eventually("holdfast "+strings.Join(args, " ")+" shows "+want, func(context.Context) (bool, error) {
-			out, err := c.try("", holdfastBin, append(args, "--kubeconfig", c.Kubeconfig())...)
+		want := map[string]string{"nodes": c.nodes[1].Name, "pods": web.Name}[args[1]]
+		c.await("holdfast "+strings.Join(args, " ")+" shows "+want, func(context.Context) (bool, error) {
+			out, err := c.try("", "holdfast", append(args, "--kubeconfig", c.Kubeconfig())...)
 			return err == nil && strings.Contains(out, want), errors.Join(err, fmt.Errorf("it prints %s", out))
 		})
 	}
@@ -87,8 +82,7 @@ var forwarding = regexp.MustCompile(`Forwarding from 127\.0\.0\.1:(\d+)`)
 // forward sends a request to a pod's web server through kubectl port-forward.
 func (c *cluster) forward(pod string) {
 	c.t.Helper()
-	cmd := exec.CommandContext(c.t.Context(), kubectlBin, "port-forward", "pod/"+pod, ":8080")
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig(), "HOME="+filepath.Dir(c.audit))
+	cmd := c.command(c.t.Context(), "kubectl", "port-forward", "pod/"+pod, ":8080")
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -105,7 +99,7 @@ func (c *cluster) forward(pod string) {
 	if found == nil {
 		c.t.Fatalf("port-forward said %q, %v", line, err)
 	}
-	client := &http.Client{Timeout: commandTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: commandTimeout, Transport: &http.Transport{DialContext: c.plane.Dial, DisableKeepAlives: true}}
 	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://127.0.0.1:"+found[1]+"/healthz", http.NoBody)
 	if err != nil {
 		c.t.Fatal(err)

@@ -1,4 +1,3 @@
-// Package cluster tests a whole cluster on one host: a real control plane, and nodes that each have
-// their own network namespace, a private containerd and a built binary, `holdfast kubelet` or
-// `holdfast-kubelet`, with a configuration file such as a user would write.
+// Package cluster tests a whole cluster on one host. The real kubeadm sets up a control plane and two
+// nodes, which run `holdfast kubelet` and `holdfast-kubelet` under the unit that Holdfast ships.
 package cluster

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +14,9 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestTwoNodes checks that two nodes and a control plane form a working cluster: workloads run,
@@ -37,7 +37,7 @@ func TestTwoNodes(t *testing.T) {
 		{"pods leave a node that died, and are ended when it is back", (*cluster).death},
 		{"a CronJob has run", (*cluster).cron},
 		{"nothing that a node asked was forbidden", (*cluster).allowed},
-		{"a machine with systemd joins as kubeadm has it", (*cluster).kubeadmNode},
+		{"a node survives a crash, and joins again after a reset", (*cluster).kubeadmNode},
 	} {
 		if !t.Run(part.name, func(t *testing.T) { part.run(c.in(t)) }) {
 			return // the next subtest uses the same cluster
@@ -143,7 +143,7 @@ spec:
   accessModes: [ReadWriteOnce]
   storageClassName: local
   persistentVolumeReclaimPolicy: Retain
-  local: {path: %[2]s}
+  local: {path: /mnt/disk}
   nodeAffinity:
     required:
       nodeSelectorTerms:
@@ -159,13 +159,12 @@ spec:
 
 // workloads runs one workload of each kind.
 func (c *cluster) workloads() {
-	for _, m := range c.nodes {
-		disk := m.in.Path("disk")
-		m.must("create a disk", os.MkdirAll(disk, 0o755))
-		c.apply(fmt.Sprintf(localVolume, m.name, disk))
+	for _, n := range c.nodes {
+		c.shell(n, "mkdir /mnt/disk")
+		c.apply(fmt.Sprintf(localVolume, n.Name))
 	}
 	first := c.nodes[0]
-	first.must("write a static pod", os.WriteFile(filepath.Join(first.staticPods(), "pod.yaml"), []byte(staticPod), 0o644))
+	testkit.WriteFile(c.t, first.Path("/etc/kubernetes/manifests/pod.yaml"), staticPod)
 	c.apply(workloads)
 
 	c.kubectl("rollout", "status", "deployment/web", "--timeout=4m")
@@ -174,7 +173,7 @@ func (c *cluster) workloads() {
 	c.kubectl("set", "env", "deployment/web", "RELEASE=two")
 	c.kubectl("rollout", "status", "deployment/web", "--timeout=4m")
 	web := c.awaitPods("web", 4, func(p v1.Pod) bool { return p.Spec.Containers[0].Env[0].Value == "two" })
-	c.Eventually("the status of a pod is of its last generation", func(ctx context.Context) (bool, error) {
+	c.await("the status of a pod is of its last generation", func(ctx context.Context) (bool, error) {
 		pod, err := c.admin.CoreV1().Pods(metav1.NamespaceDefault).Get(ctx, web[0].Name, metav1.GetOptions{})
 		return err == nil && pod.Generation > 0 && pod.Status.ObservedGeneration == pod.Generation, err
 	})
@@ -193,13 +192,13 @@ func (c *cluster) workloads() {
 	c.kubectl("wait", "--for=condition=Complete", "job/once", "--timeout=4m")
 	c.kubectl("rollout", "status", "statefulset/store", "--timeout=4m")
 	for _, p := range c.awaitPods("store", 2, nil) {
-		c.Eventually("the disk of "+p.Spec.NodeName+" says "+p.Name, func(context.Context) (bool, error) {
-			names, err := os.ReadFile(c.node(p.Spec.NodeName).in.Path("disk", "names"))
+		c.await("the disk of "+p.Spec.NodeName+" says "+p.Name, func(context.Context) (bool, error) {
+			names, err := os.ReadFile(c.node(p.Spec.NodeName).Path("/mnt/disk/names"))
 			return string(names) == p.Name, errors.Join(err, fmt.Errorf("it says %q", names))
 		})
 	}
 	static := c.awaitPods("static", 1, nil)[0]
-	if want := "of-a-file-" + first.name; static.Name != want || static.Annotations[v1.MirrorPodAnnotationKey] == "" {
+	if want := "of-a-file-" + first.Name; static.Name != want || static.Annotations[v1.MirrorPodAnnotationKey] == "" {
 		c.t.Errorf("got mirror %s %v, want %s", static.Name, static.Annotations, want)
 	}
 }
@@ -227,13 +226,9 @@ spec:
 	c.eventually("the pod sees the update", prints("fast"), read...)
 
 	token := c.kubectl("exec", "reader", "--", "cat", "/var/run/secrets/kubernetes.io/serviceaccount/token")
-	client, err := kubernetes.NewForConfig(&rest.Config{
-		Host: c.URL(), BearerToken: strings.TrimSpace(token), TLSClientConfig: rest.TLSClientConfig{CAData: c.CA()},
-	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	who, err := client.AuthenticationV1().SelfSubjectReviews().Create(c.t.Context(), &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
+	config := rest.AnonymousClientConfig(c.adminConfig())
+	config.BearerToken = strings.TrimSpace(token)
+	who, err := c.client(config).AuthenticationV1().SelfSubjectReviews().Create(c.t.Context(), &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if want := "system:serviceaccount:default:default"; err != nil || who.Status.UserInfo.Username != want {
 		c.t.Fatalf("with the pod's token: %v, %v, want %s", who, err, want)
 	}
@@ -252,7 +247,7 @@ func (c *cluster) cron() {
 // allowed checks that the node authorizer and NodeRestriction permitted every request of the nodes.
 // The CronJob keeps creating pods, so a node may be about to retry.
 func (c *cluster) allowed() {
-	c.Eventually("nothing stays forbidden", func(context.Context) (bool, error) {
+	c.await("nothing stays forbidden", func(context.Context) (bool, error) {
 		refused := c.refused()
 		return len(refused) == 0, fmt.Errorf("forbidden: %s", strings.Join(refused, "\n"))
 	})
