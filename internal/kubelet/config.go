@@ -125,6 +125,8 @@ type Config struct {
 	// Joined means that the API server is a cluster's, which many nodes share. The kubelet then
 	// backs off for longer. It also polls claims, because the node authorizer does not let it watch them.
 	Joined bool
+	// StatusStartDelay is [podstatus.Config.StartDelay]. Default: none, as upstream.
+	StatusStartDelay time.Duration
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.

@@ -88,6 +88,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Probes:           probes,
 		HostIPs:          e.nodeInfo.HostIPs,
 		Devices:          devices.health,
+		StartDelay:       e.StatusStartDelay,
 		Log:              e.logger("podstatus"),
 	})
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
@@ -83,6 +84,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
+		StatusStartDelay:   2 * time.Second, // The API server shares the CPU with the pods that start.
 		CheckLocalVolume:   storage.checkMount,
 		CheckHostPath:      storage.checkHostPath,
 		APIFailed:          api.store.isDamaged,

@@ -10,8 +10,8 @@
 //
 //   - A pod is reported as Succeeded or Failed only when none of its containers
 //     is running, and never leaves those phases.
-//   - Changes to one pod are coalesced, sent immediately and in order, and
-//     retried with backoff.
+//   - Changes to one pod are coalesced, sent in order, and retried with backoff. They are sent
+//     immediately, except as Config.StartDelay says.
 //   - Callers never block on the API server.
 //
 // Run's goroutine takes entries from the queue and starts one goroutine per request, at most
@@ -56,6 +56,10 @@ type Config struct {
 	// Devices returns the health of a regular container's devices. It must not block. Optional.
 	Devices func(pod *v1.Pod, container string) []v1.ResourceStatus
 
+	// StartDelay is how long a status waits for a newer one, if it says only that the pod's containers
+	// are being created. A pod that starts within that time costs one patch instead of three. Optional.
+	StartDelay time.Duration
+
 	Parallel     int           // maximum concurrent patches; default 8
 	RetryMin     time.Duration // initial backoff after a failed patch; default 100 ms, doubled each time
 	RetryMax     time.Duration // maximum backoff; default 10 s
@@ -95,6 +99,7 @@ type Manager struct {
 	entries  map[types.UID]*entry
 	queue    []*entry // dirty entries that are not in flight, oldest first
 	inFlight int      // entries that are being sent
+	flushing bool     // Run is about to return
 }
 
 // An entry is the state of one pod.
@@ -135,6 +140,8 @@ type entry struct {
 	sending  bool // a request is in flight
 	failures int
 	retryAt  time.Time // end of the backoff
+	// startingSince is when the StartDelay of the unsent status began. It is zero if none has begun.
+	startingSince time.Time
 }
 
 // New returns a Manager. It sends nothing until Run is called.
@@ -473,7 +480,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	m.send(ctx, func() bool { return false })
 	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.cfg.FlushTimeout)
 	defer cancel()
-	m.retryNow()
+	m.endDelays()
 	m.send(flush, m.idle)
 	return nil
 }

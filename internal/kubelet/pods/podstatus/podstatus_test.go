@@ -16,6 +16,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -30,11 +31,13 @@ type world struct {
 	stop        func()
 }
 
-func newWorld(t *testing.T, pods ...*v1.Pod) *world {
+func newWorld(t *testing.T, pods ...*v1.Pod) *world { return newDelayedWorld(t, 0, pods...) }
+
+func newDelayedWorld(t *testing.T, startDelay time.Duration, pods ...*v1.Pod) *world {
 	w := &world{t: t, api: newFakeAPI(t, pods...)}
 	w.running.Store(true)
 	w.Manager = New(Config{
-		Log: slog.New(slog.DiscardHandler), Pods: w.api.in,
+		Log: slog.New(slog.DiscardHandler), Pods: w.api.in, StartDelay: startDelay,
 		Terminating:      func(types.UID) bool { return w.terminating.Load() },
 		CouldHaveRunning: func(types.UID) bool { return w.running.Load() },
 	})
@@ -99,6 +102,36 @@ func TestLifeInAPI(t *testing.T) {
 			t.Error("not forgotten")
 		}
 	})
+}
+
+func TestStartDelay(t *testing.T) {
+	const pending, running = "patch web : <nil>", "patch web Running: <nil>" // a patch omits a phase that is unchanged
+	for name, test := range map[string]struct {
+		then func(*world, *v1.Pod)
+		want string
+	}{
+		"the pod starts":  {func(w *world, p *v1.Pod) { w.Report(p, seen("a:running"), nil) }, running},
+		"the pod is slow": {func(*world, *v1.Pod) { time.Sleep(time.Second) }, pending},
+		"its pull fails": {func(w *world, p *v1.Pod) {
+			w.Report(p, nil, map[string]reason.Wait{"a": {Reason: "ErrImagePull", Message: "not found"}})
+		}, pending},
+		"the agent stops": {func(w *world, _ *v1.Pod) { w.stop() }, pending},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := pod(v1.RestartPolicyAlways, "a")
+				p.Status.Phase = v1.PodPending
+				w := newDelayedWorld(t, 2*time.Second, p)
+				p = w.api.get("web")
+				w.Observe(p)
+				w.Report(p, nil, nil)
+				time.Sleep(time.Second)
+				w.wantCalls()
+				test.then(w, p)
+				w.wantCalls(test.want)
+			})
+		})
+	}
 }
 
 func TestFinishedBeforeItIsDeleted(t *testing.T) {

@@ -80,7 +80,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 	m.queue = slices.DeleteFunc(m.queue, func(e *entry) bool { return !e.dirty || e.sending })
 	wait := m.cfg.RetryMax
 	for _, e := range m.queue {
-		if until := e.retryAt.Sub(now); until > 0 {
+		if until := max(e.retryAt.Sub(now), m.startDelayLocked(e, now)); until > 0 {
 			wait = min(wait, until)
 			continue
 		}
@@ -90,6 +90,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		}
 		e.dirty = false
 		e.sending = true
+		e.startingSince = time.Time{}
 		m.inFlight++
 		return &job{
 			entry: e, status: *e.status.DeepCopy(), api: e.api,
@@ -97,6 +98,28 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		}, 0
 	}
 	return nil, wait
+}
+
+// startDelayLocked returns what is left of an entry's StartDelay, which it begins if necessary.
+func (m *Manager) startDelayLocked(e *entry, now time.Time) time.Duration {
+	isNew := e.api != nil && e.api.Status.Phase == v1.PodPending && e.api.DeletionTimestamp == nil
+	if m.flushing || !isNew || !isStarting(&e.status) {
+		return 0
+	}
+	if e.startingSince.IsZero() {
+		e.startingSince = now
+	}
+	return e.startingSince.Add(m.cfg.StartDelay).Sub(now)
+}
+
+// isStarting reports whether a status says only that the pod's first containers are being created.
+func isStarting(s *v1.PodStatus) bool {
+	hasNews := func(c v1.ContainerStatus) bool {
+		waiting := c.State.Waiting
+		return waiting == nil || waiting.Message != "" || c.LastTerminationState.Terminated != nil
+	}
+	return s.Phase == v1.PodPending && s.Reason == "" &&
+		!slices.ContainsFunc(s.InitContainerStatuses, hasNews) && !slices.ContainsFunc(s.ContainerStatuses, hasNews)
 }
 
 // complete records the outcome of a job. api is the response to the patch, or nil if no patch was
@@ -248,10 +271,11 @@ func statusPatch(api *v1.Pod, status v1.PodStatus) ([]byte, error) {
 	return patch, nil
 }
 
-// retryNow cancels all backoffs.
-func (m *Manager) retryNow() {
+// endDelays makes all dirty entries due.
+func (m *Manager) endDelays() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.flushing = true
 	for _, e := range m.entries {
 		e.retryAt = time.Time{}
 	}
