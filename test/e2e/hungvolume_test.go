@@ -39,6 +39,18 @@ func TestHungVolume(t *testing.T) {
 	n.running("hung-edge-1")
 }
 
+// TestDownWithHungManifests stops a node whose agent is blocked on the manifest directory.
+func TestDownWithHungManifests(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.write("web.yaml", demoPod("web", "serve", ""))
+	n.running("web-edge-1")
+	fs := hangingfs.Mount(t, n.root+"/manifests")
+	fs.Hang()
+	fs.AwaitAsked(t)
+	n.wantOutput(n.holdfast("down"), "the agent did not stop", "web")
+}
+
 // TestHungVolumeStats hangs the volume of a running pod. Its stats become stale and are then
 // dropped; other stats, the Summary and node shutdown are unaffected.
 func TestHungVolumeStats(t *testing.T) {
