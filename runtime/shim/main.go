@@ -1,4 +1,5 @@
-// Command shim is containerd's shim for runc, limited to one CPU at a time.
+// Command shim is containerd's shim for runc, limited to one CPU at a time. It also delivers the whole
+// input of an executed process; see outputHolder.
 //
 // containerd gives a shim four CPUs, and the shim collects its garbage every 30 s, which wakes a
 // thread for each. A shim only waits for processes and copies their output, so one CPU is enough.
@@ -7,14 +8,23 @@ package main
 
 import (
 	"context"
+	"os"
 	"runtime"
 
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/manager"
 	_ "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/task/plugin" // registers the task service
 	"github.com/containerd/containerd/v2/pkg/shim"
+	"github.com/containerd/containerd/v2/plugins"
+	"github.com/containerd/plugin"
+	"github.com/containerd/plugin/registry"
 )
 
 func main() {
 	runtime.GOMAXPROCS(1)
+	registry.Register(&plugin.Registration{
+		Type:   plugins.TTRPCPlugin,
+		ID:     "exec-output",
+		InitFn: func(*plugin.InitContext) (any, error) { return &outputHolder{held: map[execID][]*os.File{}}, nil },
+	})
 	shim.RunShim(context.Background(), manager.NewShimManager("io.containerd.runc.v2"))
 }

@@ -124,6 +124,12 @@ func testExecInput(t *testing.T, n *node) {
 	if got, want := n.kubectlIn("from stdin", "exec", "-i", "reader", "--", "cat"), "from stdin"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+	// The process closes its output before it has read its input.
+	const size = 4 << 20
+	n.kubectlIn(strings.Repeat("x", size), "exec", "-i", "reader", "--", "sh", "-c", "exec cat >/dev/shm/copy 2>&1")
+	if got := n.kubectl("exec", "reader", "--", "sh", "-c", "wc -c </dev/shm/copy"); strings.TrimSpace(got) != fmt.Sprint(size) {
+		t.Errorf("the copy has %s bytes, want %d", got, size)
+	}
 	n.kubectl("delete", "pod", "reader", "--grace-period=1", "--timeout=3m")
 }
 
