@@ -154,6 +154,26 @@ func TestHostDirectoryWaitsForItsDisk(t *testing.T) {
 	n.holdfast("down")
 }
 
+// TestCrashingEditLeavesOldPod breaks a Deployment that has no probe. Its new pod is ready for a moment.
+func TestCrashingEditLeavesOldPod(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.importBusybox()
+	write := func(script string) {
+		n.write("web.yaml", `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, template: {
+  metadata: {labels: {app: web}}, spec: {terminationGracePeriodSeconds: 1, containers: [{name: main, image: "`+busyboxImage+`", command: [sh, -c, "`+script+`"]}]}}}}`)
+	}
+	write("sleep 100000")
+	n.waitForApp("web")
+	old := n.podsOfApp("web")[0]
+
+	write("sleep 0.5; exit 1")
+	n.awaitProblem(health.RolledBack, "")
+	if now := n.pod(old.Name); now == nil || now.DeletionTimestamp != nil {
+		t.Error("the rollout has removed the working pod")
+	}
+}
+
 // TestDiskIsMountedLate mounts a disk over the hostPath volume of a running pod.
 func TestDiskIsMountedLate(t *testing.T) {
 	t.Parallel()

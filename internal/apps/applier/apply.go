@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -120,7 +121,7 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
-	r.complete(key, obj)
+	r.complete(key, d, obj)
 	if isExpiringJob(obj) && r.hasRun(key, d) {
 		return "", nil
 	}
@@ -145,7 +146,7 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
-	r.complete(key, obj)
+	r.complete(key, d, obj)
 	if r.autoscaled[key] {
 		if err := r.yieldReplicas(ctx, gvr, obj); err != nil {
 			return "", err
@@ -182,11 +183,14 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	return ownedFields(result), nil
 }
 
-// complete adds what the node sets in a workload: its stamp and its default strategy.
-func (r *round) complete(key manifest.Key, obj *unstructured.Unstructured) {
+// complete adds what the node sets in a workload: its stamp and the defaults for its rollouts.
+func (r *round) complete(key manifest.Key, d manifest.Document, obj *unstructured.Unstructured) {
 	stampTemplate(obj, r.stamps[key])
 	if r.recreates[key] {
 		SetRecreate(obj.Object)
+	}
+	if key.Kind == "Deployment" && poddata.DefaultsToMinReady(d.Written) {
+		SetMinReady(obj.Object)
 	}
 }
 

@@ -26,6 +26,11 @@ func SetRecreate(deployment map[string]any) {
 	mapping(deployment, "spec")["strategy"] = map[string]any{"type": string(appsv1.RecreateDeploymentStrategyType)}
 }
 
+// SetMinReady sets the default minReadySeconds in a Deployment, or in a patch of a Deployment.
+func SetMinReady(deployment map[string]any) {
+	mapping(deployment, "spec")["minReadySeconds"] = int64(poddata.MinReadySeconds)
+}
+
 // isRolling reports whether a Deployment may have pods of an earlier template in a rolling update.
 func isRolling(d *appsv1.Deployment) bool {
 	isObserved := d.Generation == 1 || d.Status.ObservedGeneration >= d.Generation // a new object has one template

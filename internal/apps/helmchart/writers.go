@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
 // newestObjects returns the objects of the release's newest revision. Helm stores a revision before it writes
@@ -30,7 +31,7 @@ func (o *operation) newestObjects(ctx context.Context) ([]*unstructured.Unstruct
 	return c.objects(o.release.Namespace)
 }
 
-// writeDeployment forwards the creation or the patch of a Deployment, with the default strategy if that applies.
+// writeDeployment forwards the creation or the patch of a Deployment, with the defaults for its rollouts that apply.
 // The decision needs the rendered object, because a patch contains only what changes.
 func (g *guard) writeDeployment(req *http.Request, t target, body []byte) (*http.Response, error) {
 	if req.URL.Query().Has("dryRun") || req.Header.Get("Content-Type") == string(types.JSONPatchType) {
@@ -50,15 +51,25 @@ func (g *guard) writeDeployment(req *http.Request, t target, body []byte) (*http
 	if err != nil {
 		return statusResponse(err)
 	}
+	written, err := objects[i].MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	if !recreates && !poddata.DefaultsToMinReady(written) {
+		return g.send(req, body)
+	}
+
+	var content map[string]any
+	if err := yaml.Unmarshal(body, &content); err != nil {
+		return nil, fmt.Errorf("decode Helm's request for %s: %w", key, err)
+	}
 	if recreates {
-		var content map[string]any
-		if err := yaml.Unmarshal(body, &content); err != nil {
-			return nil, fmt.Errorf("decode Helm's request for %s: %w", key, err)
-		}
 		applier.SetRecreate(content)
-		if body, err = json.Marshal(content); err != nil {
-			return nil, err
-		}
+	} else {
+		applier.SetMinReady(content)
+	}
+	if body, err = json.Marshal(content); err != nil {
+		return nil, err
 	}
 	return g.send(req, body)
 }

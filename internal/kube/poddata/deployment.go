@@ -36,6 +36,31 @@ func DefaultsToRecreate(written []byte) bool {
 	return d.Spec.Strategy == appsv1.DeploymentStrategy{} && RunsAlone(&d)
 }
 
+// MinReadySeconds is the default for a Deployment that [DefaultsToMinReady].
+const MinReadySeconds = 5
+
+// DefaultsToMinReady reports whether an object is a Deployment with a rolling update that has no way to tell a
+// working pod from one that is about to crash. Such a pod is ready as soon as it starts, so the rollout would
+// remove the old pod at once. written is the object as JSON, without the API's defaults.
+func DefaultsToMinReady(written []byte) bool {
+	var d appsv1.Deployment
+	var stated struct {
+		Spec struct {
+			MinReadySeconds *int32 `json:"minReadySeconds"`
+		} `json:"spec"`
+	}
+	if json.Unmarshal(written, &d) != nil || json.Unmarshal(written, &stated) != nil ||
+		d.GroupVersionKind() != appsv1.SchemeGroupVersion.WithKind("Deployment") {
+		return false
+	}
+	isRolling := d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType && !DefaultsToRecreate(written)
+	hasProbe := slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(c corev1.Container) bool {
+		return c.ReadinessProbe != nil || c.StartupProbe != nil
+	})
+	deadline := d.Spec.ProgressDeadlineSeconds // The API requires it to be the longer time.
+	return isRolling && !hasProbe && stated.Spec.MinReadySeconds == nil && (deadline == nil || *deadline > MinReadySeconds)
+}
+
 // Surges reports whether a rollout creates a new pod before it deletes an old one. d has the API's defaults.
 func Surges(d *appsv1.Deployment) bool {
 	rolling := d.Spec.Strategy.RollingUpdate

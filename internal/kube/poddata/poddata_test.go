@@ -55,6 +55,28 @@ func TestDefaultsToRecreate(t *testing.T) {
 	}
 }
 
+func TestDefaultsToMinReady(t *testing.T) {
+	for name, test := range map[string]struct {
+		spec, container string
+		want            bool
+	}{
+		"the shortest":        {want: true},
+		"a rolling update":    {spec: `"strategy": {"type": "RollingUpdate"},`, want: true},
+		"a liveness probe":    {container: `"livenessProbe": {}`, want: true},
+		"a readiness probe":   {container: `"readinessProbe": {}`},
+		"a startup probe":     {container: `"startupProbe": {}`},
+		"its own time":        {spec: `"minReadySeconds": 0,`},
+		"a short deadline":    {spec: `"progressDeadlineSeconds": 5,`},
+		"Recreate":            {spec: `"strategy": {"type": "Recreate"},`},
+		"Recreate by default": {container: `"ports": [{"hostPort": 80}]`},
+	} {
+		written := `{"apiVersion": "apps/v1", "kind": "Deployment", "spec": {` + test.spec + `"template": {"spec": {"containers": [{` + test.container + `}]}}}}`
+		if got := DefaultsToMinReady([]byte(written)); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
+}
+
 func TestOverlaps(t *testing.T) {
 	for _, tc := range []struct {
 		a, b Location

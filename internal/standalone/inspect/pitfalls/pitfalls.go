@@ -107,7 +107,7 @@ func readyAtOnce(d manifest.Document, deployment *appsv1.Deployment) []health.Pr
 	for i, c := range spec.Template.Spec.Containers {
 		if len(c.Ports) > 0 && c.Ports[0].Protocol == corev1.ProtocolTCP && c.ReadinessProbe == nil && c.StartupProbe == nil {
 			return warn(d, fmt.Sprintf("spec.template.spec.containers[%d]", i),
-				"an update removes the old pod as soon as the new container starts, even if it then crashes",
+				"an update removes the old pod a few seconds after the new container has started, even if that does not serve yet",
 				fmt.Sprintf(`add "readinessProbe: {tcpSocket: {port: %d}}", or one with httpGet`, c.Ports[0].ContainerPort))
 		}
 	}
