@@ -32,7 +32,7 @@ const (
 	PodCreateFailed Code = "PodCreateFailed"
 	// RolloutStuck means that a Deployment has exceeded its progress deadline for no other known cause.
 	RolloutStuck Code = "RolloutStuck"
-	// JobFailed means that a Job, or the last run of a CronJob, has failed.
+	// JobFailed means that a Job, or the last run of a CronJob, has failed or keeps failing.
 	JobFailed Code = "JobFailed"
 	// RunsOverlap means that three or more runs of a CronJob have started since its last success, and have not ended.
 	RunsOverlap Code = "RunsOverlap"

@@ -69,6 +69,30 @@ func (e *evaluation) jobProblems() []health.Problem {
 		}
 		problems = append(problems, p)
 	}
+	return append(problems, e.retryingJobs(lastPods, affected(problems))...)
+}
+
+// failedAttempts is the number of failed pods at which a Job that still retries is reported. With the default
+// backoffLimit, it would fail only after ten minutes.
+const failedAttempts = 3
+
+// retryingJobs reports the unfinished Jobs that keep failing, at most one for each workload that is not in reported.
+func (e *evaluation) retryingJobs(lastPods map[types.UID]*v1.Pod, reported sets.Set[health.Object]) []health.Problem {
+	var problems []health.Problem
+	for _, job := range e.Jobs {
+		owner, pod := e.owners[job.UID], lastPods[job.UID]
+		isFailing := workloads.Outcome(job) == nil && job.Status.Failed >= failedAttempts && job.Status.Succeeded == 0
+		if !isFailing || pod == nil || reported.Has(owner) {
+			continue
+		}
+		reported.Insert(owner)
+		cause, log := e.failure(pod)
+		problems = append(problems, health.Problem{
+			Code: health.JobFailed, Severity: health.Warning, Object: owner, Pod: pod.Name, Log: log, Since: job.CreationTimestamp.Time,
+			Message: fmt.Sprintf("%d attempts have failed: %s", job.Status.Failed, cause),
+			Hint:    "remove the cause; the Job tries again until it reaches its backoffLimit",
+		})
+	}
 	return problems
 }
 

@@ -311,6 +311,13 @@ func TestWorkloads(t *testing.T) {
 			"error JobFailed Job ns/once: container c exited with code 3 (BackoffLimitExceeded)",
 		},
 		"a Job that retries": {[]string{job("once", "", "11:00", "Suspended"), pod("a", owned("Job", "once"), "phase: Failed")}, ""},
+		"a Job that keeps failing": {
+			[]string{
+				object("batch/v1", "Job", "once", "creationTimestamp: "+at("11:00"), "status: {failed: 3}"),
+				pod("a", owned("Job", "once"), "phase: Failed, "+container("state: {terminated: {exitCode: 3}}")),
+			},
+			"warning JobFailed Job ns/once: 3 attempts have failed: container c exited with code 3",
+		},
 		"the last run failed": {
 			[]string{cronJob(daily, ""), job("n1", ofNightly, "09:00", "Failed"), job("n2", ofNightly, "10:00", "Failed"), job("n3", ofNightly, "11:00", "Suspended")},
 			"error JobFailed CronJob ns/nightly: the last run failed: too often (BackoffLimitExceeded)",
