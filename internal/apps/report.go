@@ -184,7 +184,7 @@ func (a *application) rolledBackProblem() health.Problem {
 	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
-		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s"; or edit the application`, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s", or name another tag in the file`, shellword.Quote(a.name))
 	}
 	if a.Phase == revision.OnTrial && !a.IsRestarting() {
 		p.Hint = fmt.Sprintf(`revision %d has been applied since, and is on trial; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
@@ -194,7 +194,7 @@ func (a *application) rolledBackProblem() health.Problem {
 
 // failureProblem returns an error for a failure, which is nil for a rollback that the owner has requested.
 func (a *application) failureProblem(code health.Code, what string, f *rollout.Failure) health.Problem {
-	f = cmp.Or(f, &rollout.Failure{Message: "the operator has requested it"})
+	f = cmp.Or(f, &rollout.Failure{Message: `requested with "holdfast rollback"`})
 	at := a.placeOf(f.Object)
 	p := at.Problem("", "", what+": "+f.Message, "")
 	p.Code = code

@@ -113,7 +113,7 @@ func TestScheduledBackups(t *testing.T) {
 		truncate -s 1G sparse; echo odd >$'\xff[*'; chown 12:34 . note; chmod 4750 dir/bulk; head -c 8192 /dev/zero >mapped`)
 
 	n.subtest("the first backup creates the repository", func(*testing.T) {
-		n.wantOutput(n.holdfast("backup", "--now"), "Keep these away from this host", repo.passwordFile, "Backup complete")
+		n.wantOutput(n.holdfast("backup", "--now"), "Store a copy of these outside this host", repo.passwordFile, "Backup complete")
 		n.wantOutput(n.holdfast("status", "-o", "wide"), "default/app", "consistent", hostDir)
 		n.wantBackupProblems()
 		if got := n.latest("note"); got != "original\n" {
@@ -198,7 +198,7 @@ func testMappedWrites(n *node, path string) {
 				n.t.Fatal(err)
 			}
 		}
-		n.wantOutput(n.holdfast("backup", "--now"), "frozen while the changed files are set aside: "+appPod)
+		n.wantOutput(n.holdfast("backup", "--now"), "frozen while the changed files are copied: "+appPod)
 		if got := n.latest("mapped"); !strings.HasPrefix(got, text) {
 			n.t.Errorf("the backup has %.5q, want %q", got, text)
 		}

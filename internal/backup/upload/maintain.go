@@ -143,6 +143,6 @@ func (u *job) forgetExpired(ctx context.Context, drafts bool) error {
 	if len(remove) == 0 {
 		return nil
 	}
-	u.Progress.Step(fmt.Sprintf("removing %d snapshots that have expired or were drafts", len(remove)))
+	u.Progress.Step(fmt.Sprintf("removing temporary and expired snapshots: %d", len(remove)))
 	return u.withLock(ctx, func() error { return u.restic.Forget(ctx, remove) })
 }

@@ -78,7 +78,7 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 		}
 	}
 	if len(done.Prerequisites) > 0 {
-		out.Step("Keep these away from this host, such as in a password manager. A restore needs them, and no backup has them:")
+		out.Step("Store a copy of these outside this host, for example in a password manager. A restore needs them, and no backup has them:")
 		for _, p := range done.Prerequisites {
 			out.Step(fmt.Sprintf("  %-34s %s", p.What, p.Where))
 		}

@@ -112,7 +112,8 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 		problems = append(problems, health.Problem{
 			Code: health.NodePortUnrestricted, Severity: health.Warning, Object: object, Field: "spec.allocateLoadBalancerNodePorts",
 			Message: fmt.Sprintf("the source ranges do not apply to node port %s, which is open to all clients", strings.Join(open, ", ")),
-			Hint:    "set the field to false, remove any nodePort, and recreate the Service",
+			Hint: "a Service retains its node ports, so set the field to false and remove any nodePort, and then delete the Service with " +
+				"holdfast kubectl delete service; the node creates it again from its file",
 		})
 	}
 	return problems

@@ -9,6 +9,8 @@ type Workload struct {
 	Ready   int32         `json:"ready"`
 	Desired int32         `json:"desired"`
 	State   WorkloadState `json:"state"`
+	// HostPorts are the host ports of its pods, as ADDRESS:PORT. The address is "*" for all addresses.
+	HostPorts []string `json:"hostPorts,omitempty"`
 	// Message is the message of the workload's first problem.
 	Message string `json:"message,omitempty"`
 }

@@ -26,7 +26,7 @@ type allowance struct {
 	promised int64 // what the members are expected to copy
 }
 
-func (*uploader) purpose() string { return "while the changed files are set aside" }
+func (*uploader) purpose() string { return "while the changed files are copied" }
 
 // prepare creates a scratch directory on the first disk that can take the changed files of a volume.
 func (u *uploader) prepare(ctx context.Context, m *member) (err error) {

@@ -24,6 +24,11 @@ func TestSummary(t *testing.T) {
 			r.Services = r.Services[:1]
 			want.Addresses = []string{"10.96.0.2:5432"}
 		},
+		"a host port": func(r *control.Report, _ *control.Application, want *Summary) {
+			r.Services = r.Services[:1]
+			r.Workloads[0].HostPorts = []string{"127.0.0.1:8081"}
+			want.Addresses = r.Workloads[0].HostPorts
+		},
 		"an error of an object in its files": func(r *control.Report, _ *control.Application, want *Summary) {
 			r.Problems = []health.Problem{{Object: health.ParseObject("Certificate a/web")}}
 			want.State = Degraded

@@ -36,8 +36,8 @@ type Summary struct {
 	// Ready and Desired count pods, apart from those of Jobs.
 	Ready   int32 `json:"ready"`
 	Desired int32 `json:"desired"`
-	// Addresses are the host names, or else the first address of each Service that other hosts reach, or
-	// else those of the other Services.
+	// Addresses are the host names, or else the first address of each Service that other hosts reach and
+	// the host ports, or else those of the other Services.
 	Addresses []string `json:"addresses,omitempty"`
 	Backup    Backup   `json:"backup,omitzero"`
 }
@@ -90,6 +90,9 @@ func (d Details) addresses() []string {
 		default:
 			external = append(external, s.Addresses[0])
 		}
+	}
+	for _, w := range d.Workloads {
+		external = append(external, w.HostPorts...)
 	}
 	if len(external) > 0 {
 		return external

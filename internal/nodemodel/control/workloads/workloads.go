@@ -2,6 +2,7 @@ package workloads
 
 import (
 	"cmp"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -211,12 +212,28 @@ func Summarize(all []Workload, problems []health.Problem) []control.Workload {
 			Ready:     w.Ready,
 			Desired:   w.Desired,
 			State:     w.state(p),
+			HostPorts: w.hostPorts(),
 		}
 		if p != nil {
 			rows[i].Message = p.Message
 		}
 	}
 	return rows
+}
+
+// hostPorts returns [control.Workload.HostPorts].
+func (w Workload) hostPorts() (addresses []string) {
+	if w.Template == nil {
+		return nil
+	}
+	for _, c := range w.Template.Spec.Containers {
+		for _, port := range c.Ports {
+			if port.HostPort != 0 {
+				addresses = append(addresses, net.JoinHostPort(cmp.Or(port.HostIP, "*"), strconv.Itoa(int(port.HostPort))))
+			}
+		}
+	}
+	return slices.Compact(addresses) // TCP and UDP may use one number.
 }
 
 // blockingClaim returns the error of a claim without which the workload cannot get its pods, or nil. The

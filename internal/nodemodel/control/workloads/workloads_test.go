@@ -73,6 +73,15 @@ func TestSummarize(t *testing.T) {
 	}
 }
 
+func TestHostPorts(t *testing.T) {
+	const document = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: dns}, spec: {template: {spec: {containers: [{name: c, ports: [
+  {hostPort: 53}, {hostPort: 53, protocol: UDP}, {containerPort: 9153}, {hostPort: 8080, hostIP: "::1"}]}]}}}}`
+	got := Summarize(objects(t, document).Workloads(), nil)[0].HostPorts
+	if diff := cmp.Diff([]string{"*:53", "[::1]:8080"}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
 func TestWorkloadWithAFailedClaimIsStuck(t *testing.T) {
 	const set = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db, namespace: ns}, status: {readyReplicas: %d}, spec: {
 		volumeClaimTemplates: [{metadata: {name: data}}], template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: shared}}]}}}}`

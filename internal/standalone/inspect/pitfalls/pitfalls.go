@@ -28,7 +28,7 @@ const (
 // command, which may contain a password.
 func Find(docs []manifest.Document) []health.Problem {
 	in := newInput(docs)
-	warnings := sharedNamespace(docs)
+	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs))
 	for _, d := range docs {
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
@@ -68,6 +68,34 @@ func sharedNamespace(docs []manifest.Document) []health.Problem {
 		}
 	}
 	return nil
+}
+
+// sharedPorts warns of a LoadBalancer that asks for the same port of the host as an earlier one. In a cloud, each
+// would have its own address.
+func sharedPorts(docs []manifest.Document) []health.Problem {
+	type hostPort struct {
+		address  string
+		protocol corev1.Protocol
+		port     int32
+	}
+	var warnings []health.Problem
+	first := map[hostPort]manifest.Key{}
+	for _, d := range docs {
+		service, ok := d.Object.(*corev1.Service)
+		if !ok || service.Spec.Type != corev1.ServiceTypeLoadBalancer || service.Spec.LoadBalancerClass != nil {
+			continue
+		}
+		for i, p := range service.Spec.Ports {
+			port := hostPort{service.Spec.LoadBalancerIP, p.Protocol, p.Port}
+			if other, taken := first[port]; taken && other != d.Key {
+				warnings = append(warnings, warn(d, fmt.Sprintf("spec.ports[%d].port", i),
+					fmt.Sprintf("%s also publishes port %d on the host, and only one Service can get it", other, p.Port), "choose another port")...)
+				continue
+			}
+			first[port] = d.Key
+		}
+	}
+	return warnings
 }
 
 func loopbackAddress(d manifest.Document, service *corev1.Service) []health.Problem {

@@ -84,6 +84,9 @@ func TestFind(t *testing.T) {
 		"no rolling update":  {with("strategy: {type: Recreate}"), ""},
 		"no TCP port":        {web("ports: [{containerPort: 53, protocol: UDP}]"), ""},
 
+		"one port twice":      {service("a", "type: LoadBalancer") + service("b", "type: LoadBalancer"), "Service shop/a also publishes port 80"},
+		"one port, two hosts": {service("a", "type: LoadBalancer, loadBalancerIP: 192.0.2.1") + service("b", "type: LoadBalancer, loadBalancerIP: 192.0.2.2"), ""},
+
 		"one-shot service":       {pod, "static pod"},
 		"handwritten static pod": {handwritten(pod), ""},
 

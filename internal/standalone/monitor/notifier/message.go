@@ -3,6 +3,7 @@ package notifier
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
@@ -25,7 +26,11 @@ type Message struct {
 
 // subject names a problem without any of its text: "Deployment default/web: CrashLoop".
 func subject(p health.Problem) string {
-	return health.Problem{File: p.File, Object: p.Object, Message: cmp.Or(string(p.Code), "problem")}.String()
+	named := health.Problem{File: p.File, Object: p.Object, Message: cmp.Or(string(p.Code), "problem")}
+	if p.Object.Kind == "Host" && filepath.IsAbs(p.Field) {
+		named.Field = p.Field // Only the path tells one host directory from another.
+	}
+	return named.String()
 }
 
 // describe returns a problem's subject, followed by its message if the message consists of measurements. Any
