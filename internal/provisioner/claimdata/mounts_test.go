@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -127,19 +128,22 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 	}
 }
 
-func TestDiskIsMountedOverRunningPod(t *testing.T) {
-	testenv.Need(t, "root")
+// TestDiskHidesDirectoryOfAnotherEngine mounts a disk over a directory that no pod of the node has open.
+// For the node's own pods, see TestDiskIsMountedLate in test/e2e.
+func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
+	testenv.Need(t, "root", "pivot_root")
 	n := newTestNode(t)
 	gate, dir := New(n.cfg), n.path("disk/photos")
+	files{}.write(t, dir)
 	testkit.Must(t, gate.CheckHostDisk(dir))
+	startContainer(t, dir, "ro")
 	disktest.Tmpfs(t, n.path("disk"))
-	if got := gate.Problems(allUsed); len(got) != 1 || got[0].Field != dir || !got[0].IsError() {
-		t.Errorf("got the problems %v", got)
-	}
 
-	testkit.Must(t, gate.CheckHostDisk(dir))
+	if users, err := diskprobe.UsersOfHidden(dir); err != nil || len(users) != 1 {
+		t.Errorf("the hidden directory has the users %v, %v; want one", users, err)
+	}
 	if got := gate.Problems(allUsed); len(got) > 0 {
-		t.Errorf("after a restart of the pod: got %v", got)
+		t.Errorf("got the problems %v", got)
 	}
 }
 
