@@ -25,7 +25,7 @@ func TestApplicationCommands(t *testing.T) {
 	images := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))
 	publish := func(build string) {
 		archive := archiveOf(t, ociimage.Image{Refs: []string{image}, Entrypoint: []string{"/demo"}, Files: map[string]ociimage.File{
-			"/demo":  {Mode: 0o755, Content: []byte(read(t, filepath.Join(binDir, "runtime", "demo")))},
+			"/demo":  {Mode: 0o755, Content: readBytes(t, filepath.Join(binDir, "runtime", "demo"))},
 			"/build": {Mode: 0o644, Content: []byte(build)},
 		}})
 		for _, req := range pushes(t, "app", "stable", archive) {
@@ -48,7 +48,7 @@ func TestApplicationCommands(t *testing.T) {
 	}
 	writeFile(t, source+"/Chart.yaml", "{apiVersion: v2, name: app, version: 1.0.0}")
 	writeFile(t, source+"/templates/app.yaml", "# The wiki.\n"+workload("wiki", "{{ .Values.image }}", "{{ .Values.version }}")+serviceFor("wiki", "wiki", 8080))
-	chart := base64.StdEncoding.EncodeToString([]byte(read(t, n.packageChart(source))))
+	chart := base64.StdEncoding.EncodeToString(readBytes(t, n.packageChart(source)))
 	write := func(image, version string) {
 		n.write("shop/workload.yaml", workload("shop", image, version))
 		n.write("shop/service.yaml", serviceFor("shop", "shop", 8080))

@@ -60,7 +60,7 @@ func TestChartRollback(t *testing.T) {
 	}
 	writeFile(t, source+"/Chart.yaml", "{apiVersion: v2, name: app, version: 1.0.0}")
 	writeFile(t, source+"/templates/app.yaml", appTemplate)
-	archive := base64.StdEncoding.EncodeToString([]byte(read(t, n.packageChart(source))))
+	archive := base64.StdEncoding.EncodeToString(readBytes(t, n.packageChart(source)))
 	write := func(name string, values ...string) {
 		n.write(name+".yaml", fmt.Sprintf("{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chartContent: %s, values: {%s}}}\n",
 			name, archive, strings.Join(values, ", ")))

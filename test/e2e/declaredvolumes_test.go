@@ -83,7 +83,7 @@ func databaseImage(t *testing.T) string {
 	_, err := ociimage.Build(&archive, ociimage.Image{
 		Refs: []string{"holdfast.local/db:latest"}, Entrypoint: []string{"/demo"}, User: "db", Volumes: []string{"/data/tables"},
 		Files: map[string]ociimage.File{
-			"/demo":       {Mode: 0o755, Content: []byte(read(t, filepath.Join(testenv.RuntimeDir(t), "demo")))},
+			"/demo":       {Mode: 0o755, Content: readBytes(t, filepath.Join(testenv.RuntimeDir(t), "demo"))},
 			"/etc/passwd": {Mode: 0o644, Content: []byte("db:x:999:998::/:/demo\n")},
 		},
 	})

@@ -46,7 +46,7 @@ func (r reader) addShop() {
 	zones := strings.Replace(filepath.Dir(bin), "/lib/", "/share/", 1) + "/timezonesets/Default"
 
 	db := programFiles(t, map[string]string{servers[0]: servers[0], "/bin/psql": bin + "/psql", "/bin/pg_isready": bin + "/pg_isready", "/bin/df": "/bin/busybox"})
-	db[zones] = ociimage.File{Mode: 0o644, Content: []byte(read(t, zones))}
+	db[zones] = ociimage.File{Mode: 0o644, Content: readBytes(t, zones)}
 	db[filepath.Dir(bin)+"/lib"] = ociimage.File{Mode: fs.ModeDir | 0o755}
 	db["/var/run/postgresql"] = ociimage.File{Mode: fs.ModeDir | 0o777}
 	db["/etc/passwd"] = ociimage.File{Mode: 0o644, Content: []byte("postgres:x:65534:65534::/:/bin/false\n")}

@@ -155,7 +155,7 @@ func TestFromK3s(t *testing.T) {
 	n := w.startNode(t)
 	host := t.TempDir()
 	content := func(name, template string) string {
-		return base64.StdEncoding.EncodeToString([]byte(read(t, n.chartOf(name, "1.0.0", map[string]string{"templates/all.yaml": template}))))
+		return base64.StdEncoding.EncodeToString(readBytes(t, n.chartOf(name, "1.0.0", map[string]string{"templates/all.yaml": template})))
 	}
 
 	images := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))

@@ -90,7 +90,7 @@ func TestHardenedProfile(t *testing.T) {
 	current := filepath.Join(n.root, "admin.kubeconfig")
 	leak := func(t *testing.T) string {
 		leaked := filepath.Join(t.TempDir(), "kubeconfig")
-		if err := os.WriteFile(leaked, []byte(read(t, current)), 0o600); err != nil {
+		if err := os.WriteFile(leaked, readBytes(t, current), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if accepts(leaked) != 2 {

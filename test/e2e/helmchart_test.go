@@ -230,7 +230,7 @@ func TestHelmChart(t *testing.T) {
 		n.remove("shop.yaml")
 		n.awaitOutput("helm list -n shop -o json", `"status":"uninstalled"`)
 		n.awaitOutput("kubectl -n shop get deployments,statefulsets,services", "No resources found")
-		n.write("shop.yaml", head+"  chartContent: "+base64.StdEncoding.EncodeToString([]byte(read(n.t, archive)))+"\n")
+		n.write("shop.yaml", head+"  chartContent: "+base64.StdEncoding.EncodeToString(readBytes(n.t, archive))+"\n")
 		deployed(10, "second")
 		n.awaitOutput("kubectl -n shop exec db-0 -- /demo cat /data/note", "rows")
 		unchanged()

@@ -79,11 +79,16 @@ func glob(t *testing.T, patterns ...string) []string {
 
 func read(t *testing.T, path string) string {
 	t.Helper()
+	return strings.TrimSpace(string(readBytes(t, path)))
+}
+
+func readBytes(t *testing.T, path string) []byte {
+	t.Helper()
 	data, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.TrimSpace(string(data))
+	return data
 }
 
 // processes returns the processes whose command line contains text.

@@ -94,9 +94,9 @@ func programFiles(t *testing.T, programs map[string]string) map[string]ociimage.
 	t.Helper()
 	files := map[string]ociimage.File{}
 	for path, source := range programs {
-		files[path] = ociimage.File{Mode: 0o755, Content: []byte(read(t, source))}
+		files[path] = ociimage.File{Mode: 0o755, Content: readBytes(t, source)}
 		for _, library := range sharedLibraries(t, source) {
-			files[library] = ociimage.File{Mode: 0o755, Content: []byte(read(t, library))}
+			files[library] = ociimage.File{Mode: 0o755, Content: readBytes(t, library)}
 		}
 	}
 	return files

@@ -28,7 +28,7 @@ import (
 func TestImageCommand(t *testing.T) {
 	t.Parallel()
 	n := newIsolatedHost(t).startNode(t)
-	program := []byte(read(t, filepath.Join(binDir, "runtime", "demo")))
+	program := readBytes(t, filepath.Join(binDir, "runtime", "demo"))
 	build := func(version string, refs ...string) []byte {
 		return archiveOf(t, ociimage.Image{Refs: refs, Entrypoint: []string{"/demo", "serve"}, Files: map[string]ociimage.File{
 			"/demo": {Mode: 0o755, Content: program}, "/version": {Mode: 0o644, Content: []byte(version)},

@@ -136,9 +136,9 @@ func TestLogCollector(t *testing.T) {
 		module := filepath.Join(modules, name)
 		listing, _ := run(t, "", "ldd", module) // a missing library fails the pod
 		for _, path := range regexp.MustCompile(`=> (/\S+)`).FindAllStringSubmatch(listing, -1) {
-			files[path[1]] = ociimage.File{Mode: 0o755, Content: []byte(read(t, path[1]))}
+			files[path[1]] = ociimage.File{Mode: 0o755, Content: readBytes(t, path[1])}
 		}
-		files["/modules/"+name] = ociimage.File{Mode: 0o755, Content: []byte(read(t, module))}
+		files["/modules/"+name] = ociimage.File{Mode: 0o755, Content: readBytes(t, module)}
 	}
 	n.importImage(ociimage.Image{Refs: []string{"holdfast.local/rsyslog:test"}, Files: files})
 	n.kubectl("create", "clusterrolebinding", "collector", "--clusterrole=view", "--serviceaccount=default:default")

@@ -226,7 +226,7 @@ func predate030(t *testing.T, n *node) {
 	t.Helper()
 	path := n.openInstance().Path("instance.json")
 	var record map[string]any
-	if err := json.Unmarshal([]byte(read(t, path)), &record); err != nil {
+	if err := json.Unmarshal(readBytes(t, path), &record); err != nil {
 		t.Fatal(err)
 	}
 	delete(record, "defaults")

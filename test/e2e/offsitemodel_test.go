@@ -165,7 +165,7 @@ func (m *backupModel) damageAndRepair() {
 
 func flipBit(t *testing.T, file string) {
 	t.Helper()
-	content := []byte(read(t, file))
+	content := readBytes(t, file)
 	content[len(content)/2] ^= 1
 	writeFile(t, file, string(content))
 }

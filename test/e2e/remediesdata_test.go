@@ -140,7 +140,7 @@ func addUnusedPage(t *testing.T, database string) (corrupt func()) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = f.WriteAt(first, int64(bytes.Index([]byte(read(t, database)), second)))
+		_, err = f.WriteAt(first, int64(bytes.Index(readBytes(t, database), second)))
 		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)
 		}

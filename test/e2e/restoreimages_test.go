@@ -25,7 +25,7 @@ func TestRestoreRetainsRollbacks(t *testing.T) {
 	n := newIsolatedHost(t).startNode(t, repo.settings(""))
 	names := []string{"oci", "legacy", "dropped"}
 	imageOf := func(name string) string { return "127.0.0.1:9/" + name + ":latest" }
-	files := map[string]ociimage.File{"/demo": {Mode: 0o755, Content: []byte(read(t, filepath.Join(binDir, "runtime", "demo")))}}
+	files := map[string]ociimage.File{"/demo": {Mode: 0o755, Content: readBytes(t, filepath.Join(binDir, "runtime", "demo"))}}
 	provide := func(command ...string) {
 		for _, name := range names {
 			file := filepath.Join(t.TempDir(), name+".tar")
@@ -37,7 +37,7 @@ func TestRestoreRetainsRollbacks(t *testing.T) {
 			case "legacy":
 				n.mustShell("cd " + t.TempDir() + "; tar -xf " + file + "; tar -c manifest.json blobs | holdfast image load")
 			case "dropped":
-				n.dropImage("dropped.tar", []byte(read(t, file)))
+				n.dropImage("dropped.tar", readBytes(t, file))
 			}
 		}
 	}

@@ -94,7 +94,7 @@ func (n *node) namedChart(chart, name, template string, spec ...string) string {
 	}
 	writeFile(n.t, source+"/Chart.yaml", "{apiVersion: v2, name: "+chart+", version: 1.0.0}")
 	writeFile(n.t, source+"/templates/app.yaml", template)
-	archive := base64.StdEncoding.EncodeToString([]byte(read(n.t, n.packageChart(source))))
+	archive := base64.StdEncoding.EncodeToString(readBytes(n.t, n.packageChart(source)))
 	return fmt.Sprintf("---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chartContent: %s, %s}}\n",
 		name, archive, strings.Join(spec, ", "))
 }

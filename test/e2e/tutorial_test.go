@@ -31,7 +31,7 @@ func newReader(t *testing.T) reader {
 		t.Fatal(err)
 	}
 	files := map[string]ociimage.File{
-		"/bin/busybox":    {Mode: 0o755, Content: []byte(read(t, busybox))},
+		"/bin/busybox":    {Mode: 0o755, Content: readBytes(t, busybox)},
 		"/www/index.html": {Mode: 0o644, Content: []byte("my application")},
 	}
 	for _, name := range []string{"sh", "cat", "rm"} {
