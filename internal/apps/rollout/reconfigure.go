@@ -130,7 +130,7 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 		}
 		if i := slices.IndexFunc(all, func(o Reconfiguration) bool { return o.Workload == d.Key && o.IsPending() }); i >= 0 {
 			r.From = all[i].From
-			r.compared = nil
+			r.compared = joinCompared(all[i].compared, r.compared)
 			mounted.Insert(all[i].Mounted...)
 			all = slices.Delete(all, i, i+1)
 		}

@@ -123,5 +123,12 @@ func TestRetainedPasswordReplacesNothing(t *testing.T) {
 		if got := WithoutUnchanged(t.Context(), all, applied(password)); len(got) != want {
 			t.Errorf("with the %s password: got %+v, want %d", password, got, want)
 		}
+
+		// The first edit has failed before it was applied.
+		all = e.Reconfigure(all, "two", epoch)
+		ReadSecrets(t.Context(), all, applied("first"))
+		if got := WithoutUnchanged(t.Context(), all, applied(password)); len(got) != want {
+			t.Errorf("with the %s password after a second edit: got %+v, want %d", password, got, want)
+		}
 	}
 }

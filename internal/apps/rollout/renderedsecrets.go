@@ -31,6 +31,15 @@ func (e Edit) onlyRenderedSecrets(uses []podvolumes.Use) []liveUse {
 	return secrets
 }
 
+// joinCompared returns what is compared for an edit that overtakes another, as when the owner corrects a failed hook.
+// If either edit has a certain change, there is nothing to compare.
+func joinCompared(earlier, later []liveUse) []liveUse {
+	if len(earlier) == 0 || len(later) == 0 {
+		return nil
+	}
+	return slices.Concat(earlier, later)
+}
+
 // A DataFunc is [Cluster.Data].
 type DataFunc func(context.Context, manifest.Key) (Data, error)
 
