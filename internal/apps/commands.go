@@ -76,6 +76,9 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 			return err
 		}
 		p = c.planReturn(a, good)
+		if a.IsEquivalent(&p.to) {
+			return fmt.Errorf("it already runs the objects and images of revision %d; a claim that was enlarged since then cannot shrink", good.Number)
+		}
 		others = c.others(a, p)
 		return nil
 	})

@@ -92,3 +92,18 @@ func TestForgottenPreflightAnnotation(t *testing.T) {
 		t.Errorf("after the trial: got %v, want %s", got, health.ChecksSkipped)
 	}
 }
+
+func TestRollbackThatChangesNothing(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	first := *a.Active
+	follow(c, c.input, "web") // The same documents stand for a revision that has only enlarged a claim.
+	a.Accept()
+	if !a.IsEquivalent(&first) {
+		t.Error("a return to the same documents and images counts as a change")
+	}
+	first.Images = []string{"v1@sha256:0"}
+	if a.IsEquivalent(&first) {
+		t.Error("a return to another image counts as no change")
+	}
+}

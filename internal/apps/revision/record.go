@@ -141,6 +141,12 @@ func (r *Record) IsRestarting() bool {
 	return r.Fallback != nil && r.Fallback.Number == r.Active.Number
 }
 
+// IsEquivalent reports whether another revision has the documents and images of the active one, which is good. A
+// return to it would change nothing.
+func (r *Record) IsEquivalent(other *Revision) bool {
+	return r.Phase == Good && other.Number != r.Active.Number && other.Digest() == r.Active.Digest() && slices.Equal(other.Images, r.Active.Images)
+}
+
 // Accept makes the active revision the last good one.
 func (r *Record) Accept() {
 	if r.Rollback != nil && r.Rollback.Source == r.Active.Digest() && !r.IsRestarting() {
