@@ -108,7 +108,7 @@ func (n Node) claims() (targets []Target) {
 	for _, v := range volumes {
 		annotations := n.Objects.Claim(v.Claim).Annotations
 		t := Target{Volume: v, Annotation: wellknown.Backup, Mode: cmp.Or(annotations[wellknown.Backup], wellknown.BackupConsistent)}
-		t.Excluded, t.Err = parseExcludePaths(annotations[wellknown.BackupExcludePaths])
+		t.Excluded, t.Err = ParseExcludePaths(annotations[wellknown.BackupExcludePaths])
 		if len(t.Excluded) > 0 && v.Kind == claimdata.Block {
 			t.Err = fmt.Errorf("a raw device has no paths: remove its annotation %s", wellknown.BackupExcludePaths)
 		}

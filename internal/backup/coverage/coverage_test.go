@@ -48,7 +48,7 @@ func FuzzParseExcludePaths(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		paths, _ := parseExcludePaths(text)
+		paths, _ := ParseExcludePaths(text)
 		for _, p := range paths {
 			if filepath.Join("/volume", p) != "/volume/"+p {
 				t.Errorf("%q excludes %q, which is not a clean path inside the volume", text, p)

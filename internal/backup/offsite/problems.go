@@ -183,7 +183,7 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 // lastGood describes the last successful backup, for a message.
 func lastGood(at time.Time) string {
 	if at.IsZero() {
-		return "there is no good one yet"
+		return "none has succeeded yet"
 	}
 	return "the last good one is of " + formatTime(at)
 }

@@ -74,6 +74,9 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 		field("Cause", app.Message)
 	}
 	field("Files", app.Files...)
+	for _, f := range d.Ignored {
+		field("Ignored", f.File+":", f.Reason)
+	}
 	for _, revision := range app.History {
 		if revision.Number == app.Revision {
 			field("Commit", abbreviate(revision.Commit, format))

@@ -16,7 +16,7 @@ func (n Node) missingFiles(pod *v1.Pod) []obstacle {
 		if v.HostPath != nil && mustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
 			obstacles = append(obstacles, obstacle{
 				"the hostPath " + v.HostPath.Path + " of volume " + v.Name + " does not exist",
-				"restore the path, or correct the volume",
+				"restore the path, or correct the volume; after you plug a device in again, restart the pod",
 			})
 		}
 	}

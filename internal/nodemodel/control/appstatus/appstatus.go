@@ -4,6 +4,7 @@
 package appstatus
 
 import (
+	"path"
 	"slices"
 	"strings"
 
@@ -21,6 +22,8 @@ type Details struct {
 	Problems    []health.Problem       `json:"faults"`
 	Warnings    []health.Problem       `json:"warnings,omitempty"`
 	Silenced    []health.Problem       `json:"silenced,omitempty"`
+	// Ignored are the YAML and JSON files that are not applied, beside or below the application's files.
+	Ignored []control.IgnoredFile `json:"ignored,omitempty"`
 }
 
 // Of returns what a report says about an application.
@@ -35,11 +38,25 @@ func Of(r *control.Report, app control.Application) Details {
 		Problems:    filter(r.Problems, concerns),
 		Warnings:    filter(r.Warnings, concerns),
 		Silenced:    filter(r.Silenced, concerns),
+		Ignored:     ignoredFilesOf(r, app),
 	}
 	if r.Backups != nil {
 		d.Backups = backupsOf(app, r.Backups.Volumes)
 	}
 	return d
+}
+
+// ignoredFilesOf returns [Details.Ignored]. The top of a source is no application's own directory.
+func ignoredFilesOf(r *control.Report, app control.Application) (ignored []control.IgnoredFile) {
+	for _, source := range r.Sources {
+		for _, f := range source.Ignored {
+			isInside := func(file string) bool { return strings.HasPrefix(f.File, path.Dir(file)+"/") }
+			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.File)) && slices.ContainsFunc(app.Files, isInside) {
+				ignored = append(ignored, f)
+			}
+		}
+	}
+	return ignored
 }
 
 // objectsOf returns the application itself, the objects that it lists, and those that its files define.

@@ -86,3 +86,13 @@ func TestSummary(t *testing.T) {
 		})
 	}
 }
+
+func TestIgnoredFiles(t *testing.T) {
+	r := &control.Report{Sources: []control.Source{{Ignored: []control.IgnoredFile{
+		{File: "shop/policy.yaml"}, {File: "shop/README.md"}, {File: "shop2/policy.yaml"}, {File: "renovate.json"},
+	}}}}
+	got := Of(r, control.Application{Files: []string{"shop/web.yaml", "top.yaml"}}).Ignored
+	if diff := cmp.Diff([]control.IgnoredFile{{File: "shop/policy.yaml"}}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}

@@ -12,8 +12,10 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -36,6 +38,7 @@ func Find(docs []manifest.Document) []health.Problem {
 			warnings = append(warnings, in.unpublished(d, obj)...)
 		case *corev1.PersistentVolumeClaim:
 			warnings = append(warnings, defaultSize(d, obj)...)
+			warnings = append(warnings, invalidExclusion(d, obj)...)
 		case *appsv1.Deployment:
 			warnings = append(warnings, readyAtOnce(d, obj)...)
 			warnings = append(warnings, twoWriters(d, obj, docs)...)
@@ -123,6 +126,13 @@ func defaultSize(d manifest.Document, claim *corev1.PersistentVolumeClaim) []hea
 	}
 	return warn(d, "spec.resources.requests.storage",
 		komposeClaimSize+" is kompose's default, and a hard limit on a filesystem with quotas", "request the size that the data may reach")
+}
+
+func invalidExclusion(d manifest.Document, claim *corev1.PersistentVolumeClaim) []health.Problem {
+	if _, err := coverage.ParseExcludePaths(claim.Annotations[wellknown.BackupExcludePaths]); err != nil {
+		return warn(d, "metadata.annotations", err.Error(), "until you correct it, scheduled backups omit the whole claim")
+	}
+	return nil
 }
 
 // readyAtOnce warns of a converted server whose rolling update takes any container that starts for a

@@ -90,6 +90,10 @@ func TestFind(t *testing.T) {
 		"one-shot service":       {pod, "static pod"},
 		"handwritten static pod": {handwritten(pod), ""},
 
+		"a container's path as an exclusion": {
+			strings.Replace(claim("1Gi"), "labels:", "annotations: {holdfast.dev/backup-exclude: /data/cache}, labels:", 1), `invalid path "/data/cache"`,
+		},
+
 		"default size":      {claim("100Mi"), "kompose's default"},
 		"chosen size":       {claim("1Gi"), ""},
 		"default namespace": {inDefault(db + web("")), "share their names"},

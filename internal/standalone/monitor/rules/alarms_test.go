@@ -161,7 +161,7 @@ func TestServicesThatMaySelectNothing(t *testing.T) {
 }
 
 func TestRefusedPorts(t *testing.T) {
-	const refused = " TargetPortRefused Service ns/web: spec.ports[0].targetPort: its ready pods refuse connections to port 80"
+	const refused = " TargetPortRefused Service ns/web: spec.ports[0].targetPort: its ready pods refuse connections to TCP port 80"
 	for name, tc := range map[string]struct {
 		meta     string
 		allPorts bool

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -350,6 +351,10 @@ func TestWorkloads(t *testing.T) {
 		"a selector with a typo": {
 			[]string{deployment(""), object("v1", "Service", "web", "", "spec: {selector: {app: wbe}}")},
 			"warning ServiceWithoutEndpoints Service ns/web: no endpoints: no pod has the labels app=wbe",
+		},
+		"a published selector with a typo": {
+			[]string{deployment(""), object("v1", "Service", "web", "labels: {"+wellknown.ManifestLabel+": 'true'}", "spec: {type: LoadBalancer, selector: {app: wbe}}")},
+			"error ServiceWithoutEndpoints Service ns/web: no endpoints: no pod has the labels app=wbe",
 		},
 		"a Service of a workload without pods": {[]string{deployment(""), object("v1", "Service", "web", "", "spec: {selector: {app: web}}")}, ""},
 		"a missing port": {

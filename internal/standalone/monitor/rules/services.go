@@ -44,13 +44,23 @@ func (e *evaluation) serviceProblems() []health.Problem {
 		})
 		if !selectsWorkload && !selectsPod {
 			problems = append(problems, health.Problem{
-				Code: health.ServiceWithoutEndpoints, Severity: health.Warning, Object: object,
+				Code: health.ServiceWithoutEndpoints, Severity: severityWithoutEndpoints(s), Object: object,
 				Message: "no endpoints: no pod has the labels " + labels.Set(s.Spec.Selector).String(),
 				Hint:    "make spec.selector match the labels of the pods",
 			})
 		}
 	}
 	return problems
+}
+
+// severityWithoutEndpoints returns Error for a Service that a manifest publishes on the host, because clients then
+// meet a dead port. Any other Service may be waiting for a workload that is optional or comes later.
+func severityWithoutEndpoints(s *v1.Service) health.Severity {
+	isPublished := s.Spec.Type == v1.ServiceTypeLoadBalancer || s.Spec.Type == v1.ServiceTypeNodePort
+	if isPublished && s.Labels[wellknown.ManifestLabel] != "" {
+		return health.Error
+	}
+	return health.Warning
 }
 
 // isInTransition reports whether a Service of the manifests may lack its workload only for now: its application
@@ -95,8 +105,9 @@ func (e *evaluation) refusalProblems(causes []health.Problem) []health.Problem {
 		p := health.Problem{
 			Code: health.TargetPortRefused, Severity: health.Warning, Object: workloads.Ref("Service", s),
 			Field:   fmt.Sprintf("spec.ports[%d].targetPort", r.Index),
-			Message: fmt.Sprintf("its ready pods refuse connections to port %d", r.Port),
-			Hint:    "set targetPort to the port on which the application listens, and let it listen on all addresses, not only on localhost",
+			Message: fmt.Sprintf("its ready pods refuse connections to TCP port %d", r.Port),
+			Hint: "set targetPort to the port on which the application listens, and let it listen on all addresses, not only on localhost; " +
+				`for a UDP port, add "protocol: UDP"`,
 		}
 		if r.AllPorts {
 			p.Severity = health.Error
