@@ -115,9 +115,9 @@ func (t volumeTrend) next(v *podvolumes.Measurement, s shortage) volumeTrend {
 // takes longer, a later round uses its result.
 const persistentTimeout = time.Second
 
-// growingVolume describes the claim or hostPath volume that fills the disk fastest, or returns "". No eviction
-// would free its data.
-func (m *Manager) growingVolume(ctx context.Context, s shortage) string {
+// growingVolume names and describes the claim or hostPath volume that fills the disk fastest, or returns empty
+// strings. No eviction would free its data.
+func (m *Manager) growingVolume(ctx context.Context, s shortage) (name, growth string) {
 	ctx, cancel := context.WithTimeout(ctx, persistentTimeout)
 	defer cancel()
 	m.cfg.Volumes.RefreshPersistent(ctx, m.loss.at, m.running()...)
@@ -141,10 +141,10 @@ func (m *Manager) growingVolume(ctx context.Context, s shortage) string {
 	const horizon = 30 * 24 * time.Hour
 	rate := trends[fastest].rate
 	if rate*horizon.Seconds() <= float64(s.available) {
-		return ""
+		return "", ""
 	}
 	left := time.Duration(float64(s.available)/rate) * time.Second
-	return fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
+	return fastest, fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
 		fastest, s.signal.format(trends[fastest].used), s.signal.format(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
 }
 
@@ -162,6 +162,14 @@ type namedVolume struct {
 	used      int64
 	available int64 // on the disk, when the usage was last seen
 	unmounted bool  // no running pod has the volume any longer
+}
+
+// describe returns a clause that names v as the largest user of the disk.
+func (v namedVolume) describe(s Signal) string {
+	if v.unmounted {
+		return fmt.Sprintf("%s used the most, %s, when its last pod stopped", v.name, s.format(v.used))
+	}
+	return fmt.Sprintf("%s uses the most, %s", v.name, s.format(v.used))
 }
 
 // largestVolume returns the claim or hostPath volume that uses the most of the disk that is short. A volume whose pods

@@ -166,16 +166,27 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		if !t.signal.isDisk() {
 			return nil, s.explain(order, before, false, namedVolume{})
 		}
-		growing, largest := m.growingVolume(ctx, s), m.largestVolume(s)
-		if growing != "" {
-			return nil, growing
-		}
-		return nil, s.explain(order, before, m.predatesLoss(t.signal, l), largest)
+		return nil, m.explainDisk(ctx, s, order, before, l)
 	}
 	if t.signal == MemoryAvailable {
 		m.lastGrower = s.grower(order, before, time.Now())
 	}
 	return m.evictForThreshold(first, t, seen[t.signal], l), ""
+}
+
+// explainDisk says why no pod is evicted for a disk. Most nodes have a volume that grows a little, which must not
+// hide the volume that has filled the disk.
+func (m *Manager) explainDisk(ctx context.Context, s shortage, order []candidate, before *baseline, l layout) string {
+	fastest, growth := m.growingVolume(ctx, s)
+	largest := m.largestVolume(s)
+	switch {
+	case fastest == "":
+		return s.explain(order, before, m.predatesLoss(s.signal, l), largest)
+	case largest.name != fastest && largest.used > s.noise():
+		return "of the volumes, " + largest.describe(s.signal) + "; " + growth
+	default:
+		return growth
+	}
 }
 
 // evictForThreshold evicts a pod because the observation o has crossed t.

@@ -191,6 +191,34 @@ func TestVolumeIsNamedAfterItsPodHasStopped(t *testing.T) {
 	})
 }
 
+// logHost has a large hostPath volume, and a small claim with the data that the host's others have gained.
+type logHost struct {
+	volumeHost
+	base int64
+}
+
+func (h logHost) Volumes(pod *v1.Pod) []podvolumes.Measurement {
+	log := podvolumes.Measurement{Name: "log", Claim: "log", Time: time.Now()}
+	h.do(func() {
+		log.Usage = podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(uint64(h.others - h.base))}
+	})
+	return append(h.volumeHost.Volumes(pod), log)
+}
+
+func TestSlightGrowthHidesNoLargeVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("web", volume(300, 1), hostPathVolume))
+		h.others = 600
+		files := volumeHost{h, podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(uint64(600))}}
+		r := start(t, h, hard("nodefs.available", "100"), singleNode, func(c *Config) { c.Volumes = logHost{files, 600} })
+		h.do(func() { h.others++ })
+		r.after(10*time.Second, "DiskPressure", "changed", "remove containers")
+		h.do(func() { h.others++ })
+		r.after(10*time.Second, "DiskPressure", "remove containers")
+		r.wantProblem("hostPath /srv/files uses the most, 600; claim default/log holds 2 and grows")
+	})
+}
+
 func TestGrowingClaimIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("web", volume(300, 1)))

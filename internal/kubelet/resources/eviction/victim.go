@@ -255,10 +255,8 @@ func (s shortage) explain(order []candidate, before *baseline, late bool, volume
 	switch {
 	case late:
 		return "still measuring the pods and their volumes"
-	case volume.used > max(used[largest], s.noise()) && volume.unmounted:
-		return fmt.Sprintf("eviction would not help; %s used the most, %s, when its last pod stopped", volume.name, s.signal.format(volume.used))
 	case volume.used > max(used[largest], s.noise()):
-		return fmt.Sprintf("eviction would not help; of the pods and their volumes, %s uses the most, %s", volume.name, s.signal.format(volume.used))
+		return "eviction would not help; of the pods and their volumes, " + volume.describe(s.signal)
 	case len(order) == 0:
 		return "no evictable pod uses this resource"
 	case s.signal.isDisk() && len(s.holders(used)) == 0:
