@@ -57,6 +57,21 @@ func (e *evaluation) crashProblems(causes []health.Problem) []health.Problem {
 	return problems
 }
 
+// hiddenOOMKills warns of a pod that has recently succeeded in spite of an OOM kill. The exit code of a pipeline such
+// as "pg_dump | gzip" is that of its last command, so the pod's output may be truncated.
+func (e *evaluation) hiddenOOMKills(pod *v1.Pod) []health.Problem {
+	for _, s := range workloads.ContainerStatuses(pod) {
+		exit := s.State.Terminated
+		if exit != nil && e.ranOutOfMemory(exit) && e.Now.Sub(exit.FinishedAt.Time) <= recent {
+			return []health.Problem{{
+				Code: health.OutOfMemory, Severity: health.Warning, Since: exit.FinishedAt.Time, Hint: memoryRemedy(pod), Log: logOf(s),
+				Message: "container " + s.Name + " ran out of memory and still exited with code 0, so its work may be incomplete",
+			}}
+		}
+	}
+	return nil
+}
+
 // serves reports whether a pod is meant to go on running.
 func serves(pod *v1.Pod) bool {
 	return pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.DeletionTimestamp == nil && !workloads.HasEnded(pod)

@@ -63,6 +63,17 @@ func TestJournalDecidesWhatIsACrash(t *testing.T) {
 	}
 }
 
+func TestOOMKillInAPodThatSucceeds(t *testing.T) {
+	for ended, want := range map[string]string{
+		"11:59": "warning OutOfMemory: container c ran out of memory and still exited with code 0, so its work may be incomplete",
+		"11:00": "",
+	} {
+		in := input(t, pod("p", "", "phase: Succeeded, "+container(`state: {terminated: {containerID: "r://1", finishedAt: `+at(ended)+"}}")))
+		in.Exits = []journal.Exit{{Namespace: "ns", Pod: "p", PodUID: "p", Container: "c", ContainerID: "1", EndedBy: journal.Kernel}}
+		expect(t, in, withObject(want, "Pod ns/p"))
+	}
+}
+
 func TestFlappingHidesNoOutage(t *testing.T) {
 	in := input(t, pod("p", "", `conditions: [{type: Ready, status: "False", message: unready, lastTransitionTime: `+at("11:48")+"}]"))
 	in.Reported = []health.Problem{{Code: health.ReadinessFlapping, Severity: health.Warning, Object: health.Pod("ns", "p"), Message: "flaps"}}

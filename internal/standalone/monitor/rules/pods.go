@@ -96,7 +96,7 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, failing se
 		}
 		return e.overdueTermination(pod)
 	case pod.Status.Phase == v1.PodSucceeded:
-		return reported
+		return slices.Concat(reported, e.hiddenOOMKills(pod))
 	case pod.Status.Phase == v1.PodFailed:
 		return slices.Concat(reported, e.failedPod(pod))
 	}
