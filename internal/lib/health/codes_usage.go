@@ -2,7 +2,7 @@ package health
 
 // Problems that measurements show.
 const (
-	// VolumeFull means that a claim or emptyDir has used 90 % of its bytes or inodes; once writes fail it is an error.
+	// VolumeFull means that a claim or emptyDir has used 90 % of its bytes or inodes; once writes fail it is an error, also for a hostPath volume.
 	VolumeFull Code = "VolumeFull"
 	// VolumeFilling means that a claim has grown steadily and will be full within hours.
 	VolumeFilling Code = "VolumeFilling"

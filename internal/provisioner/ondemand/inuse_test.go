@@ -2,6 +2,7 @@ package ondemand
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -129,6 +131,15 @@ func TestVolumeThatFillsTheDisk(t *testing.T) {
 			if got := n.entry("large").Warning; (got == "") != (step.want == "") || !strings.Contains(got, step.want) || n.entry("small").Warning != "" {
 				t.Errorf("with %d bytes: got %+v, want the warning %q", step.size, n.Entries(), step.want)
 			}
+		}
+
+		if _, err := io.Copy(file, rand.Reader); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatalf("filling the filesystem: %v", err)
+		}
+		time.Sleep(syncPeriod)
+		settle()
+		if p, _ := n.entry("large").Problem(); p.Code != health.VolumeFull || !p.IsError() {
+			t.Errorf("on a full filesystem: got %+v, want the error VolumeFull", p)
 		}
 	})
 }

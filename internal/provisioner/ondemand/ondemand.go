@@ -28,7 +28,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -313,9 +312,8 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 			}
 		}
 		status := v.status(s, err, p.tenancy)
-		if warning := warnings[v]; warning != "" && status.Code == "" && err == nil {
-			status.Code = health.VolumeFillsDisk
-			status.Warning = warning
+		if warning, ok := warnings[v]; ok && status.Code == "" && err == nil {
+			warning.addTo(&status)
 		}
 		entries = append(entries, status)
 	}

@@ -7,9 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 const (
@@ -64,7 +66,7 @@ func (m *meter) measure(ctx context.Context, paths []string) {
 
 // spaceWarnings returns a warning for each volume that is responsible for a nearly full filesystem.
 // Such a volume uses a tenth of the filesystem, or more than both its own size and the free space.
-func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[*volume]string {
+func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[*volume]spaceWarning {
 	var suspects []*volume
 	var paths []string
 	for _, v := range volumes {
@@ -81,7 +83,7 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 	}
 
 	measured, at := p.meter.usage(ctx, paths)
-	warnings := map[*volume]string{}
+	warnings := map[*volume]spaceWarning{}
 	for _, v := range suspects {
 		used := max(v.dir.Used, measured[v.pool.Pool().Path(v.dirName)])
 		fs := v.pool.Filesystem
@@ -92,10 +94,35 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 		if !v.dir.Counted {
 			usage = "used " + approximate(used) + " at " + at.Format("15:04 MST")
 		}
-		warnings[v] = fmt.Sprintf("the volume of claim %s (size %s) %s, and less than %d%% of its filesystem is free: delete data or enlarge the disk",
-			v.dir.Claim, quantity(v.dir.Bytes), usage, lowSpacePercent)
+		state := fmt.Sprintf("less than %d%% of its filesystem is free", lowSpacePercent)
+		// Beyond its size a volume has no available bytes, so its stats cannot show that writes fail.
+		isFull := used > v.dir.Bytes && fs.Free < min(fullBytes, fs.Size/100)
+		if isFull {
+			state = "its filesystem is full"
+		}
+		text := fmt.Sprintf("the volume of claim %s (size %s) %s, and %s: delete data or enlarge the disk", v.dir.Claim, quantity(v.dir.Bytes), usage, state)
+		warnings[v] = spaceWarning{text: text, isFull: isFull}
 	}
 	return warnings
+}
+
+// fullBytes is the free space below which a filesystem begins to fail writes.
+const fullBytes = 4 << 20
+
+// A spaceWarning describes a volume that fills its filesystem.
+type spaceWarning struct {
+	text   string
+	isFull bool
+}
+
+func (w spaceWarning) addTo(status *lifecycle.Status) {
+	if w.isFull {
+		status.Code = health.VolumeFull
+		status.Reason = w.text
+		return
+	}
+	status.Code = health.VolumeFillsDisk
+	status.Warning = w.text
 }
 
 func approximate(bytes int64) string {

@@ -107,6 +107,23 @@ func TestPodUsage(t *testing.T) {
 	}
 }
 
+func TestFullHostPath(t *testing.T) {
+	for name, tc := range map[string]struct{ usage, mount, want string }{
+		"full":            {usage: sizes(10, 0, 100), want: "error VolumeFull: the disk of hostPath /srv/db is full: 100Mi of 100Mi"},
+		"nearly full":     {usage: sizes(95, 5, 100)},
+		"read-only":       {usage: sizes(100, 0, 100), mount: "readOnly: true"},
+		"the node's disk": {usage: sizes(10, 0, 1000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			spec := "volumes: [{name: v, hostPath: {path: /srv/db}}], containers: [{name: c, volumeMounts: [{name: v, mountPath: /data, " + tc.mount + "}]}]"
+			in := input(t, object("v1", "Pod", "p", "", "spec: {"+spec+"}, status: {"+ready+"}"))
+			summary := "{node: {fs: {" + sizes(100, 900, 1000) + "}}, pods: [{podRef: {namespace: ns, name: p}, volume: [{name: v, " + tc.usage + "}]}]}"
+			in.Usage = []NodeUsage{{Summary: decode[statsapi.Summary](t, summary)}}
+			expect(t, in, withObject(tc.want, "Pod ns/p"))
+		})
+	}
+}
+
 // An idle node is scraped once a minute, so the forecast may be older than the Summary.
 func TestFreedDiskHasNoForecast(t *testing.T) {
 	in := input(t)

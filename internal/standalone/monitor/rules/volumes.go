@@ -12,6 +12,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -182,13 +183,13 @@ func (e *evaluation) podUsage() map[health.Object]*statsapi.PodStats {
 	return usage
 }
 
-// usageProblems reports a pod's full emptyDirs, and its containers that are near their memory limit. It omits
+// usageProblems reports a pod's full emptyDirs and hostPath volumes, and its containers that are near their memory limit. It omits
 // the containers if known already has an OutOfMemory problem. stats may be nil.
 func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known []health.Problem) []health.Problem {
 	if stats == nil || workloads.HasEnded(pod) {
 		return nil
 	}
-	problems := emptyDirProblems(pod, stats)
+	problems := slices.Concat(emptyDirProblems(pod, stats), e.hostPathProblems(pod, stats))
 	if health.Has(known, health.OutOfMemory) {
 		return problems
 	}
@@ -235,6 +236,40 @@ func emptyDirProblems(pod *v1.Pod, stats *statsapi.PodStats) []health.Problem {
 		}
 	}
 	return problems
+}
+
+// hostPathProblems reports the hostPath volumes to which a pod can no longer write its data. The node's own
+// filesystem is left to diskProblems.
+func (e *evaluation) hostPathProblems(pod *v1.Pod, stats *statsapi.PodStats) []health.Problem {
+	var problems []health.Problem
+	for _, volume := range pod.Spec.Volumes {
+		i := slices.IndexFunc(stats.VolumeStats, func(v statsapi.VolumeStats) bool { return v.Name == volume.Name })
+		if volume.HostPath == nil || i < 0 || !writesData(pod, volume) {
+			continue
+		}
+		fs := &stats.VolumeStats[i].FsStats
+		isNodeFilesystem := func(u NodeUsage) bool {
+			return u.Summary.Node.Fs != nil && ptr.Equal(u.Summary.Node.Fs.CapacityBytes, fs.CapacityBytes)
+		}
+		if fs.AvailableBytes == nil || slices.ContainsFunc(e.Usage, isNodeFilesystem) {
+			continue
+		}
+		s := spaceOf(fs)
+		s.used = s.capacity - s.available // Other directories may have filled the disk.
+		if p, _ := s.shortage(); p.IsError() && s.capacity > 0 {
+			p.Message = "the disk of hostPath " + volume.HostPath.Path + " " + p.Message
+			p.Hint = "free space on that disk"
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// writesData reports whether a volume of a pod is data in the sense of [poddata.Written].
+func writesData(pod *v1.Pod, volume v1.Volume) bool {
+	spec := pod.Spec
+	spec.Volumes = []v1.Volume{volume}
+	return len(poddata.Written(pod.Namespace, &spec)) > 0
 }
 
 func spaceOf(fs *statsapi.FsStats) space {
