@@ -21,10 +21,11 @@ func (h *Host) availableMemory(meminfo map[string]int64) int64 {
 	return meminfo["MemAvailable"] + h.swappableMemory(meminfo) + shrinkableARC(h.readTrimmed("proc/spl/kstat/zfs/arcstats"))
 }
 
-// swappableMemory returns how many bytes the kernel can free by swapping.
+// swappableMemory returns how many bytes the kernel can free by swapping. SwapCached does not count: once no swap
+// is free, the kernel stops reclaiming anonymous pages, and runs the OOM killer in spite of a large swap cache.
 func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 	free := meminfo["SwapFree"]
-	if free+meminfo["SwapCached"] == 0 {
+	if free == 0 {
 		return 0
 	}
 
@@ -34,8 +35,7 @@ func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 		free -= int64(float64(space) * cost)
 	}
 
-	// A page in the swap cache occupies both memory and swap, so the kernel can drop it without further space.
-	return min(max(free, 0)+meminfo["SwapCached"], meminfo["Active(anon)"]+meminfo["Inactive(anon)"])
+	return min(max(free, 0), meminfo["Active(anon)"]+meminfo["Inactive(anon)"])
 }
 
 // freeZram returns the free bytes of each zram device in /proc/swaps, whose columns are the path, the type, the size

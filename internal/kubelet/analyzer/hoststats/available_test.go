@@ -20,7 +20,7 @@ func TestKernelEstimate(t *testing.T) {
 		"page cache":                {memAvailable: 3000, anon: 500, want: 3000},
 		"swap file":                 {memAvailable: 20, swapFree: 800, anon: 3700, swaps: swapsHeader + "/zram.img file 819200 0 -2", want: 820},
 		"little to swap out":        {memAvailable: 20, swapFree: 800, anon: 30, want: 50},
-		"already written to swap":   {memAvailable: 60, swapCached: 200, anon: 3500, want: 260},
+		"swap is full":              {memAvailable: 60, swapCached: 200, anon: 3500, want: 60},
 		"new zram":                  {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "4096 60 20480", want: 400},
 		"zram at 4:1":               {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "200000000 1 50000000 0", want: 600},
 		"incompressible data":       {swapFree: 800, anon: 3700, swaps: zramSwap, mmStat: "200000000 1 210000000 0"},
