@@ -71,7 +71,7 @@ $(BIN)/holdfast-kubelet: GOBUILD += -tags grpcnotrace
 
 .PHONY: $(programs)
 $(programs):
-	@echo "Building $@ (the first time compiles the Kubernetes libraries: about 5 minutes on two cores)"
+	@echo "Building $@$(if $(wildcard $(programs)),, (the first build compiles Kubernetes' libraries: 10 to 25 minutes on two cores))"
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
