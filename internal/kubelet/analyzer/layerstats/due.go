@@ -19,13 +19,23 @@ const (
 	significantChange = 256 << 20
 )
 
+// A containerState is what is known about the container that writes to a layer.
+type containerState int
+
+const (
+	// stateUnknown applies to an image's layer, and to a container that has not been observed to run or exit.
+	stateUnknown containerState = iota
+	stateRunning
+	stateExited
+)
+
 // A measurement is the usage of a layer, and the circumstances in which it was measured. The zero
 // value stands for none.
 type measurement struct {
 	bytes, inodes uint64
 	began, ended  time.Time
-	running       bool   // the layer's container was running
-	diskUsed      uint64 // bytes in use on the filesystem
+	state         containerState // before the walk began
+	diskUsed      uint64         // bytes in use on the filesystem
 }
 
 // isBestAvailable reports whether a caller that can wait for timeout should use this measurement.
@@ -37,13 +47,14 @@ func (m measurement) isBestAvailable(now time.Time, timeout time.Duration) bool 
 }
 
 // isDue reports whether a reader of the layer's usage should get a new measurement.
-func (m measurement) isDue(now time.Time, running bool, diskUsed uint64) bool {
+func (m measurement) isDue(now time.Time, state containerState, diskUsed uint64) bool {
 	if m.began.IsZero() {
 		return true
 	}
-	if !running {
-		// Only a running container changes its layer, so one walk after its exit suffices.
-		return m.running
+	if state != stateRunning {
+		// Only a running container changes its layer, so one walk after its exit suffices. A walk in
+		// an unknown state, as just after the kubelet's start, may have preceded the exit.
+		return m.state != state && m.state != stateExited
 	}
 
 	change := max(diskUsed, m.diskUsed) - min(diskUsed, m.diskUsed)

@@ -84,9 +84,9 @@ func (m *Meter) Run(ctx context.Context) error {
 	return nil
 }
 
-// Update starts measuring the layers that are new or due, and waits for at most timeout. running has
-// the IDs of the running containers, and diskUsed the bytes in use on the filesystem of the layers.
-func (m *Meter) Update(ctx context.Context, running map[string]bool, diskUsed uint64, timeout time.Duration) error {
+// Update starts measuring the layers that are new or due, and waits for at most timeout. running and exited
+// have the IDs of the containers in those states, and diskUsed the bytes in use on the filesystem of the layers.
+func (m *Meter) Update(ctx context.Context, running, exited map[string]bool, diskUsed uint64, timeout time.Duration) error {
 	keys, err := m.snapshotter.Snapshots(ctx)
 	if err != nil {
 		return fmt.Errorf("list the runtime's layers: %w", err)
@@ -98,9 +98,15 @@ func (m *Meter) Update(ctx context.Context, running map[string]bool, diskUsed ui
 	var started []*walk
 	for _, key := range keys {
 		exists[key] = true
+		state := stateUnknown
+		if running[key] {
+			state = stateRunning
+		} else if exited[key] {
+			state = stateExited
+		}
 		l := m.layerLocked(key)
-		if l.walk == nil && l.isDue(time.Now(), running[key], diskUsed) {
-			started = append(started, m.startLocked(ctx, key, running[key], walks.Queue{}))
+		if l.walk == nil && l.isDue(time.Now(), state, diskUsed) {
+			started = append(started, m.startLocked(ctx, key, state, walks.Queue{}))
 		}
 	}
 	maps.DeleteFunc(m.layers, func(key string, l *layer) bool { return !exists[key] && l.walk == nil })
@@ -119,7 +125,7 @@ func (m *Meter) Refresh(ctx context.Context, containers []string, timeout time.D
 		l := m.layerLocked(id)
 		w := l.walk
 		if w == nil && time.Since(l.ended) >= minRefreshRest {
-			w = m.startLocked(ctx, id, true, walks.Queue{Urgent: true})
+			w = m.startLocked(ctx, id, stateRunning, walks.Queue{Urgent: true})
 		}
 		if w != nil && !l.isBestAvailable(time.Now(), timeout) {
 			awaited = append(awaited, w)
@@ -174,7 +180,7 @@ func (m *Meter) layerLocked(key string) *layer {
 }
 
 // startLocked starts measuring a layer. The measurement continues if ctx is done.
-func (m *Meter) startLocked(ctx context.Context, key string, running bool, queue walks.Queue) *walk {
+func (m *Meter) startLocked(ctx context.Context, key string, state containerState, queue walks.Queue) *walk {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), walkTimeout)
 	w := &walk{began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	if m.stopped {
@@ -185,7 +191,7 @@ func (m *Meter) startLocked(ctx context.Context, key string, running bool, queue
 
 	l := m.layers[key]
 	l.walk = w
-	result := measurement{began: w.began, running: running, diskUsed: m.diskUsed}
+	result := measurement{began: w.began, state: state, diskUsed: m.diskUsed}
 	m.walks.Go(func() {
 		defer close(w.done)
 		defer cancel()

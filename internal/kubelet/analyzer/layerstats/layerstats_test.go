@@ -21,25 +21,27 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestIsDue(t *testing.T) {
 	const used = 10 << 30
 	for name, tc := range map[string]struct {
-		files               uint64
-		age                 time.Duration
-		wasRunning, running bool
-		diskUsed            uint64
-		want                bool
+		files       uint64
+		age         time.Duration
+		before, now containerState
+		diskUsed    uint64
+		want        bool
 	}{
-		"a small layer, just measured":       {10, time.Second, true, true, used, false},
-		"a small layer, at the next reading": {10, 8 * time.Second, true, true, used, true},
-		"a large layer rests":                {100_000, 16 * time.Minute, true, true, used + 1<<20, false},
-		"but not forever":                    {100_000, 17 * time.Minute, true, true, used, true},
-		"nor does a huge one":                {10_000_000, 30 * time.Minute, true, true, used, true},
-		"the disk has filled":                {100_000, time.Minute, true, true, used + significantChange, true},
-		"the disk has emptied":               {100_000, time.Minute, true, true, used - significantChange, true},
-		"the container has exited":           {100_000, time.Second, true, false, used, true},
-		"an image's layer":                   {10, 24 * time.Hour, false, false, 0, false},
+		"a small layer, just measured":       {10, time.Second, stateRunning, stateRunning, used, false},
+		"a small layer, at the next reading": {10, 8 * time.Second, stateRunning, stateRunning, used, true},
+		"a large layer rests":                {100_000, 16 * time.Minute, stateRunning, stateRunning, used + 1<<20, false},
+		"but not forever":                    {100_000, 17 * time.Minute, stateRunning, stateRunning, used, true},
+		"nor does a huge one":                {10_000_000, 30 * time.Minute, stateRunning, stateRunning, used, true},
+		"the disk has filled":                {100_000, time.Minute, stateRunning, stateRunning, used + significantChange, true},
+		"the disk has emptied":               {100_000, time.Minute, stateRunning, stateRunning, used - significantChange, true},
+		"the container has exited":           {100_000, time.Second, stateRunning, stateExited, used, true},
+		"an image's layer":                   {10, 24 * time.Hour, stateUnknown, stateUnknown, 0, false},
+		"a running container's pod is gone":  {10, time.Second, stateRunning, stateUnknown, used, true},
+		"an exited container's pod is gone":  {10, time.Hour, stateExited, stateUnknown, used, false},
 	} {
 		at := time.Now()
-		m := measurement{inodes: tc.files, began: at, ended: at, running: tc.wasRunning, diskUsed: used}
-		if got := m.isDue(at.Add(tc.age), tc.running, tc.diskUsed); got != tc.want {
+		m := measurement{inodes: tc.files, began: at, ended: at, state: tc.before, diskUsed: used}
+		if got := m.isDue(at.Add(tc.age), tc.now, tc.diskUsed); got != tc.want {
 			t.Errorf("%s: due = %v, want %v", name, got, tc.want)
 		}
 	}
@@ -90,7 +92,7 @@ func start(t *testing.T, s *snapshotter) *Meter {
 
 func update(t *testing.T, m *Meter) {
 	t.Helper()
-	if err := m.Update(t.Context(), map[string]bool{"app": true}, 0, time.Second); err != nil {
+	if err := m.Update(t.Context(), map[string]bool{"app": true}, nil, 0, time.Second); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -163,6 +165,24 @@ func TestFailureRetainsLastMeasurement(t *testing.T) {
 		update(t, m)
 		if layer, ok := m.Layer("app"); !ok || !layer.Time.Time.Equal(began) {
 			t.Errorf("got %+v, want the measurement before the error", layer)
+		}
+	})
+}
+
+func TestExitOfContainerNeverSeenRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &snapshotter{files: map[string]uint64{"crasher": 5}}
+		m := start(t, s)
+		update(t, m)
+		s.set(func() { s.files["crasher"] = 200 })
+		for range 3 {
+			if err := m.Update(t.Context(), nil, map[string]bool{"crasher": true}, 0, time.Second); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Hour)
+		}
+		if got := usedBy(m, "crasher"); got != 200 || s.walks != 2 {
+			t.Errorf("%d bytes after %d walks, want 200 after 2", got, s.walks)
 		}
 	})
 }

@@ -46,10 +46,11 @@ func TestCollectsOnDemand(t *testing.T) {
 }
 
 // meteredLayers has a writable layer for each running container, and an image.
-type meteredLayers struct{ running map[string]bool }
+type meteredLayers struct{ running, exited map[string]bool }
 
-func (l *meteredLayers) Update(_ context.Context, running map[string]bool, _ uint64, _ time.Duration) error {
+func (l *meteredLayers) Update(_ context.Context, running, exited map[string]bool, _ uint64, _ time.Duration) error {
 	l.running = running
+	l.exited = exited
 	return nil
 }
 
@@ -63,7 +64,8 @@ func TestMeteredLayersNeedNoContainerStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		cfg := w.config()
-		cfg.Layers = new(meteredLayers)
+		meter := new(meteredLayers)
+		cfg.Layers = meter
 		c, stop := run(t, cfg)
 		s := last(t, c).Summary
 		stop()
@@ -75,6 +77,9 @@ func TestMeteredLayersNeedNoContainerStats(t *testing.T) {
 		}
 		if got := s.Node.Runtime.ImageFs.Time; got.Unix() != 600 {
 			t.Errorf("the total of all layers is dated %v, want the time of the oldest walk", got)
+		}
+		if !meter.exited["ended"] || !meter.exited["killed"] {
+			t.Errorf("exited containers = %v, want the init container and the previous run", meter.exited)
 		}
 		if w.runtimeCalls != 0 {
 			t.Errorf("the runtime was asked for container stats %d times", w.runtimeCalls)

@@ -89,6 +89,23 @@ func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
 	return ids
 }
 
+// exitedContainers returns the IDs of the exited containers of pods.
+func (c *Collector) exitedContainers(pods []*v1.Pod) map[string]bool {
+	ids := map[string]bool{}
+	for _, pod := range pods {
+		status, err := c.cfg.Statuses.Get(pod.UID)
+		if err != nil || status == nil {
+			continue
+		}
+		for i := range status.Containers {
+			if s := &status.Containers[i]; s.State == observed.Exited {
+				ids[s.ID] = true
+			}
+		}
+	}
+	return ids
+}
+
 // updateLayers measures the layers that are due, if Config.Layers is set. The runtime's own value for the
 // usage of its filesystems is then out of date, so updateLayers replaces it in disks.
 func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *statsapi.RuntimeStats) {
@@ -108,7 +125,7 @@ func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *sta
 	diskUsed := ptr.Deref(disk.CapacityBytes, 0) - ptr.Deref(disk.AvailableBytes, 0)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	err := c.cfg.Layers.Update(ctx, running, diskUsed, maxLayerWait)
+	err := c.cfg.Layers.Update(ctx, running, c.exitedContainers(pods), diskUsed, maxLayerWait)
 	if c.check("writable layers", "", err) {
 		if bytes, inodes, ok := c.cfg.Layers.Total(); ok {
 			c.allLayers = &statsapi.FsStats{Time: c.oldestWalk(running), UsedBytes: &bytes, InodesUsed: &inodes}

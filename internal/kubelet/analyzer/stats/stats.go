@@ -106,7 +106,7 @@ type files interface {
 
 // layers measures the layers of images and containers; see layerstats.Meter.
 type layers interface {
-	Update(ctx context.Context, running map[string]bool, diskUsed uint64, timeout time.Duration) error
+	Update(ctx context.Context, running, exited map[string]bool, diskUsed uint64, timeout time.Duration) error
 	Layer(container string) (statsapi.FsStats, bool)
 	Total() (bytes, inodes uint64, ok bool)
 }
