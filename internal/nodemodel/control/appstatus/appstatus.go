@@ -29,7 +29,12 @@ type Details struct {
 // Of returns what a report says about an application.
 func Of(r *control.Report, app control.Application) Details {
 	objects := objectsOf(r, app)
-	concerns := func(p health.Problem) bool { return objects[p.Object] || slices.Contains(app.Files, p.File) }
+	concerns := func(p health.Problem) bool {
+		// A rollback belongs to the application whose file was edited. Its object is the workload that
+		// failed, which may be another application's and has problems of its own if it still fails.
+		isFileRollback := p.Code == health.RolledBack && p.File != ""
+		return slices.Contains(app.Files, p.File) || (objects[p.Object] && !isFileRollback)
+	}
 	d := Details{
 		Application: app,
 		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[workloadRef(w)] }),

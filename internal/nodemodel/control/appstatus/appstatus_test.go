@@ -96,3 +96,21 @@ func TestIgnoredFiles(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestRollbackBelongsToEditedApplication(t *testing.T) {
+	web := health.ParseObject("Deployment a/web")
+	user := control.Application{Name: "web", State: Good, Files: []string{"web.yaml"}, Workloads: []health.Object{web}}
+	shared := control.Application{Name: "shared", State: RolledBack, Files: []string{"shared.yaml"}}
+	for _, p := range []health.Problem{
+		{Code: health.RolledBack, Object: web, File: "shared.yaml"},
+		{Code: health.RolledBack, Object: control.ApplicationObject("shared")},
+	} {
+		r := &control.Report{Applications: []control.Application{user, shared}, Problems: []health.Problem{p}}
+		if got := Of(r, user).Summary().State; got != Good {
+			t.Errorf("%s: web is %s, want Good", p.Object, got)
+		}
+		if got := Of(r, shared).Problems; len(got) != 1 {
+			t.Errorf("%s: shared has the problems %v, want the rollback", p.Object, got)
+		}
+	}
+}
