@@ -121,12 +121,13 @@ func TestVolumeThatFillsTheDisk(t *testing.T) {
 		defer file.Close()
 		for _, step := range []struct {
 			size int64
+			wait time.Duration
 			want string
-		}{{5 * mebibyte, ""}, {9 * mebibyte, "default/large (size 1Mi) used 9Mi at "}, {0, ""}} {
+		}{{5 * mebibyte, syncPeriod, ""}, {9 * mebibyte, syncPeriod, "default/large (size 1Mi) used 9Mi at "}, {0, warningCheckPeriod, ""}} {
 			testkit.Must(t, file.Truncate(0))
 			_, err := io.CopyN(io.NewOffsetWriter(file, 0), rand.Reader, step.size)
 			testkit.Must(t, err)
-			time.Sleep(syncPeriod)
+			time.Sleep(step.wait)
 			settle()
 			if got := n.entry("large").Warning; (got == "") != (step.want == "") || !strings.Contains(got, step.want) || n.entry("small").Warning != "" {
 				t.Errorf("with %d bytes: got %+v, want the warning %q", step.size, n.Entries(), step.want)

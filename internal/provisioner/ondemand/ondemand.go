@@ -97,6 +97,8 @@ type Provisioner struct {
 	blockers map[string]string
 	// trashInUse indicates that the trash of some pool had a volume at the last sync.
 	trashInUse bool
+	// hasSpaceWarning indicates that some volume filled its filesystem at the last sync.
+	hasSpaceWarning bool
 	// renamed indicates that a PersistentVolume of an earlier name of the node was found.
 	renamed bool
 
@@ -249,6 +251,9 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			failures++
 			backoff = retry.JitteredBackoff(failures, firstRetry, syncPeriod)
 		}
+		if p.hasSpaceWarning {
+			backoff = min(backoff, warningCheckPeriod)
+		}
 		if p.trashInUse {
 			backoff = min(backoff, trashCheckPeriod)
 		}
@@ -291,6 +296,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	reported := map[string]string{}
 	var entries []lifecycle.Status
 	warnings := p.spaceWarnings(ctx, volumes)
+	p.hasSpaceWarning = len(warnings) > 0
 	for _, v := range volumes {
 		s := decide(v)
 		if p.cfg.NoErase && s.erases() {

@@ -20,6 +20,9 @@ const (
 	lowSpacePercent = 15
 	// measurePeriod limits how often the volumes of a nearly full filesystem are walked.
 	measurePeriod = 5 * time.Minute
+	// warningCheckPeriod is how often the free space is checked while a volume fills its filesystem, so
+	// that the warning ends soon after space is freed.
+	warningCheckPeriod = 10 * time.Second
 )
 
 // A meter measures directories in the background. It is safe for concurrent use.
