@@ -61,6 +61,9 @@ type Member struct {
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
 	Data string `json:"data,omitempty"`
+	// Images are the IDs of the images that ran before, if the edits have changed only the configuration. Such an
+	// image that fails in its startup has rejected the configuration, which is no risk to Data.
+	Images []string `json:"images,omitempty"`
 	// Foreign is set for a workload of another application; see [Trial.Follow].
 	Foreign bool `json:"foreign,omitempty"`
 
@@ -117,13 +120,25 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		m.Foreign = effect.foreign
 		m.Config = m.Config || effect.changesConfig
 		if !e.Restart {
-			m.Data = cmp.Or(m.Data, e.riskOf(effect, storage))
+			m.addRisk(e.riskOf(effect, storage), e.changesOnlyConfig(effect), w)
 		}
 		m.changing = false
 		m.clocks = clocks{}
 		t.Seamless = t.Seamless && m.Data == ""
 	}
 	return t
+}
+
+// addRisk records the data that an edit lets new containers change. w is nil for a new workload.
+func (m *Member) addRisk(data string, onlyConfig bool, w *workload) {
+	isFirstRisk := m.Data == "" && data != ""
+	m.Data = cmp.Or(m.Data, data)
+	switch {
+	case !onlyConfig || w == nil:
+		m.Images = nil
+	case isFirstRisk:
+		m.Images = w.imageIDs()
+	}
 }
 
 // find returns the member for a workload, or nil.
@@ -191,24 +206,25 @@ func (t *Trial) noteStarts(s *Snapshot) {
 			continue
 		}
 		risk := "the new version may have changed the data in " + m.Data
-		if m.hasNewRun(w) {
+		if m.hasNewRun(w, s.now) {
 			t.Ran = cmp.Or(t.Ran, risk)
 		}
-		if w.generation != m.Generation && w.desired > 0 && !s.symptomOf(w).cannotStart() {
+		if len(m.Images) == 0 && w.generation != m.Generation && w.desired > 0 && !s.symptomOf(w).cannotStart() {
 			t.imminent = risk
 		}
 	}
 }
 
 // hasNewRun reports whether a container has started with the new template or configuration.
-func (m *Member) hasNewRun(w *workload) bool {
+func (m *Member) hasNewRun(w *workload, now time.Time) bool {
 	for _, pod := range w.pods() {
 		// A pod from before the edit that restarts, as after a reboot, still runs the old version.
 		if slices.Contains(m.Pods, pod.UID) && !m.Config {
 			continue
 		}
+		harmless := slices.Concat(m.Runs, startupsOf(pod, m.Images, now))
 		for _, id := range runsOf(pod) {
-			if !slices.Contains(m.Runs, id) {
+			if !slices.Contains(harmless, id) {
 				return true
 			}
 		}
