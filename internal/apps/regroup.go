@@ -34,7 +34,7 @@ func match(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
 	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
-	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource, sharesPrograms} {
+	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource, sharesPrograms, sharesChart} {
 		for _, source := range in.applications {
 			for _, name := range slices.Sorted(maps.Keys(left)) {
 				if apps[source.Name] == nil && matches(left[name], source) {
@@ -118,6 +118,16 @@ func sharesResource(a *application, source grouping.Application) bool {
 func sharesPrograms(a *application, source grouping.Application) bool {
 	mounts := rollout.ClaimMountsOf(a.documents())
 	return mounts.Len() > 0 && mounts.Equal(rollout.ClaimMountsOf(source.Documents))
+}
+
+// sharesChart reports whether a source installs a chart of an application, with the same values. Most charts name
+// their claims after the release, so a renamed release would start on new, empty claims.
+func sharesChart(a *application, source grouping.Application) bool {
+	return slices.ContainsFunc(a.documents(), func(old manifest.Document) bool {
+		return helmchart.IsChart(old) && slices.ContainsFunc(source.Documents, func(d manifest.Document) bool {
+			return helmchart.IsChart(d) && !helmchart.NeedsUpgrade(old, d)
+		})
+	})
 }
 
 func resourcesOf(docs []manifest.Document) sets.Set[string] {

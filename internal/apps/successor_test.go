@@ -37,3 +37,21 @@ func TestSuccessorByVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestSuccessorByChart(t *testing.T) {
+	only := func(name, values string) *input {
+		const chart = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chart: "oci://example.com/app", valuesContent: %q}}`
+		parsed := apikinds.NewParser().Parse(name+".yaml", fmt.Appendf(nil, chart, name, values))
+		return newInput(manifestdir.Set{Documents: parsed.Documents}, true)
+	}
+	for values, want := range map[string]bool{"image: redis": true, "image: nginx": false} {
+		c := &Controller{}
+		follow(c, only("kv", "image: redis"), "kv")
+		c.apps["kv"].Accept()
+
+		follow(c, only("store", values))
+		if got := c.apps["store"].Active != nil; got != want {
+			t.Errorf("%s: continues the removed application: got %v, want %v", values, got, want)
+		}
+	}
+}
