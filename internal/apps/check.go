@@ -58,6 +58,9 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.immutable = nil
 	p.fetchFailed = false
 
+	if p.isFirst() {
+		return c.evaluateFirst(ctx, p, others)
+	}
 	if len(p.to.Documents) == 0 {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], errors.New("that revision has no object that can return"))}
 		return p
@@ -117,6 +120,25 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return isDocument // the applier replaces its own objects
 	})
 	return p
+}
+
+// evaluateFirst is evaluate for an application's first revision.
+func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifest.Document) plan {
+	if rollout.SkipsPreflight(p.to.Documents) {
+		return p
+	}
+	var err error
+	if p.problems, err = c.cfg.Cluster.CheckCopies(ctx, p.firstEdit(others)); err != nil {
+		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
+	}
+	return p
+}
+
+func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
+
+// firstEdit returns the edit of a first revision, without the objects of its charts.
+func (p plan) firstEdit(others []manifest.Document) rollout.Edit {
+	return rollout.Edit{After: p.to.Documents, Others: others}
 }
 
 // startsFrom reports whether a plan was made while a revision was active.

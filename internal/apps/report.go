@@ -74,8 +74,12 @@ func (a *application) heldProblems() []manifest.Problem {
 		return nil
 	}
 	problems := slices.Clone(a.forward.problems())
+	outcome := fmt.Sprint("stays at revision ", a.forward.plan.from.Number)
+	if a.forward.plan.isFirst() {
+		outcome = "is not started"
+	}
 	for i, p := range problems {
-		hint := fmt.Sprintf("the change is held, and application %s stays at revision %d; %s", a.name, a.forward.plan.from.Number, p.Hint)
+		hint := fmt.Sprintf("the change is held, and application %s %s; %s", a.name, outcome, p.Hint)
 		problems[i] = a.attribute(p)
 		problems[i].Hint = strings.TrimSuffix(hint, "; ")
 	}

@@ -106,8 +106,10 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		a.forward.source = facts.Source
 	}
 
-	// Before the first revision nothing runs that a check could protect, and kubectl's rollout has begun already.
-	if a.Active == nil || a.forward.change == revision.Repulled {
+	// A first revision can harm only an application that it copies, and kubectl's rollout has begun already.
+	p := a.forward.plan
+	isHarmless := a.Active == nil && !p.firstEdit(c.others(a, p)).MayCopy()
+	if isHarmless || a.forward.change == revision.Repulled {
 		a.forward.passed = true
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -75,6 +76,7 @@ func ownerSteps() []ownerStep {
 		{"update", (*owner).updateImages},
 		{"rename", (*owner).renameDeployments},
 		{"rename-file", (*owner).renameFiles},
+		{"rename-by-copy", (*owner).renameByCopy},
 		{"wait", (*owner).awaitTrials},
 
 		{"restart-pod", (*owner).restartPods},
@@ -174,8 +176,7 @@ func (o *owner) editSelectors() {
 	}
 }
 
-// makeTypos writes settings with which the programs exit. The node rolls nginx back by itself. A database may
-// have changed its data, and so waits for the owner to follow the remedy.
+// makeTypos writes settings with which the programs exit. The node rolls them back by itself.
 func (o *owner) makeTypos() {
 	for _, a := range o.apps {
 		values := a.appValues
@@ -184,10 +185,6 @@ func (o *owner) makeTypos() {
 		a.rolledBack = true
 	}
 	for _, a := range o.apps {
-		if a.client != nil {
-			o.awaitOutcome(a, "Failed")
-			continue
-		}
 		o.awaitOutcome(a, "RolledBack")
 		o.poll(a.Name+" serves again", func() error { return o.checkServing(a) })
 	}
@@ -242,6 +239,32 @@ func (o *owner) renameFiles() {
 			}
 		}
 	})
+}
+
+// renameByCopy copies the file of the database on a host directory, and removes the original only later.
+func (o *owner) renameByCopy() {
+	for _, a := range o.apps {
+		if a.HostPath == "" || a.chart != "" {
+			continue // A chart's first revision is not checked.
+		}
+		values := a.appValues
+		values.Name = a.Name + "-" + o.next()
+		values.Deployment = values.Name
+		values.Label = values.Name
+		second := *a
+		second.appValues = values
+		second.file = values.Name + ".yaml"
+		o.writeValues(&second, values)
+		o.waitForFileProblem(health.ManifestNotApplied, second.file, "the same program as Deployment default/"+a.Deployment)
+		if pods := o.podsOfApp(values.Label); len(pods) > 0 {
+			o.t.Fatalf("the copy has started pod %s", pods[0].Name)
+		}
+
+		testkit.Must(o.t, os.Remove(filepath.Join(o.root, "manifests", a.file)))
+		a.appValues = values
+		a.file = second.file
+		a.rolledBack = false
+	}
 }
 
 // awaitTrials lets the applications become Good. All other steps follow each other without that delay.

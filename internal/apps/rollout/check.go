@@ -64,6 +64,9 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	var f Findings
+	if f.Problems, err = c.CheckCopies(ctx, e); err != nil {
+		return Findings{}, err
+	}
 	for _, r := range rejections {
 		f.addRejection(e, r, s)
 	}
@@ -171,7 +174,7 @@ func isAdmissionRule(d manifest.Document) bool {
 // checkNeeds adds what the pods of one document would lack after the edit.
 func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Findings) error {
 	contents := map[manifest.Key]Data{} // what has been read from the API
-	for _, n := range needsOf(effect.doc) {
+	for _, n := range slices.Concat(needsOf(effect.doc), subPathsOf(effect.doc)) {
 		live, isRead := contents[n.object]
 		if !isRead {
 			var err error
@@ -188,6 +191,8 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 		case cause == "":
 		case !effect.replaces && live.lacks(n) != "":
 			// What running pods already lack matters only if the edit replaces them.
+		case n.isSubPath && (!isDefined || live.lacks(n) != ""):
+			// Some programs do without the file, so only the removal of a key is held.
 		case !isDefined && e.mayProduce(n.object):
 		case !isDefined && !wasDefined:
 			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+skipChecks)

@@ -85,3 +85,26 @@ func TestEmptyClaimNamesItsSource(t *testing.T) {
 		})
 	}
 }
+
+func TestRemovedKeyOfSubPath(t *testing.T) {
+	site := web("nginx", "volumeMounts: [{name: v, mountPath: /etc/site.conf, subPath: site.conf}]", "volumes: [{name: v, configMap: {name: settings}}]")
+	for name, tc := range map[string]struct {
+		before, after string
+		held          bool
+	}{
+		"a mistyped key":         {"site.conf: a", "stie.conf: a", true},
+		"a new value":            {"site.conf: a", "site.conf: b", false},
+		"the key never appeared": {"other: a", "other: b", false},
+	} {
+		edit := Edit{Before: parse(t, settings(tc.before), site), After: parse(t, settings(tc.after), site), RestartOnChange: true}
+		live := edit.Before[0].Object.DeepCopyObject().(*v1.ConfigMap)
+		live.Namespace = "default"
+		cluster := Cluster{Client: fake.NewClientset(live)}
+
+		var f Findings
+		err := cluster.checkNeeds(t.Context(), edit, effect{doc: edit.After[1], replaces: true}, &f)
+		if err != nil || (len(f.Problems) > 0) != tc.held {
+			t.Errorf("%s: got %v and the error %v, want a problem: %v", name, f.Problems, err, tc.held)
+		}
+	}
+}

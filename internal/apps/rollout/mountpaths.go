@@ -65,11 +65,11 @@ func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount,
 }
 
 // reaches reports whether the move brings a path of the container into the volume.
-func (r remount) reaches(name string) bool {
-	isIn := func(m dataMount) bool {
-		return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
-	}
-	return isIn(r.to) && !isIn(r.from)
+func (r remount) reaches(name string) bool { return r.to.contains(name) && !r.from.contains(name) }
+
+// contains reports whether a path of the container is in the volume.
+func (m dataMount) contains(name string) bool {
+	return strings.HasPrefix(path.Clean(name)+"/", path.Clean(m.MountPath)+"/")
 }
 
 var absolutePath = regexp.MustCompile(`/[^\s"'<>,;:=]+`)
