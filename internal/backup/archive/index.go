@@ -174,9 +174,14 @@ type Entry struct {
 }
 
 // Missing returns the omissions to report to the operator. A disk inside a volume is not missing if the backup
-// has that disk as a host directory.
+// has that disk as a host directory. Nor is an excluded host directory that the backup has as a part of another.
 func (i Index) Missing() []claimdata.Omission {
-	return slices.DeleteFunc(slices.Clone(i.Omitted), func(o claimdata.Omission) bool { return o.IsMount() && i.Has(o.Path) })
+	return slices.DeleteFunc(slices.Clone(i.Omitted), func(o claimdata.Omission) bool {
+		if coverage.IsExcludedDirectory(o) {
+			return i.Enclosing(o.Claim) != ""
+		}
+		return o.IsMount() && i.Has(o.Path)
+	})
 }
 
 // A Selection chooses among claims, which it names as NAMESPACE/NAME. The zero value selects all.

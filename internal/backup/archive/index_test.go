@@ -18,3 +18,18 @@ func TestMissingOmitsStoredDisk(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestMissingOmitsExclusionInsideStoredDirectory(t *testing.T) {
+	site := claimdata.HostDirectory("/srv/site")
+	site.Omit([]string{"cache"})
+	const excluded = "its annotation backup.holdfast.dev/d excludes it"
+	index := Index{Parts: []Part{{Name: site.Path, Volume: site}}, Omitted: []claimdata.Omission{
+		{Claim: "/srv/site/dl", Reason: excluded},
+		{Claim: "/srv/site/cache", Reason: excluded},
+		{Claim: "/srv/site2", Reason: excluded},
+		{Claim: "/srv/site/db", Reason: "its first upload had not finished"},
+	}}
+	if got, want := index.Missing(), index.Omitted[1:]; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -30,6 +30,12 @@ func (t Target) Omissions() (omitted []claimdata.Omission) {
 	return omitted
 }
 
+// IsExcludedDirectory reports whether an omission is a whole host directory that a pod excludes. The backup of a
+// directory above it may still have its files: [Uncovered] decides that.
+func IsExcludedDirectory(o claimdata.Omission) bool {
+	return filepath.IsAbs(o.Claim) && o.Path == "" && strings.HasSuffix(o.Reason, excludedSuffix)
+}
+
 // Omission describes the gap of a hostPath volume, for the index of a scheduled backup or a backup file.
 func (g Gap) Omission(isScheduled bool) claimdata.Omission {
 	if g.Kind == File {

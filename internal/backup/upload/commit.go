@@ -176,7 +176,7 @@ func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 	if t.IsExcluded() {
 		c.omit(t.Omissions()...)
 		if filepath.IsAbs(t.Claim) {
-			c.parts = append(c.parts, offsite.Part{Name: t.Claim, Mode: t.Mode})
+			c.parts = append(c.parts, c.statusOfExcluded(t))
 		}
 		return nil
 	}
@@ -201,6 +201,18 @@ func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 		c.add(status, outcome{omitted: []claimdata.Omission{{Claim: t.Claim, Reason: reason, Missing: true}}})
 	}
 	return nil
+}
+
+// statusOfExcluded returns the status of an excluded host directory. If a directory above it has its files, the
+// mode and the time are those of that directory. Targets are sorted, so that directory has been added already.
+func (c *commit) statusOfExcluded(t coverage.Target) offsite.Part {
+	outer := c.state.Index.Enclosing(t.Claim)
+	for _, p := range c.parts {
+		if p.Name == outer {
+			return offsite.Part{Name: t.Claim, Mode: p.Mode, Time: p.Time}
+		}
+	}
+	return offsite.Part{Name: t.Claim, Mode: t.Mode}
 }
 
 func (c *commit) addImages() {
