@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -148,11 +149,43 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		}
 	}
 	if len(matching) == 0 {
+		if err := c.checkNotNested(q, ofNode, claims); err != nil {
+			return nil, err
+		}
 		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; to fill a claim from the backup of another, run "+
 			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`,
 			strings.Join(q.Claims, " along with "), strings.Join(sets.List(claims), ", "))
 	}
 	return matching, nil
+}
+
+// A NestedError says that a path is not a volume of any backup, but is inside a host directory that is.
+type NestedError struct {
+	Path string
+	// Outer is the innermost such directory in Run, the newest run that has one up to the query's time.
+	Outer Part
+	Run   Run
+}
+
+func (e *NestedError) Error() string {
+	return fmt.Sprintf("%s is not backed up separately; the backup of %s includes it, unless it is excluded there or is on another mount", e.Path, e.Outer.Name)
+}
+
+// checkNotNested returns a *NestedError if one applies to a path of the query. volumes are those of all runs.
+func (c *Catalog) checkNotNested(q Query, runs []Run, volumes sets.Set[string]) error {
+	for _, r := range runs {
+		for _, name := range q.Claims {
+			if q.isTooNew(r) || !path.IsAbs(name) || volumes.Has(name) {
+				continue
+			}
+			for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
+				if outer, ok := r.Part(dir); ok && c.Has(outer.Snapshot) {
+					return &NestedError{Path: name, Outer: outer, Run: r}
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // newestOfEachLineage returns the first run of each lineage among runs, which are sorted newest first. If

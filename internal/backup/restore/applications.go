@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/readers"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -95,6 +97,38 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (names 
 		names = append(names, app.Name)
 	}
 	return names
+}
+
+// noteInnerVolumes adds a note for each hostPath volume that a plan replaces as a part of a host directory.
+func (f filling) noteInnerVolumes(ctx context.Context, plan *claimdata.Plan, objects claimdata.Objects) {
+	apps, _ := nodeaccess.ListApplications(ctx, f.Instance) // runningUsers reports a failure.
+	claims, _ := objects.List()
+	separate := slices.Concat(f.hostDirs, claims)
+	for _, c := range plan.Changes {
+		if c.Action == claimdata.Replace && filepath.IsAbs(c.Volume.Claim) {
+			c.Notes = append(c.Notes, innerVolumeNotes(c.Volume.Claim, apps, separate, plan.Affects)...)
+		}
+	}
+}
+
+// innerVolumeNotes names the affected hostPath volumes inside dir. It omits those in a separate volume inside dir,
+// for which the plan has its own notes.
+func innerVolumeNotes(dir string, apps []control.Application, separate []*claimdata.Volume, affects func(string) bool) []string {
+	isInner := func(path string) bool { return strings.HasPrefix(path, dir+"/") }
+	notes := sets.New[string]()
+	for _, app := range apps {
+		for _, v := range app.HostVolumes {
+			isSeparate := slices.ContainsFunc(separate, func(other *claimdata.Volume) bool {
+				path := filepath.Clean(other.Path)
+				return isInner(path) && isWithin(v.Path, path)
+			})
+			if isInner(v.Path) && !isSeparate && affects(v.Path) {
+				notes.Insert(fmt.Sprintf("%s of application %s is inside it, and is replaced too; --exclude-claim %s leaves it unchanged",
+					v.Path, app.Name, shellword.Quote(v.Path)))
+			}
+		}
+	}
+	return sets.List(notes)
 }
 
 // whileStopped runs restore while applications are stopped. It starts them again even after a failure or an

@@ -116,6 +116,9 @@ func (f filling) withExcludeHint(err error) error {
 }
 
 func errNotInBackup(index archive.Index, claim string) error {
+	if outer := index.Enclosing(claim); outer != "" {
+		return fmt.Errorf("the backup has %s only as a part of %s", claim, outer)
+	}
 	for _, o := range index.Omitted {
 		isWholeClaim := o.Claim == claim && o.Path == ""
 		if isWholeClaim && index.Version == archive.VolumesVersion {
@@ -201,6 +204,9 @@ func (f filling) fill(ctx context.Context, a nodeaccess.Access, session *claimda
 		return f.applyUndo(ctx, a, plan)
 	}
 	if f.DryRun {
+		if err := f.Confirm.ask(ctx, plan); err != nil {
+			return err
+		}
 		announce(f.Progress, plan, true)
 		for _, claim := range unbound {
 			f.Progress.Step(claim.name + ": it would get a new volume, with the data of the backup")
@@ -342,6 +348,9 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 	}
 	if err == nil && plan.Early && f.unverified {
 		return nil, nil, errMustVerify
+	}
+	if err == nil && f.isRestore && a.Running {
+		f.noteInnerVolumes(ctx, plan, objects)
 	}
 	return plan, unbound, err
 }

@@ -38,7 +38,7 @@ func withRemote(ctx context.Context, settings nodeconfig.Backups, warn func(stri
 	}
 	snapshots, unreadable, err := r.restic.Snapshots(ctx, catalog.Tag)
 	if err != nil {
-		return fmt.Errorf("open the repository: %w", err)
+		return errOpen(settings, err)
 	}
 	for _, id := range unreadable {
 		warn(fmt.Sprintf("Warning: passing over the unreadable file snapshots/%s, which may belong to the newest backup", id))
@@ -50,6 +50,13 @@ func withRemote(ctx context.Context, settings nodeconfig.Backups, warn func(stri
 		return fmt.Errorf(`%w: run restic's "repair index --no-cache", which loses nothing, and restore again`, err)
 	}
 	return err
+}
+
+func errOpen(settings nodeconfig.Backups, err error) error {
+	if dir := settings.Dir(); dir != "" && errors.Is(err, restic.ErrNoRepository) {
+		return fmt.Errorf("open the repository: %w: mount the disk of %s, or check the path", err, dir)
+	}
+	return fmt.Errorf("open the repository: %w", err)
 }
 
 // ListRepository returns the backups in a repository that match a query.

@@ -41,6 +41,7 @@ func excludeHint(refused *claimdata.RefusedError) string {
 }
 
 // A Confirm returns an error unless the operator accepts that data is erased. A nil Confirm accepts that.
+// A dry run calls it too, with what the restore would erase.
 type Confirm func(ctx context.Context, erasures []string) error
 
 func (confirm Confirm) ask(ctx context.Context, plan *claimdata.Plan) error {

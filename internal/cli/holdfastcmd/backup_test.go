@@ -24,7 +24,7 @@ func TestBackupFile(t *testing.T) {
 func TestRestorePrintsKeyChange(t *testing.T) {
 	var out strings.Builder
 	start := restore.Start{KeyChange: restore.KeyChange{Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"}}
-	printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", false, restore.Restored{Start: start})
+	new(restoreFlags).printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", restore.Restored{Start: start})
 	if want := "set security.encryptionKeyFile to /new.key in /etc/node.yaml"; !strings.Contains(out.String(), want) {
 		t.Errorf("got %q, want it to contain %q", out.String(), want)
 	}

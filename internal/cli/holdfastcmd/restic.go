@@ -125,6 +125,8 @@ type repositoryFlags struct {
 	// selectedFlags is the part of a command line that selects the same backup again, for use in hints.
 	// It is set once the backup has been found.
 	selectedFlags string
+	// selectedTime is the time of that backup, as --list shows it and --at selects it.
+	selectedTime time.Time
 	// resticFlags select the same repository for restic, because snapshots have other IDs in a copy of it.
 	resticFlags string
 }
@@ -189,6 +191,7 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	if err != nil {
 		return err
 	}
+	flags.resticFlags = fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
 	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except, AnyClaim: f.application != ""}
 	if cmd.Flags().Changed("at") {
 		query.At, err = catalog.ParseTime(flags.at)
@@ -213,11 +216,23 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 			flags.selectedFlags += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
 		}
 		flags.selectedFlags += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
-		flags.resticFlags = fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
+		flags.selectedTime = at
 		source.KeyFile = f.keyFile
 		source.Partial = flags.partial
 		return f.restore(cmd, g, source, claims)
 	})
+}
+
+// withNestedHint adds the remedies for a path that is backed up only as a part of a host directory.
+func (f *repositoryFlags) withNestedHint(err error, in *instance.Instance) error {
+	nested, ok := errors.AsType[*catalog.NestedError](err)
+	if !ok {
+		return err
+	}
+	source := shellword.Quote(nested.Outer.Snapshot + ":" + catalog.VolumePath(nested.Path))
+	return fmt.Errorf("%w\nTo copy its files from the backup of node %s of %s into a new directory: %s restic%s restore %s --target DIR\n"+
+		"To see what a restore of the whole directory would replace, use --claim %s --overwrite --dry-run",
+		err, nested.Run.Hostname, catalog.FormatTime(nested.Run.Time), in.Command(), f.resticFlags, source, shellword.Quote(nested.Outer.Name))
 }
 
 // printBackupList prints scheduled backups, with their times in the form of --at.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -43,6 +44,8 @@ type restoreFlags struct {
 
 	// confirm is nil if no operator is asked before an erasure.
 	confirm restore.Confirm
+	// wouldErase indicates that a dry run has found an erasure.
+	wouldErase bool
 }
 
 func newRestore(g *global) *cobra.Command {
@@ -158,14 +161,20 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
-	if !f.yes && !f.dryRun {
+	if f.dryRun {
+		f.confirm = func(context.Context, []string) error {
+			f.wouldErase = true
+			return nil
+		}
+	} else if !f.yes {
 		f.confirm = confirmation(cmd, cmd.OutOrStdout(), slices.Contains(args, standardStream))
 	}
 	if f.undo {
 		return f.withClaims(cmd, g, func(ctx context.Context, cfg restore.ClaimConfig) error { return f.undoRestore(ctx, cfg, claims) })
 	}
 	if f.repository.isSet() {
-		return f.restoreFromRepository(cmd, g, claims)
+		err := f.restoreFromRepository(cmd, g, claims)
+		return f.repository.withNestedHint(err, &instance.Instance{Root: g.rootDir})
 	}
 	source, err := backupSource(cmd, args[0], f.keyFile)
 	if err != nil {
@@ -199,8 +208,8 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selec
 	}
 
 	for _, name := range s.Except {
-		if !slices.Contains(s.Only, name) {
-			return s, fmt.Errorf("--exclude-claim: %s is not one of %s", name, strings.Join(s.Only, ", "))
+		if err := f.checkExclusion(name, s.Only); err != nil {
+			return s, fmt.Errorf("--exclude-claim: %w", err)
 		}
 	}
 	s.Only = slices.DeleteFunc(s.Only, func(name string) bool { return slices.Contains(s.Except, name) })
@@ -208,6 +217,20 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selec
 		return s, errors.New("--exclude-claim leaves nothing to restore")
 	}
 	return s, nil
+}
+
+// checkExclusion accepts one of the selected volumes, or an existing path inside a selected host directory.
+func (f *restoreFlags) checkExclusion(name string, selected []string) error {
+	if slices.Contains(selected, name) {
+		return nil
+	}
+	isInside := slices.ContainsFunc(selected, func(dir string) bool { return strings.HasPrefix(name, dir+"/") })
+	if !isInside || f.undo { // An undo brings back all that the restore of a volume has replaced.
+		return fmt.Errorf("%s is not one of %s", name, strings.Join(selected, ", "))
+	}
+	// A misspelled path would protect nothing.
+	_, err := os.Lstat(name)
+	return err
 }
 
 // volumeKeys is claimKeys for a list that may also have the absolute paths of host directories.
@@ -249,7 +272,27 @@ func backupSource(cmd *cobra.Command, name, keyFile string) (archive.Source, err
 	}
 }
 
-const dryRunEnd = "This was a dry run: the restore is possible, and nothing was changed."
+func (f *restoreFlags) dryRunEnd() string {
+	const end = "This was a dry run: the restore is possible, and nothing was changed."
+	if f.wouldErase {
+		return end + " The restore would erase the data named above, and that cannot be undone."
+	}
+	return end
+}
+
+// origin says which data of a volume is restored. For a scheduled backup, it gives the instant of the data only
+// relative to the backup's time, because --at with that instant would select the previous backup.
+func (f *restoreFlags) origin(instant time.Time) string {
+	at := f.repository.selectedTime
+	if at.IsZero() {
+		return "as of " + instant.Local().Format(time.DateTime)
+	}
+	text := "as of the backup of " + at.Local().Format(time.DateTime)
+	if lead := at.Sub(instant).Round(time.Second); lead > 0 {
+		text += fmt.Sprintf(" (read %s earlier)", lead)
+	}
+	return text
+}
 
 func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
@@ -286,7 +329,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		out.Step(fmt.Sprintf("Warning: the encryption key was in %s, and the restored node has it in %s. "+
 			"To keep it elsewhere, move that file, and set security.encryptionKeyFile.", moved.From, moved.To))
 	}
-	printInstants(out, done.Index.Parts)
+	f.printInstants(out, done.Index.Parts)
 	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of " + claimdata.Describe(claim) + ", which is excluded")
@@ -301,7 +344,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		out.Step(fmt.Sprintf("  To copy its files elsewhere: %s restic%s restore %s --target DIR", in.Command(), f.repository.resticFlags, shellword.Quote(left.ResticSource)))
 	}
 	if f.dryRun {
-		out.Step(dryRunEnd)
+		out.Step(f.dryRunEnd())
 		return nil
 	}
 	var restoreCommand string
@@ -311,22 +354,22 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	case source.File != "":
 		restoreCommand = restore.Command(in, source.File)
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, f.overwrite, done)
+	f.printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil
 }
 
 // printInstants says as of when a scheduled backup has the data of each application.
-func printInstants(out *meter, parts []archive.Part) {
+func (f *restoreFlags) printInstants(out *meter, parts []archive.Part) {
 	volumes := map[string][]string{}
 	for _, p := range parts {
 		if p.Volume == nil {
 			continue
 		}
-		subject := "data"
+		subject := "Data"
 		if p.Application != "" {
-			subject = "application " + p.Application
+			subject = "Data of application " + p.Application
 		}
-		heading := fmt.Sprintf("The backup has %s as of %s: ", subject, p.Time.Local().Format(time.DateTime))
+		heading := fmt.Sprintf("%s, %s: ", subject, f.origin(p.Time))
 		volumes[heading] = append(volumes[heading], p.Name)
 	}
 	for _, heading := range slices.Sorted(maps.Keys(volumes)) {
@@ -368,7 +411,7 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 		if filepath.IsAbs(claim) {
 			subject = "Directory " + claim
 		}
-		instant := index.TimeOf(claim).Local().Format(time.DateTime)
+		origin := f.origin(index.TimeOf(claim))
 		switch outer := index.Enclosing(claim); {
 		case !index.Has(claim) && slices.Contains(claims, outer):
 		// It is restored as a part of that directory.
@@ -380,13 +423,13 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 		case !index.Has(claim):
 			out.Step(subject + " is not in the backup, and retains its present data.")
 		case f.dryRun:
-			out.Step(subject + " would be as of " + instant + ".")
+			out.Step(subject + " would be " + origin + ".")
 		default:
-			out.Step(subject + " is restored, as of " + instant + ".")
+			out.Step(subject + " is restored, " + origin + ".")
 		}
 	}
 	if f.dryRun {
-		out.Step(dryRunEnd)
+		out.Step(f.dryRunEnd())
 	}
 	return nil
 }
@@ -432,9 +475,9 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 
 // printRestored reports the restore of a node. restoreCommand is the command that reads the same
 // backup again. It is "" if the backup was a stream.
-func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, overwrite bool, done restore.Restored) {
+func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done restore.Restored) {
 	index := done.Index
-	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", index.Node, index.Created.Local().Format(time.DateTime))
+	fmt.Fprintf(out, "Node %s is restored, %s.\n", index.Node, f.origin(index.Created))
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
@@ -467,7 +510,7 @@ func printRestored(out io.Writer, in *instance.Instance, restoreCommand string, 
 			when = "Save the backup to a FILE. " + when
 		}
 		command := cmp.Or(restoreCommand, restore.Command(in, "FILE")) + " --claim " + shellword.Quote(claim)
-		if overwrite {
+		if f.overwrite {
 			command += " --overwrite"
 		}
 		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s\n", claim, when, command)
