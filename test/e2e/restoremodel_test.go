@@ -95,6 +95,7 @@ func TestRestoreModel(t *testing.T) {
 	restores := []struct{ flags, replaces string }{
 		{"--application photos", "db library album index originals"},
 		{"--application photos --exclude-claim " + at["library"], "db index originals"},
+		{"--application photos --exclude-claim " + at["album"], "db library index originals"},
 		{"--application browser", "settings site"},
 		{"--claim " + at["library"], "library album"},
 		{"--claim db --claim settings", "db settings"},
