@@ -6,6 +6,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // startupTime is how soon a program exits if it rejects its configuration.
@@ -39,25 +43,56 @@ func (w *workload) imageIDs() []string {
 	return ids
 }
 
-// startupsOf returns the runs of a pod that have one of the images, and have not come past their startup: they
-// have exited with an error within startupTime, or may still do so.
-func startupsOf(pod *v1.Pod, imageIDs []string, now time.Time) []string {
-	const firstSignalCode = 128
+// readersOf returns the containers of a workload that get values from a ConfigMap or Secret that the edit changes.
+func (e Edit) readersOf(d manifest.Document) sets.Set[string] {
+	isChanged := func(u podvolumes.Use) bool {
+		key := manifest.Key{Kind: string(u.Object.Kind), Namespace: d.Key.Namespace, Name: u.Object.Name}
+		before, _ := Find(e.Before, key)
+		after, _ := Find(e.After, key)
+		return changesValues(u, DataOf(before.Object), DataOf(after.Object))
+	}
 
+	pod, _ := d.Pod()
+	volumes := map[string][]podvolumes.Use{}
+	for _, v := range pod.Spec.Volumes {
+		volumes[v.Name] = podvolumes.VolumeUses(pod, &v)
+	}
+
+	readers := sets.New[string]()
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		uses := podvolumes.EnvUses(pod, &c)
+		for _, m := range c.VolumeMounts {
+			uses = append(uses, volumes[m.Name]...)
+		}
+		if slices.ContainsFunc(uses, isChanged) {
+			readers.Insert(c.Name)
+		}
+	}
+	return readers
+}
+
+// harmlessRuns returns the runs of m.Images in a pod that have not worked with the new configuration. They do not
+// read it, or have exited with an error within startupTime, or may still do so.
+func (m *Member) harmlessRuns(pod *v1.Pod, now time.Time) []string {
 	var ids []string
 	for _, s := range containerStatuses(pod) {
-		if !slices.Contains(imageIDs, s.ImageID) {
+		if !slices.Contains(m.Images, s.ImageID) {
 			continue
 		}
-		if run := s.State.Running; run != nil && now.Sub(run.StartedAt.Time) <= startupTime {
+		isUnchanged := !slices.Contains(m.Readers, s.Name)
+		if run := s.State.Running; run != nil && (isUnchanged || now.Sub(run.StartedAt.Time) <= startupTime) {
 			ids = append(ids, s.ContainerID)
 		}
 		for _, exit := range []*v1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
-			isError := exit != nil && exit.ExitCode > 0 && exit.ExitCode < firstSignalCode
-			if isError && exit.FinishedAt.Sub(exit.StartedAt.Time) <= startupTime {
+			if exit != nil && (isUnchanged || failedInStartup(exit)) {
 				ids = append(ids, exit.ContainerID)
 			}
 		}
 	}
 	return ids
+}
+
+func failedInStartup(exit *v1.ContainerStateTerminated) bool {
+	const firstSignalCode = 128
+	return exit.ExitCode > 0 && exit.ExitCode < firstSignalCode && exit.FinishedAt.Sub(exit.StartedAt.Time) <= startupTime
 }

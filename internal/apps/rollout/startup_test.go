@@ -5,12 +5,13 @@ import (
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 func TestRejectedConfigurationIsNoRisk(t *testing.T) {
 	version := func(container, greeting string) []string {
-		return []string{web("web:1", container+usesGreeting+", "+mount, claim), settings("greeting: " + greeting)}
+		return []string{web("web:1", container+usesGreeting+", "+mount, claim+", initContainers: [{name: chown, image: web:1, "+mount+"}]"), settings("greeting: " + greeting)}
 	}
 	for name, tc := range map[string]struct {
 		earlier, container string // what an earlier edit of the trial, and this edit, add to the container
@@ -50,6 +51,8 @@ func TestRejectedConfigurationIsNoRisk(t *testing.T) {
 				exit.FinishedAt = metav1.NewTime(now)
 			}
 			pod.Status.ContainerStatuses[0].ImageID = cmp.Or(tc.imageID, "good")
+			completed := v1.ContainerState{Terminated: &v1.ContainerStateTerminated{ContainerID: "chown-run"}}
+			pod.Status.InitContainerStatuses = []v1.ContainerStatus{{Name: "chown", ImageID: "good", State: completed}}
 
 			trial.observe(snapshotOf(2, pod, now), Progress{})
 			if got := trial.DataRisk(); (got != "") != tc.risk {

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -64,6 +65,8 @@ type Member struct {
 	// Images are the IDs of the images that ran before, if the edits have changed only the configuration. Such an
 	// image that fails in its startup has rejected the configuration, which is no risk to Data.
 	Images []string `json:"images,omitempty"`
+	// Readers are the containers that get the changed configuration. The others only repeat what they did before.
+	Readers []string `json:"readers,omitempty"`
 	// Foreign is set for a workload of another application; see [Trial.Follow].
 	Foreign bool `json:"foreign,omitempty"`
 
@@ -121,6 +124,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		m.Config = m.Config || effect.changesConfig
 		if !e.Restart {
 			m.addRisk(e.riskOf(effect, storage), e.changesOnlyConfig(effect), w)
+			m.Readers = sets.List(e.readersOf(effect.doc).Insert(m.Readers...))
 		}
 		m.changing = false
 		m.clocks = clocks{}
@@ -222,7 +226,7 @@ func (m *Member) hasNewRun(w *workload, now time.Time) bool {
 		if slices.Contains(m.Pods, pod.UID) && !m.Config {
 			continue
 		}
-		harmless := slices.Concat(m.Runs, startupsOf(pod, m.Images, now))
+		harmless := slices.Concat(m.Runs, m.harmlessRuns(pod, now))
 		for _, id := range runsOf(pod) {
 			if !slices.Contains(harmless, id) {
 				return true
