@@ -40,6 +40,9 @@ type plan struct {
 	undoes bool
 	// neverWorked is [rollout.Edit.NeverWorked].
 	neverWorked bool
+	// For a first revision, relatives are the applications with the same chart, and firstObjects are what it renders.
+	relatives    []helmchart.Version
+	firstObjects []manifest.Document
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -120,25 +123,6 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return isDocument // the applier replaces its own objects
 	})
 	return p
-}
-
-// evaluateFirst is evaluate for an application's first revision.
-func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifest.Document) plan {
-	if rollout.SkipsPreflight(p.to.Documents) {
-		return p
-	}
-	var err error
-	if p.problems, err = c.cfg.Cluster.CheckCopies(ctx, p.firstEdit(others)); err != nil {
-		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
-	}
-	return p
-}
-
-func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
-
-// firstEdit returns the edit of a first revision, without the objects of its charts.
-func (p plan) firstEdit(others []manifest.Document) rollout.Edit {
-	return rollout.Edit{After: p.to.Documents, Others: others}
 }
 
 // startsFrom reports whether a plan was made while a revision was active.

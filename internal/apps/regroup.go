@@ -120,14 +120,10 @@ func sharesPrograms(a *application, source grouping.Application) bool {
 	return mounts.Len() > 0 && mounts.Equal(rollout.ClaimMountsOf(source.Documents))
 }
 
-// sharesChart reports whether a source installs a chart of an application, with the same values. Most charts name
-// their claims after the release, so a renamed release would start on new, empty claims.
+// sharesChart reports whether a source installs a chart of an application that has claims. Most charts name their
+// claims after the release, so a renamed release would start on new, empty claims.
 func sharesChart(a *application, source grouping.Application) bool {
-	return slices.ContainsFunc(a.documents(), func(old manifest.Document) bool {
-		return helmchart.IsChart(old) && slices.ContainsFunc(source.Documents, func(d manifest.Document) bool {
-			return helmchart.IsChart(d) && !helmchart.NeedsUpgrade(old, d)
-		})
-	})
+	return rollout.ClaimsOf(a.objects).Len() > 0 && helmchart.ShareChart(a.documents(), source.Documents)
 }
 
 func resourcesOf(docs []manifest.Document) sets.Set[string] {

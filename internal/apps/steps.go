@@ -106,10 +106,12 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		a.forward.source = facts.Source
 	}
 
-	// A first revision can harm only an application that it copies, and kubectl's rollout has begun already.
-	p := a.forward.plan
-	isHarmless := a.Active == nil && !p.firstEdit(c.others(a, p)).MayCopy()
-	if isHarmless || a.forward.change == revision.Repulled {
+	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
+	if p := &a.forward.plan; a.Active == nil {
+		p.relatives = c.relativesOf(p.to.Documents)
+		needsCheck = p.mayCopy(c.others(a, *p))
+	}
+	if !needsCheck {
 		a.forward.passed = true
 		return nil
 	}

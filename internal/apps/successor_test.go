@@ -39,19 +39,31 @@ func TestSuccessorByVolume(t *testing.T) {
 }
 
 func TestSuccessorByChart(t *testing.T) {
-	only := func(name, values string) *input {
-		const chart = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chart: "oci://example.com/app", valuesContent: %q}}`
-		parsed := apikinds.NewParser().Parse(name+".yaml", fmt.Appendf(nil, chart, name, values))
-		return newInput(manifestdir.Set{Documents: parsed.Documents}, true)
+	const (
+		release = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %[1]s}, spec: {chart: "oci://example.com/%[2]s", set: {name: %[1]s}}}`
+		pod     = `{apiVersion: v1, kind: Pod, metadata: {name: kv}, spec: {containers: [{name: c, image: i}], volumes: [{name: v, %s}]}}`
+		claim   = "persistentVolumeClaim: {claimName: kv}"
+	)
+	parser := apikinds.NewParser()
+	only := func(name, chart string) *input {
+		return newInput(manifestdir.Set{Documents: parser.Parse(name+".yaml", fmt.Appendf(nil, release, name, chart)).Documents}, true)
 	}
-	for values, want := range map[string]bool{"image: redis": true, "image: nginx": false} {
+	for _, tc := range []struct {
+		chart, volume string
+		want          bool
+	}{
+		{"redis", claim, true},
+		{"redis", "emptyDir: {}", false},
+		{"nginx", claim, false},
+	} {
 		c := &Controller{}
-		follow(c, only("kv", "image: redis"), "kv")
+		follow(c, only("kv", "redis"), "kv")
 		c.apps["kv"].Accept()
+		c.apps["kv"].objects = parser.Parse("rendered.yaml", fmt.Appendf(nil, pod, tc.volume)).Documents
 
-		follow(c, only("store", values))
-		if got := c.apps["store"].Active != nil; got != want {
-			t.Errorf("%s: continues the removed application: got %v, want %v", values, got, want)
+		follow(c, only("store", tc.chart))
+		if got := c.apps["store"].Active != nil; got != tc.want {
+			t.Errorf("%s after %s: continues the removed application: got %v, want %v", tc.chart, tc.volume, got, tc.want)
 		}
 	}
 }

@@ -244,8 +244,8 @@ func (o *owner) renameFiles() {
 // renameByCopy copies the file of the database on a host directory, and removes the original only later.
 func (o *owner) renameByCopy() {
 	for _, a := range o.apps {
-		if a.HostPath == "" || a.chart != "" {
-			continue // A chart's first revision is not checked.
+		if a.HostPath == "" {
+			continue
 		}
 		values := a.appValues
 		values.Name = a.Name + "-" + o.next()
@@ -254,8 +254,12 @@ func (o *owner) renameByCopy() {
 		second := *a
 		second.appValues = values
 		second.file = values.Name + ".yaml"
+		second.chart = strings.Replace(a.chart, "name: "+a.Name, "name: "+values.Name, 1)
 		o.writeValues(&second, values)
-		o.waitForFileProblem(health.ManifestNotApplied, second.file, "the same program as Deployment default/"+a.Deployment)
+		cause := "the same image as Deployment default/" + a.Deployment
+		o.waitForFileProblem(health.ManifestNotApplied, second.file, cause)
+		o.holdfast("restart")
+		o.waitForFileProblem(health.ManifestNotApplied, second.file, cause)
 		if pods := o.podsOfApp(values.Label); len(pods) > 0 {
 			o.t.Fatalf("the copy has started pod %s", pods[0].Name)
 		}
@@ -263,6 +267,8 @@ func (o *owner) renameByCopy() {
 		testkit.Must(o.t, os.Remove(filepath.Join(o.root, "manifests", a.file)))
 		a.appValues = values
 		a.file = second.file
+		a.chart = second.chart
+		clear(a.revisions) // It may count as a new application.
 		a.rolledBack = false
 	}
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	kjson "sigs.k8s.io/json"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -214,6 +215,25 @@ func Split(docs []manifest.Document) (charts, others []manifest.Document) {
 
 // Release returns the release that a HelmChart describes.
 func Release(d manifest.Document) types.NamespacedName { return newChart(d).release() }
+
+// ShareChart reports whether two sets of documents install the same chart, in any version and with any values.
+func ShareChart(a, b []manifest.Document) bool {
+	return sourcesOf(a).Intersection(sourcesOf(b)).Len() > 0
+}
+
+// A chartSource identifies a chart.
+type chartSource struct{ repo, chart, content string }
+
+func sourcesOf(docs []manifest.Document) sets.Set[chartSource] {
+	sources := sets.New[chartSource]()
+	for _, d := range docs {
+		if IsChart(d) {
+			spec := newChart(d).spec
+			sources.Insert(chartSource{repo: spec.Repo, chart: spec.Chart, content: spec.ChartContent})
+		}
+	}
+	return sources
+}
 
 func newChart(d manifest.Document) *chart {
 	var decoded document[chartSpec]

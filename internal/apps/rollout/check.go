@@ -197,11 +197,11 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 		case !isDefined && !wasDefined:
 			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+skipChecks)
 		case !effect.foreign:
-			f.hold(effect.doc, n.field, "after the edit, "+cause, "restore it, or correct the reference")
+			f.hold(effect.doc, n.field, "after the edit, "+cause, "put it back, or correct the reference")
 		case isDefined:
 			f.hold(definition, "data", fmt.Sprintf("it has no key %q, which %s needs", n.key, effect.doc.Key), "add the key, or correct the reference")
 		default:
-			f.hold(old, "", fmt.Sprintf("the edit removes it, but %s needs it", effect.doc.Key), "restore it, or correct the reference")
+			f.hold(old, "", fmt.Sprintf("the edit removes it, but %s needs it", effect.doc.Key), "put it back, or correct the reference")
 		}
 	}
 	return nil

@@ -3,44 +3,57 @@ package rollout
 import (
 	"context"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
-
-	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A copiedMount gives a second workload with the same program all the data of an applied workload. That is the result
+// A copiedMount gives a second workload with the same image the data of an applied workload. That is the result
 // of a manifest that was copied and renamed, but still names the original's volumes.
 type copiedMount struct{ original, second dataMount }
 
 // MayCopy reports whether [Cluster.CheckCopies] can find a problem in an edit.
 func (e Edit) MayCopy() bool { return len(e.copiedMounts()) > 0 }
 
-// CheckCopies returns a problem for each workload that would start as a copy of another on the same data. Only data
-// in a VOLUME of the image counts. That is the program's own state, unlike a directory that two web servers read.
+// CheckCopies returns a problem for each workload that would start the image of another on that workload's state.
 func (c *Cluster) CheckCopies(ctx context.Context, e Edit) ([]manifest.Problem, error) {
-	if c.ImageVolumes == nil {
-		return nil, nil
-	}
 	var f Findings
 	for _, m := range e.copiedMounts() {
-		declared, err := c.ImageVolumes(ctx, m.original.container.Image)
+		isState, err := c.isState(ctx, m.original)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(declared, m.original.contains) {
-			continue
+		if isState {
+			original, second := m.original.doc.Key, m.second.doc.Key
+			f.hold(m.second.doc, "",
+				fmt.Sprintf("it would run the same image as %s on %s, and two servers on the same files can destroy a database", original, m.original.store),
+				fmt.Sprintf("give %s a volume of its own; or, if it replaces %s, remove %[2]s from the files; if they can share files, as a server and its worker do, %s",
+					second.Name, original.Name, skipChecks))
 		}
-		f.hold(m.second.doc, "",
-			fmt.Sprintf("it would run the same program as %s on %s, and two servers on the same files can destroy a database", m.original.doc.Key, m.original.store),
-			fmt.Sprintf(`give it a volume of its own; or, if it replaces %s, remove that workload; if the program can share its files, add the annotation "%s: %s"`,
-				m.original.doc.Key.Name, health.SilenceAnnotation, health.RolloutSharesData))
 	}
 	return f.Problems, nil
+}
+
+// HasState reports whether CheckCopies would protect any data of the documents' servers.
+func (c *Cluster) HasState(ctx context.Context, docs []manifest.Document) (bool, error) {
+	for _, m := range exclusiveMountsOf(docs) {
+		if isState, err := c.isState(ctx, m); isState || err != nil {
+			return isState, err
+		}
+	}
+	return false, nil
+}
+
+// isState reports whether a mount contains a VOLUME of its image. That is the program's own state, unlike a media
+// library or a directory that two web servers read.
+func (c *Cluster) isState(ctx context.Context, m dataMount) (bool, error) {
+	if c.ImageVolumes == nil {
+		return false, nil
+	}
+	declared, err := c.ImageVolumes(ctx, m.container.Image)
+	return slices.ContainsFunc(declared, m.contains), err
 }
 
 // copiedMounts returns the copies that an edit introduces. Workloads that are added together were written to share
@@ -51,7 +64,10 @@ func (e Edit) copiedMounts() []copiedMount {
 	var added []dataMount
 	applied := exclusiveMountsOf(e.Others)
 	for _, m := range after {
-		existed := slices.ContainsFunc(before, func(old dataMount) bool { return old.doc.Key == m.doc.Key && old.hasSameData(m) })
+		existed := slices.ContainsFunc(before, func(old dataMount) bool {
+			_, remains := Find(e.After, old.doc.Key)
+			return old.isLike(m) && (old.doc.Key == m.doc.Key || !remains) // the same workload, or its new name
+		})
 		if existed {
 			applied = append(applied, m)
 		} else {
@@ -62,7 +78,7 @@ func (e Edit) copiedMounts() []copiedMount {
 	var copies []copiedMount
 	for _, second := range added {
 		for _, original := range applied {
-			if original.doc.Key != second.doc.Key && original.hasSameData(second) && isCopy(original, second) {
+			if original.doc.Key != second.doc.Key && original.isLike(second) {
 				copies = append(copies, copiedMount{original: original, second: second})
 			}
 		}
@@ -78,36 +94,8 @@ func exclusiveMountsOf(docs []manifest.Document) []dataMount {
 	})
 }
 
-// isCopy reports whether the container of second runs the program of original, in any version, on all of its data. Two
-// instances that share a media library, but have their own settings, are no copies.
-func isCopy(original, second dataMount) bool {
-	if !slices.Equal(programOf(original.container), programOf(second.container)) {
-		return false
-	}
-	mounts := dataMountsOf([]manifest.Document{second.doc})
-	for _, m := range dataMountsOf([]manifest.Document{original.doc}) {
-		if m.hasSameContainer(original) && !slices.ContainsFunc(mounts, m.hasSameData) {
-			return false
-		}
-	}
-	return true
-}
-
-// programOf returns a container's image without its version, and its command line up to the first flag. Those words
-// distinguish the roles of one image, such as a server and its worker.
-func programOf(c v1.Container) []string {
-	words := slices.Concat([]string{repositoryOf(c.Image)}, c.Command, c.Args)
-	if i := slices.IndexFunc(words, func(word string) bool { return strings.HasPrefix(word, "-") }); i > 0 && !isShell(words[i-1]) {
-		return words[:i]
-	}
-	return words
-}
-
-// isShell reports whether a program is a shell, whose script follows a flag.
-func isShell(program string) bool {
-	return slices.Contains([]string{"sh", "ash", "bash", "dash"}, path.Base(program))
-}
-
-func (m dataMount) hasSameData(other dataMount) bool {
-	return m.store == other.store && m.hasSamePlace(other) && m.SubPathExpr == "" && other.SubPathExpr == ""
+// isLike reports whether two mounts give the same image, in any version, the same files at the same path.
+func (m dataMount) isLike(other dataMount) bool {
+	hasSameFiles := m.store == other.store && m.hasSamePlace(other) && m.SubPathExpr == "" && other.SubPathExpr == ""
+	return hasSameFiles && repositoryOf(m.container.Image) == repositoryOf(other.container.Image)
 }

@@ -9,12 +9,11 @@ import (
 func TestCheckCopies(t *testing.T) {
 	const (
 		twoMounts  = "volumeMounts: [{name: v, mountPath: /v}, {name: own, mountPath: /own}]"
-		twoVolumes = "volumes: [{name: v, hostPath: {path: /srv/media}}, {name: own, hostPath: {path: /srv/one}}]"
+		twoVolumes = "volumes: [{name: v, hostPath: {path: /srv/state}}, {name: own, hostPath: {path: /srv/one}}]"
 	)
 	db := web("db:1", mount, claim)
 	player := web("db:1", twoMounts, twoVolumes)
 	site := web("nginx", mount, claim)
-	script := web("db:1", "command: [/bin/sh, -c, serve], "+mount, claim)
 	copyOf := func(text string, replacements ...string) string {
 		return strings.NewReplacer(append(replacements, "name: web", "name: second")...).Replace(text)
 	}
@@ -37,10 +36,10 @@ func TestCheckCopies(t *testing.T) {
 		"added together":            {after: texts{db, copyOf(db)}},
 		"its own claim":             {others: texts{db}, after: texts{copyOf(db, "claimName: data", "claimName: other")}},
 		"its own subPath":           {others: texts{db}, after: texts{copyOf(db, "/v}", "/v, subPath: second}")}},
-		"its own settings":          {others: texts{player}, after: texts{copyOf(player, "/srv/one", "/srv/two")}},
+		"only its state is shared":  {others: texts{player}, after: texts{copyOf(player, "/srv/one", "/srv/two")}, held: true},
+		"its own state":             {others: texts{player}, after: texts{copyOf(player, "/srv/state", "/srv/two")}},
 		"read-only":                 {others: texts{db}, after: texts{copyOf(db, "/v}", "/v, readOnly: true}")}},
-		"a worker":                  {others: texts{db}, after: texts{copyOf(db, `"db:1"`, "db:1, args: [worker]")}},
-		"another script":            {others: texts{script}, after: texts{copyOf(script, "serve", "work")}},
+		"one of a pair is renamed":  {others: texts{db}, before: texts{copyOf(db)}, after: texts{copyOf(db, "name: web", "name: third")}},
 		"another program":           {others: texts{db}, after: texts{copyOf(site)}},
 		"no VOLUME":                 {others: texts{site}, after: texts{copyOf(site)}},
 		"meant":                     {others: texts{db}, after: texts{copyOf(db, "name: web", "name: second, annotations: {holdfast.dev/silence: RolloutSharesData}")}},
