@@ -181,6 +181,9 @@ func (c *Controller) others(a *application, p plan) []manifest.Document {
 	for _, other := range c.sorted() {
 		switch {
 		case other == a:
+		case other.Active == nil && other.forward != nil && len(other.forward.plan.problems) > 0:
+			// Two held copies must not both start when their original is removed.
+			docs = append(docs, other.forward.plan.knownObjects()...)
 		case other.forward != nil && other.forward.plan.rendered:
 			docs = append(docs, other.forward.plan.edit.After...)
 		default:

@@ -14,9 +14,14 @@ import (
 
 func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
 
+// knownObjects returns the documents of a first revision, and the objects of its charts if they have been rendered.
+func (p plan) knownObjects() []manifest.Document {
+	return slices.Concat(p.to.Documents, p.firstObjects)
+}
+
 // mayCopy reports whether the plan of a first revision needs a check.
 func (p plan) mayCopy(others []manifest.Document) bool {
-	edit := rollout.Edit{After: p.to.Documents, Others: others}
+	edit := rollout.Edit{After: p.knownObjects(), Others: others}
 	return !rollout.SkipsPreflight(p.to.Documents) && (len(p.relatives) > 0 || edit.MayCopy())
 }
 
@@ -55,7 +60,7 @@ func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifes
 		p.firstObjects = rendered.After
 	}
 
-	edit := rollout.Edit{After: slices.Concat(p.to.Documents, p.firstObjects), Others: slices.Concat(others, related)}
+	edit := rollout.Edit{After: p.knownObjects(), Others: slices.Concat(others, related)}
 	if p.problems, err = c.cfg.Cluster.CheckCopies(ctx, edit); err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
 	}
