@@ -21,6 +21,8 @@ const (
 
 // attachWithoutDiscard attaches a file to a dedicated loop device that rejects discards.
 func attachWithoutDiscard(control *os.File, config *unix.LoopConfig) (*os.File, error) {
+	const maxMissing = 8
+	missing := 0
 	for number := firstDedicatedLoop; number < firstDedicatedLoop+dedicatedLoops; number++ {
 		err := unix.IoctlSetInt(int(control.Fd()), unix.LOOP_CTL_ADD, number)
 		if err != nil && !errors.Is(err, unix.EEXIST) {
@@ -32,6 +34,12 @@ func attachWithoutDiscard(control *os.File, config *unix.LoopConfig) (*os.File, 
 		}
 		if err != nil {
 			removeLoop(control, number)
+			// Another process may be adding this device, or may just have removed it as idle. If
+			// that keeps happening, /dev does not show new devices.
+			if errors.Is(err, unix.ENOENT) && missing < maxMissing {
+				missing++
+				continue
+			}
 			return nil, err
 		}
 		// If sysfs is read-only, the device still works, as any other would.
