@@ -280,27 +280,20 @@ $(BIN)/tools/weed:
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml
 	@$(call from-conda,traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<))
 
-# $(call from-history,VERSION,COMMIT) builds a release with its runtime, which tests upgrade from. It needs the repository's history.
-define from-history
-echo "Building $(1) for the tests (once; about 3 minutes)"; \
-src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive $(2) | tar -x -C "$$src" && \
-$(MAKE) --no-print-directory -C "$$src" VERSION=$(1) BIN=bin bin/holdfast runtime && mkdir -p $(@D) && mv "$$src/bin" $@
-endef
-
 $(BIN)/tools/v0.1.0:
-	@$(call from-history,v0.1.0,510cb0b)
+	@./hack/build-release $(@F) 510cb0b $@
 
 $(BIN)/tools/v0.2.0:
-	@$(call from-history,v0.2.0,82b71b6c)
+	@./hack/build-release $(@F) 82b71b6c $@
 
 $(BIN)/tools/v0.3.0:
-	@$(call from-history,v0.3.0,78c9920c)
+	@./hack/build-release $(@F) 78c9920c $@
 
 $(BIN)/tools/v0.4.0:
-	@$(call from-history,v0.4.0,9cc9fd2c)
+	@./hack/build-release $(@F) 9cc9fd2c $@
 
 $(BIN)/tools/v0.5.0:
-	@$(call from-history,v0.5.0,484c324f)
+	@./hack/build-release $(@F) 484c324f $@
 
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
