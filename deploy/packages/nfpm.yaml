@@ -13,7 +13,7 @@ description: |-
   See the manual page holdfast(1).
 depends: [iptables]
 recommends: [ca-certificates]
-deb: {compression: xz} # dpkg reads zstd only since Debian 12
+deb: {compression: none} # hack/package runs xz; dpkg reads zstd only since Debian 12
 rpm: {compression: gzip, buildhost: localhost} # the real name would make builds differ
 contents:
   - {src: root/usr, dst: /usr, type: tree}
