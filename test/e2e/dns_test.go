@@ -83,6 +83,7 @@ func (n *node) privateRuntimeDir() string {
 }
 
 func TestDNS(t *testing.T) {
+	t.Parallel()
 	w := newIsolatedHost(t)
 	w.host.serveDNS(t, "0.0.0.0:53", "192.0.2.53") // like a Pi-hole
 	n := w.newNode(t)

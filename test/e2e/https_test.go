@@ -28,6 +28,7 @@ import (
 // TestHTTPS runs examples/https: cert-manager from its own chart, in a registry with a
 // password, issues the certificate with which Traefik serves an application.
 func TestHTTPS(t *testing.T) {
+	t.Parallel()
 	w := newIsolatedHost(t)
 	n := w.startNode(t)
 	servesSite := deployHTTPS(w, n)

@@ -14,6 +14,7 @@ import (
 
 // TestIngress runs examples/ingress with the real Traefik.
 func TestIngress(t *testing.T) {
+	t.Parallel()
 	traefik := mustAbs(filepath.Join(binDir, "tools", "traefik"))
 	testenv.Need(t, traefik)
 	w := newIsolatedHost(t)

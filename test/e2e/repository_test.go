@@ -68,6 +68,7 @@ func (n *node) wantResult(command string, code int, texts ...string) string {
 
 // TestFleet has three nodes follow one repository through bad commits.
 func TestFleet(t *testing.T) {
+	t.Parallel()
 	s := gitserver.Start(t)
 	emptyRegistry := httptest.NewServer(http.NotFoundHandler())
 	defer emptyRegistry.Close()

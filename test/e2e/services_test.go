@@ -115,6 +115,7 @@ func withoutFailure(t *testing.T, request func() error, action func()) {
 }
 
 func TestServices(t *testing.T) {
+	t.Parallel()
 	w := newIsolatedHost(t)
 	// A host with a firewall that drops what it has not been told to accept.
 	w.host.run(t, "iptables -P FORWARD DROP")

@@ -64,6 +64,7 @@ visits=$(redis-cli -h redis incr visits) && printf 'Content-Type: text/plain\r\n
 `
 
 func TestServicesOfRealApplication(t *testing.T) {
+	t.Parallel()
 	testenv.Need(t, "busybox", "redis-cli", "redis-check-rdb", "ldd")
 	w := newIsolatedHost(t)
 	n := w.startNode(t)

@@ -59,14 +59,24 @@ func Until(t testing.TB, what string, ok func() bool) {
 // Poll calls check, with a growing interval, until it returns nil. After
 // timeout it returns check's last error.
 func Poll(timeout time.Duration, check func() error) error {
-	deadline := time.Now().Add(timeout)
-	for interval := 5 * time.Millisecond; ; interval = min(2*interval, 100*time.Millisecond) {
+	start := time.Now()
+	for {
+		attempt := time.Now()
 		err := check()
-		if err == nil || time.Now().After(deadline) {
+		if err == nil || time.Since(start) > timeout {
 			return err
 		}
-		<-time.After(interval)
+		<-time.After(pollInterval(time.Since(start), time.Since(attempt)))
 	}
+}
+
+// pollInterval returns the time until the next check, given how long the wait has lasted and what the last check took.
+// A check that starts a program is repeated seldom in a long wait, because the waiting tests would otherwise use most
+// of the host's CPU.
+func pollInterval(waited, took time.Duration) time.Duration {
+	ifCheap := min(waited+5*time.Millisecond, 100*time.Millisecond)
+	ifCostly := min(30*took, waited/3, 4*time.Second)
+	return max(ifCheap, ifCostly)
 }
 
 // Seed returns and logs the seed of a randomized test: HOLDFAST_SEED if it is
