@@ -64,14 +64,20 @@ func severityWithoutEndpoints(s *v1.Service) health.Severity {
 }
 
 // isInTransition reports whether a Service of the manifests may lack its workload only for now: its application
-// is being stopped or started, or an edit has removed the Service, which is pruned after its workload.
+// is paused or has a workload that does not exist yet, or an edit has removed the Service, which is pruned after
+// its workload.
 func (e *evaluation) isInTransition(s *v1.Service) bool {
 	for _, app := range e.Applications {
 		if slices.Contains(app.Services, workloads.Ref("Service", s)) {
-			return app.State == appstatus.Paused || (app.State == appstatus.Good && app.Pending)
+			return app.State == appstatus.Paused || slices.ContainsFunc(app.Workloads, e.isAwaited)
 		}
 	}
 	return len(e.Applications) > 0 && s.Labels[wellknown.ManifestLabel] != ""
+}
+
+// isAwaited reports whether a declared workload has yet to be created. A Job that does not exist may have expired.
+func (e *evaluation) isAwaited(declared health.Object) bool {
+	return declared.Kind != "Job" && !slices.ContainsFunc(e.workloads, func(w workloads.Workload) bool { return w.Object == declared })
 }
 
 // maySelectNothing reports whether a Service without pods is probably intended. A Kubernetes operator

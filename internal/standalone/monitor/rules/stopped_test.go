@@ -28,17 +28,24 @@ func TestStoppedApplicationHasNoProblems(t *testing.T) {
 
 func TestServiceInTransition(t *testing.T) {
 	web := []health.Object{health.ParseObject("Service ns/web")}
+	declaring := func(state, workload string) control.Application {
+		return control.Application{State: state, Services: web, Workloads: []health.Object{health.ParseObject(workload)}}
+	}
 	for name, tc := range map[string]struct {
 		app  control.Application
 		want bool
 	}{
-		"at rest":        {control.Application{State: "Good", Services: web}, true},
-		"on trial":       {control.Application{State: "OnTrial", Pending: true, Services: web}, true},
-		"being stopped":  {control.Application{State: "Paused", Services: web}, false},
-		"being started":  {control.Application{State: "Good", Pending: true, Services: web}, false},
-		"awaits pruning": {control.Application{State: "OnTrial", Pending: true}, false},
+		"at rest":                {declaring("Good", "Deployment ns/other"), true},
+		"on trial":               {declaring("OnTrial", "Deployment ns/other"), true},
+		"with an expired Job":    {declaring("Good", "Job ns/migrate"), true},
+		"paused":                 {declaring("Paused", "Deployment ns/other"), false},
+		"being started":          {declaring("Good", "Deployment ns/web"), false},
+		"being started on trial": {declaring("OnTrial", "StatefulSet ns/web"), false},
+		"awaits pruning":         {control.Application{State: "OnTrial", Pending: true}, false},
 	} {
-		in := input(t, object("v1", "Service", "web", "labels: {holdfast.dev/manifest: folder}", "spec: {selector: {app: web}}"))
+		in := input(t,
+			object("v1", "Service", "web", "labels: {holdfast.dev/manifest: folder}", "spec: {selector: {app: web}}"),
+			object("apps/v1", "Deployment", "other", "", "spec: {template: {metadata: {labels: {app: other}}}}"))
 		in.Applications = []control.Application{tc.app}
 		if got := Evaluate(in); health.Has(got, health.ServiceWithoutEndpoints) != tc.want {
 			t.Errorf("%s: got %v, want the warning: %t", name, got, tc.want)
