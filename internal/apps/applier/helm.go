@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -103,9 +104,9 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 		if writesHostData(&pod) && isMember(&pod) {
 			names.Insert(hostData)
 		}
-		for _, v := range pod.Spec.Volumes {
-			if v.PersistentVolumeClaim != nil && isMember(&pod) {
-				names.Insert(pod.Namespace + "/" + v.PersistentVolumeClaim.ClaimName)
+		for _, claim := range workload.PersistentClaims(&pod.Spec) {
+			if isMember(&pod) {
+				names.Insert(pod.Namespace + "/" + claim)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // volumesOf returns the claims and the writable hostPath volumes of an encoded pod or workload.
@@ -17,10 +18,8 @@ func volumesOf(value []byte) (claims []string, paths []hostvolume.Volume) {
 		return nil, nil // an object that the API cannot read runs no pod
 	}
 	namespace, pod := templateOf(object)
-	for _, v := range pod.Spec.Volumes {
-		if v.PersistentVolumeClaim != nil {
-			claims = append(claims, namespace+"/"+v.PersistentVolumeClaim.ClaimName)
-		}
+	for _, claim := range workload.PersistentClaims(&pod.Spec) {
+		claims = append(claims, namespace+"/"+claim)
 	}
 	return claims, hostvolume.Of(pod.Annotations, pod.Spec)
 }

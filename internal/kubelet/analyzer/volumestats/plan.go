@@ -39,18 +39,6 @@ func slotOf(pod *v1.Pod, v *v1.Volume) types.UID {
 	}
 }
 
-// claimOf returns the name of the PersistentVolumeClaim behind a volume, including the generated
-// claim of a generic ephemeral volume, or "".
-func claimOf(pod *v1.Pod, v *v1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return v.PersistentVolumeClaim.ClaimName
-	case v.Ephemeral != nil:
-		return pod.Name + "-" + v.Name
-	}
-	return ""
-}
-
 // isEphemeral reports whether a volume counts toward the pod's ephemeral storage. The list is
 // upstream's.
 func isEphemeral(v *v1.Volume) bool {

@@ -28,6 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
@@ -191,7 +192,7 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 			Usage:     withSizeLimit(source, v.usage),
 			Time:      v.measured,
 			Stale:     v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
-			Claim:     claimOf(pod, source),
+			Claim:     workload.ClaimName(pod, source),
 			Ephemeral: isEphemeral(source),
 			Source:    kindOf(source),
 		}

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	clientrecord "k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -452,7 +453,7 @@ func TestClaims(t *testing.T) {
 		"CSI, inline":       {v1.VolumeSource{CSI: &v1.CSIVolumeSource{}}, "", false},
 	} {
 		v := &v1.Volume{Name: "v", VolumeSource: test.source}
-		claim := claimOf(p, v)
+		claim := workload.ClaimName(p, v)
 		if claim != test.claim || isEphemeral(v) != test.ephemeral || kindOf(v) == "other" {
 			t.Errorf("%s: claim %q, ephemeral %v, kind %s", name, claim, isEphemeral(v), kindOf(v))
 		}
