@@ -119,3 +119,32 @@ func TestACME(t *testing.T) {
 	}
 	r.eventually("no problem is left", r.hasErrors())
 }
+
+// TestOwnCertificate follows that section of docs/deploy/https.md, and then renews the certificate.
+func TestOwnCertificate(t *testing.T) {
+	t.Parallel()
+	r := newACMEReader(t, newIsolatedHost(t))
+	writeTree(t, r.home, map[string]string{"examples/ingress/traefik.yaml": read(t, "../../examples/ingress/traefik.yaml") + "\n"})
+	steps := r.section("deploy/https.md", "Your own certificate")
+	traefik, secret, ingress, request := steps[0], steps[1], steps[2], steps[3]
+
+	// issue creates a certificate with a new CA, which becomes the only one that curl trusts.
+	issue := func() {
+		chain, key, err := cert.GenerateSelfSignedCertKey("example.test", nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeTree(t, r.home, map[string]string{"fullchain.pem": string(chain), "privkey.pem": string(key), "root.crt": string(chain)})
+	}
+
+	issue()
+	r.mustShell(r.tutorial("Run an application")[0])
+	r.mustShell(traefik + secret + ingress)
+	r.awaitText(request, "hello from myapp-")
+	r.awaitText("curl -f http://example.test", "hello from myapp-")
+
+	issue()
+	r.mustShell(secret)
+	r.awaitText(request, "hello from myapp-")
+	r.eventually("no problem is left", r.hasErrors())
+}
