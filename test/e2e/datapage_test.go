@@ -59,3 +59,28 @@ func TestDataRecipes(t *testing.T) {
 	archive := r.home + "/db.tar.gz"
 	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pg_stat")
 }
+
+// TestRemovalRecipe runs the commands of docs/change/pruning.md as scripts, so "disks undelete" and "disks wipe" may
+// start before the provisioner has noticed that the claim is gone.
+func TestRemovalRecipe(t *testing.T) {
+	t.Parallel()
+	r := newReader(t)
+	r.follow(r.tutorial("Run an application"))
+	findData := "find " + r.root + " -name note"
+	r.wantOutput(r.mustShell(findData+" -print -quit"), "/note")
+
+	script := strings.Join(r.blocks("change/pruning.md"), "\n")
+	r.mustShell(strings.NewReplacer("sudo ", "", "disks wipe", "disks undelete").Replace(script))
+	r.mustShell(r.tutorial("Run an application")[0])
+	r.awaitText("holdfast kubectl exec deployment/myapp -- /demo cat /data/note", "precious")
+
+	r.mustShell(strings.NewReplacer("sudo ", "", "disks wipe", "disks wipe --yes").Replace(script))
+	r.eventually("the data is erased", func() error {
+		left, err := r.shell(findData)
+		if left != "" {
+			return errors.New(left)
+		}
+		return err
+	})
+	r.eventually("no problem is left", r.hasErrors())
+}

@@ -51,13 +51,13 @@ func NewDisks(open func() (*instance.Instance, error), gate GateOpener) *cobra.C
 		Long: `Shows the host's disks and partitions, the entries of discovery directories,
 and directory volumes. Without a running node it shows the disks alone.
 
-  system        holds the operating system
+  system        contains the operating system
   in use        mounted, or part of something else
-  foreign data  holds data but has no PersistentVolume; "holdfast disks wipe" erases it
+  foreign data  contains data but has no PersistentVolume; "holdfast disks wipe" erases it
   free          blank; for a class's directory, its free space
   offered       has a PersistentVolume that waits for a claim
   bound         belongs to a claim
-  released      still holds the data of a deleted claim
+  released      still contains the data of a deleted claim
   trash         is a deleted directory volume, which "holdfast disks undelete" brings back,
                 or data that a restore has replaced, which "holdfast restore --undo" brings back
   cleaning      is being wiped or deleted
@@ -190,35 +190,54 @@ func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {
 	return typedv1.NewForConfig(config)
 }
 
-// wipeable returns the row of that name, or the reason why it must not be wiped. If the row's claim has just been
-// deleted, it waits until the provisioner has noticed that.
+// wipeable returns the row of that name, or the reason why it must not be wiped.
 func (h *host) wipeable(ctx context.Context, name string) (DiskRow, error) {
+	rows, err := h.settledRows(ctx, name)
+	if err != nil {
+		return DiskRow{}, err
+	}
+	row, err := findDisk(rows, name)
+	if err != nil {
+		return DiskRow{}, err
+	}
+	return row, row.CheckWipe()
+}
+
+// settledRows returns all rows. If the claim of the named volume has just been deleted, it first waits until
+// the provisioner has acted on that. Meanwhile the volume may be listed as bound, or both in and outside the trash.
+func (h *host) settledRows(ctx context.Context, name string) ([]DiskRow, error) {
 	const releaseTimeout, pollInterval = 30 * time.Second, 500 * time.Millisecond
 	deadline := time.Now().Add(releaseTimeout)
 	for {
 		rows, err := h.rows(ctx)
 		if err != nil {
-			return DiskRow{}, err
+			return nil, err
 		}
-		row, err := findDisk(rows, name)
-		if err != nil {
-			return DiskRow{}, err
-		}
-		if time.Now().After(deadline) || !h.isBeingReleased(ctx, row) {
-			return row, row.CheckWipe()
+		isSettled := !slices.ContainsFunc(rowsNamed(rows, name), func(row DiskRow) bool { return h.isBeingReleased(ctx, row) })
+		if isSettled || time.Now().After(deadline) {
+			return rows, nil
 		}
 		if !retry.Sleep(ctx, pollInterval) {
-			return DiskRow{}, ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
 }
 
-// isBeingReleased reports whether a row's claim is known to be gone, and its volume has yet to reach its next state.
-// A volume that stays released has a reason.
+// isBeingReleased reports whether a row's claim is known to be gone, and its volume will soon reach its next state.
 func (h *host) isBeingReleased(ctx context.Context, row DiskRow) bool {
-	if row.State != lifecycle.StateBound {
-		return row.State == lifecycle.StateReleased && row.Reason == ""
+	switch row.State {
+	case lifecycle.StateBound:
+		return h.isClaimGone(ctx, row.Claim)
+	case lifecycle.StateReleased:
+		return row.Reason == "" // a volume that stays released has a reason
+	case lifecycle.StateCleaning:
+		return row.Identity.Kind == "" // a directory volume moves to the trash, but a disk may take hours
+	default:
+		return false
 	}
+}
+
+func (h *host) isClaimGone(ctx context.Context, claim string) bool {
 	in, err := h.open()
 	if err != nil {
 		return false
@@ -227,7 +246,7 @@ func (h *host) isBeingReleased(ctx context.Context, row DiskRow) bool {
 	if err != nil {
 		return false
 	}
-	namespace, name, _ := strings.Cut(row.Claim, "/")
+	namespace, name, _ := strings.Cut(claim, "/")
 	_, err = api.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	return apierrors.IsNotFound(err)
 }

@@ -15,10 +15,11 @@ import (
 
 func newDisksUndelete(h *host) *cobra.Command {
 	cmd := newUndelete("holdfast disks", &h.node)
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
 		if err := cli.NeedRoot(cmd); err != nil {
 			return err
 		}
+		_, _ = h.settledRows(cmd.Context(), args[0]) // only the wait is needed, and not the host's disks
 		return h.connect()
 	}
 	complete := cmd.ValidArgsFunction

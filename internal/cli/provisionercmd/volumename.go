@@ -13,9 +13,9 @@ import (
 
 var errNoDisk = errors.New("no disk or directory is named")
 
-// findDisk returns the one row that has name as its name, path, device or PersistentVolume. If there is
+// rowsNamed returns the rows that have name as their name, path, device or PersistentVolume. If there are
 // none, name is the claim that has or had the volume, as [NAMESPACE/]NAME.
-func findDisk(rows []DiskRow, name string) (DiskRow, error) {
+func rowsNamed(rows []DiskRow, name string) []DiskRow {
 	var found, ofClaim []DiskRow
 	for _, r := range rows {
 		if slices.Contains([]string{r.Name, r.Path, r.Device, r.PV}, filepath.Clean(name)) {
@@ -26,9 +26,14 @@ func findDisk(rows []DiskRow, name string) (DiskRow, error) {
 		}
 	}
 	if len(found) == 0 {
-		found = ofClaim
+		return ofClaim
 	}
+	return found
+}
 
+// findDisk is rowsNamed for a name that must select one row.
+func findDisk(rows []DiskRow, name string) (DiskRow, error) {
+	found := rowsNamed(rows, name)
 	switch len(found) {
 	case 0:
 		return DiskRow{}, fmt.Errorf(`%w %q, or belongs to such a claim ("holdfast disks" lists them)`, errNoDisk, name)
