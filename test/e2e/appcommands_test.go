@@ -78,6 +78,9 @@ func TestApplicationCommands(t *testing.T) {
 		both("kubectl exec APP-0 -- /demo write /data/note precious", 0)
 		both("status APP", 0, "Good", "1/1", ":8080", image+"@", "default/data-", "Running")
 		n.wantResult("__complete stop w", 0, "wiki\tGood")
+		n.wantResult("__complete restore --application w", 0, "wiki\tGood")
+		n.wantResult("__complete restore --claim d", 0, "default/data-wiki-0\twiki")
+		n.wantResult("__complete volume export d", 0, "default/data-shop-0\tshop")
 		n.wantResult("stop shpo", 1, "the node has shop, wiki")
 
 		write(image+"-typo", "first")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -21,6 +22,14 @@ func TestCommandsNameAWorkload(t *testing.T) {
 	n.holdfast("wait", "blog")
 
 	n.contains(n.holdfast("logs", "blog/cache", "--since", "1d", "--follow=false"), "cache-")
+	n.awaitOutput("top pods blog", "web-", "cache-")
+	for _, name := range []string{"cache", "blog/cache", "deployment/cache"} {
+		if out := n.holdfast("top", "pods", name); !strings.Contains(out, "cache-") || strings.Contains(out, "web-") {
+			t.Errorf("top pods %s: want only the pod of that workload:\n%s", name, out)
+		}
+	}
+	n.contains(n.exits(1, "top", "pods", "cahce"), "not found")
+	n.contains(n.holdfast("__complete", "top", "pods", "blog/"), "blog/cache")
 	n.contains(n.exits(1, "stop", "cache"), `part of the application "blog"`)
 	n.holdfast("restart", "cache")
 	const restarts = "jsonpath={.items[*].status.containerStatuses[0].restartCount}"

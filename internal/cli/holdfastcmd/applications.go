@@ -86,6 +86,26 @@ func (g *global) completeApplications(cmd *cobra.Command, args []string, prefix 
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
+// completeClaims completes an argument or a flag with the claims of the applications.
+func (g *global) completeClaims(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	var names []string
+	for _, app := range g.applicationsToComplete(cmd) {
+		for _, claim := range app.Claims {
+			if strings.HasPrefix(claim, prefix) {
+				names = append(names, cobra.CompletionWithDesc(cli.Visible(claim), cli.Visible(app.Name)))
+			}
+		}
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeFlags registers one completion for flags that the command has defined.
+func completeFlags(cmd *cobra.Command, complete cobra.CompletionFunc, flags ...string) {
+	for _, flag := range flags {
+		_ = cmd.RegisterFlagCompletionFunc(flag, complete) // this fails only for an unknown flag
+	}
+}
+
 // applicationsToComplete returns nil unless the node responds soon, since a shell can show no error.
 func (g *global) applicationsToComplete(cmd *cobra.Command) []control.Application {
 	client, err := connect(cmd, g)

@@ -70,8 +70,8 @@ briefly if the filesystem can make a reflink copy, and otherwise until the whole
 claim has been read. They are thawed even if the command is killed. If a claim
 cannot be read, the backup is written without it and the exit code is 1.
 
-A backup that lacks data which FILE has does not replace it, and is written
-beside it with the time in its name.
+If FILE contains data that the new backup lacks, FILE is not overwritten. The new
+backup is then saved beside it, with the time in its name.
 
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
@@ -94,6 +94,7 @@ node's ID and the time. With "-", the backup is written to standard output.`,
 	flags.Lookup("scheduled").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("now", "claim", "exclude-claim")
 	cmd.MarkFlagsMutuallyExclusive("now", "volumes")
+	completeFlags(cmd, g.completeClaims, "claim", "exclude-claim")
 	cmd.AddCommand(newBackupList(g))
 	// Cobra would otherwise complete only the subcommand, and no file.
 	cmd.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)

@@ -49,9 +49,9 @@ func newBackupFileVerify(f *backupFileFlags) *cobra.Command {
 	var format cli.Format
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
-		Short: "Check the checksums of a backup, and show what it holds and omits",
+		Short: "Check the checksums of a backup, and show what it contains and omits",
 		Long: `Reads the whole backup and checks its checksums. It then shows the claims whose
-data it holds, and all that it omits. -o json prints the backup's index.`,
+data it contains, and all that it omits. -o json prints the backup's index.`,
 		Example: "  holdfast backup-file verify node.tar.zst\n  ssh far cat node.tar.zst | holdfast backup-file verify -",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
@@ -31,7 +33,7 @@ line, object and field. It needs neither a node nor root, and changes nothing.
 It also lists the applications that the files form; -o wide adds their objects.
 
 A directory is read like a manifest directory: recursively, and skipping files
-that are no manifests, which are listed. Two documents for the same object are a
+that are not manifests, which are listed. Two documents for the same object are a
 problem wherever they are in the input. A file given by name must be one that a
 manifest directory would read. "-" is standard input. A directory with a
 kustomization.yaml is built first. A custom resource is validated against its
@@ -39,9 +41,9 @@ CustomResourceDefinition, which must be in the input. If a chart or kubectl
 installs it, use --crds-from-node or --skip-unknown-kinds. A HelmChart is checked
 without downloading or rendering its chart.
 
-A file of the kind NodeConfiguration that is given by name is checked as a start
-would check it, with the files that it names and the URLs of its notifications.
-No message is sent.
+If you name a node's configuration file, check validates it as the node does at
+startup. That includes the files that it refers to and the URLs of its
+notifications. No message is sent.
 
 It warns of likely mistakes, such as those of a converted Compose file.
 Warnings do not change the exit code.
@@ -61,6 +63,7 @@ could not be read.`,
 		Args: withUsageExit(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg.Paths = args
+			cfg.ManifestDir = likelyManifestDir(g)
 			if fromNode {
 				var err error
 				cfg.CRDs, err = installedCRDs(cmd.Context(), g)
@@ -98,6 +101,16 @@ could not be read.`,
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitCannotRun, err} })
 	return cmd
+}
+
+// likelyManifestDir returns the node's manifest directory, or the default if the node's settings are unreadable.
+func likelyManifestDir(g *global) string {
+	in := &instance.Instance{Root: g.rootDir}
+	settings, err := nodeconfig.LoadSaved(in)
+	if err != nil || settings.ManifestDir == "" {
+		return in.ManifestDir()
+	}
+	return settings.ManifestDir
 }
 
 // installedCRDs returns the CustomResourceDefinitions of the running node.

@@ -85,7 +85,7 @@ func checkAPI(in *instance.Instance) error {
 		if unix.Access(in.Kubeconfig(), unix.R_OK) == nil {
 			return nil // the administrator has shared the credentials
 		}
-		return fmt.Errorf(`%w; to work without sudo, save the output of "sudo holdfast kubeconfig --user NAME" in a file, and set KUBECONFIG to it`, err)
+		return fmt.Errorf(`%w; for read-only access without sudo, save the output of "sudo holdfast kubeconfig --user NAME" in a file, and set KUBECONFIG to it`, err)
 	}
 	if _, running := in.Running(); !running {
 		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, in.RootDirFlag())

@@ -23,11 +23,11 @@ the effect on its pod. A static pod whose content changes is a new pod unless
 the manifest sets its UID, so the old pod terminates before the new one starts.
 A change that erases data says so. Values of Secrets are masked.
 
-A directory stands for the whole manifest directory, so applied objects that it
-lacks count as removed. If a file is invalid, its applied objects are retained.
-Files replace the documents that define the same objects, and remove nothing
-else. Without arguments, diff compares the node's own manifest directory, which
-shows the edits that are not applied.
+If you name a directory, diff treats it as the complete set of manifests, and
+shows every object that is missing from it as removed. If you name files, diff
+compares only the objects in those files. Without arguments, diff compares the
+node's own manifest directory, which shows the edits that are not applied.
+The applied objects of an invalid file are retained.
 
 The applied state is read from the root directory, so the node need not be
 running. On a running node, diff also reports the edits that the node would not

@@ -64,7 +64,7 @@ func newEncryptionStatus(g *global) *cobra.Command {
 		Use:   "status",
 		Short: "List every copy of the node's Secrets and how it is encrypted",
 		Long: `Reads the store, the saved manifests and the snapshots, and shows which of them
-hold Secrets in plaintext and which keys the others need. The node may be stopped.
+contain Secrets in plaintext and which keys the others need. The node may be stopped.
 Backups are not listed, because the node does not know where they are.`,
 		Example: "  holdfast encryption status\n  holdfast encryption status -o json",
 		Args:    cobra.NoArgs,

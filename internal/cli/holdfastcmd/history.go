@@ -13,8 +13,9 @@ func newHistory(g *global) *cobra.Command {
 		Use:   "history APP",
 		Short: "List the last ten revisions of an application",
 		Long: `Lists the revisions that the node has applied, with their time, commit, outcome
-and images. "holdfast rollback" returns to one whose outcome is Good. A revision
-is Replaced if the next one was applied before its trial had ended.`,
+and images. "holdfast rollback" returns to one whose outcome is Good. Replaced
+means that a newer revision was applied before the node knew whether this one
+worked.`,
 		Example: `  holdfast history shop
   holdfast history shop -o wide   # whole commits and digests`,
 		Args:              applicationArgs(1),

@@ -87,7 +87,7 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 	if stored {
 		exits, stored = readJournal(cmd, node)
 	}
-	workload, err := f.find(cmd.Context(), logSearch{client, node, namespace, exits}, name)
+	workload, err := f.find(cmd.Context(), podSearch{client, node, namespace, exits}, name)
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 	if len(failures) > 0 {
 		return fmt.Errorf("the backup was stored, but:\n%s", strings.Join(failures, "\n"))
 	}
-	out.Step(fmt.Sprintf("Backup complete: %s added to %s.", byteCount(done.Sent), status.Repository))
+	out.Step(fmt.Sprintf("Backup complete: %s added to %s (only new data, compressed).", byteCount(done.Sent), status.Repository))
 	return nil
 }
 

@@ -64,14 +64,15 @@ latest, or with --at an earlier one. On a node that has the repository in its
 configuration, --latest or --at is enough. If the repository has several nodes,
 the command lists them, and --node chooses one.
 
-A root directory that has an identity keeps it. An empty one gets the backup's,
-or with --new-identity a new one, for a trial copy on the same host. The last
+An existing node keeps its ID and subnet. A new node takes them from the backup.
+To run a test copy on the same host as the original, add --new-identity. The last
 line of the output is the command that starts the node with its configuration.
 
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
-Paths that the backup has excluded are left unchanged. So is a host directory
-that has files, unless --overwrite is given and the trash has room for them.
+Paths that the backup has excluded are left unchanged. A host directory that
+contains files is replaced only with --overwrite, and only if those files fit in
+the trash.
 
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
@@ -132,6 +133,8 @@ an empty store and applies the manifest directory to it.`,
 	flags.StringVar(&f.application, "application", "", "restore only the data of this application of the running node")
 	flags.VarP(&f.format, "output", "o", "output format of --list")
 	f.repository.add(cmd)
+	completeFlags(cmd, g.completeClaims, "claim", "exclude-claim")
+	completeFlags(cmd, g.completeApplications, "application")
 	for _, other := range []string{"empty", "claim", "keep-volumes", "new-identity"} {
 		cmd.MarkFlagsMutuallyExclusive("application", other)
 	}
@@ -416,7 +419,7 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 		case !index.Has(claim) && slices.Contains(claims, outer):
 		// It is restored as a part of that directory.
 		case !index.Has(claim) && outer != "":
-			out.Step(fmt.Sprintf("%s retains its present data. The backup has it only as a part of %s, all of which --claim %s restores.", subject, outer, shellword.Quote(outer)))
+			out.Step(fmt.Sprintf("%s retains its present data. It was backed up as a part of %s. To restore that whole directory, use --claim %s.", subject, outer, shellword.Quote(outer)))
 		case !index.Has(claim) && filepath.IsAbs(claim):
 			// The volume may be a single file.
 			out.Step("Host path " + claim + " is not in the backup, and retains its present data.")

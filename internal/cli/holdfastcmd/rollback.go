@@ -28,9 +28,11 @@ func newRollback(g *global) *cobra.Command {
 		Short: "Return an application to an earlier revision",
 		Long: `Undoes the last change, or applies a good revision that "holdfast history" lists.
 If the last change is unclear, as when an edit is held, it asks for a revision.
-Data is not rolled back: check first that the old version can read it. The files
-are left unchanged, and the rollback holds until they change. If the revision
-uses another claim or host directory, the application returns to that older data.
+Data is not rolled back: check first that the old version can read it. If the
+revision uses another claim or host directory, the application returns to that
+older data.
+
+Your files are not changed. The node runs the older revision until you edit them.
 
 In place of APP, you can give a file's path, or its name in "holdfast status".
 That only undoes a change of the file's application that has failed or is still

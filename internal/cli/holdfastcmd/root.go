@@ -115,7 +115,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 	if root == "" {
 		root = instance.DefaultRoot
 	}
-	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
+	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that contains all of the node's state; HOLDFAST_ROOT_DIR sets the default")
 	cmd.SetFlagErrorFunc(explainFlagError)
 	addCommands(cmd, g)
 	return cmd

@@ -89,7 +89,7 @@ Exit code 1 means that a node did not respond; the others are shown.`,
 func newTopPods(g *global) *cobra.Command {
 	f := topFlags{pods: true}
 	cmd := &cobra.Command{
-		Use:   "pods [NAME]",
+		Use:   "pods [APP | WORKLOAD | POD]",
 		Short: "Show the resource usage of pods",
 		Long: `Shows each pod's CPU usage, memory working set and ephemeral storage: its
 containers' writable layers and logs, and its ephemeral volumes. CPU/REQ, CPU/LIM,
@@ -103,6 +103,7 @@ a week of history by workload, so a --window of over an hour shows workloads.
 
 Exit code 1 means that a node did not respond; the other nodes' pods are shown.`,
 		Example: `  holdfast top pods
+  holdfast top pods shop
   holdfast top pods -A --sort-by cpu --watch
   holdfast top pods web-edge-1 --containers --window 15m
   holdfast top pods -A --by workload --window 7d
@@ -130,7 +131,7 @@ Exit code 1 means that a node did not respond; the other nodes' pods are shown.`
 func newTopVolumes(g *global) *cobra.Command {
 	f := topFlags{volumes: true}
 	cmd := &cobra.Command{
-		Use:   "volumes [POD]",
+		Use:   "volumes [APP | WORKLOAD | POD]",
 		Short: "Show the disk usage of volumes",
 		Long: `Shows the usage of each claim and scratch volume of each pod. SIZE is the size
 of a provisioned claim or an emptyDir's limit, and otherwise the filesystem's.
@@ -188,7 +189,10 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 	completeWords(cmd, "sort-by", orders...)
 	completeWords(cmd, "output", string(cli.JSON), string(cli.YAML), string(cli.Wide))
 	cmd.Args = cobra.MaximumNArgs(1)
-	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd.ValidArgsFunction = g.completeWorkload
+	if f.nodes {
+		cmd.ValidArgsFunction = cobra.NoFileCompletions
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		listsAllPods := f.pods && f.by == "" && !f.containers && len(args) == 0
 		if listsAllPods && f.window.IsLong() && f.tabular() {
@@ -202,8 +206,7 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 }
 
 func completeWords(cmd *cobra.Command, flag string, words ...string) {
-	// This cannot fail: the flag exists.
-	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
+	completeFlags(cmd, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp), flag)
 }
 
 func (f *topFlags) check(orders, args []string) error {
@@ -257,6 +260,10 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	refresh := func(w io.Writer) error {
 		if f.by != "" {
 			return f.showTotals(cmd.Context(), w, source, scope)
+		}
+		scope, err := f.resolveName(cmd.Context(), g, scope)
+		if err != nil {
+			return err
 		}
 		report, err := f.report(cmd, source, scope)
 		if err != nil {
@@ -330,6 +337,8 @@ func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scop
 // whyNone explains an empty report.
 func whyNone(scope top.Scope) string {
 	switch {
+	case scope.Members != nil:
+		return "The stats of a running pod appear within ten seconds.\n"
 	case scope.Namespace == "":
 		return ""
 	case scope.Pod != "":

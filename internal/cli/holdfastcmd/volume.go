@@ -41,7 +41,7 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 		Example: `  holdfast volume export db | zstd > db.tar.zst
   holdfast volume export shop/db | restic backup --stdin --stdin-filename db.tar`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		ValidArgsFunction: g.completeClaims,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if isTerminal(cmd.OutOrStdout()) {
 				return errors.New("standard output is a terminal: redirect it to a file or a pipe")
@@ -79,6 +79,12 @@ room to retain it, the command says so first, and asks on a terminal.`,
 		Example: `  holdfast volume import db db.tar.gz
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args: cobra.RangeArgs(1, 2),
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveDefault
+			}
+			return g.completeClaims(cmd, args, prefix)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			input := cmd.InOrStdin()
 			readsStdin := len(args) == 1 || args[1] == standardStream

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 )
 
@@ -22,7 +23,7 @@ type checkpointFlags struct {
 func (f *checkpointFlags) addTo(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.enabled, "pod-checkpoint", false, "persist the cluster's pods and their Secrets on disk, and start them after a boot without the API server")
 	fs.StringVar(&f.keyFile, "pod-checkpoint-key-file", "", "file with 32 bytes in base64, mode 0600, that encrypt the checkpoint")
-	fs.DurationVar(&f.maxAge, "pod-checkpoint-max-age", 0, "how long after the last contact with the API server pods may start from the checkpoint; negative for no limit (default 168h)")
+	cli.DurationVar(fs, &f.maxAge, "pod-checkpoint-max-age", 0, "how long after the last contact with the API server pods may start from the checkpoint; negative for no limit (default 168h)")
 }
 
 // config returns the checkpoint settings for a root directory, or nil if checkpoints are disabled.

@@ -46,7 +46,7 @@ too. A file that is missing on this host is a warning. With --kubeconfig, the
 command also warns if this host does not suit the configuration.
 
 A FILE is either a value for --config, or a systemd environment file whose
-variables hold flags. Given neither flags nor an environment file, the command
+variables contain flags. Given neither flags nor an environment file, the command
 reads a kubeadm node's: kubeadm-flags.env beside the configuration, which defaults
 to /var/lib/kubelet/config.yaml, and with it /etc/default/kubelet and
 /etc/sysconfig/kubelet.

@@ -62,7 +62,7 @@ func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 	r := &Report{Volumes: []Volume{}, ClaimsOnly: true}
 	for i := range items {
 		for _, m := range items[i].Mounts {
-			if scope.includesNode(m.NodeName) && scope.includesPod(m.PodName) {
+			if scope.includesNode(m.NodeName) && scope.includesPod(items[i].Namespace, m.PodName) {
 				r.Volumes = append(r.Volumes, claimVolume(&items[i], m))
 				r.noteMissingHistory(items[i].Absent)
 			}

@@ -21,6 +21,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
@@ -123,6 +125,8 @@ type Scope struct {
 	Namespace string // empty for all namespaces
 	Pod       string // empty for all pods
 	Volumes   bool   // also query how volumes were measured
+	// Members, unless it is nil, has the only pods to report.
+	Members sets.Set[types.NamespacedName]
 	// Details requests the details and the containers of pods from the metrics server.
 	Details bool
 	// Window, if not zero, requests a history of that length from the metrics server.
@@ -131,7 +135,12 @@ type Scope struct {
 
 func (scope Scope) includesNode(name string) bool { return scope.Node == "" || scope.Node == name }
 
-func (scope Scope) includesPod(name string) bool { return scope.Pod == "" || scope.Pod == name }
+func (scope Scope) includesPod(namespace, name string) bool {
+	if scope.Members != nil {
+		return scope.Members.Has(types.NamespacedName{Namespace: namespace, Name: name})
+	}
+	return scope.Pod == "" || scope.Pod == name
+}
 
 func (scope Scope) includesNamespace(name string) bool {
 	return scope.Namespace == "" || scope.Namespace == name
@@ -229,7 +238,7 @@ func (r *Report) add(node *v1.Node, resp *response, scope Scope) {
 	r.Nodes = append(r.Nodes, Node{NodeStats: resp.summary.Node, Allocatable: node.Status.Allocatable})
 	for i := range resp.summary.Pods {
 		p := &resp.summary.Pods[i]
-		if !scope.includesNamespace(p.PodRef.Namespace) || !scope.includesPod(p.PodRef.Name) {
+		if !scope.includesNamespace(p.PodRef.Namespace) || !scope.includesPod(p.PodRef.Namespace, p.PodRef.Name) {
 			continue
 		}
 		r.Pods = append(r.Pods, Pod{NodeName: node.Name, PodStats: *p})

@@ -14,6 +14,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
@@ -121,12 +123,14 @@ func TestReport(t *testing.T) {
 		nodes, pods, volumes string
 		failed               int
 	}{
-		"all":             {Scope{Volumes: true}, "a b", "web db agent", "scratch:emptyDir/quota config:configMap/walk/stale data:persistentVolumeClaim/", 1},
-		"without methods": {Scope{}, "a b", "web db agent", "scratch:/ config:/ data:persistentVolumeClaim/", 1},
-		"one namespace":   {Scope{Namespace: "system"}, "a b", "agent", "", 1},
-		"one pod":         {Scope{Namespace: "default", Pod: "db"}, "a b", "db", "data:persistentVolumeClaim/", 1},
-		"one node":        {Scope{Node: "b"}, "b", "", "", 0},
-		"one that is not": {Scope{Node: "c"}, "", "", "", 1},
+		"all":                   {Scope{Volumes: true}, "a b", "web db agent", "scratch:emptyDir/quota config:configMap/walk/stale data:persistentVolumeClaim/", 1},
+		"without methods":       {Scope{}, "a b", "web db agent", "scratch:/ config:/ data:persistentVolumeClaim/", 1},
+		"one namespace":         {Scope{Namespace: "system"}, "a b", "agent", "", 1},
+		"one pod":               {Scope{Namespace: "default", Pod: "db"}, "a b", "db", "data:persistentVolumeClaim/", 1},
+		"a workload":            {Scope{Members: sets.New(types.NamespacedName{Namespace: "system", Name: "agent"})}, "a b", "agent", "", 1},
+		"a stopped application": {Scope{Members: sets.New[types.NamespacedName]()}, "a b", "", "", 1},
+		"one node":              {Scope{Node: "b"}, "b", "", "", 0},
+		"one that is not":       {Scope{Node: "c"}, "", "", "", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := source.Report(t.Context(), test.scope)

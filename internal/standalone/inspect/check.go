@@ -34,6 +34,9 @@ type CheckConfig struct {
 	Paths []string
 	// Stdin is the content of one more file, unless it is nil.
 	Stdin []byte
+	// ManifestDir is the manifest directory of this host's node, if there is one. It affects only how the files
+	// in its subdirectories form applications.
+	ManifestDir string
 
 	// CRDs are definitions besides those in the manifests.
 	CRDs []apiextensionsv1.CustomResourceDefinition
@@ -86,7 +89,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
-	apps := grouping.Group(set)
+	apps := groupAsNode(set, cfg.ManifestDir)
 	result := control.Check{
 		Documents: len(set.Documents) - len(invalid) - skipped,
 		Skipped:   skipped,

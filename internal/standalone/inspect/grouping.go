@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // describeGroups never returns nil.
@@ -26,6 +27,16 @@ func describeGroups(apps []grouping.Application) []control.Group {
 		groups[i] = group
 	}
 	return groups
+}
+
+// groupAsNode returns the applications of a set. A subdirectory of the manifest directory is one unit, as on the
+// node, although it has been read like a manifest directory of its own.
+func groupAsNode(set manifestdir.Set, manifestDir string) []grouping.Application {
+	set.Roots = slices.DeleteFunc(slices.Clone(set.Roots), func(root string) bool {
+		path, err := filepath.Abs(root)
+		return err == nil && manifestDir != "" && strings.HasPrefix(instance.RealPath(path), instance.RealPath(manifestDir)+"/")
+	})
+	return grouping.Group(set)
 }
 
 // withFiles returns the active set after single files have replaced the documents of the same objects. Their

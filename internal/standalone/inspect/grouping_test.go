@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestNoteApplications(t *testing.T) {
@@ -38,6 +39,35 @@ func TestNoteApplications(t *testing.T) {
 		}
 		if diff := cmp.Diff(got, tt.want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", tt.name, diff)
+		}
+	}
+}
+
+func TestCheckNamesApplicationsAsTheNode(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	for _, parent := range []string{"manifests", "manifests-new"} {
+		for _, name := range []string{"db", "web"} {
+			testkit.WriteFile(t, parent+"/shop/"+name+".yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: "+name+"}}")
+		}
+	}
+
+	for path, want := range map[string][]string{
+		"manifests":                      {"shop"},
+		"manifests/shop":                 {"shop"},
+		dir + "/manifests/shop/web.yaml": {"shop"},
+		"manifests-new/shop":             {"db", "web"},
+	} {
+		result, err := Check(t.Context(), CheckConfig{NodeName: "node", Paths: []string{path}, ManifestDir: dir + "/manifests"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, app := range result.Applications {
+			got = append(got, app.Name)
+		}
+		if diff := cmp.Diff(got, want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", path, diff)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
-// A logSearch is where the logs command looks for a name.
-type logSearch struct {
+// A podSearch is where a command looks for a name.
+type podSearch struct {
 	client    kubernetes.Interface
 	node      *instance.Instance // nil for another host's cluster
 	namespace string
@@ -25,7 +25,7 @@ type logSearch struct {
 }
 
 // find resolves the command's argument: in the selected namespace, else as an application, else in any namespace.
-func (f *logFlags) find(ctx context.Context, s logSearch, text string) (*podlogs.Workload, error) {
+func (f *clusterFlags) find(ctx context.Context, s podSearch, text string) (*podlogs.Workload, error) {
 	if _, ok := objectname.CutApplication(text); ok {
 		apps, err := s.applications(ctx)
 		if err != nil {
@@ -49,7 +49,7 @@ func (f *logFlags) find(ctx context.Context, s logSearch, text string) (*podlogs
 	return workload, err
 }
 
-func (s logSearch) applications(ctx context.Context) ([]control.Application, error) {
+func (s podSearch) applications(ctx context.Context) ([]control.Application, error) {
 	if s.node == nil {
 		return nil, errors.New("applications are known only on a standalone node's host: name a workload")
 	}
@@ -62,7 +62,7 @@ func (s logSearch) applications(ctx context.Context) ([]control.Application, err
 	return apps, nil
 }
 
-func (s logSearch) application(apps []control.Application, arg string) (*podlogs.Workload, error) {
+func (s podSearch) application(apps []control.Application, arg string) (*podlogs.Workload, error) {
 	app, err := objectname.Application(apps, arg)
 	if err != nil {
 		return nil, err
