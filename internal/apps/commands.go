@@ -85,7 +85,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 			return fmt.Errorf("it already runs the objects and images of revision %d", good.Number)
 		}
 		if a.IsEquivalent(&p.to) {
-			return fmt.Errorf("it differs from revision %d only in what a rollback leaves unchanged, such as Jobs and the sizes of claims", good.Number)
+			return fmt.Errorf("returning to revision %d would change nothing, because a rollback does not undo changes such as those to Jobs and to the sizes of claims", good.Number)
 		}
 		others = c.others(a, p)
 		return nil

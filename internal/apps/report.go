@@ -62,7 +62,7 @@ func (c *Controller) changedElsewhere(a *application) string {
 	for _, need := range a.Active.Needs {
 		owner := c.apps[c.input.owners[need.Object]]
 		if owner != nil && owner.Active != nil && owner.Active.Number > 1 && owner.Active.Time.After(a.Active.Time) {
-			return fmt.Sprintf("; %s is not rolled back, because it belongs to application %s, which has changed too: if the pods still fail, roll that back", need.Object, owner.name)
+			return fmt.Sprintf("; %s is not rolled back, because it belongs to application %s, which has changed too: if the pods still fail, roll %[2]s back", need.Object, owner.name)
 		}
 	}
 	return ""
@@ -174,7 +174,7 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		p.Hint = fmt.Sprintf("it is not rolled back, because %s; %s, or if the old version can read the data, %s", obstacle, remedy, command)
 	}
 	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
-		p.Hint += "; an earlier rollback still holds the files: to apply them as they are, change the annotation " + rollout.RetryAnnotation
+		p.Hint += "; the files are not applied because of an earlier rollback: to apply them as they are, change the annotation " + rollout.RetryAnnotation
 	}
 	return p
 }

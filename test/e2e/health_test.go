@@ -107,7 +107,7 @@ func TestHealth(t *testing.T) {
 		n.kubectl("rollout", "status", "deployment/shop")
 		n.kubectl("exec", "deployment/shop", "--", "/demo", "burn", "disk", "/d/f", "29Mi")
 		_, _ = n.tryKubectl("", "exec", "deployment/wiki", "--", "/demo", "burn", "memory", "200Mi", "5s") // it is killed
-		shows("status", "default/uploads: the volume holds 29Mi, more than its size of 10Mi", "default/wiki: container main ran out of memory")
+		shows("status", "default/uploads: the volume contains 29Mi, more than its size of 10Mi", "default/wiki: container main ran out of memory")
 		shows("top volumes", "pvc/uploads 29Mi 10Mi [##########] 290%")
 	})
 

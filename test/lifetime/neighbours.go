@@ -121,7 +121,7 @@ func growingClaim(*model) []string {
 		writeFile(neighbourFile, claim+neighbourDeployment("recorder", 1, neighbourPod("grow, /v0/new, '200'", "persistentVolumeClaim: {claimName: videos}"))),
 		awaitNeighbour("recorder"),
 		fillTo(85, "$(echo "+recordings+")/old"),
-		expectReport + "claim neighbour/videos holds .* fills the disk in",
+		expectReport + "claim neighbour/videos contains .* fills the disk in",
 	}
 }
 

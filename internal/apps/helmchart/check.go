@@ -126,7 +126,7 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 	}
 
 	if s.RepoCA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.RepoCA)) {
-		c.report("spec.repoCA", "it holds no certificate", "write the CA's certificate in PEM format")
+		c.report("spec.repoCA", "it contains no certificate", "write the CA's certificate in PEM format")
 	}
 }
 
@@ -136,7 +136,7 @@ func (c *checker) url(field, text string) {
 	case err != nil || u.Host == "" || !slices.Contains([]string{"https", "http", "oci"}, u.Scheme):
 		c.report(field, "not a valid URL", "begin it with https://, http:// or oci://")
 	case u.User != nil:
-		c.report(field, "the URL holds credentials, which would appear in messages", "put them into a Secret, and name it in spec.authSecret")
+		c.report(field, "the URL contains credentials, which would appear in messages", "put them into a Secret, and name it in spec.authSecret")
 	}
 }
 
@@ -171,7 +171,7 @@ func (c *checker) checkValuesFields(s *configSpec) {
 	}
 	for i, secret := range s.ValuesSecrets {
 		if secret.Name == "" && len(secret.Keys) > 0 {
-			c.report(fmt.Sprintf("spec.valuesSecrets[%d]", i), "the name is required", "name a Secret and its keys that hold values")
+			c.report(fmt.Sprintf("spec.valuesSecrets[%d]", i), "the name is required", "name a Secret and its keys that contain values")
 		}
 	}
 	c.oneOf("spec.failurePolicy", s.FailurePolicy, "abort", "retry", "reinstall")

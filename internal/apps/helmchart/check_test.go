@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 		"the stable repository":              {"  chart: stable/shop\n", ""},
 		"no repository":                      {"  chart: bitnami/shop\n", "a.yaml:4: spec.repo: required"},
 		"a password in the repository's URL": {"  chart: shop\n  repo: https://ann:secret@charts.example\n", ""},
-		"a password in the chart's URL":      {"  chart: https://ann:secret@charts.example/shop.tgz\n", "a.yaml:5: spec.chart: the URL holds credentials"},
+		"a password in the chart's URL":      {"  chart: https://ann:secret@charts.example/shop.tgz\n", "a.yaml:5: spec.chart: the URL contains credentials"},
 		"a static chart of k3s":              {"  chart: https://%{KUBERNETES_API}%/static/charts/a.tgz\n", "a.yaml:5: spec.chart: the API server serves no static charts"},
 		"invalid values":                     {oci + "  valuesContent: |\n    a: b\n    \tc: secret\n", "a.yaml:6: spec.valuesContent: not valid YAML: line 2"},
 		"values that are a list":             {oci + "  valuesContent: '[secret]'\n", "a.yaml:6: spec.valuesContent: not a mapping"},

@@ -62,7 +62,7 @@ func configWarnings(d manifest.Document, s *configSpec) []health.Problem {
 	for i, secret := range s.ValuesSecrets {
 		if len(secret.Keys) == 0 {
 			warnings = append(warnings, d.Warning(health.IneffectiveField, fmt.Sprintf("spec.valuesSecrets[%d]", i),
-				"it has no effect without keys", "list the Secret's keys that hold values"))
+				"it has no effect without keys", "list the Secret's keys that contain values"))
 		}
 	}
 	return warnings

@@ -35,7 +35,7 @@ func (c *Cluster) checkHiddenData(ctx context.Context, e Edit, s *Snapshot, f *F
 		}
 		for _, pod := range w.pods() {
 			if p := c.HiddenData(ctx, pod); p != nil {
-				f.hold(d, "", fmt.Sprintf("terminating pod %s would erase %s, which a VOLUME of its image keeps out of its volume", pod.Name, p.Field), p.Hint)
+				f.hold(d, "", fmt.Sprintf("terminating pod %s would erase %s: the image declares that path as a VOLUME, so its files are not in the mounted volume", pod.Name, p.Field), p.Hint)
 			}
 		}
 	}

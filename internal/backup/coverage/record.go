@@ -44,7 +44,7 @@ func (g Gap) Omission(isScheduled bool) claimdata.Omission {
 	if isScheduled {
 		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume, and its pod has no annotation " + g.Annotation}
 	}
-	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, on request"}
+	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, if the pod has the annotation " + g.Annotation}
 }
 
 // Uncovered returns the paths inside a volume of a backup that a restore must leave unchanged. For a backup of a

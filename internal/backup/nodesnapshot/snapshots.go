@@ -128,7 +128,7 @@ func Notes(in *instance.Instance) []string {
 	for i, s := range all {
 		names[i] = filepath.Base(s.Path)
 	}
-	return []string{fmt.Sprintf("the snapshots in %s are kept, and hold keys and Secrets; remove them manually if they are no longer needed: %s",
+	return []string{fmt.Sprintf("the snapshots in %s are kept, and contain keys and Secrets; remove them manually if they are no longer needed: %s",
 		Dir(in), strings.Join(names, ", "))}
 }
 

@@ -139,7 +139,7 @@ func (f filling) whileStopped(ctx context.Context, apps []string, restore func()
 		// A request to stop that has failed may have taken effect.
 		defer func() {
 			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
-				f.Progress.Step(fmt.Sprintf("Application %s stays stopped, because its data may be of different instants.", name))
+				f.Progress.Step(fmt.Sprintf("Application %s stays stopped, because its volumes may contain data from different times.", name))
 				return
 			}
 			err = errors.Join(err, f.start(context.WithoutCancel(ctx), agent, name))

@@ -129,13 +129,13 @@ func errNotInBackup(index archive.Index, claim string) error {
 		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
 	}
 	if len(index.Volumes) == 0 {
-		return errors.New(`the backup holds the data of no claim; only "holdfast backup --volumes" includes it`)
+		return errors.New(`the backup contains the data of no claim; only "holdfast backup --volumes" includes it`)
 	}
 	names := make([]string, len(index.Volumes))
 	for i, v := range index.Volumes {
 		names[i] = v.Claim
 	}
-	return fmt.Errorf("the backup lacks claim %s, and holds only the claims %s", claim, strings.Join(names, ", "))
+	return fmt.Errorf("the backup lacks claim %s, and contains only the claims %s", claim, strings.Join(names, ", "))
 }
 
 // A filling is one import, restore or undo of some claims. It gives the claims new data, and does not replace

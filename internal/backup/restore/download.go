@@ -121,7 +121,7 @@ func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, pro
 		progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
 	}
 	if earlier := content.Superseded(run, p); len(earlier) > 0 {
-		progress.Step(fmt.Sprintf("%s: its data was restored, moved or lost before this backup; --at %s selects the last backup before that",
+		progress.Step(fmt.Sprintf("%s: this backup may lack your earlier data, because the volume had been restored, moved or lost; --at %s selects the last backup before that",
 			p.Name, catalog.FormatTime(earlier[0].Time)))
 	}
 }

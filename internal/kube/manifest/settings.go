@@ -66,7 +66,7 @@ func readSettings[T any](d decoder, data []byte) (Settings, []Problem) {
 			d.problems = append(d.problems, problems...)
 		case root == nil || root.isNull(): // only comments
 		case s.root != nil:
-			d.report(root.line, root.col, ReasonDuplicate, "", "a second document", "", "remove it: the file must hold a single document")
+			d.report(root.line, root.col, ReasonDuplicate, "", "a second document", "", "remove it: the file must contain a single document")
 		default:
 			s.root = root
 		}

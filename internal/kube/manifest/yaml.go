@@ -364,7 +364,7 @@ func (b *yamlBuilder) jsonScalar(n *yaml.Node, data any) any {
 	case bool, int64, uint64, string:
 		return t
 	default:
-		b.report(n, "not a value that JSON can hold", "")
+		b.report(n, "not a value that JSON can represent", "")
 		return nil
 	}
 }

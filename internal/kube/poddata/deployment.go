@@ -91,7 +91,7 @@ func CheckRollout(d *appsv1.Deployment) *health.Problem {
 const SharingRemedy = `if the program can share its files, add the annotation "` + health.SilenceAnnotation + ": " + string(health.RolloutSharesData) + `"`
 
 // OldPodRemedy is the advice for a rolling update whose new pod may need what its old pod holds.
-const OldPodRemedy = `if the old pod holds what the new pod needs, set "strategy: {type: Recreate}"`
+const OldPodRemedy = `if the old pod occupies what the new pod needs, set "strategy: {type: Recreate}"`
 
 // MayHoldLock reports whether a pod can hold something that the scheduler does not know of, and for lack of which
 // a second pod would start but not work: the lock of a file, a device, or a port of the host's network.

@@ -18,9 +18,9 @@ func Certificates(data []byte) ([]byte, error) {
 		return text, nil
 	}
 	if _, err := x509.ParseCertificate(data); err == nil {
-		return nil, errors.New(`holds no certificate in PEM, but one in DER; convert it with "openssl x509 -inform der"`)
+		return nil, errors.New(`contains no certificate in PEM, but one in DER; convert it with "openssl x509 -inform der"`)
 	}
-	return nil, errors.New("holds no certificate in PEM")
+	return nil, errors.New("contains no certificate in PEM")
 }
 
 var publicSSHKey = regexp.MustCompile(`(?m)^(ssh|ecdsa|sk)-\S+ AAAA|BEGIN .*PUBLIC KEY`)
@@ -46,7 +46,7 @@ func SSHKey(data []byte) ([]byte, error) {
 	case bytes.Contains(text, []byte("PuTTY-User-Key-File")):
 		return nil, errors.New("is a PuTTY key; export it from PuTTYgen as an OpenSSH key")
 	default:
-		return nil, errors.New("holds no complete private key; copy it again, from its BEGIN line to its END line and with its line breaks")
+		return nil, errors.New("contains no complete private key; copy it again, from its BEGIN line to its END line and with its line breaks")
 	}
 }
 

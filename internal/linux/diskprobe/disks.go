@@ -100,7 +100,7 @@ func (v *view) examine(d Disk) Disk {
 		d.Reason = err.Error()
 	case !findings.Empty:
 		d.State = DiskForeign
-		d.Reason = "it holds " + findings.Content
+		d.Reason = "it contains " + findings.Content
 	default:
 		d.State = DiskFree
 		d.Reason = "no signature, and zeros at both ends"

@@ -78,7 +78,7 @@ func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 	}
 	if filepath.Base(dir.Name()) == "lost+found" {
 		return nil, fmt.Errorf("%w: it belongs to the filesystem of the discovery directory itself; "+
-			"if that disk is meant to be a volume, stop the node or the provisioner, which holds the directory open, "+
+			"if that disk is meant to be a volume, stop the node or the provisioner, which keeps the directory open, "+
 			"and mount it on a subdirectory of the discovery directory instead", ErrNotMountPoint)
 	}
 	return nil, fmt.Errorf("%w: mount a filesystem on it (a container needs mountPropagation HostToContainer to see that)", ErrNotMountPoint)

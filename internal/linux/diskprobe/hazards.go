@@ -112,7 +112,7 @@ func mountHazards(m *mount, tables []*mountTable) hazards {
 			inside := contains(m.root, other.root)
 			switch {
 			case slices.Contains(system, other) && inside:
-				found.addf(InUse, "it holds the system's %s", other.point)
+				found.addf(InUse, "it contains the system's %s", other.point)
 			case slices.Contains(system, other):
 				found.addf(SystemDisk, "on the same filesystem as %s", other.point)
 			case !inside || other.location() == m.location():
@@ -177,7 +177,7 @@ func (v *view) systemHazard(number uint64) hazards {
 	var found hazards
 	for _, disk := range disksUnder(number) {
 		if point, ok := v.system()[disk]; ok {
-			found.addf(SystemDisk, "on %s, the disk that holds %s", deviceName(disk), point)
+			found.addf(SystemDisk, "on %s, the disk that contains %s", deviceName(disk), point)
 		}
 	}
 	return found

@@ -133,7 +133,7 @@ func (g *guard) shortage(class writeClass) *health.Problem {
 	if size := g.size(); size > maxSize || g.alarm.Load() {
 		return &health.Problem{
 			Code: health.StoreFull, Severity: health.Error,
-			Message: fmt.Sprintf("the store in %s is full: it holds %d MiB and accepts new objects up to %d MiB", g.dir, size>>20, g.maxSizeToCreate()>>20),
+			Message: fmt.Sprintf("the store in %s is full: it contains %d MiB and accepts new objects up to %d MiB", g.dir, size>>20, g.maxSizeToCreate()>>20),
 			Hint:    "delete objects that are not needed, usually ConfigMaps, Secrets or events",
 		}
 	}

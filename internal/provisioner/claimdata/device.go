@@ -208,7 +208,7 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	}
 	hasImage := err == nil && path.Clean(h.Name) == ImageName && h.FileInfo().Mode().IsRegular()
 	if !hasImage {
-		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", ImageName)
+		return fmt.Errorf("the claim is a raw device, so the archive must contain only the file %s", ImageName)
 	}
 	if h.Size == 0 {
 		return fmt.Errorf("%s in the archive is empty", ImageName)

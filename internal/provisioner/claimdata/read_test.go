@@ -124,7 +124,7 @@ func TestOnlyTheOwnerIsRead(t *testing.T) {
 				r.ClaimUID = "later"
 				r.FormerClaims = []types.UID{v.ClaimUID}
 			}))
-		}, "holds the data of claim blog/db"},
+		}, "contains the data of claim blog/db"},
 		"the pool is another node's": {func(n *testNode, _ *Volume) {
 			testkit.Must(n.t, dirpool.Node{ID: "other"}.Register(n.pool()))
 		}, "belongs to the node other"},
@@ -171,7 +171,7 @@ func TestAllOtherDataIsNamed(t *testing.T) {
 
 	volumes, omitted := n.objects.List()
 	omitted = append(omitted, New(n.cfg).Unbound(n.objects)...)
-	want := []string{"claim shop/nfs: PersistentVolume pvc-nfs is neither", "pvc-2_shop_cart/data: it holds data of claim shop/cart", "the trash, which has former data of shop/gone"}
+	want := []string{"claim shop/nfs: PersistentVolume pvc-nfs is neither", "pvc-2_shop_cart/data: it contains data of claim shop/cart", "the trash, which has former data of shop/gone"}
 	if len(volumes) != 1 || len(omitted) != len(want) {
 		t.Fatalf("got %v and the omissions %q", volumes, omitted)
 	}

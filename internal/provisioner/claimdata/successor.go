@@ -73,7 +73,7 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 		case e.Claim == "":
 			reason = "no claim is bound to it"
 		default:
-			reason = fmt.Sprintf("it holds data of claim %s, but no claim is bound to it", e.Claim)
+			reason = fmt.Sprintf("it contains data of claim %s, but no claim is bound to it", e.Claim)
 		}
 		omitted = append(omitted, Omission{Path: e.path(), Reason: reason})
 	}
@@ -142,7 +142,7 @@ func (s *Session) succession(v *Volume, entries []poolEntry) (succession, error)
 	found := succession{hasData: len(filled) > 0}
 	switch {
 	case len(filled) > 1:
-		found.obstacle = fmt.Errorf("both %s and %s hold data of it", filled[0].path(), filled[1].path())
+		found.obstacle = fmt.Errorf("both %s and %s contain data of it", filled[0].path(), filled[1].path())
 	case found.hasData && !s.isReachableIn(v, filled[0].pool):
 		found.obstacle = fmt.Errorf("its data is in %s, and the backup has it in another pool", filled[0].path())
 	case found.hasData:

@@ -344,7 +344,7 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 	case len(found.Signatures) == 0:
 		return VerifiedNoSignature, nil
 	case w.spec.Method == Reset:
-		return "", fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
+		return "", fmt.Errorf("%w: it still contains %s", ErrNotClean, found.Content)
 	}
 	return VerifiedExitStatus, nil // a command may leave a new filesystem on purpose
 }
@@ -365,7 +365,7 @@ func (w *wipe) finalCheck() (diskprobe.Findings, error) {
 	case found.Empty:
 		// An empty volume is a valid result of every method.
 	case !mayFormat:
-		return found, fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
+		return found, fmt.Errorf("%w: it still contains %s", ErrNotClean, found.Content)
 	case w.req.Mounted && !isMountable:
 		return found, fmt.Errorf("%w: the cleaner left %s, which no pod could mount; it must leave a blank device or one %s",
 			ErrNotClean, found.Content, strings.TrimSpace(w.req.FSType+" filesystem"))

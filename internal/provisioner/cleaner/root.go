@@ -77,7 +77,7 @@ func checkEmpty(dir *os.File) error {
 		}
 	}
 	if len(names) > 0 {
-		return errors.New("it still holds files")
+		return errors.New("it still contains files")
 	}
 	return nil
 }

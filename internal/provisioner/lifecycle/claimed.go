@@ -91,7 +91,7 @@ func released(f Facts) Step {
 	}
 
 	if f.SharedRetained {
-		return rest(StateHeld, ReasonPreserved, "may hold data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
+		return rest(StateHeld, ReasonPreserved, "may contain data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
 	}
 	return clean(f, StateReleased)
 }

@@ -71,11 +71,11 @@ func contentPolicy(f Facts) (_ settings.Policy, why string) {
 	case r.Phase == PhaseUsed && r.Tenant().Abandoned():
 		return settings.Wipe, ""
 	case r.Retain && (r.dirty() || policy == settings.Wipe): // an adopted PV may have had a claim before
-		return settings.Hold, "may hold data that is to be retained" + wipeIt
+		return settings.Hold, "may contain data that is to be retained" + wipeIt
 	case r.Phase == PhaseUnsure && untouched:
 		return settings.Wipe, ""
 	case r.dirty():
-		return settings.Hold, "may hold a claim's data" + wipeIt
+		return settings.Hold, "may contain a claim's data" + wipeIt
 
 		// In the remaining cases, no claim has ever used the volume.
 	case found.Empty && policy != settings.Wipe:

@@ -80,7 +80,7 @@ func withdrawalReason(f Facts) string {
 	// A used volume may remain offered only if its record names a claim. In that case an operator has
 	// removed the PV's claimRef, to pass that claim's data on to another claim.
 	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
-		return "may hold a claim's data"
+		return "may contain a claim's data"
 	}
 	return ""
 }

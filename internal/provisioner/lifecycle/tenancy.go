@@ -142,7 +142,7 @@ func inherit(f Facts) Step {
 		return Step{Action: Create, Record: f.record(), State: StateBound, Heir: claim}
 	}
 
-	step := poll(rest(StateHeld, ReasonNotOffered, "holds the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
+	step := poll(rest(StateHeld, ReasonNotOffered, "contains the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
 	step.Code = health.VolumeHeld
 	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", requirement, AnnRecover, RecoverNone)
 	return step
@@ -216,7 +216,7 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 		Hint:  n.UnbindHint(pv),
 	}
 	if t.Claim != "" {
-		e.Cause = "comes from an older backup or an export, and its volume holds the data of claim " + t.Claim
+		e.Cause = "comes from an older backup or an export, and its volume contains the data of claim " + t.Claim
 		e.Hint += "; then, " + n.RecoveryHint(t)
 	}
 	return e

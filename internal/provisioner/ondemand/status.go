@@ -154,7 +154,7 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case v.pv == nil && v.dir.Err != nil:
 		return lifecycle.StateHeld, v.dir.Err.Error()
 	case v.pv == nil:
-		return lifecycle.StateHeld, fmt.Sprintf("it holds the data of claim %s, and has no PersistentVolume", v.dir.Claim)
+		return lifecycle.StateHeld, fmt.Sprintf("it contains the data of claim %s, and has no PersistentVolume", v.dir.Claim)
 	case v.pv.Spec.ClaimRef == nil:
 		return lifecycle.StateOffered, "with the data of claim " + v.dir.Claim
 	case reclaimable(v.pv):

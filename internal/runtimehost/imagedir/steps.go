@@ -119,7 +119,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, current s
 	d.unpin(ctx, before)
 	d.log.Info("imported images", "file", file, "images", strings.Join(refs, " "), "duration", time.Since(began).Round(time.Millisecond))
 	if archive.Unnamed > 0 {
-		d.log.Warn("an archive holds images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
+		d.log.Warn("an archive contains images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
 	}
 	d.cfg.Imported(append(refs, digests...), !d.files[file].inherited)
 	return nil

@@ -171,7 +171,7 @@ func readContents(r io.Reader) (*contents, error) {
 			return nil, err
 		}
 		if len(c.sizes)+len(c.links) > maxEntries {
-			return nil, fmt.Errorf("it holds more than %d files", maxEntries)
+			return nil, fmt.Errorf("it contains more than %d files", maxEntries)
 		}
 		name := path.Clean(h.Name)
 		switch h.Typeflag {
@@ -336,10 +336,10 @@ func checkFound(found []tagged, otherPlatforms []string, arch string) error {
 	case len(found) > 0:
 		return nil
 	case len(otherPlatforms) == 0:
-		return errors.New("it holds no image")
+		return errors.New("it contains no image")
 	default:
 		slices.Sort(otherPlatforms)
-		return fmt.Errorf("it holds an image for %s, and none for this node, linux/%s", strings.Join(slices.Compact(otherPlatforms), ", "), arch)
+		return fmt.Errorf("it contains an image for %s, and none for this node, linux/%s", strings.Join(slices.Compact(otherPlatforms), ", "), arch)
 	}
 }
 

@@ -139,7 +139,7 @@ func TestReadArchive(t *testing.T) {
 		"docker without names":     {data: docker(`[{"Config":"c.json","RepoTags":[],"Layers":["l/layer.tar"]}]`), is: ErrNoName},
 		"docker, a layer is gone":  {data: docker(`[{"Config":"c.json","RepoTags":["app:1"],"Layers":["m/layer.tar"]}]`), is: ErrIncomplete},
 		"docker, no configuration": {data: docker(`[{"Config":"d.json","RepoTags":["app:1"],"Layers":["l/layer.tar"]}]`), is: ErrIncomplete},
-		"docker, no image":         {data: docker(`[]`), wantErr: "it holds no image"},
+		"docker, no image":         {data: docker(`[]`), wantErr: "it contains no image"},
 		"OCI, a layer is gone": {
 			data: pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(manifestOf(amd64), "manifest", "")), blobOf(manifestOf(amd64)), manifestOf(amd64), blobOf(amd64), amd64), is: ErrIncomplete,
 		},

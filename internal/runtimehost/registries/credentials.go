@@ -125,7 +125,7 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 	case len(config.CredHelpers) > 0:
 		return nil, fmt.Errorf("%s sets credHelpers, which are not supported: log in with a configuration without them", path)
 	case len(config.Auths) == 0:
-		return nil, fmt.Errorf("%s holds no credentials (auths)", path)
+		return nil, fmt.Errorf("%s contains no credentials (auths)", path)
 	}
 
 	logins := map[string]login{}

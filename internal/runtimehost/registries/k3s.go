@@ -73,7 +73,7 @@ func readRegistriesFile(path string) (registriesFile, error) {
 		return registriesFile{}, err
 	}
 	if file.hasCredentials() && info.Mode().Perm()&0o077 != 0 {
-		return registriesFile{}, fmt.Errorf("it holds credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
+		return registriesFile{}, fmt.Errorf("it contains credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
 	}
 	return file, nil
 }
@@ -106,7 +106,7 @@ func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 			return file, errors.New(goTypes.ReplaceAllString(malformedKey.ReplaceAllString(err.Error(), "field … not found"), ""))
 		case next == nil: // an empty document
 		case documents > 0:
-			return file, errors.New("it holds several YAML documents: merge them")
+			return file, errors.New("it contains several YAML documents: merge them")
 		default:
 			file = *next
 			documents = 1

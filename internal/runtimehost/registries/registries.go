@@ -263,7 +263,7 @@ func (e Endpoint) fileProblems() map[string]error {
 		pem, err := os.ReadFile(e.CAFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
 			_, err = credentialfile.Read(e.CAFile, credentialfile.Certificates)
-			err = cmp.Or(err, credentialfile.CheckPlainPEM(e.CAFile), fmt.Errorf("%s holds no certificate that containerd can read", e.CAFile))
+			err = cmp.Or(err, credentialfile.CheckPlainPEM(e.CAFile), fmt.Errorf("%s contains no certificate that containerd can read", e.CAFile))
 		}
 		if err != nil {
 			errs["caFile"] = err

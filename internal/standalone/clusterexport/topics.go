@@ -22,7 +22,7 @@ var (
 		`Repair them as "holdfast status" says, and export again.`,
 	}
 	topicReleasedVolume = topic{
-		"ReleasedVolume", "These volumes hold data, but have no claim that is exported. They are Released in the cluster.",
+		"ReleasedVolume", "These volumes contain data, but have no claim that is exported. They are Released in the cluster.",
 		"To give one to a claim, set its spec.claimRef to that claim's namespace and name, without a uid.",
 	}
 	topicStaleVolume = topic{

@@ -74,7 +74,7 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 		case err == nil:
 			lastResponse = time.Now()
 		case time.Since(lastResponse) > unresponsiveTimeout:
-			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, lockOwner, in.Root, in.RootDirFlag(), err)
+			return nil, fmt.Errorf(`process %s locks the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, lockOwner, in.Root, in.RootDirFlag(), err)
 		}
 
 		if !reported {

@@ -114,7 +114,7 @@ func (s Supervisor) stopAgent(ctx context.Context, in *instance.Instance, pid in
 			return nil
 		}
 	}
-	return fmt.Errorf("process %d still holds the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
+	return fmt.Errorf("process %d still locks the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
 }
 
 // stopManualAgent stops an agent that was started by hand, and that prevents the unit from starting.

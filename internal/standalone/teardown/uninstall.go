@@ -150,7 +150,7 @@ func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.
 		notes = append(notes, "the data of the directory volumes in "+pool+" is kept; remove it manually if it is no longer needed")
 	}
 	if len(last.Disks.StorageClassMap) > 0 {
-		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them hold data")
+		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them contain data")
 	}
 	return notes
 }

@@ -58,7 +58,7 @@ func (s Source) token() (string, error) {
 		return "", fmt.Errorf("bearerTokenFile: %w", err)
 	}
 	if strings.ContainsAny(token, " \t") {
-		return "", fmt.Errorf("bearerTokenFile: %s holds more than one word", s.BearerTokenFile)
+		return "", fmt.Errorf("bearerTokenFile: %s contains more than one word", s.BearerTokenFile)
 	}
 	return token, nil
 }
@@ -83,7 +83,7 @@ func (s Source) keys() (keys, error) {
 	}
 	found, err := parseKeys(credentialfile.Clean(data))
 	if err == nil && len(found) == 0 {
-		err = errors.New("it holds no public key in PEM (BEGIN PUBLIC KEY)")
+		err = errors.New("it contains no public key in PEM (BEGIN PUBLIC KEY)")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("signatureKeyFile: %s: %w", s.SignatureKeyFile, err)

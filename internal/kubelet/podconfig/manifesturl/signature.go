@@ -31,7 +31,7 @@ func parseKeys(data []byte) (keys, error) {
 		}
 		data = rest
 		if block.Type != "PUBLIC KEY" {
-			return nil, fmt.Errorf("it holds a %s: want PUBLIC KEY", block.Type)
+			return nil, fmt.Errorf("it contains a %s: want PUBLIC KEY", block.Type)
 		}
 		key, err := x509.ParsePKIXPublicKey(block.Bytes)
 		if err != nil {

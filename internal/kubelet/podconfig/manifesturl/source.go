@@ -177,7 +177,7 @@ func badHeader(name string, values []string) string {
 	case slices.Contains(reserved, http.CanonicalHeaderKey(name)):
 		return "the client sets this header; remove it"
 	case slices.ContainsFunc(values, func(v string) bool { return strings.ContainsAny(v, "\r\n\x00") }):
-		return "its value holds a line break"
+		return "its value contains a line break"
 	default:
 		return ""
 	}

@@ -104,7 +104,7 @@ func (u *URL) load() (stateFile, map[manifest.Key]entry, error) {
 		return s, nil, fmt.Errorf("%s: %w", u.cfg.StateFile, err)
 	}
 	if responses != nil && len(s.Documents) == 0 {
-		return s, nil, fmt.Errorf("%s holds no signed documents", u.cfg.StateFile)
+		return s, nil, fmt.Errorf("%s contains no signed documents", u.cfg.StateFile)
 	}
 
 	active := map[manifest.Key]entry{}

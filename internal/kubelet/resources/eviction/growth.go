@@ -144,7 +144,7 @@ func (m *Manager) growingVolume(ctx context.Context, s shortage) (name, growth s
 		return "", ""
 	}
 	left := time.Duration(float64(s.available)/rate) * time.Second
-	return fastest, fmt.Sprintf("%s holds %s and grows by %s an hour, which fills the disk in %s",
+	return fastest, fmt.Sprintf("%s contains %s and grows by %s an hour, which fills the disk in %s",
 		fastest, s.signal.format(trends[fastest].used), s.signal.format(int64(rate*time.Hour.Seconds())), duration.ShortHumanDuration(left))
 }
 

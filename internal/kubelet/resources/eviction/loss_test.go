@@ -97,7 +97,7 @@ func TestSlowClaimGetsItsRateInTwoRounds(t *testing.T) {
 			n.do(func() { n.others++ })
 			time.Sleep(10 * time.Second)
 		}
-		n.rig.wantProblem("claim default/videos holds 901 and grows by 360 an hour")
+		n.rig.wantProblem("claim default/videos contains 901 and grows by 360 an hour")
 	})
 }
 
@@ -144,7 +144,7 @@ func TestEachDiskIsReportedOnce(t *testing.T) {
 		h := newHost()
 		h.others, h.devices[imageDir] = 950, h.devices[nodeDir]
 		r := start(t, h, hard("nodefs.available", "10%", "imagefs.available", "15%"))
-		r.wantProblem("imagefs.available: 50 left, less than 150: no evictable pod uses this resource; delete unneeded data on the disk that holds " + nodeDir)
+		r.wantProblem("imagefs.available: 50 left, less than 150: no evictable pod uses this resource; delete unneeded data on the disk that contains " + nodeDir)
 
 		h.do(func() { h.unused, h.devices[imageDir] = 950, 2 })
 		time.Sleep(11 * time.Second)

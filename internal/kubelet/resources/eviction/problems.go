@@ -93,7 +93,7 @@ func (m *Manager) remedy(s Signal) string {
 	if !s.isDisk() {
 		return "stop or limit pods or other processes" + orConfigure
 	}
-	remedy := "delete unneeded data on the disk that holds " + m.dirOf(s) + " (never in that directory itself)" + orConfigure
+	remedy := "delete unneeded data on the disk that contains " + m.dirOf(s) + " (never in that directory itself)" + orConfigure
 	if m.cfg.SingleNode {
 		remedy += `; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use, and "holdfast disks" shows all claims`
 	}

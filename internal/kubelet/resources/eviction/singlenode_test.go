@@ -215,7 +215,7 @@ func TestSlightGrowthHidesNoLargeVolume(t *testing.T) {
 		r.after(10*time.Second, "DiskPressure", "changed", "remove containers")
 		h.do(func() { h.others++ })
 		r.after(10*time.Second, "DiskPressure", "remove containers")
-		r.wantProblem("hostPath /srv/files uses the most, 600; claim default/log holds 2 and grows")
+		r.wantProblem("hostPath /srv/files uses the most, 600; claim default/log contains 2 and grows")
 	})
 }
 
@@ -228,7 +228,7 @@ func TestGrowingClaimIsNamed(t *testing.T) {
 		r.after(10*time.Second, "DiskPressure", "changed", "remove containers")
 		h.do(func() { h.others++ })
 		r.after(10*time.Second, "DiskPressure", "remove containers")
-		const want = "claim default/videos holds 602 and grows by 360 an hour, which fills the disk in 16m"
+		const want = "claim default/videos contains 602 and grows by 360 an hour, which fills the disk in 16m"
 		if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].Message, want) {
 			t.Errorf("got %v, want %q", got, want)
 		}

@@ -134,9 +134,9 @@ func planDisk(content blockdev.Content, d disk) (diskPlan, error) {
 		if d.fsType != "" {
 			want = fmt.Sprintf("spec.local.fsType is %s", d.fsType)
 		}
-		return diskPlan{}, fmt.Errorf("holds %s, but %s: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content, want)
+		return diskPlan{}, fmt.Errorf("contains %s, but %s: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content, want)
 	case !content.Blank() && !d.interrupted:
-		return diskPlan{}, fmt.Errorf("holds %s, but only a blank device is formatted: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content)
+		return diskPlan{}, fmt.Errorf("contains %s, but only a blank device is formatted: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content)
 	case d.readOnly:
 		return diskPlan{}, fmt.Errorf("has no filesystem and is read-only, so it cannot be formatted")
 	}

@@ -145,11 +145,11 @@ func TestPlanDisk(t *testing.T) {
 		{"as named", named("xfs"), disk{fsType: "xfs"}, diskPlan{fsType: "xfs"}, ""},
 		{"none named", named("btrfs"), disk{}, diskPlan{fsType: "btrfs"}, ""},
 		{"to be read", named("ext4"), disk{readOnly: true}, diskPlan{fsType: "ext4"}, ""},
-		{"another filesystem", named("xfs"), disk{fsType: "ext4"}, diskPlan{}, "holds xfs, but spec.local.fsType is ext4"},
-		{"another filesystem, and our mark", named("xfs"), disk{fsType: "ext4", interrupted: true}, diskPlan{}, "holds xfs"},
-		{"no filesystem", named("crypto_LUKS"), disk{}, diskPlan{}, "holds crypto_LUKS"},
-		{"no filesystem, and our mark", named("LVM2_member"), disk{interrupted: true}, diskPlan{}, "holds LVM2_member"},
-		{"two", named("ext4", "linux_raid_member"), disk{fsType: "ext4"}, diskPlan{}, "holds ext4 and linux_raid_member"},
+		{"another filesystem", named("xfs"), disk{fsType: "ext4"}, diskPlan{}, "contains xfs, but spec.local.fsType is ext4"},
+		{"another filesystem, and our mark", named("xfs"), disk{fsType: "ext4", interrupted: true}, diskPlan{}, "contains xfs"},
+		{"no filesystem", named("crypto_LUKS"), disk{}, diskPlan{}, "contains crypto_LUKS"},
+		{"no filesystem, and our mark", named("LVM2_member"), disk{interrupted: true}, diskPlan{}, "contains LVM2_member"},
+		{"two", named("ext4", "linux_raid_member"), disk{fsType: "ext4"}, diskPlan{}, "contains ext4 and linux_raid_member"},
 		{"unknown data", unknown, disk{}, diskPlan{}, "data of an unknown kind"},
 		{"half made by us", unknown, disk{interrupted: true}, diskPlan{fsType: "ext4", format: true, wipe: true}, ""},
 		{"not begun by us", blank, disk{interrupted: true}, diskPlan{fsType: "ext4", format: true}, ""},
@@ -206,7 +206,7 @@ func TestDiskRejected(t *testing.T) {
 		put(tt.text, tt.offset)
 		before := image()
 		_, err := setUpFor(t, h, uid, onDisk("pv-1", device))
-		if err == nil || !strings.Contains(err.Error(), device+" holds "+tt.want) || !strings.Contains(err.Error(), "leaving it untouched") {
+		if err == nil || !strings.Contains(err.Error(), device+" contains "+tt.want) || !strings.Contains(err.Error(), "leaving it untouched") {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 		if image() != before {
@@ -223,7 +223,7 @@ func TestDiskRejected(t *testing.T) {
 	}
 	tool(t, "mkfs.ext3", "-q", device)
 	v.FSType = "ext4"
-	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), "holds ext3, but spec.local.fsType is ext4") {
+	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), "contains ext3, but spec.local.fsType is ext4") {
 		t.Errorf("another filesystem: %v", err)
 	}
 	if got := fsOn(t, device); got != "ext3" {

@@ -175,7 +175,7 @@ func (b *zoneBuilder) addRewrite(name, target string) error {
 	isValidService := len(validation.IsDNS1123Label(service)) == 0
 	isValidNamespace := len(validation.IsDNS1123Label(namespace)) == 0
 	if !isValidService || !isValidNamespace {
-		return fmt.Errorf("%q is not a Service: want NAME.NAMESPACE, such as traefik.kube-system", target)
+		return fmt.Errorf("%q is not a Service: want NAME.NAMESPACE, such as traefik.traefik", target)
 	}
 	value := zonefile.ServiceName(namespace, service)
 	b.zone.Records = append(b.zone.Records, zonefile.Record{Name: name, Type: zonefile.Rewrite, Value: value})

@@ -249,7 +249,7 @@ func ParseURL(text string) (Endpoint, error) {
 	case !slices.Contains([]string{"https", "http", "ssh"}, u.Scheme):
 		return Endpoint{}, errors.New(want)
 	case hasPassword:
-		return Endpoint{}, errors.New("it holds a password; put that into a file, and name the file in tokenFile")
+		return Endpoint{}, errors.New("it contains a password; put that into a file, and name the file in tokenFile")
 	case u.RawQuery != "" || u.Fragment != "":
 		return Endpoint{}, errors.New("remove the part from ? or #; the branch goes into ref")
 	case u.Scheme == "http" && !isLoopback(u.Hostname()):

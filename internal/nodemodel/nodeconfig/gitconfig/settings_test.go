@@ -25,7 +25,7 @@ func TestValidate(t *testing.T) {
 		{Settings{URL: "http://localhost.example.com/fleet"}, "only on loopback"},
 		{Settings{URL: "git://example.com/fleet"}, "want https://"},
 		{Settings{URL: "/srv/fleet.git"}, "want https://"},
-		{Settings{URL: "https://u:s3cr3t@example.com/fleet"}, "holds a password"},
+		{Settings{URL: "https://u:s3cr3t@example.com/fleet"}, "contains a password"},
 		{Settings{URL: "https://u:s3cr3t%@example.com/fleet"}, "want https://"},
 		{Settings{URL: "https://s3cr3t@example.com/fleet"}, "a token belongs in that file"},
 		{Settings{URL: https + "?token=s3cr3t"}, "remove the part from ?"},

@@ -38,10 +38,10 @@ func TestClaimUsage(t *testing.T) {
 			usage: sizes(1, 99, 100) + ", inodes: 100, inodesUsed: 100, inodesFree: 0", want: "error VolumeFull: the volume is full: no inodes are left, with 100 files",
 		},
 		"above its size": {
-			usage: sizes(293, 0, 100), want: "warning VolumeOverSize: the volume holds 293Mi, more than its size of 100Mi, which nothing enforces",
+			usage: sizes(293, 0, 100), want: "warning VolumeOverSize: the volume contains 293Mi, more than its size of 100Mi, which nothing enforces",
 		},
 		"above its size, for another kubelet": {
-			usage: sizes(293, 4000, 4900) + ", limitedBy: node", want: "warning VolumeOverSize: the volume holds 293Mi, more than its size of 100Mi, which nothing enforces",
+			usage: sizes(293, 4000, 4900) + ", limitedBy: node", want: "warning VolumeOverSize: the volume contains 293Mi, more than its size of 100Mi, which nothing enforces",
 		},
 		"at a size that nothing enforces": {usage: sizes(100, 0, 100), unenforced: true, want: "warning VolumeFull: the volume is full: 100Mi of 100Mi"},
 		"a disk larger than its volume":   {usage: sizes(101, 99, 200)},

@@ -115,7 +115,7 @@ func (e *evaluation) mayOutgrow(claim health.Object, v *v1alpha1.VolumeUsage, si
 func overSize(used, size int64) health.Problem {
 	return health.Problem{
 		Code: health.VolumeOverSize, Severity: health.Warning,
-		Message: fmt.Sprintf("the volume holds %s, more than its size of %s, which nothing enforces", units.Size(used), units.Size(size)),
+		Message: fmt.Sprintf("the volume contains %s, more than its size of %s, which nothing enforces", units.Size(used), units.Size(size)),
 		Hint:    "raise spec.resources.requests.storage, or delete data that you do not need",
 	}
 }
