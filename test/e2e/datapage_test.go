@@ -70,10 +70,6 @@ func TestRemovalRecipe(t *testing.T) {
 	r.wantOutput(r.mustShell(findData+" -print -quit"), "/note")
 
 	script := strings.Join(r.blocks("change/pruning.md"), "\n")
-	r.mustShell(strings.NewReplacer("sudo ", "", "disks wipe", "disks undelete").Replace(script))
-	r.mustShell(r.tutorial("Run an application")[0])
-	r.awaitText("holdfast kubectl exec deployment/myapp -- /demo cat /data/note", "precious")
-
 	r.mustShell(strings.NewReplacer("sudo ", "", "disks wipe", "disks wipe --yes").Replace(script))
 	r.eventually("the data is erased", func() error {
 		left, err := r.shell(findData)
@@ -83,4 +79,14 @@ func TestRemovalRecipe(t *testing.T) {
 		return err
 	})
 	r.eventually("no problem is left", r.hasErrors())
+
+	r.follow(r.tutorial("Run an application"))
+	undelete := strings.NewReplacer("sudo ", "", "disks wipe", "disks undelete").Replace(script)
+	r.mustShell(undelete)
+	r.mustShell(r.tutorial("Run an application")[0])
+	r.awaitText("holdfast kubectl exec deployment/myapp -- /demo cat /data/note", "precious")
+
+	// A recovered volume has the reclaim policy Retain.
+	out, _ := r.shell(undelete)
+	r.wantOutput(out, "still exists", "retained")
 }

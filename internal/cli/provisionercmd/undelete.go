@@ -19,7 +19,10 @@ func newDisksUndelete(h *host) *cobra.Command {
 		if err := cli.NeedRoot(cmd); err != nil {
 			return err
 		}
-		_, _ = h.settledRows(cmd.Context(), args[0]) // only the wait is needed, and not the host's disks
+		rows, _ := h.settledRows(cmd.Context(), args[0]) // without these, the trash can still be read
+		if row, err := findDisk(rows, args[0]); err == nil && row.State == lifecycle.StateReleased {
+			return fmt.Errorf("the data of %q still exists, and is not in the trash: %s", args[0], row.Explain())
+		}
 		return h.connect()
 	}
 	complete := cmd.ValidArgsFunction
