@@ -32,11 +32,29 @@ func describeGroups(apps []grouping.Application) []control.Group {
 // groupAsNode returns the applications of a set. A subdirectory of the manifest directory is one unit, as on the
 // node, although it has been read like a manifest directory of its own.
 func groupAsNode(set manifestdir.Set, manifestDir string) []grouping.Application {
-	set.Roots = slices.DeleteFunc(slices.Clone(set.Roots), func(root string) bool {
+	isSubdirectory := func(root string) bool {
 		path, err := filepath.Abs(root)
 		return err == nil && manifestDir != "" && strings.HasPrefix(instance.RealPath(path), instance.RealPath(manifestDir)+"/")
-	})
+	}
+	isWorkingDir := slices.Equal(slices.Compact(slices.Clone(set.Roots)), []string{"."})
+	if dir, err := filepath.Abs("."); err == nil && isWorkingDir && isSubdirectory(".") {
+		set = withPrefix(set, filepath.Join("..", filepath.Base(dir))) // "." would not name an application
+	}
+	set.Roots = slices.DeleteFunc(slices.Clone(set.Roots), isSubdirectory)
 	return grouping.Group(set)
+}
+
+// withPrefix returns the valid and invalid files of a set, with a directory before each name.
+func withPrefix(set manifestdir.Set, dir string) (moved manifestdir.Set) {
+	for _, d := range set.Documents {
+		d.File = filepath.Join(dir, d.File)
+		moved.Documents = append(moved.Documents, d)
+	}
+	for _, f := range set.Invalid {
+		f.File = filepath.Join(dir, f.File)
+		moved.Invalid = append(moved.Invalid, f)
+	}
+	return moved
 }
 
 // withFiles returns the active set after single files have replaced the documents of the same objects. Their

@@ -52,11 +52,14 @@ func TestCheckNamesApplicationsAsTheNode(t *testing.T) {
 		}
 	}
 
+	t.Chdir("manifests/shop")
 	for path, want := range map[string][]string{
-		"manifests":                      {"shop"},
-		"manifests/shop":                 {"shop"},
+		"..":                             {"shop"},
+		".":                              {"shop"},
+		"web.yaml":                       {"shop"},
+		dir + "/manifests/shop":          {"shop"},
 		dir + "/manifests/shop/web.yaml": {"shop"},
-		"manifests-new/shop":             {"db", "web"},
+		dir + "/manifests-new/shop":      {"db", "web"},
 	} {
 		result, err := Check(t.Context(), CheckConfig{NodeName: "node", Paths: []string{path}, ManifestDir: dir + "/manifests"})
 		if err != nil {
