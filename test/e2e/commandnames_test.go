@@ -28,6 +28,10 @@ func TestCommandsNameAWorkload(t *testing.T) {
 			t.Errorf("top pods %s: want only the pod of that workload:\n%s", name, out)
 		}
 	}
+	n.awaitOutput("top pods blog --window 1d", "WORKLOAD", "web", "cache")
+	if out := n.holdfast("top", "pods", "cache", "--window", "1d"); strings.Contains(out, "web") {
+		t.Errorf("want only the history of cache:\n%s", out)
+	}
 	n.contains(n.exits(1, "top", "pods", "cahce"), "not found")
 	n.contains(n.holdfast("__complete", "top", "pods", "blog/"), "blog/cache")
 	n.contains(n.exits(1, "stop", "cache"), `part of the application "blog"`)

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -194,9 +195,8 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 		cmd.ValidArgsFunction = cobra.NoFileCompletions
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		listsAllPods := f.pods && f.by == "" && !f.containers && len(args) == 0
-		if listsAllPods && f.window.IsLong() && f.tabular() {
-			f.by = "workload" // Few pods live as long as the window.
+		if f.by == "" && len(args) == 0 && f.needsWorkloads() {
+			f.by = "workload"
 		}
 		if err := f.check(orders, args); err != nil {
 			return err
@@ -258,12 +258,12 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	}
 
 	refresh := func(w io.Writer) error {
-		if f.by != "" {
-			return f.showTotals(cmd.Context(), w, source, scope)
-		}
 		scope, err := f.resolveName(cmd.Context(), g, scope)
 		if err != nil {
 			return err
+		}
+		if f.by != "" || (scope.Members != nil && f.needsWorkloads()) {
+			return f.showTotals(cmd.Context(), w, source, scope)
 		}
 		report, err := f.report(cmd, source, scope)
 		if err != nil {
@@ -282,10 +282,18 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	return refresh(cmd.OutOrStdout())
 }
 
+// needsWorkloads reports whether a table should show workloads in place of pods, because few pods live as long as the window.
+func (f *topFlags) needsWorkloads() bool {
+	return f.pods && !f.containers && f.window.IsLong() && f.tabular()
+}
+
 func (f *topFlags) tabular() bool { return f.format != cli.JSON && f.format != cli.YAML }
 
 func (f *topFlags) showTotals(ctx context.Context, w io.Writer, source *top.Source, scope top.Scope) error {
-	totals, err := source.Totals(ctx, scope, f.by, f.sortBy)
+	if err := top.CheckOrder(f.sortBy, top.TotalOrders); err != nil {
+		return err
+	}
+	totals, err := source.Totals(ctx, scope, cmp.Or(f.by, "workload"), f.sortBy)
 	if err != nil {
 		return err
 	}
@@ -337,8 +345,10 @@ func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scop
 // whyNone explains an empty report.
 func whyNone(scope top.Scope) string {
 	switch {
-	case scope.Members != nil:
+	case len(scope.Members) > 0:
 		return "The stats of a running pod appear within ten seconds.\n"
+	case scope.Members != nil:
+		return `It has no pods, and may be stopped: see "holdfast status". "holdfast disks" shows the usage of its claims.` + "\n"
 	case scope.Namespace == "":
 		return ""
 	case scope.Pod != "":

@@ -9,11 +9,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // resolveName returns the scope of a workload's or an application's current pods, if scope.Pod names one of those
@@ -35,22 +35,22 @@ func (f *topFlags) resolveName(ctx context.Context, g *global, scope top.Scope) 
 	if !isQualified && mayHavePod(ctx, client, scope.Namespace, scope.Pod) {
 		return scope, nil
 	}
-	workload, err := f.find(ctx, podSearch{client: client, node: ownNode(g, config), namespace: scope.Namespace}, scope.Pod)
+	found, err := f.find(ctx, podSearch{client: client, node: ownNode(g, config), namespace: scope.Namespace}, scope.Pod)
 	if errors.Is(err, podlogs.ErrNoPods) && !isQualified {
 		return scope, nil // a kubelet may run a pod that the API lacks
 	}
 	if err != nil {
 		return top.Scope{}, err
 	}
-	pods, _, err := workload.Pods(ctx)
+	pods, _, err := found.Pods(ctx)
 	if err != nil {
 		return top.Scope{}, err
 	}
 
 	scope.Pod = ""
-	scope.Members = sets.New[types.NamespacedName]()
+	scope.Members = map[types.NamespacedName]workload.Key{}
 	for _, pod := range pods {
-		scope.Members.Insert(types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name})
+		scope.Members[types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}] = workload.Of(pod)
 		if pod.Namespace != scope.Namespace {
 			scope.Namespace = ""
 		}

@@ -14,6 +14,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,10 +23,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -125,8 +126,8 @@ type Scope struct {
 	Namespace string // empty for all namespaces
 	Pod       string // empty for all pods
 	Volumes   bool   // also query how volumes were measured
-	// Members, unless it is nil, has the only pods to report.
-	Members sets.Set[types.NamespacedName]
+	// Members, unless it is nil, has the only pods to report, each with its workload.
+	Members map[types.NamespacedName]workload.Key
 	// Details requests the details and the containers of pods from the metrics server.
 	Details bool
 	// Window, if not zero, requests a history of that length from the metrics server.
@@ -137,9 +138,14 @@ func (scope Scope) includesNode(name string) bool { return scope.Node == "" || s
 
 func (scope Scope) includesPod(namespace, name string) bool {
 	if scope.Members != nil {
-		return scope.Members.Has(types.NamespacedName{Namespace: namespace, Name: name})
+		_, isMember := scope.Members[types.NamespacedName{Namespace: namespace, Name: name}]
+		return isMember
 	}
 	return scope.Pod == "" || scope.Pod == name
+}
+
+func (scope Scope) includesWorkload(key workload.Key) bool {
+	return scope.Members == nil || slices.Contains(slices.Collect(maps.Values(scope.Members)), key)
 }
 
 func (scope Scope) includesNamespace(name string) bool {

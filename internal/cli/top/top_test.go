@@ -15,12 +15,12 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
@@ -117,6 +117,7 @@ func cluster(t *testing.T) *Source {
 
 // TestReport checks each scope, and that an unresponsive node loses only its own rows.
 func TestReport(t *testing.T) {
+	type members = map[types.NamespacedName]workload.Key
 	source := cluster(t)
 	for name, test := range map[string]struct {
 		scope                Scope
@@ -127,8 +128,8 @@ func TestReport(t *testing.T) {
 		"without methods":       {Scope{}, "a b", "web db agent", "scratch:/ config:/ data:persistentVolumeClaim/", 1},
 		"one namespace":         {Scope{Namespace: "system"}, "a b", "agent", "", 1},
 		"one pod":               {Scope{Namespace: "default", Pod: "db"}, "a b", "db", "data:persistentVolumeClaim/", 1},
-		"a workload":            {Scope{Members: sets.New(types.NamespacedName{Namespace: "system", Name: "agent"})}, "a b", "agent", "", 1},
-		"a stopped application": {Scope{Members: sets.New[types.NamespacedName]()}, "a b", "", "", 1},
+		"a workload":            {Scope{Members: members{{Namespace: "system", Name: "agent"}: {}}}, "a b", "agent", "", 1},
+		"a stopped application": {Scope{Members: members{}}, "a b", "", "", 1},
 		"one node":              {Scope{Node: "b"}, "b", "", "", 0},
 		"one that is not":       {Scope{Node: "c"}, "", "", "", 1},
 	} {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -39,6 +40,9 @@ func (s *Source) Totals(ctx context.Context, scope Scope, by, order string) ([]T
 	for i := range items {
 		totals[i] = Total{items[i].Namespace, items[i].Totals}
 	}
+	totals = slices.DeleteFunc(totals, func(t Total) bool {
+		return !scope.includesWorkload(workload.Key{Kind: t.Workload.Kind, Namespace: t.Namespace, Name: t.Workload.Name})
+	})
 	if slices.Contains(activityOrders, order) {
 		slices.SortStableFunc(totals, func(a, b Total) int {
 			return descending(activityKey(order, a.Activity, a.History), activityKey(order, b.Activity, b.History))
