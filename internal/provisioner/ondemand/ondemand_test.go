@@ -185,9 +185,13 @@ func testSharedDirectory(f *fixture) {
 	f.awaitCapacities("9Mi")
 	aliased.awaitCapacities("3Mi")
 	a.awaitState(file, lifecycle.StateBound)
-	if entries := a.Entries(); len(entries) != 5 {
-		f.t.Errorf("got %+v, want three volumes and two pools", entries)
-	}
+	// A sync publishes its entries after the capacities.
+	f.Eventually("three volumes and two pools are listed", func(context.Context) (bool, error) {
+		if entries := a.Entries(); len(entries) != 5 {
+			return false, fmt.Errorf("got %+v", entries)
+		}
+		return true, nil
+	})
 	f.release(own)
 	f.awaitNoPV(own)
 	a.awaitVolumes(2)
