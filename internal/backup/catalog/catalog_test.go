@@ -85,6 +85,7 @@ func TestChoose(t *testing.T) {
 		{"which is not needed", run("a", "s", 3, 3, "n/db:u:-d3"), Query{Except: db}, "a3"},
 		{"an unknown claim", nil, Query{Claims: []string{"n/other"}}, "has these volumes: n/db"},
 		{"an application with an excluded claim", nil, Query{Claims: []string{"n/cache", "n/db"}, AnyClaim: true}, "a2"},
+		{"an application without a backup", nil, Query{Claims: []string{"n/a", "n/b"}, AnyClaim: true}, "no backup has n/a or n/b;"},
 		{"a path inside a directory", run("a", "s", 3, 3, "/a::h1", "/a/b::h2"), Query{Claims: []string{"/a/b/c"}}, "the backup of /a/b includes it"},
 		{"a path beside a directory", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/ab"}}, "no backup has /ab"},
 		{"an unknown node", nil, Query{Node: "c"}, "only of edge (ID a)"},

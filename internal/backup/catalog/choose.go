@@ -152,9 +152,13 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		if err := c.checkNotNested(q, ofNode, claims); err != nil {
 			return nil, err
 		}
+		wanted := strings.Join(q.Claims, " along with ")
+		if q.AnyClaim {
+			wanted = strings.Join(q.Claims, " or ")
+		}
 		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; to fill a claim from the backup of another, run "+
 			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`,
-			strings.Join(q.Claims, " along with "), strings.Join(sets.List(claims), ", "))
+			wanted, strings.Join(sets.List(claims), ", "))
 	}
 	return matching, nil
 }
