@@ -5,9 +5,7 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -60,41 +58,41 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: packages race|synctest|norace|integration|e2e|lifetime|guest")
 		os.Exit(2)
 	}
-	paths, err := l.packages(context.Background())
+	all, err := list(context.Background(), l.tags)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
-	fmt.Println(strings.Join(paths, "\n"))
+	fmt.Println(strings.Join(l.paths(all), "\n"))
 }
 
-func (l layer) packages(ctx context.Context) ([]string, error) {
-	cmd := exec.CommandContext(ctx, "go", "list", "-test", "-tags", l.tags, "-json=ImportPath,Deps", module+"...")
+// paths returns those of the packages that the layer runs.
+func (l layer) paths(all []pkg) (paths []string) {
+	for _, p := range all {
+		if l.selects(p) {
+			paths = append(paths, p.path)
+		}
+	}
+	return paths
+}
+
+// list returns the packages that have tests with the given build tags.
+func list(ctx context.Context, tags string) ([]pkg, error) {
+	// A dependency that is recompiled for a test is followed by the word "[BINARY]", which matches no path.
+	const format = `{{if eq .Name "main"}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
+	cmd := exec.CommandContext(ctx, "go", "list", "-test", "-tags", tags, "-f", format, module+"...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
-	var paths []string
-	for dec := json.NewDecoder(bytes.NewReader(out)); dec.More(); {
-		var listed struct {
-			ImportPath string
-			Deps       []string
-		}
-		if err := dec.Decode(&listed); err != nil {
-			return nil, fmt.Errorf("decode the output of go list: %w", err)
-		}
-		path, isTestBinary := strings.CutSuffix(listed.ImportPath, ".test")
-		if !isTestBinary {
-			continue
-		}
-		// A dependency that is recompiled for the test is listed as "PATH [BINARY]".
-		for i, dep := range listed.Deps {
-			listed.Deps[i], _, _ = strings.Cut(dep, " ")
-		}
-		if l.selects(pkg{path, listed.Deps}) {
-			paths = append(paths, path)
+
+	var all []pkg
+	for line := range strings.Lines(string(out)) {
+		binary, deps, _ := strings.Cut(line, " ")
+		if path, isTest := strings.CutSuffix(binary, ".test"); isTest {
+			all = append(all, pkg{path, strings.Fields(deps)})
 		}
 	}
-	return paths, nil
+	return all, nil
 }

@@ -20,12 +20,16 @@ var nestedModules = []string{"bench/upstreamkubelet", "runtime/notify", "runtime
 // The tests that the unit layers skip need no check: the smoke layer runs exactly those.
 func TestEveryTestIsInATier(t *testing.T) {
 	selected := map[string][]string{}
+	byTags := map[string][]pkg{}
 	for name, l := range layers {
-		paths, err := l.packages(t.Context())
-		if err != nil {
-			t.Fatal(err)
+		if byTags[l.tags] == nil {
+			all, err := list(t.Context(), l.tags)
+			if err != nil {
+				t.Fatal(err)
+			}
+			byTags[l.tags] = all
 		}
-		selected[name] = paths
+		selected[name] = l.paths(byTags[l.tags])
 	}
 	runs := func(file string) bool {
 		isNested := slices.ContainsFunc(nestedModules, func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
