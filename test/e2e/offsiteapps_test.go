@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // vault is an application with a claim and a bind mount. Its verbs are the pod's annotations and the directory.
@@ -179,15 +180,52 @@ func TestRestoreDuringUpload(t *testing.T) {
 	n.mustShell("cd " + data + "; echo good >note; holdfast backup --now; echo bad >note; head -c 30M /dev/urandom >film")
 	n.readsNote("deployment/vault", "bad")
 
-	upload := exec.CommandContext(t.Context(), holdfastBin, "--root-dir", n.root, "backup", "--now")
-	if err := upload.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = upload.Wait() }) // The end of the test kills it.
-	n.eventually("restic writes a pack", func() error { return containsAll(n.mustShell("ls -R "+repo.dir+"/data"), "-tmp-") })
-
+	n.startUpload(repo)
 	n.holdfast("restore", "--latest", "--application", "vault", "--overwrite")
 	n.readsNote("deployment/vault", "good")
+}
+
+// startUpload starts "holdfast backup --now", and returns once it is uploading.
+func (n *node) startUpload(repo repository) *exec.Cmd {
+	n.t.Helper()
+	upload := exec.CommandContext(n.t.Context(), holdfastBin, "--root-dir", n.root, "backup", "--now")
+	if err := upload.Start(); err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() { _ = upload.Wait() }) // The end of the test kills it.
+	n.eventually("restic writes a pack", func() error { return containsAll(n.mustShell("ls -R "+repo.dir+"/data"), "-tmp-") })
+	return upload
+}
+
+// TestInterruptedFirstUpload kills the command to which a scheduled backup has left a new claim.
+func TestInterruptedFirstUpload(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	repo := newRepository(t)
+	n := newIsolatedHost(t).startNode(t, repo.settings("uploadLimit: 50Ki"))
+	n.holdfast("backup", "--now") // The next scheduled backup is now a year away.
+	n.write("app.yaml", claimAndPod("app", "50Mi", ""))
+	film := filepath.Join(n.disk("default/app", lifecycle.StateBound).Path, "film")
+	n.mustShell("head -c 30M /dev/urandom >" + film)
+	hasBackup := func() error {
+		if volumes := n.report().Backups.Volumes; volumes[0].Last.IsZero() {
+			return fmt.Errorf("the last backups are %v", volumes)
+		}
+		return nil
+	}
+
+	upload := n.startUpload(repo)
+	n.holdfast("backup", "--scheduled")
+	testkit.Must(t, upload.Process.Kill())
+	writeFile(t, film, "short")
+	if hasBackup() == nil {
+		t.Fatal("the upload has finished before the kill")
+	}
+
+	if err := testkit.Poll(3*waitTimeout, hasBackup); err != nil {
+		t.Fatalf("the node has not backed up the claim: %v", err)
+	}
+	n.wantOutput(n.latest("film"), "short")
 }
 
 // TestFullStorageRecovers fills the storage with data that no backup needs.

@@ -31,6 +31,16 @@ const (
 // PartLock names the file that is locked from the reading of a volume or the images until their commit.
 func PartLock(id string) string { return "backup-part-" + id + ".lock" }
 
+// IsBackingUp reports whether any process, scheduled or not, is running a backup to the repository.
+func IsBackingUp(ctx context.Context, in *instance.Instance) bool {
+	lock, err := AwaitLock(ctx, in, RunLock, unix.LOCK_EX, nil)
+	if err != nil {
+		return errors.Is(err, filelock.ErrLocked)
+	}
+	_ = lock.Close() // Nothing is written to it.
+	return false
+}
+
 // WithLock runs use while one of the lock files is locked exclusively.
 func WithLock(ctx context.Context, in *instance.Instance, name string, use func() error) error {
 	lock, err := AwaitLock(ctx, in, name, unix.LOCK_EX, func() {})

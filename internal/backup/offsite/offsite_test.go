@@ -54,6 +54,33 @@ func TestNextRun(t *testing.T) {
 	}
 }
 
+func TestNeedsExtraRun(t *testing.T) {
+	const mode = wellknown.BackupConsistent
+	untried := Part{Mode: mode, Waiting: ago(time.Minute)}
+	for _, test := range []struct {
+		name string
+		age  time.Duration // of the last run
+		part Part
+		last attempts
+		want bool
+	}{
+		{"a first upload was interrupted", resumeDelay, untried, attempts{}, true},
+		{"the last run is recent", time.Minute, untried, attempts{}, false},
+		{"a run is in progress", resumeDelay, untried, attempts{running: 1}, false},
+		{"runs fail, and have their own backoff", resumeDelay, untried, attempts{failures: 1}, false},
+		{"it has an earlier backup", resumeDelay, Part{Mode: mode, Waiting: now, Time: ago(Day)}, attempts{}, false},
+		{"its upload has failed", resumeDelay, Part{Mode: mode, Waiting: now, Failure: Failure{Message: "cause"}}, attempts{}, false},
+		{"no run can store it", resumeDelay, Part{Mode: mode, Waiting: now, Skipped: "reason"}, attempts{}, false},
+		{"it is excluded", resumeDelay, Part{Mode: wellknown.BackupExclude}, attempts{}, false},
+		{"it is no volume", resumeDelay, Part{Waiting: now}, attempts{}, false},
+	} {
+		status := Status{Succeeded: ago(test.age), Parts: []Part{test.part}}
+		if got := needsExtraRun(status, test.last, now); got != test.want {
+			t.Errorf("%s: got %t, want %t", test.name, got, test.want)
+		}
+	}
+}
+
 func TestProblems(t *testing.T) {
 	failure := Failure{Message: "cause"}
 	idle := attempts{agentStart: ago(Week), started: ago(time.Hour), ended: ago(time.Hour)}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/robfig/cron/v3"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -31,6 +33,8 @@ const (
 	// maxRuns bounds the memory that this takes.
 	minOverlap = 30 * time.Second
 	maxRuns    = 4
+	// resumeDelay is the shortest time from the start of a run to an extra run for the volumes that it lacks.
+	resumeDelay = 5 * time.Minute
 	// stopTimeout is how long an interrupted run may take to clean up.
 	stopTimeout = 10 * time.Second
 )
@@ -88,6 +92,9 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	for delay := longestSleep; retry.Sleep(ctx, delay); {
 		status, last := s.state()
 		due := nextRun(s.cfg.Schedule, status, last, time.Now())
+		if needsExtraRun(status, last, time.Now()) && !nodeaccess.IsBackingUp(ctx, s.cfg.Instance) {
+			due = time.Now()
+		}
 		delay = min(time.Until(due), longestSleep)
 		if delay <= 0 {
 			started := s.begin()
@@ -142,6 +149,19 @@ func nextRun(schedule cron.Schedule, status Status, last attempts, now time.Time
 		return now
 	}
 	return schedule.Next(status.Succeeded.Local())
+}
+
+// needsExtraRun reports whether a volume should not wait for the schedule: it has no backup, and the last run made
+// no attempt at it. That happens if the run left it to a "holdfast backup --now" that was then interrupted.
+func needsExtraRun(status Status, last attempts, now time.Time) bool {
+	if last.running > 0 || last.failures > 0 || now.Sub(status.Succeeded) < resumeDelay {
+		return false
+	}
+	return slices.ContainsFunc(status.Parts, func(p Part) bool {
+		isVolume := p.Mode != ""
+		isUntried := !p.Waiting.IsZero() && p.Failure == Failure{} && p.Skipped == ""
+		return isVolume && isUntried && p.Time.IsZero()
+	})
 }
 
 // begin records the start of a run.
