@@ -38,6 +38,8 @@ import (
 const (
 	// stallTimeout is how long pods stay frozen for a command that makes no progress.
 	stallTimeout = time.Minute
+	// briefFreeze is how long pods may be frozen before that is reported. Every scheduled backup freezes them for a moment.
+	briefFreeze = 5 * time.Second
 	// refreshTimeout bounds the wait for a provisioner that has not started, or is blocked.
 	refreshTimeout = 10 * time.Second
 )
@@ -94,11 +96,14 @@ type frozenPods struct {
 // NewServer returns a server that does not listen yet.
 func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, freezes: map[string]frozenPods{}} }
 
-// Problems reports the pods that are frozen.
+// Problems reports the pods that have been frozen for more than a moment.
 func (s *Server) Problems() (problems []health.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for claim, f := range s.freezes {
+		if time.Since(f.since) < briefFreeze {
+			continue
+		}
 		namespace, name, _ := strings.Cut(claim, "/")
 		p := health.Problem{
 			Code:     health.ClaimFrozen,

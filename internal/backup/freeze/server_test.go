@@ -95,6 +95,9 @@ func TestFreezeEndsWithoutProgress(t *testing.T) {
 		if granted := <-responses; len(granted.Pods) != 1 {
 			t.Fatalf("got %+v", granted)
 		}
+		if problems := a.Problems(); len(problems) > 0 {
+			t.Errorf("a freeze that has just begun is reported: %v", problems)
+		}
 		for range 10 {
 			time.Sleep(stallTimeout - time.Second)
 			if _, err := conn.Write([]byte("\n")); err != nil {
