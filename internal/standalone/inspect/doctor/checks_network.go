@@ -31,6 +31,9 @@ func forwarding(h Host) Finding {
 }
 
 func iptables(h Host) Finding {
+	installModules := h.byEnvironment("", "on the host, ", "on the host, ") +
+		"install the kernel's netfilter modules (RHEL, Rocky, AlmaLinux: dnf install kernel-modules-extra-$(uname -r)), " +
+		"or reboot if the kernel has been upgraded"
 	switch {
 	case h.Endpoint != "":
 		return Finding{}
@@ -44,12 +47,16 @@ func iptables(h Host) Finding {
 				h.moduleRemedy("nf_tables")+"; "+h.privilegeRemedy(""), h.moduleRemedy("nf_tables")),
 		}
 	case h.Tries.Rules != nil:
-		const install = "install the kernel's netfilter modules (RHEL, Rocky, AlmaLinux: dnf install kernel-modules-extra-$(uname -r)), " +
-			"or reboot if the kernel has been upgraded"
 		return Finding{
 			"iptables", Error, "cannot add a rule: " + strings.Join(strings.Fields(h.Tries.Rules.Error()), " "),
 			"pods and Services need the modules nft_compat, xt_conntrack, xt_comment, xt_addrtype, xt_nat, xt_MASQUERADE and ipt_REJECT",
-			h.byEnvironment("", "on the host, ", "on the host, ") + install,
+			installModules,
+		}
+	case h.Tries.Balancing != nil:
+		return Finding{
+			"iptables", Warning, "cannot add a rule: " + strings.Join(strings.Fields(h.Tries.Balancing.Error()), " "),
+			"a Service with several pods needs the module xt_statistic, and one with sessionAffinity needs xt_recent",
+			installModules,
 		}
 	}
 	return ok("iptables", "%s", h.Iptables.Version)

@@ -134,7 +134,8 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	if cfg.Endpoint == "" {
 		h.Firewall = readFirewall(ctx, cfg)
 		if h.EUID == 0 && h.Iptables.Err == nil && h.Tries.Network == nil {
-			h.Tries.Rules = tryRules(ctx)
+			h.Tries.Rules = tryRules(ctx, basicRules)
+			h.Tries.Balancing = tryRules(ctx, balancingRules)
 		}
 	}
 	h.Neighbours = neighbours(cfg.Root)

@@ -29,7 +29,8 @@ type Tries struct {
 	Controllers error // creating a cgroup with controllers
 	Namespaces  error // mounting /proc and /sys in new namespaces
 	Network     error // creating a bridge and a veth pair, and enabling forwarding
-	Rules       error // adding the kinds of iptables rules that a node writes
+	Rules       error // adding the kinds of iptables rules that every node writes
+	Balancing   error // adding the rules that choose one of a Service's pods
 	CNIState    error // writing to cniStateDir
 	AppArmor    error // opening the interface through which profiles are loaded
 	FUSE        error // opening the device through which scheduled backups read volumes
@@ -149,17 +150,28 @@ func tryNetwork() error {
 	return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0)
 }
 
-// tryRules adds rules with the matches and targets of the pod network and of Services, in a network
-// namespace of its own. Each needs a kernel module that a mere listing of the rules does not.
-func tryRules(ctx context.Context) error {
+type iptablesRule struct{ table, args string }
+
+var (
+	// basicRules have the matches and targets that every node uses.
+	basicRules = []iptablesRule{
+		{"filter", "-A FORWARD -m conntrack --ctstate NEW -m comment --comment doctor -j REJECT"},
+		{"nat", "-A POSTROUTING -j MASQUERADE"},
+		{"nat", "-A PREROUTING -p tcp -m tcp --dport 80 -m addrtype --dst-type LOCAL -j DNAT --to-destination 192.0.2.1"},
+	}
+	// balancingRules have the matches that choose one of a Service's pods.
+	balancingRules = []iptablesRule{
+		{"filter", "-A FORWARD -m statistic --mode random --probability 0.5 -m recent --name doctor --set"},
+	}
+)
+
+// tryRules adds rules in a network namespace of its own. They need kernel modules that a mere listing
+// of the rules does not.
+func tryRules(ctx context.Context, rules []iptablesRule) error {
 	ctx, cancel := context.WithTimeout(ctx, 12*probeTimeout) // loading modules is slow on a small host
 	defer cancel()
 	return inNamespaces(unix.CLONE_NEWNET, func() error {
-		for _, rule := range []struct{ table, args string }{
-			{"filter", "-A FORWARD -m conntrack --ctstate NEW -m comment --comment doctor -j REJECT"},
-			{"nat", "-A POSTROUTING -j MASQUERADE"},
-			{"nat", "-A PREROUTING -p tcp -m tcp --dport 80 -m addrtype --dst-type LOCAL -j DNAT --to-destination 192.0.2.1"},
-		} {
+		for _, rule := range rules {
 			// The process inherits the namespace of this thread.
 			if _, err := xtables.Run(ctx, rule.table, strings.Fields(rule.args)...); err != nil {
 				return err
