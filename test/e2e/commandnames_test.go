@@ -23,6 +23,8 @@ func TestCommandsNameAWorkload(t *testing.T) {
 
 	n.contains(n.holdfast("logs", "blog/cache", "--since", "1d", "--follow=false"), "cache-")
 	n.awaitOutput("top pods blog", "web-", "cache-")
+	n.contains(n.holdfast("top", "pods", "blog", "-n", "default"), "web-", "cache-")
+	n.contains(n.exits(1, "top", "pods", "blog", "-n", "kube-public"), "not found")
 	for _, name := range []string{"cache", "blog/cache", "deployment/cache"} {
 		if out := n.holdfast("top", "pods", name); !strings.Contains(out, "cache-") || strings.Contains(out, "web-") {
 			t.Errorf("top pods %s: want only the pod of that workload:\n%s", name, out)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -12,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -39,14 +41,21 @@ func (f *clusterFlags) find(ctx context.Context, s podSearch, text string) (*pod
 	}
 
 	apps, _ := s.applications(ctx) // a cluster has none, and only root can list a node's
-	if workload, err := s.application(apps, text); err == nil && f.namespace == "" {
-		return workload, nil
+	if app, err := objectname.Application(apps, text); err == nil {
+		if found := inNamespace(app.Workloads, f.namespace); len(found) > 0 {
+			return podlogs.Of(s.client, found), nil
+		}
 	}
 	workload, err := podlogs.Find(ctx, s.client, f.namespace, text, s.exits, apps)
 	if errors.Is(err, podlogs.ErrNoPods) || apierrors.IsForbidden(err) {
 		return nil, errNamespace
 	}
 	return workload, err
+}
+
+// inNamespace returns the objects of a namespace, or all if namespace is empty.
+func inNamespace(objects []health.Object, namespace string) []health.Object {
+	return slices.DeleteFunc(slices.Clone(objects), func(o health.Object) bool { return namespace != "" && o.Namespace != namespace })
 }
 
 func (s podSearch) applications(ctx context.Context) ([]control.Application, error) {

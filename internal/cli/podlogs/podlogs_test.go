@@ -132,7 +132,7 @@ func TestFind(t *testing.T) {
 		"web":          "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
 		"backup": "backup-1-a", "job/backup-1": "backup-1-a", "proxy": "proxy-n1", "sts/db": "db-0",
 		"db":      `"db" is ambiguous: write pod/db or statefulset/db`,
-		"job/web": `"job/web" has no pods in namespace ns; these have: cronjob/backup, deployment/web, pod/db, pod/proxy-n1, statefulset/db`,
+		"job/web": `"job/web" has no pods in namespace ns; choose one of: cronjob/backup, deployment/web, pod/db, pod/proxy-n1, statefulset/db`,
 	} {
 		var got []string
 		var pods []*v1.Pod

@@ -69,7 +69,7 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	case known.Len() == 0:
 		return nil, fmt.Errorf("%q %w in namespace %s, nor has any other workload there", text, ErrNoPods, namespace)
 	default:
-		return nil, fmt.Errorf("%q %w in namespace %s; these have: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
+		return nil, fmt.Errorf("%q %w in namespace %s; choose one of: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
 	}
 }
 

@@ -110,9 +110,9 @@ func (r DiskRow) CheckWipe() error {
 	case r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "":
 		return nil // This may be a released volume that the provisioner cannot identify.
 	case r.State == lifecycle.StateBound:
-		return fmt.Errorf("%q is not wiped: claim %s has it", r.Name, r.Claim)
+		return fmt.Errorf("%q is not wiped: claim %s has it: delete the claim first", r.Name, r.Claim)
 	case r.Reason != "":
-		return fmt.Errorf("%q is not wiped: its state is %q: %s", r.Name, r.State, r.Reason)
+		return fmt.Errorf("%q is not wiped: its state is %q: %s", r.Name, r.State, r.Explain())
 	default:
 		return fmt.Errorf("%q is not wiped: its state is %q", r.Name, r.State)
 	}

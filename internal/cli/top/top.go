@@ -179,7 +179,7 @@ func (s *Source) Report(ctx context.Context, scope Scope) (*Report, error) {
 	if len(r.Pods) == 0 && scope.Pod != "" && scope.Namespace != "" {
 		// Ignore other errors: a user may be allowed to read usage but not pods.
 		if _, err := s.api.Pods(scope.Namespace).Get(ctx, scope.Pod, metav1.GetOptions{}); apierrors.IsNotFound(err) {
-			return nil, fmt.Errorf("get pod %s/%s: %w", scope.Namespace, scope.Pod, err)
+			return nil, fmt.Errorf("%q is not found in namespace %s: name a pod or a workload, or omit the name to list all", scope.Pod, scope.Namespace)
 		}
 	}
 	return r, nil

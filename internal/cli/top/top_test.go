@@ -164,7 +164,7 @@ func TestReport(t *testing.T) {
 	if _, err := source.Report(t.Context(), Scope{Node: "none"}); err == nil || !strings.Contains(err.Error(), "get node none") {
 		t.Errorf("a node that is not there: %v", err)
 	}
-	if _, err := source.Report(t.Context(), Scope{Namespace: "default", Pod: "none"}); err == nil || !strings.Contains(err.Error(), "get pod default/none: ") {
+	if _, err := source.Report(t.Context(), Scope{Namespace: "default", Pod: "none"}); err == nil || !strings.Contains(err.Error(), `"none" is not found in namespace default`) {
 		t.Errorf("a pod that is not there: %v", err)
 	}
 	if r, err := source.Report(t.Context(), Scope{Namespace: "default", Pod: "new"}); err != nil || len(r.Pods) != 0 {
