@@ -34,7 +34,8 @@ spec:
 	create := func(name, script string) {
 		n.kubectlIn(fmt.Sprintf(pod, name, busyboxImage, script, t.TempDir()), "create", "-f", "-")
 	}
-	// Each run writes 12Mi to its layer, and the first one crashes.
+	// Each run writes 12Mi to its layer, and the first one crashes. Both layers count as usage, but only the
+	// second counts toward the limit.
 	create("within", "fill 12582912 >/f; [ -e /v/ran ] || { >/v/ran; exit 1; }; exec 3>/host/f; busybox rm /host/f; fill 31457280 >&3")
 	n.eventually("the second run has written to its layer", func() error {
 		_, p, err := n.summary("within")
@@ -44,7 +45,7 @@ spec:
 		if c := n.pod("within").Status.ContainerStatuses; len(c) == 0 || c[0].RestartCount == 0 || p.EphemeralStorage == nil {
 			return fmt.Errorf("containers %+v", c)
 		}
-		return near(p.EphemeralStorage.UsedBytes, 12<<20, 13<<20)
+		return near(p.EphemeralStorage.UsedBytes, 24<<20, 25<<20)
 	})
 
 	over := map[string]struct{ script, place string }{
