@@ -137,7 +137,14 @@ func TestStoreErrors(t *testing.T) {
 		}, etcdstore.ErrDamaged, "member/snap/db"},
 		{"log garbled", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), garbage) }, etcdstore.ErrDamaged, "member/wal"},
 		{"record of the log garbled", func(t *testing.T, dir string) {
-			overwrite(t, filepath.Join(dir, firstLog(t, dir)), 100_000, "garbage")
+			// The offsets of records vary, and damage to a record's header gives another error.
+			file := filepath.Join(dir, firstLog(t, dir))
+			data, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			inValue := strings.Index(string(data), strings.Repeat("x", 100))
+			overwrite(t, file, int64(inValue), "garbage")
 		}, etcdstore.ErrDamaged, "crc mismatch"},
 		{"log empty", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), "") }, etcdstore.ErrDamaged, "etcd"},
 		{"log gone", func(t *testing.T, dir string) { remove(t, dir, "member/wal") }, etcdstore.ErrDamaged, "member/wal contains no write-ahead log"},

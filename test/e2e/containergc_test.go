@@ -85,12 +85,13 @@ func TestContainersAreCollected(t *testing.T) {
 	}
 	for _, p := range pods {
 		n.eventually(p.name+" was restarted so often", func() error {
-			for _, c := range n.pod(p.name).Status.ContainerStatuses {
+			statuses := n.pod(p.name).Status.ContainerStatuses
+			for _, c := range statuses {
 				if c.RestartCount != int32(p.restarts) || c.State.Running == nil {
 					return fmt.Errorf("%s: %d restarts, %+v", c.Name, c.RestartCount, c.State)
 				}
 			}
-			if len(n.pod(p.name).Status.ContainerStatuses) != p.size {
+			if len(statuses) != p.size {
 				return errors.New("no status")
 			}
 			return nil
