@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 )
 
 // TestHandlers checks that a pod's sandbox and container both run under its handler's binary,
@@ -272,9 +273,7 @@ func TestHungContainerdIsReplaced(t *testing.T) {
 	_, container, _ := n.pod("web", nil, "serve")
 	stop()
 	old := containerdPID(t, cfg)
-	if err := syscall.Kill(old, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	hang.Process(t, old)
 	h = New(cfg)
 	h.probeTimeout, h.stopTimeout = time.Second, time.Second
 	stop = start(t, h)
@@ -299,9 +298,7 @@ func TestContainerdHangsLater(t *testing.T) {
 	n := dial(t, h)
 	_, container, _ := n.pod("web", nil, "serve")
 	old := containerdPID(t, cfg)
-	if err := syscall.Kill(old, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	hang.Process(t, old)
 	for _, want := range []string{"", "not responding since ", "although it is running", ""} {
 		if got := <-problems; !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("reported %q, want %q", got, want)
@@ -326,9 +323,7 @@ func TestContainerdHangsForAMoment(t *testing.T) {
 		t.Errorf("reported %q for a healthy start", got)
 	}
 	pid := containerdPID(t, cfg)
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	hang.Process(t, pid)
 	if got := <-problems; !strings.Contains(got, "not responding") {
 		t.Errorf("reported %q", got)
 	}

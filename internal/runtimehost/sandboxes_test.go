@@ -19,6 +19,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -164,9 +165,7 @@ func TestHungShim(t *testing.T) {
 	if !cfg.shimResponds(t.Context(), []string{"gone", sandbox}) {
 		t.Error("a healthy shim does not respond")
 	}
-	if err := syscall.Kill(hung, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	hang.Process(t, hung)
 	_, healthy, _ := n.pod("healthy", nil, "serve")
 	_, other := initOf(t, cfg, healthy)
 
@@ -182,9 +181,7 @@ func TestHungShim(t *testing.T) {
 		t.Errorf("containerd waited for the shim: %v\n%s", err, log)
 	}
 
-	if err := syscall.Kill(other, syscall.SIGSTOP); err != nil { // for testConfig's cleanup
-		t.Fatal(err)
-	}
+	hang.Process(t, other) // for testConfig's cleanup
 }
 
 // TestReplacedPauseImageIsUnpinned starts with the pause image of another release.

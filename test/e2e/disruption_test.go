@@ -17,6 +17,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -130,9 +131,7 @@ func killContainerd(n *faultNode, _ *rand.Rand) func() {
 func (n *node) stopContainerd() (pid int) {
 	n.t.Helper()
 	pid = n.containerd()
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-		n.t.Fatal(err)
-	}
+	hang.Process(n.t, pid)
 	return pid
 }
 

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/miekg/dns"
 
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -179,9 +179,7 @@ func TestDNS(t *testing.T) {
 		})
 	})
 	n.subtest("the server hangs", func(t *testing.T) {
-		if err := syscall.Kill(n.dnsPID(), syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		hang.Process(t, n.dnsPID())
 		n.eventually("names resolve again", web)
 	})
 	n.subtest("the server cannot start", func(t *testing.T) {

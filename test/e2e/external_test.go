@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -226,9 +227,7 @@ func TestHostRuntime(t *testing.T) {
 	step(t, "the runtime hangs", func(t *testing.T) {
 		n.t = t
 		pid := runtime.pid(t)
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		hang.Process(t, pid)
 		n.eventually("the node reports the hang", func() error {
 			out, err := n.try("status")
 			if err == nil {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 )
 
 // containerd returns the process ID of the node's private containerd.
@@ -96,9 +97,7 @@ func TestRuntimeFailures(t *testing.T) {
 	step(t, "containerd hangs for a while", func(t *testing.T) {
 		n.t = t
 		pid := n.containerd()
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		hang.Process(t, pid)
 		n.eventually("the node reports the hang", func() error {
 			out, err := n.try("status")
 			if err == nil {
@@ -118,9 +117,7 @@ func TestRuntimeFailures(t *testing.T) {
 	step(t, "the agent starts while containerd hangs", func(t *testing.T) {
 		n.t = t
 		kill(t, n.report().PID)
-		if err := syscall.Kill(n.containerd(), syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		hang.Process(t, n.containerd())
 		n.up()
 		same(t)
 	})
