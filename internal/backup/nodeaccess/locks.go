@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,8 +18,8 @@ import (
 
 // The lock files in the node's run directory.
 const (
-	// RunLock is shared by the runs that are storing data. The maintenance of the repository locks it exclusively.
-	RunLock = "backup.lock"
+	// runLock is shared by the runs that are storing data. The maintenance of the repository locks it exclusively.
+	runLock = "backup.lock"
 	// CommitLock is locked while a run creates the repository, or adds a state to it.
 	CommitLock = "backup-commit.lock"
 	// StatusLock is locked while a run changes the recorded status.
@@ -33,7 +35,7 @@ func PartLock(id string) string { return "backup-part-" + id + ".lock" }
 
 // IsBackingUp reports whether any process, scheduled or not, is running a backup to the repository.
 func IsBackingUp(ctx context.Context, in *instance.Instance) bool {
-	lock, err := AwaitLock(ctx, in, RunLock, unix.LOCK_EX, nil)
+	lock, err := AwaitLock(ctx, in, runLock, unix.LOCK_EX, nil)
 	if err != nil {
 		return errors.Is(err, filelock.ErrLocked)
 	}
@@ -51,13 +53,35 @@ func WithLock(ctx context.Context, in *instance.Instance, name string, use func(
 	return errors.Join(err, lock.Close())
 }
 
+// AwaitRunLock takes the lock of the runs: with unix.LOCK_SH to store data, or with unix.LOCK_EX to maintain the
+// repository. It calls onWait once if it has to wait.
+func AwaitRunLock(ctx context.Context, in *instance.Instance, how int, onWait func()) (filelock.Lock, error) {
+	return awaitInTurn(ctx, in.Run(runLock), how, onWait)
+}
+
+// awaitInTurn is like await, but callers that come later wait behind this one. With flock(2) alone, shared locks
+// that overlap would starve an exclusive one.
+func awaitInTurn(ctx context.Context, path string, how int, onWait func()) (filelock.Lock, error) {
+	onWait = sync.OnceFunc(onWait)
+	turn, err := await(ctx, path+".turn", unix.LOCK_EX, onWait)
+	if err != nil {
+		return filelock.Lock{}, err
+	}
+	defer func() { _ = turn.Close() }() // Nothing is written to it.
+	return await(ctx, path, how, onWait)
+}
+
 // AwaitLock locks one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has
 // to wait. If onWait is nil, it returns [filelock.ErrLocked] instead.
 func AwaitLock(ctx context.Context, in *instance.Instance, name string, how int, onWait func()) (filelock.Lock, error) {
-	if err := os.MkdirAll(in.Run(), 0o711); err != nil {
+	return await(ctx, in.Run(name), how, onWait)
+}
+
+func await(ctx context.Context, path string, how int, onWait func()) (filelock.Lock, error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
 		return filelock.Lock{}, err
 	}
-	f, err := os.OpenFile(in.Run(name), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return filelock.Lock{}, err
 	}

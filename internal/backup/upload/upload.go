@@ -168,9 +168,9 @@ func (u *job) updateStatus(ctx context.Context, change func(*offsite.Status)) {
 	})
 }
 
-// withRunLock runs use with [nodeaccess.RunLock], locked with unix.LOCK_SH or unix.LOCK_EX.
+// withRunLock runs use with the lock of [nodeaccess.AwaitRunLock].
 func (u *job) withRunLock(ctx context.Context, how int, use func(context.Context) error) error {
-	lock, err := nodeaccess.AwaitLock(ctx, u.Node, nodeaccess.RunLock, how, func() { u.Progress.Step("waiting for the backup that is in progress") })
+	lock, err := nodeaccess.AwaitRunLock(ctx, u.Node, how, func() { u.Progress.Step("waiting for the backup that is in progress") })
 	if err != nil {
 		return err
 	}
