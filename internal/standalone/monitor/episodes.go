@@ -76,6 +76,15 @@ func (e *episode) see(p health.Problem, now time.Time) (changed bool) {
 	return changed
 }
 
+// confirms reports whether a sighting calls for an alert.
+func (e *episode) confirms(p health.Problem, now time.Time) bool {
+	if p.Code == health.StatusIncomplete {
+		// An evaluation that fails now and then, as on a busy host, hides nothing. Failures in a row are an error.
+		return p.IsError()
+	}
+	return now.Sub(cmp.Or(e.firstSeen, e.Since)) >= confirmAfter
+}
+
 // isOver reports whether the episode ended so long ago that a return of its problem is a new episode.
 func (e *episode) isOver(now time.Time) bool {
 	return !e.Until.IsZero() && now.Sub(e.Until) > relapseWindow
@@ -115,7 +124,7 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 		if p.Since.IsZero() || !current[at] && episode.began().Before(p.Since) {
 			p.Since = episode.began()
 		}
-		p.Confirmed = now.Sub(cmp.Or(episode.firstSeen, episode.Since)) >= confirmAfter
+		p.Confirmed = episode.confirms(*p, now)
 		current[at] = true
 	}
 

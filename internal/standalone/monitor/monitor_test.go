@@ -353,8 +353,8 @@ func TestFailingEvaluationsAreAnError(t *testing.T) {
 		for range 2 {
 			for _, want := range []health.Severity{health.Warning, health.Error} {
 				n.have(time.Minute, incomplete)
-				if got := n.notification(); len(got) != 1 || got[0].Severity != want {
-					t.Errorf("got %+v, want one %s", got, want)
+				if got := n.notification(); len(got) != 1 || got[0].Severity != want || got[0].Confirmed != (want == health.Error) {
+					t.Errorf("got %+v, want one %s, and an alert only for an error", got, want)
 				}
 			}
 			n.have(time.Minute)
