@@ -135,7 +135,9 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 		h.Firewall = readFirewall(ctx, cfg)
 		if h.EUID == 0 && h.Iptables.Err == nil && h.Tries.Network == nil {
 			h.Tries.Rules = tryRules(ctx, basicRules)
-			h.Tries.Balancing = tryRules(ctx, balancingRules)
+			if h.Tries.Rules == nil {
+				h.Tries.Balancing = tryRules(ctx, balancingRules)
+			}
 		}
 	}
 	h.Neighbours = neighbours(cfg.Root)
