@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -327,7 +328,7 @@ func TestRemediesOfTheHost(t *testing.T) {
 
 	n.write("static.yaml", demoPod("static", "serve", ""))
 	n.running("static-" + n.name)
-	suspend(t, n.shim("static"))
+	hang.Process(t, n.shim("static"))
 	n.repair(health.ShimHung, "")
 }
 

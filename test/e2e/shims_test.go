@@ -99,11 +99,6 @@ func (n *node) awaitFile(path string) {
 	})
 }
 
-func suspend(t *testing.T, pid int) {
-	t.Helper()
-	hang.Process(t, pid)
-}
-
 // TestHungShimIsReplaced checks that a hung shim is reported, and replaced once it blocks a deletion.
 func TestHungShimIsReplaced(t *testing.T) {
 	t.Parallel()
@@ -113,7 +108,7 @@ func TestHungShimIsReplaced(t *testing.T) {
 	n.addTrapPod(out, "deleted", false, "true")
 	n.addTrapPod(out, "bystander", false, "true")
 	before := containers(n.running("bystander-edge-1"))
-	suspend(t, n.shim("deleted"))
+	hang.Process(t, n.shim("deleted"))
 	reported := func() bool {
 		return slices.ContainsFunc(n.report().Problems, func(p health.Problem) bool {
 			return p.Code == health.ShimHung && strings.Contains(p.Message, "default/bystander-edge-1")
@@ -148,7 +143,7 @@ func TestDownWithHungShim(t *testing.T) {
 	n.addTrapPod(out, "beside", false, "true")
 	n.addTrapPod(out, "healthy", false, "true")
 	late := n.shim("late")
-	suspend(t, n.shim("stuck-1"))
+	hang.Process(t, n.shim("stuck-1"))
 
 	var output string
 	var err error
@@ -156,7 +151,7 @@ func TestDownWithHungShim(t *testing.T) {
 	defer down.Wait()
 	down.Go(func() { output, err = n.try("down") })
 	n.awaitFile(filepath.Join(out, "signalled"))
-	suspend(t, late)
+	hang.Process(t, late)
 	if err := os.WriteFile(filepath.Join(out, "hung"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
