@@ -46,8 +46,8 @@ type application struct {
 	leftovers []health.Problem
 
 	activity activity
-	// stopEnded is closed when the command that is stopping the application returns.
-	stopEnded chan struct{}
+	// stop is nil unless the application is being stopped.
+	stop *stopAttempt
 }
 
 // An activity is what this process does with the objects of an application. It is not saved: each start of the

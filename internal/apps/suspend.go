@@ -6,13 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	batchv1 "k8s.io/api/batch/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -106,101 +103,15 @@ func (c *Controller) endPause(ctx context.Context, a *application) error {
 	return c.setMode(a, "")
 }
 
-// Start undoes Stop, also one that was interrupted.
+// Start undoes Stop, also one that is in progress or has failed.
 func (c *Controller) Start(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		a.cancelStop()
 		if a.Mode == revision.Paused {
 			return c.endPause(ctx, a)
 		}
 		return c.setMode(a, "")
 	})
-}
-
-// Stop deletes the workloads of an application, as pruning would. Scaling them down would not work for every
-// kind, and would erase the claims of some StatefulSets. If a deletion fails, the application is paused. After
-// a crash it is as it was before.
-func (c *Controller) Stop(ctx context.Context, name string) error {
-	ended := make(chan struct{})
-	defer c.wake.Notify()
-	defer close(ended)
-
-	var app *application
-	var objects []manifest.Document
-	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
-		if a.activity == stopping {
-			return errStopping
-		}
-		if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
-			return errors.New("its chart is being applied; try again when Helm has finished")
-		}
-		if err := c.cfg.Cluster.CheckStop(ctx, a.objects); err != nil {
-			return err
-		}
-		a.noteDataRisk()
-		if err := c.save(); err != nil {
-			return err
-		}
-		a.activity = stopping
-		a.stopEnded = ended
-		app = a
-		objects = slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	if err := c.stopWorkloads(ctx, objects); err != nil {
-		return fmt.Errorf("application %s is paused, and only partly stopped: %w", name, err)
-	}
-	return c.call(ctx, func(context.Context) error { return c.setMode(app, revision.Stopped) })
-}
-
-// noteDataRisk records the risk to data before the pods that would show it are deleted.
-func (a *application) noteDataRisk() {
-	if a.Trial != nil {
-		a.Trial.Ran = a.Trial.DataRisk()
-	}
-}
-
-// collectStop ends the activity of a Stop that has returned. If that has failed, the application is paused.
-func (a *application) collectStop() {
-	select {
-	case <-a.stopEnded:
-		if a.activity == stopping {
-			a.Mode = cmp.Or(a.Mode, revision.Paused)
-			a.activity = confirming
-		}
-		a.stopEnded = nil
-	default:
-	}
-}
-
-// stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
-// Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
-func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) error {
-	s, err := c.cfg.Cluster.Snapshot(ctx)
-	if err != nil {
-		return err
-	}
-
-	workloads := sets.New[manifest.Key]()
-	for _, d := range objects {
-		if pod, _ := d.Pod(); pod != nil && !rollout.IsJob(d.Key) {
-			workloads.Insert(d.Key)
-		}
-	}
-
-	var stops errgroup.Group
-	for key := range workloads {
-		stops.Go(func() error {
-			if s.HasRunningJob(rollout.ObjectOf(key)) {
-				return c.patch(ctx, key, fmt.Sprintf(`{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, suspendedAnnotation))
-			}
-			return c.cfg.Applier.Delete(ctx, key)
-		})
-	}
-	return stops.Wait()
 }
 
 // undoSuspension ends the effects of a stop or a pause on the fields that the files do not set, and that the

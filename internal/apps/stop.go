@@ -1,0 +1,149 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+var errStartedAgain = errors.New("another command has started it again")
+
+// A stopAttempt deletes the workloads of an application in the background.
+type stopAttempt struct {
+	cancel context.CancelCauseFunc
+	// ended is closed once err is set.
+	ended chan struct{}
+	err   error
+}
+
+// Stop deletes the workloads of an application, as pruning would. Scaling them down would not work for every
+// kind, and would erase the claims of some StatefulSets. The stop goes on if ctx ends. If a deletion fails, the
+// application is paused. After a crash it is as it was before.
+func (c *Controller) Stop(ctx context.Context, name string) error {
+	var attempt *stopAttempt
+	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
+		if a.stop == nil {
+			if err := c.beginStop(ctx, a); err != nil {
+				return err
+			}
+		}
+		attempt = a.stop
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	select {
+	case <-attempt.ended:
+		return attempt.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// beginStop sets a.stop. ctx is that of Run.
+func (c *Controller) beginStop(ctx context.Context, a *application) error {
+	if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
+		return errors.New("its chart is being applied; try again when Helm has finished")
+	}
+	if err := c.cfg.Cluster.CheckStop(ctx, a.objects); err != nil {
+		return err
+	}
+	a.noteDataRisk()
+	if err := c.save(); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	attempt := &stopAttempt{cancel: cancel, ended: make(chan struct{})}
+	a.activity = stopping
+	a.stop = attempt
+	name, objects := a.name, slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
+	c.running.Go(func() {
+		defer c.wake.Notify()
+		defer close(attempt.ended)
+		defer cancel(nil)
+
+		err := c.stopWorkloads(ctx, objects)
+		if err == nil {
+			err = c.call(ctx, func(context.Context) error { return c.setMode(a, revision.Stopped) })
+		}
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			attempt.err = fmt.Errorf("application %s: %w", name, context.Cause(ctx))
+		default:
+			attempt.err = fmt.Errorf("application %s is paused, and only partly stopped: %w", name, err)
+		}
+	})
+	return nil
+}
+
+// cancelStop ends a stop that is in progress, which leaves the application paused.
+func (a *application) cancelStop() {
+	if a.stop != nil {
+		a.stop.cancel(errStartedAgain)
+		<-a.stop.ended
+		a.collectStop()
+	}
+}
+
+// noteDataRisk records the risk to data before the pods that would show it are deleted.
+func (a *application) noteDataRisk() {
+	if a.Trial != nil {
+		a.Trial.Ran = a.Trial.DataRisk()
+	}
+}
+
+// collectStop ends the activity of a stop that has ended. If that has failed, the application is paused.
+func (a *application) collectStop() {
+	if a.stop == nil {
+		return
+	}
+	select {
+	case <-a.stop.ended:
+		if a.activity == stopping {
+			a.Mode = cmp.Or(a.Mode, revision.Paused)
+			a.activity = confirming
+		}
+		a.stop = nil
+	default:
+	}
+}
+
+// stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
+// Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
+func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) error {
+	s, err := c.cfg.Cluster.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+
+	workloads := sets.New[manifest.Key]()
+	for _, d := range objects {
+		if pod, _ := d.Pod(); pod != nil && !rollout.IsJob(d.Key) {
+			workloads.Insert(d.Key)
+		}
+	}
+
+	var stops errgroup.Group
+	for key := range workloads {
+		stops.Go(func() error {
+			if s.HasRunningJob(rollout.ObjectOf(key)) {
+				return c.patch(ctx, key, fmt.Sprintf(`{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, suspendedAnnotation))
+			}
+			return c.cfg.Applier.Delete(ctx, key)
+		})
+	}
+	return stops.Wait()
+}
