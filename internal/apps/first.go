@@ -12,7 +12,7 @@ import (
 )
 
 // Before an application's first revision, none of its pods run that a check could protect. That revision can harm
-// only another application, by running a copy of its workload on its data.
+// only another application, by running a copy of its workload on its data, or by taking its port.
 
 func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
 
@@ -21,10 +21,10 @@ func (p plan) knownObjects() []manifest.Document {
 	return slices.Concat(p.to.Documents, p.firstObjects)
 }
 
-// mayCopy reports whether the plan of a first revision needs a check.
-func (p plan) mayCopy(others []manifest.Document) bool {
+// mayHarm reports whether the plan of a first revision needs a check.
+func (p plan) mayHarm(cluster *rollout.Cluster, others []manifest.Document) bool {
 	edit := rollout.Edit{After: p.knownObjects(), Others: others}
-	return !rollout.SkipsPreflight(p.to.Documents) && (len(p.relatives) > 0 || edit.MayCopy())
+	return !rollout.SkipsPreflight(p.to.Documents) && (len(p.relatives) > 0 || edit.MayCopy() || len(cluster.CheckPorts(edit)) > 0)
 }
 
 // relativesOf returns the active revisions that install one of the charts among docs.
@@ -69,5 +69,6 @@ func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifes
 	if p.problems, err = c.cfg.Cluster.CheckCopies(ctx, edit); err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
 	}
+	p.problems = append(p.problems, c.cfg.Cluster.CheckPorts(edit)...)
 	return p
 }

@@ -27,7 +27,7 @@ func TestCopiesHoldEachOther(t *testing.T) {
 		p := plan{to: *a.desired}
 		others := c.others(a, p)
 		a.forward = newCheck(c.evaluate(t.Context(), p, others))
-		return p.mayCopy(others) && len(a.forward.plan.problems) > 0
+		return p.mayHarm(c.cfg.Cluster, others) && len(a.forward.plan.problems) > 0
 	}
 	if !isHeld("a") || !isHeld("b") {
 		t.Fatal("a copy starts beside its original")

@@ -109,7 +109,7 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
 	if p := &a.forward.plan; a.Active == nil {
 		p.relatives = c.relativesOf(p.to.Documents)
-		needsCheck = p.mayCopy(c.others(a, *p))
+		needsCheck = p.mayHarm(c.cfg.Cluster, c.others(a, *p))
 	}
 	if !needsCheck {
 		a.forward.passed = true

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -95,8 +96,8 @@ func nextState(ctx context.Context, client kubernetes.Interface, settings nodeco
 
 	next.Unpinned = serviceproxy.Pins{}
 	for _, service := range services.Items {
-		requested := serviceproxy.RequestedAddresses(&service)
-		if requested == "" || !serviceproxy.IsDefaultLoadBalancer(&service) {
+		requested := loadbalancer.RequestedAddresses(&service)
+		if requested == "" || !loadbalancer.IsDefault(&service) {
 			continue
 		}
 		// A Service loses its exemption when it requests other addresses.
@@ -114,7 +115,7 @@ func releaseLoadBalancers(ctx context.Context, client kubernetes.Interface) erro
 		return fmt.Errorf("list Services: %w", err)
 	}
 	for _, service := range services.Items {
-		if !serviceproxy.IsDefaultLoadBalancer(&service) || len(service.Status.LoadBalancer.Ingress) == 0 {
+		if !loadbalancer.IsDefault(&service) || len(service.Status.LoadBalancer.Ingress) == 0 {
 			continue
 		}
 		service.Status.LoadBalancer.Ingress = nil

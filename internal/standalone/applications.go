@@ -20,11 +20,12 @@ import (
 // applied, and watched while they roll out.
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
-		Client:       api.admin,
-		DryRun:       s.objects.DryRun,
-		Shortage:     api.Shortage,
-		HiddenData:   s.hiddenData,
-		ImageVolumes: s.kubelet.ImageVolumes,
+		Client:         api.admin,
+		DryRun:         s.objects.DryRun,
+		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
+		Shortage:       api.Shortage,
+		HiddenData:     s.hiddenData,
+		ImageVolumes:   s.kubelet.ImageVolumes,
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()

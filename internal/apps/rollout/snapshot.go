@@ -22,6 +22,8 @@ type Cluster struct {
 	Client kubernetes.Interface
 	// DryRun is [applier.Applier.DryRun].
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
+	// NoLoadBalancer is set if LoadBalancers do not use the ports of the host.
+	NoLoadBalancer bool
 	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.

@@ -1,7 +1,6 @@
 package serviceproxy
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,36 +8,21 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	netutils "k8s.io/utils/net"
-)
 
-// MetalLB's annotations for the addresses of a Service, separated by commas.
-const (
-	addressesAnnotation       = "metallb.io/loadBalancerIPs"
-	legacyAddressesAnnotation = "metallb.universe.tf/loadBalancerIPs"
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 )
 
 // pinnedAnnotation, if "true", restricts a Service to its requested addresses even if Config.Unpinned exempts
 // the Service.
 const pinnedAnnotation = "holdfast.dev/pinned"
 
-// IsDefaultLoadBalancer reports whether a Service is a LoadBalancer without a class. A LoadBalancer with a
-// class belongs to the controller of that class.
-func IsDefaultLoadBalancer(service *v1.Service) bool {
-	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
-}
-
 // isHostBalanced reports whether the host acts as a Service's load balancer.
 func (c Config) isHostBalanced(service *v1.Service) bool {
-	return !c.NoLoadBalancer && IsDefaultLoadBalancer(service)
+	return !c.NoLoadBalancer && loadbalancer.IsDefault(service)
 }
 
-// Pins maps Services to the result of RequestedAddresses.
+// Pins maps Services to the result of loadbalancer.RequestedAddresses.
 type Pins map[types.UID]string
-
-// RequestedAddresses returns the addresses that a LoadBalancer requests, as written, or "".
-func RequestedAddresses(service *v1.Service) string {
-	return strings.TrimSpace(cmp.Or(service.Annotations[addressesAnnotation], service.Annotations[legacyAddressesAnnotation], service.Spec.LoadBalancerIP))
-}
 
 // A pin restricts a LoadBalancer to the addresses that it requests.
 type pin struct {
@@ -51,7 +35,7 @@ type pin struct {
 }
 
 func (c Config) pin(service *v1.Service) pin {
-	if RequestedAddresses(service) == "" || c.isUnpinned(service) {
+	if loadbalancer.RequestedAddresses(service) == "" || c.isUnpinned(service) {
 		return pin{}
 	}
 	return c.Network.parsePin(service)
@@ -59,7 +43,7 @@ func (c Config) pin(service *v1.Service) pin {
 
 func (n Network) parsePin(service *v1.Service) pin {
 	p := pin{set: true}
-	for text := range strings.SplitSeq(RequestedAddresses(service), ",") {
+	for text := range strings.SplitSeq(loadbalancer.RequestedAddresses(service), ",") {
 		text = strings.TrimSpace(text)
 		addr := toAddr(netutils.ParseIPSloppy(text))
 		switch {
@@ -81,7 +65,7 @@ func (c Config) isUnpinned(service *v1.Service) bool {
 		return false
 	}
 	recorded, ok := c.Unpinned()[service.UID]
-	return ok && recorded == RequestedAddresses(service)
+	return ok && recorded == loadbalancer.RequestedAddresses(service)
 }
 
 // clients are the clients that a load balancer admits in one IP family. The zero value admits all.

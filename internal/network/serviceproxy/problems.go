@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -96,7 +97,7 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 		}
 		problems = append(problems, health.Problem{
 			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,
-			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", RequestedAddresses(service)),
+			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", loadbalancer.RequestedAddresses(service)),
 			Hint:    hint,
 		})
 	}

@@ -117,7 +117,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	noteFailedReleases(changes, report.Problems)
 	problems := slices.Concat(rejected, set.Problems)
 	if report.Ready {
-		predictions, err := predict(ctx, in, applied, set.Documents, others)
+		predictions, err := predict(ctx, in, settings, applied, set.Documents, others)
 		if err != nil {
 			return manifestdiff.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
 		}

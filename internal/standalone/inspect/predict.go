@@ -14,11 +14,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // predict returns the edits that the running node would hold if desired replaced applied. others are
 // the applied documents that stay as they are. predict does not render charts.
-func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]apps.Prediction, error) {
+func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Config, applied, desired, others []manifest.Document) ([]apps.Prediction, error) {
 	api, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
@@ -32,7 +33,8 @@ func predict(ctx context.Context, in *instance.Instance, applied, desired, other
 	if err != nil {
 		return nil, err
 	}
-	return apps.Predict(ctx, &rollout.Cluster{Client: client, DryRun: objects.DryRun}, applied, desired, others)
+	cluster := &rollout.Cluster{Client: client, DryRun: objects.DryRun, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
+	return apps.Predict(ctx, cluster, applied, desired, others)
 }
 
 // splitDefined splits the applied documents into those whose object is also defined in docs, and the
