@@ -76,6 +76,7 @@ func TestAlarms(t *testing.T) {
 		{message: "ERROR CronJob default/no-history: JobFailed", documents: []string{alarmCronJob("no-history", "failedJobsHistoryLimit: 0,", "", `exit, "1"`)}},
 		{message: "ERROR CronJob default/replaced: JobFailed", documents: []string{alarmCronJob("replaced", "concurrencyPolicy: Replace,", "", "sleep, forever")}},
 		{message: "ERROR Deployment default/down: PodNotReady", documents: []string{alarmDeployment("down", "readinessProbe: {tcpSocket: {port: 1}}")}},
+		{message: "WARNING Deployment default/published: TargetPortRefused", documents: []string{alarmDeployment("published", "ports: [{containerPort: 80, hostPort: 8182}]")}},
 		{message: "ERROR Service default/wrong-port: TargetPortRefused", documents: []string{alarmService("wrong-port", "", "web", 80)}},
 		{
 			message: "ERROR Database default/main: ResourceNotReady",

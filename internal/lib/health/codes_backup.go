@@ -24,7 +24,7 @@ const (
 	VolumeHidden Code = "VolumeHidden"
 	// DataInImageVolume means that a container writes to a VOLUME of its image at which no volume is mounted, so the files are erased with the container.
 	DataInImageVolume Code = "DataInImageVolume"
-	// ClaimFrozen means that the pods of a claim are frozen, and respond to nothing, while a backup or an export reads the claim.
+	// ClaimFrozen means that the pods of a claim have been frozen for five seconds, and respond to nothing, while a backup or an export reads the claim.
 	ClaimFrozen Code = "ClaimFrozen"
 	// RestoreUnfinished means that a restore was interrupted while it replaced the data of claims, and has not been repeated.
 	RestoreUnfinished Code = "RestoreUnfinished"

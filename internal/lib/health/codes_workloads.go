@@ -44,7 +44,7 @@ const (
 	ServiceWithoutEndpoints Code = "ServiceWithoutEndpoints"
 	// TargetPortMissing means that no pod of a Service has the port that its targetPort names.
 	TargetPortMissing Code = "TargetPortMissing"
-	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort.
+	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort, or that a pod refuses those to its host ports.
 	TargetPortRefused Code = "TargetPortRefused"
 	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, has stalled, or has waited ten minutes for its controller.
 	ResourceNotReady Code = "ResourceNotReady"

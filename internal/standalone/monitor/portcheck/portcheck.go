@@ -1,5 +1,5 @@
-// Package portcheck finds the ports of Services on which no pod listens. Without a readiness probe, such
-// pods are ready, and nothing else shows that the Service is down.
+// Package portcheck finds the ports of Services, and the host ports, on which no pod listens. Without a readiness
+// probe, such pods are ready, and nothing else shows that the application is down.
 //
 // Applications may log or count connections. So a port that has accepted a connection is not probed again
 // until its pod restarts, and a healthy node that is idle sends nothing.
@@ -28,9 +28,11 @@ const (
 	timeout = 500 * time.Millisecond
 )
 
-// A Refusal is a port of a Service whose ready pods all refuse connections.
+// A Refusal is a port of a Service whose ready pods all refuse connections, or a host port whose pod does.
 type Refusal struct {
-	Service *v1.Service
+	// Service is nil for a host port. HostPort is then set, and Index and AllPorts are not.
+	Service  *v1.Service
+	HostPort int32
 	// Index is the position of the port in the Service's spec.ports.
 	Index int
 	// Pod is one of the refusing pods, and Port is the port on which it refuses connections.
@@ -58,8 +60,9 @@ type attempt struct {
 
 // A target is an attempt with its pod.
 type target struct {
-	attempt attempt
-	pod     *v1.Pod
+	attempt  attempt
+	pod      *v1.Pod
+	hostPort int32 // 0 for an endpoint of a Service
 }
 
 // New returns a Checker that tries ports with a function such as [Refuses].
@@ -67,7 +70,8 @@ func New(refuses func(context.Context, netip.AddrPort) bool) *Checker {
 	return &Checker{refuses: refuses}
 }
 
-// Refusals returns the refused TCP ports of the Services whose ready pods are all on the node.
+// Refusals returns the refused TCP ports of the Services whose ready pods are all on the node, and then those of
+// the node's pods with host ports.
 func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node string) []Refusal {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,6 +104,18 @@ func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node
 		for _, r := range refusals {
 			r.AllPorts = len(refusals) == len(s.Spec.Ports)
 			all = append(all, r)
+		}
+	}
+	for _, pod := range objects.Pods {
+		if pod.Spec.NodeName != node {
+			continue
+		}
+		// As for a generated Service, one working port suffices: the others may belong to features that are turned off.
+		targets := hostPortTargets(pod)
+		if working, ok := c.findWorking(ctx, targets); ok {
+			notRefused.Insert(working)
+		} else if len(targets) > 0 {
+			all = append(all, Refusal{HostPort: targets[0].hostPort, Port: targets[0].attempt.address.Port(), Pod: pod})
 		}
 	}
 	c.notRefused = notRefused
@@ -150,7 +166,29 @@ func targetsOf(port v1.ServicePort, endpoints []*discoveryv1.EndpointSlice, pods
 	return targets
 }
 
-// targetOf returns false unless an endpoint is a pod of the node that has had the time to listen. The
+// hostPortTargets returns the ports to which a pod's host ports lead. It returns none unless all of them can be probed.
+func hostPortTargets(pod *v1.Pod) []target {
+	if pod.Spec.HostNetwork || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	var targets []target
+	for _, c := range pod.Spec.Containers {
+		for _, port := range c.Ports {
+			if port.HostPort == 0 {
+				continue
+			}
+			t, ok := podTarget(pod, pod.Status.PodIP, uint16(port.ContainerPort))
+			if !ok || port.Protocol != v1.ProtocolTCP {
+				return nil
+			}
+			t.hostPort = port.HostPort
+			targets = append(targets, t)
+		}
+	}
+	return targets
+}
+
+// targetOf returns false unless an endpoint is a pod of the node that can be probed. The
 // address must be the pod's own, since anyone who may write an EndpointSlice chooses it.
 func targetOf(e discoveryv1.Endpoint, port uint16, pods map[types.UID]*v1.Pod) (target, bool) {
 	if e.TargetRef == nil || len(e.Addresses) == 0 {
@@ -160,7 +198,12 @@ func targetOf(e discoveryv1.Endpoint, port uint16, pods map[types.UID]*v1.Pod) (
 	if pod == nil || !slices.Contains(pod.Status.PodIPs, v1.PodIP{IP: e.Addresses[0]}) {
 		return target{}, false
 	}
-	address, err := netip.ParseAddr(e.Addresses[0])
+	return podTarget(pod, e.Addresses[0], port)
+}
+
+// podTarget returns false unless a pod has had the time to listen.
+func podTarget(pod *v1.Pod, ip string, port uint16) (target, bool) {
+	address, err := netip.ParseAddr(ip)
 	since := readySince(pod)
 	if err != nil || since.IsZero() || time.Since(since) < startupTime {
 		return target{}, false

@@ -39,6 +39,17 @@ func web() *workloads.Objects {
 	return objects
 }
 
+// publish replaces the Service by host ports of the first pod.
+func publish(o *workloads.Objects) {
+	o.Services = nil
+	o.Pods[0].Status.PodIP = "10.0.0.1"
+	o.Pods[0].Spec.Containers = []v1.Container{{Ports: []v1.ContainerPort{
+		{ContainerPort: 79, Protocol: v1.ProtocolTCP},
+		{ContainerPort: 80, HostPort: 8080, Protocol: v1.ProtocolTCP},
+		{ContainerPort: 81, HostPort: 8081, Protocol: v1.ProtocolTCP},
+	}}}
+}
+
 func TestRefusals(t *testing.T) {
 	for name, tc := range map[string]struct {
 		listening string
@@ -49,6 +60,8 @@ func TestRefusals(t *testing.T) {
 		"one port works":     {listening: "10.0.0.1:80", want: "81"},
 		"each has one pod":   {listening: "10.0.0.1:80 10.0.0.2:81"},
 		"UDP may work":       {change: func(o *workloads.Objects) { o.Services[0].Spec.Ports[1].Protocol = v1.ProtocolUDP }, want: "80"},
+		"host ports":         {change: publish, listening: "10.0.0.1:79", want: "80"},
+		"a host port works":  {change: publish, listening: "10.0.0.1:81"},
 		"headless":           {change: func(o *workloads.Objects) { o.Services[0].Spec.ClusterIP = v1.ClusterIPNone }},
 		"a pod just started": {change: func(o *workloads.Objects) { o.Pods[1].Status.Conditions[0].LastTransitionTime = metav1.Now() }},
 		"a foreign address":  {change: func(o *workloads.Objects) { o.EndpointSlices[0].Endpoints[0].Addresses[0] = "192.0.2.1" }},

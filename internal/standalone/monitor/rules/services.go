@@ -95,25 +95,38 @@ func isOfChart(s *v1.Service) bool {
 	return s.Labels["app.kubernetes.io/managed-by"] == "Helm" || s.Labels["heritage"] == "Helm"
 }
 
+const listeningPortHint = "the port on which the application listens, and let it listen on all addresses, not only on localhost; " +
+	`for a UDP port, add "protocol: UDP"`
+
 // refusalProblems reports the ports of Input.Refused, unless one of causes explains them.
 func (e *evaluation) refusalProblems(causes []health.Problem) []health.Problem {
 	errors, _ := health.Split(causes)
 	failing := affected(errors)
 	var problems []health.Problem
 	for _, r := range e.Refused {
+		workload := e.owners.OfPod(r.Pod)
+		if failing.Has(workload) {
+			continue
+		}
 		s := r.Service
+		if s == nil {
+			problems = append(problems, health.Problem{
+				Code: health.TargetPortRefused, Severity: health.Warning, Object: workload,
+				Message: fmt.Sprintf("hostPort %d leads to TCP port %d, on which the pod refuses connections", r.HostPort, r.Port),
+				Hint:    "set containerPort to " + listeningPortHint,
+			})
+			continue
+		}
 		// Generated Services often list ports of features that are turned off.
 		isGenerated := len(s.OwnerReferences) > 0 || isOfChart(s)
-		mayBeIntended := isGenerated && !r.AllPorts
-		if mayBeIntended || failing.Has(e.owners.OfPod(r.Pod)) {
+		if isGenerated && !r.AllPorts {
 			continue
 		}
 		p := health.Problem{
 			Code: health.TargetPortRefused, Severity: health.Warning, Object: workloads.Ref("Service", s),
 			Field:   fmt.Sprintf("spec.ports[%d].targetPort", r.Index),
 			Message: fmt.Sprintf("its ready pods refuse connections to TCP port %d", r.Port),
-			Hint: "set targetPort to the port on which the application listens, and let it listen on all addresses, not only on localhost; " +
-				`for a UDP port, add "protocol: UDP"`,
+			Hint:    "set targetPort to " + listeningPortHint,
 		}
 		if r.AllPorts {
 			p.Severity = health.Error
