@@ -92,6 +92,11 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		status.RestartCount = crashRuns
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}
 		status.LastTerminationState.Terminated = exit
+	case "failing its probe":
+		pod = podIn("crashing", name, now)
+		pod.Spec.Containers = []v1.Container{{Name: "c", LivenessProbe: &v1.Probe{}}}
+		pod.Status.ContainerStatuses[0].LastTerminationState.Terminated.ExitCode = 0
+		return pod
 	case "other-node":
 		pod.Spec.NodeName = "typo"
 		return pod

@@ -64,6 +64,9 @@ func diagnose(pod *v1.Pod) symptom {
 		if s := diagnoseContainer(&status); s.state != starting {
 			s.pod = pod.Name
 			s.container = containerKey(pod, status.Name)
+			if mayFailProbe(pod, &status) {
+				s.message += ", probably because its liveness or startup probe fails"
+			}
 			return s
 		}
 		runsUnready := status.State.Running != nil && !status.Ready
@@ -98,6 +101,16 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 		found.message = "container " + s.Name + " keeps running out of memory"
 	}
 	return found
+}
+
+// mayFailProbe reports whether a container that is down may have been stopped because of a probe. Its status does not say so.
+func mayFailProbe(pod *v1.Pod, s *v1.ContainerStatus) bool {
+	const bySIGKILL, bySIGTERM = 137, 143
+	exit := diagnosis.Container(s).Exit
+	wasStopped := exit != nil && exit.Reason != reason.OOMKilled && slices.Contains([]int32{0, bySIGKILL, bySIGTERM}, exit.ExitCode)
+	return wasStopped && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool {
+		return c.Name == s.Name && (c.LivenessProbe != nil || c.StartupProbe != nil)
+	})
 }
 
 // hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed.
