@@ -154,7 +154,7 @@ func (e *environment) reportChangedSettings() error {
 		return err
 	}
 	for _, d := range differences {
-		e.cfg.Progress("a setting has changed: the last start had " + d)
+		e.cfg.Progress("a setting has changed: before, the node ran with " + d)
 	}
 	e.log.Info("settings changed since the last start", "from", strings.Join(differences, "; "))
 

@@ -37,6 +37,7 @@ func TestCommandsNameAWorkload(t *testing.T) {
 	n.contains(n.exits(1, "top", "pods", "cahce"), "not found")
 	n.contains(n.holdfast("__complete", "top", "pods", "blog/"), "blog/cache")
 	n.contains(n.exits(1, "stop", "cache"), `part of the application "blog"`)
+	n.contains(n.exits(1, "restore", "blog"), "--application")
 	n.holdfast("restart", "cache")
 	const restarts = "jsonpath={.items[*].status.containerStatuses[0].restartCount}"
 	n.prints("1", "get", "pods", "-l", "app=cache", "-o", restarts)

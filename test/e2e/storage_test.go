@@ -211,7 +211,7 @@ func testLimitedDirectory(n *node) {
 	row := n.disk("default/small", lifecycle.StateReleased)
 	n.kubectl("delete", "pv", row.PV)
 	n.disk(row.Path, lifecycle.StateHeld)
-	n.wipe(row.Name, "yes", true, "is erased")
+	n.wipe(row.Name, "yes", true, "is deleted")
 	if err := absent(row.Path); err != nil {
 		n.t.Error(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -70,6 +71,8 @@ func hint(key manifest.Key, err error) string {
 		return ""
 	case apierrors.IsNotFound(err) && detailsOf(err).Kind == "namespaces":
 		return "add a Namespace document of that name"
+	case kindOf(key) == claimKind && strings.Contains(err.Error(), "can not be less than"):
+		return `a claim cannot shrink: put its former size back, which "holdfast kubectl get pvc" shows`
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err):
 		return "fix the document"
 	default:

@@ -63,7 +63,7 @@ func (g generator) sources(dir string) map[string]source {
 			path = filepath.Join(dir, path)
 		}
 		// The error omits the path, which may be a literal in the wrong list.
-		all[path] = source{env, g.errorAt(entry, "no such file; give a path relative to the kustomization")}
+		all[path] = source{env, g.errorAt(entry, "no such file; create it, or correct its path, which is relative to the kustomization")}
 	}
 	for i, entry := range g.FileSources {
 		add(fmt.Sprintf("files[%d]", i), fileOf(entry), false)

@@ -29,7 +29,8 @@ type remount struct{ from, to dataMount }
 // remountRemedy must not advise a copy into the volume. If the edit corrects an earlier typo, the volume has the
 // real data, and the container a new, empty database.
 const remountRemedy = "if the new mount is a mistake, correct it; if the program is to use the new path, name it in the container's arguments or environment; " +
-	"or, if the program will find its files there anyway, " + skipChecks + "; any edit erases the files that the container has outside its volumes"
+	"or, if the program will find its files there anyway, " + skipChecks +
+	"; if the old mount was the mistake, first save the files that the program has written outside the volume"
 
 // CheckMounts returns a problem for each volume with data that an edit moves to where its program is not known
 // to look. The program would start without its data, and write to a directory that is erased with the container.
@@ -57,7 +58,7 @@ func (c *Cluster) checkRemounts(ctx context.Context, e Edit, remounts []remount,
 			return nil, err
 		}
 		if !slices.ContainsFunc(known, r.reaches) {
-			f.hold(r.to.doc, "", fmt.Sprintf("volume %s would move from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
+			f.hold(r.to.doc, "", fmt.Sprintf("the mount of volume %q would change from %s to %s, but nothing tells container %s to look for its data there, so it may start empty",
 				r.to.Name, r.from.place(), r.to.place(), r.to.container.Name), remountRemedy)
 		}
 	}

@@ -115,7 +115,21 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	if len(incomplete) > 0 {
 		return Run{}, nil, errors.New("the repository lacks snapshots of each such backup: restore single claims with --claim, or leave some out with --exclude-claim")
 	}
-	return Run{}, nil, fmt.Errorf("no backup is as old as %s; the oldest is of %s", FormatTime(q.At), FormatTime(candidates[len(candidates)-1].Time))
+	return Run{}, nil, c.errTooEarly(q, candidates[len(candidates)-1])
+}
+
+// copyHint is the remedy if a claim was backed up under another name.
+const copyHint = "to fill a claim from the backup of another, run " +
+	`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`
+
+// errTooEarly explains that even the oldest run that matches a query is too new.
+func (c *Catalog) errTooEarly(q Query, oldest Run) error {
+	isEarlyEnough := func(r Run) bool { return r.Node == oldest.Node && !q.isTooNew(r) }
+	if !slices.ContainsFunc(c.runs, isEarlyEnough) {
+		return fmt.Errorf("no backup is as old as %s; the oldest is of %s", FormatTime(q.At), FormatTime(oldest.Time))
+	}
+	return fmt.Errorf(`the first backup of %s is of %s; earlier backups have other volumes, which "holdfast restore --list" shows; %s`,
+		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), copyHint)
 }
 
 // matching returns the runs of the query's node that have all of its claims.
@@ -156,9 +170,7 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		if q.AnyClaim {
 			wanted = strings.Join(q.Claims, " or ")
 		}
-		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; to fill a claim from the backup of another, run "+
-			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`,
-			wanted, strings.Join(sets.List(claims), ", "))
+		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; %s", wanted, strings.Join(sets.List(claims), ", "), copyHint)
 	}
 	return matching, nil
 }

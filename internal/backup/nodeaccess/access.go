@@ -132,7 +132,10 @@ func (a Access) copyStore(ctx context.Context, w io.Writer) error {
 		if err := a.Node.CheckLocal(); err != nil {
 			return err
 		}
-		pid, _ := a.Node.Running()
+		pid, running := a.Node.Running()
+		if !running {
+			return errors.New("the agent has exited meanwhile: repeat the command")
+		}
 		return fmt.Errorf("process %s is starting, stopping or copying the node: wait for it", pid)
 	}
 	return err

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
 )
 
@@ -95,6 +96,7 @@ func restartNamed(cmd *cobra.Command, g *global, namespace, arg string) error {
 	case health.Pod(target.Namespace, target.Name):
 		return restartPod(cmd, client, target.Namespace, target.Name)
 	case control.ApplicationObject(target.Name):
+		warnOfDeletedClaims(cmd, report, target.Name)
 		return restartApplication(cmd, client, target.Name)
 	default:
 		return restartWorkload(cmd, client, target, report.Pods)
@@ -138,6 +140,21 @@ func restartTarget(r *control.Report, arg, namespace string, confined bool) (hea
 		return target, fmt.Errorf("there is %w, and %w", err, errApp)
 	}
 	return target, err
+}
+
+// warnOfDeletedClaims names the claims whose deletion waits only for the present pods of an application.
+func warnOfDeletedClaims(cmd *cobra.Command, r *control.Report, name string) {
+	for _, app := range r.Applications {
+		if app.Name != name {
+			continue
+		}
+		for _, p := range appstatus.Of(r, app).Warnings {
+			if p.Code == health.ClaimDeleting {
+				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s: %s\n"+
+					"  The new pods do not get that data. If \"holdfast disks\" lists it as trash, \"holdfast disks undelete\" brings it back.\n", p.Object, p.Message)
+			}
+		}
+	}
 }
 
 func restartApplication(cmd *cobra.Command, client *control.Client, name string) error {

@@ -113,7 +113,8 @@ an empty store and applies the manifest directory to it.`,
 				want = 0
 			}
 			if len(args) != want {
-				return errors.New("name one backup, or give --empty; or, for a scheduled backup, give --repository, --latest or --at, and no file")
+				return errors.New("name one backup, or give --empty; or, for a scheduled backup, give --repository, --latest or --at, and no file; " +
+					"--application or --claim selects what to restore")
 			}
 			return nil
 		},
@@ -182,6 +183,9 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	source, err := backupSource(cmd, args[0], f.keyFile)
 	if err != nil {
 		return err
+	}
+	if _, err := os.Stat(source.File); source.File != "" && errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%w; to restore an application from a scheduled backup, use --application NAME --latest", err)
 	}
 	return f.restore(cmd, g, restore.Source{Source: source}, claims)
 }
@@ -292,7 +296,7 @@ func (f *restoreFlags) origin(instant time.Time) string {
 	}
 	text := "as of the backup of " + at.Local().Format(time.DateTime)
 	if lead := at.Sub(instant).Round(time.Second); lead > 0 {
-		text += fmt.Sprintf(" (read %s earlier)", lead)
+		text += fmt.Sprintf(" (the files were copied %s before that)", lead)
 	}
 	return text
 }

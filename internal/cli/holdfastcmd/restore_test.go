@@ -64,7 +64,7 @@ func TestRestoreMessages(t *testing.T) {
 	hint := scheduled.repository.withNestedHint(nested, &instance.Instance{Root: instance.DefaultRoot})
 	for _, test := range []struct{ got, want string }{
 		{file.origin(read), "as of 2027-01-05 11:55:08"},
-		{scheduled.origin(read), "as of the backup of 2027-01-05 11:55:11 (read 3s earlier)"},
+		{scheduled.origin(read), "as of the backup of 2027-01-05 11:55:11 (the files were copied 3s before that)"},
 		{scheduled.dryRunEnd(), "cannot be undone"},
 		{hint.Error(), "holdfast restic restore abc:/holdfast/host/srv/blog --target DIR"},
 	} {

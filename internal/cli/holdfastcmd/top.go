@@ -137,7 +137,8 @@ func newTopVolumes(g *global) *cobra.Command {
 		Long: `Shows the usage of each claim and scratch volume of each pod. SIZE is the size
 of a provisioned claim or an emptyDir's limit, and otherwise the filesystem's.
 FULL is used / (used + available), as in df. It exceeds 100% if a volume has
-outgrown a size that nothing enforces.
+outgrown a size that nothing enforces. "holdfast disks" also lists the claims
+that no running pod uses.
 
 -o wide adds the volumes of tokens, Secrets and ConfigMaps, inodes, and the
 method by which usage was measured:

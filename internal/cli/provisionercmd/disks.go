@@ -100,9 +100,9 @@ func newDisksWipe(h *host) *cobra.Command {
 a name or a path from that table, or the [NAMESPACE/]NAME of the claim that had the data.
 A disk or directory that is mounted, part of the system, or used by a claim is rejected.
 
-An entry of a discovery directory is wiped by its class's cleaner and then offered, and
-a directory volume is deleted; both continue if this command is interrupted. Any other disk
-is zeroed and verified by this command.`,
+The directory of an ordinary volume is deleted. A disk in a discovery directory is wiped, and
+is then available to new claims. The node finishes both even if you interrupt this command.
+Any other disk is overwritten with zeros, and this command must keep running until that is done.`,
 		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe default/db\n  holdfast disks wipe --yes /mnt/disks/ssd1",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {

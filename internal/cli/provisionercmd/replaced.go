@@ -62,6 +62,6 @@ func (h *host) wipeReplaced(cmd *cobra.Command, row DiskRow) error {
 	if err := gate.EraseReplaced(row.Name); err != nil {
 		return err
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is erased\n", row.Path)
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is deleted\n", row.Path)
 	return nil
 }

@@ -102,7 +102,7 @@ func followWipe(cmd *cobra.Command, client *controlsocket.Client, path string) e
 		e, err := entryAt(cmd.Context(), client, path)
 		switch {
 		case errors.Is(err, errNoEntry) && claimdata.VolumeAt(path) != "":
-			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is erased\n", path)
+			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is deleted\n", path)
 			return nil
 		case err != nil:
 			return err

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -120,10 +121,15 @@ func (p Pool) SwapDeleted(name, deleted string, r Record, as string, period time
 	return p.Resize(name, size)
 }
 
+const replacedInfix = "-replaced-"
+
+// IsReplaced reports whether a deleted volume has the data that a restore, an import or an undeletion has replaced.
+func IsReplaced(name string) bool { return strings.Contains(VolumeName(name), replacedInfix) }
+
 // replacedName returns an unused name among the deleted volumes for the replaced data of a volume.
 func (p Pool) replacedName(name string) string {
 	for stamp := time.Now().Unix(); ; stamp++ {
-		if as := fmt.Sprintf("%s-replaced-%d", VolumeName(name), stamp); !exists(p.deleted(as)) {
+		if as := fmt.Sprintf("%s%s%d", VolumeName(name), replacedInfix, stamp); !exists(p.deleted(as)) {
 			return as
 		}
 	}

@@ -147,6 +147,8 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 		return lifecycle.StateBound, "adopted; " + describeLimit(&dirpool.Volume{})
 	case v.purging || v.dir == nil || s == discard:
 		return lifecycle.StateCleaning, "it is being deleted"
+	case v.deleted && dirpool.IsReplaced(v.dirName):
+		return lifecycle.StateTrash, "replaced by other data, and retained until " + expiry(v.dir).Format(time.DateTime)
 	case v.deleted:
 		return lifecycle.StateTrash, "deleted; it can be undeleted until " + expiry(v.dir).Format(time.DateTime)
 	case s == relocate:
