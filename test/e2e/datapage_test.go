@@ -21,6 +21,7 @@ func TestDataRecipes(t *testing.T) {
 	for _, client := range []string{"psql", "pg_dump", "pg_dumpall"} {
 		maps.Copy(image.Files, programFiles(t, map[string]string{bin + "/" + client: bin + "/" + client}))
 	}
+	maps.Copy(image.Files, programFiles(t, map[string]string{"/bin/cat": hostProgram(t, "cat")}))
 	r.importImage(image)
 	r.mustShell("cp -r ../../examples/db " + n.root + "/manifests")
 
@@ -37,6 +38,13 @@ func TestDataRecipes(t *testing.T) {
 	}
 	query("default", "db", "create table orders as select 'teapot' as item", "SELECT 1")
 	r.holdfast("backup", "--now")
+
+	const rules = "/var/lib/postgresql/data/pg_hba.conf"
+	r.kubectl("exec", "deployment/db", "--", "sh", "-c", "echo damaged >"+rules)
+	oneFile := strings.Join(r.section(page, "Getting one file back"), "\n")
+	r.wantOutput(r.mustShell(oneFile), "in snapshot")
+	r.fails("set +e\n"+strings.Replace(oneFile, "db/pg_hba.conf", "db/mistyped", 1), "not found")
+	r.wantOutput(r.kubectl("exec", "deployment/db", "--", "cat", rules), "trust")
 
 	copying := r.section(page, "Trying something on a copy")
 	r.mustShell(copying[0])
@@ -58,6 +66,11 @@ func TestDataRecipes(t *testing.T) {
 	r.holdfast("stop", "db17")
 	archive := r.home + "/db.tar.gz"
 	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pg_stat")
+
+	// Without the stop, the claim lasts until the next restart.
+	r.kubectl("delete", "pvc", "db", "--wait=false")
+	r.awaitOutput("status -o json", "ClaimDeleting")
+	r.wantOutput(r.holdfast("restart", "db"), "is being deleted", "holdfast disks undelete")
 }
 
 // TestRemovalRecipe runs the commands of docs/change/pruning.md as scripts, so "disks undelete" and "disks wipe" may
