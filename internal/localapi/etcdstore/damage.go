@@ -159,11 +159,14 @@ func walDir(dir string) string { return filepath.Join(memberDir(dir), "wal") }
 // DatabaseFile returns the database of the store in dir. After a crash it may lag behind the log.
 func DatabaseFile(dir string) string { return filepath.Join(memberDir(dir), "snap", "db") }
 
-// openError explains why the store in dir cannot be opened, with the remedy. A full disk is
+// openError explains why the store in dir cannot be opened, with the remedy. A full disk and a lock are
 // reported separately, because the store is intact and must not be replaced.
 func openError(dir string, err error) error {
 	if noSpaceLeft(err) {
 		return fmt.Errorf("%w: the store in %s cannot start: %w (free some space and start again; nothing is lost)", ErrDiskFull, dir, err)
+	}
+	if strings.Contains(err.Error(), "file already locked") { // etcd retains only the message
+		return fmt.Errorf("%w: %s: %w (start again; nothing is lost)", ErrLocked, dir, err)
 	}
 	return &DamageError{Dir: dir, Cause: err}
 }

@@ -96,6 +96,9 @@ func startExisting(ctx context.Context, cfg Config) (*Store, error) {
 	if err := checkFiles(cfg.Dir); err != nil {
 		return nil, openError(cfg.Dir, err)
 	}
+	if err := awaitLogUnlocked(ctx, cfg.Dir); err != nil {
+		return nil, err
+	}
 	return startEtcd(ctx, cfg)
 }
 
