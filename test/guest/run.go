@@ -71,7 +71,7 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 			}
 			return result, nil
 		case <-timer.C:
-			return Result{}, m.withConsole(fmt.Errorf("the machine hangs during %q: %w", strings.Join(c.Argv, " "), m.CutPower()))
+			return Result{}, m.withConsole(errors.Join(fmt.Errorf("the machine hangs during %q", strings.Join(c.Argv, " ")), m.CutPower()))
 		case <-ctx.Done():
 			return Result{}, errors.Join(ctx.Err(), m.CutPower())
 		}
@@ -131,7 +131,7 @@ func (m *Machine) ShutDown() error {
 			}
 			return nil
 		case <-timer.C:
-			return m.withConsole(fmt.Errorf("the machine did not shut down within %v: %w", bootTimeout, m.CutPower()))
+			return m.withConsole(errors.Join(fmt.Errorf("the machine did not shut down within %v", bootTimeout), m.CutPower()))
 		}
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
@@ -32,6 +34,10 @@ func work(ctx context.Context) error {
 
 // serve handles the requests on the serial port, until one is for a reboot.
 func serve(ctx context.Context, reboot func(context.Context) error) error {
+	// A machine that runs out of memory drops the code of all programs, and the heartbeat must go on.
+	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
+		return fmt.Errorf("lock the memory: %w", err)
+	}
 	port, err := openPort()
 	if err != nil {
 		return err
