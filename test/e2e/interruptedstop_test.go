@@ -3,8 +3,10 @@
 package e2e
 
 import (
+	"bufio"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -44,4 +46,30 @@ func TestInterruptedStop(t *testing.T) {
 	n.awaitState("db", "Stopped", "")
 	n.holdfast("start", "db")
 	awaitPod()
+}
+
+func TestInterruptedRestart(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT} {
+		old := n.report().PID
+		cmd := exec.CommandContext(t.Context(), holdfastBin, "--root-dir", n.root, "restart")
+		cmd.Stderr = t.Output()
+		stdout, err := cmd.StdoutPipe()
+		testkit.Must(t, err)
+		testkit.Must(t, cmd.Start())
+		for lines := bufio.NewScanner(stdout); lines.Scan(); {
+			if strings.HasPrefix(lines.Text(), "stopping process") {
+				break
+			}
+		}
+		testkit.Must(t, stdout.Close())
+		testkit.Must(t, cmd.Process.Signal(signal))
+
+		_ = cmd.Wait() // It fails once it has started the agent, because it cannot show the progress.
+		n.awaitOutput("status", "is ready")
+		if r := n.report(); !r.Ready || r.PID == old {
+			t.Errorf("%v: got process %d, ready %v; want a successor of %d", signal, r.PID, r.Ready, old)
+		}
+	}
 }

@@ -19,7 +19,7 @@ import (
 // An Edit replaces the objects of an application.
 type Edit struct {
 	Before, After []manifest.Document
-	// Others are the objects of other applications, and static pods. Their pods may use the application's
+	// Others are the workloads of other applications, and static pods. They may use the application's
 	// ConfigMaps and Secrets.
 	Others []manifest.Document
 	// Expected are documents of other applications that count as applied, in a preview.

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -64,6 +67,23 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	return s.replaceAgent(ctx, in, pid, cfg, f)
 }
 
+// surviveInterruption lets the process outlast its terminal and one Ctrl-C, until release is called. Either could
+// otherwise leave the node without an agent.
+func (s Supervisor) surviveInterruption(ctx context.Context) (release func()) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, unix.SIGHUP, unix.SIGPIPE)
+	interrupted, stop := signal.NotifyContext(ctx, unix.SIGINT)
+	cancelNote := context.AfterFunc(interrupted, func() {
+		stop()
+		fmt.Fprintln(s.Err, "finishing the restart; a second Ctrl-C may leave the agent stopped")
+	})
+	return func() {
+		cancelNote()
+		stop()
+		signal.Stop(hangups)
+	}
+}
+
 // replaceAgent replaces the process pid with an agent for cfg. If that agent fails to start, it starts an
 // agent with the previous settings.
 func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid int, cfg nodeconfig.Config, f *upflags.Flags) error {
@@ -81,6 +101,7 @@ func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid
 		env = old
 	}
 
+	defer s.surviveInterruption(ctx)()
 	if err := s.stopAgent(ctx, in, pid); err != nil {
 		return err
 	}
