@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -24,7 +25,7 @@ func (p plan) knownObjects() []manifest.Document {
 // mayHarm reports whether the plan of a first revision needs a check.
 func (p plan) mayHarm(cluster *rollout.Cluster, others []manifest.Document) bool {
 	edit := rollout.Edit{After: p.knownObjects(), Others: others}
-	return !rollout.SkipsPreflight(p.to.Documents) && (len(p.relatives) > 0 || edit.MayCopy() || len(cluster.CheckPorts(edit)) > 0)
+	return !rollout.SkipsPreflight(p.to.Documents) && (len(p.relatives) > 0 || edit.MayCopy() || cluster.NeedsPorts(edit))
 }
 
 // relativesOf returns the active revisions that install one of the charts among docs.
@@ -66,9 +67,11 @@ func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifes
 	for _, d := range (rollout.Edit{Before: p.to.Documents, After: p.firstObjects}).Added() {
 		edit.Rendered.Insert(d.Key)
 	}
-	if p.problems, err = c.cfg.Cluster.CheckCopies(ctx, edit); err != nil {
+	copies, errCopies := c.cfg.Cluster.CheckCopies(ctx, edit)
+	conflicts, errPorts := c.cfg.Cluster.CheckPorts(ctx, edit)
+	p.problems = slices.Concat(copies, conflicts)
+	if err := cmp.Or(errCopies, errPorts); err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
 	}
-	p.problems = append(p.problems, c.cfg.Cluster.CheckPorts(edit)...)
 	return p
 }

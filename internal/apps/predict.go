@@ -1,9 +1,14 @@
 package apps
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -11,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
-// A Prediction is a change of one application that the node would hold.
+// A Prediction is a change of one application that the node would hold, or that the API would reject.
 type Prediction struct {
 	Problems []manifest.Problem
 	// Blocked are the objects that would be left as they are.
@@ -35,25 +40,69 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 			}
 		}
 		unchanged := len(edit.Changed())+len(edit.Added())+len(edit.Removed()) == 0
-		if unchanged || len(edit.Before) == 0 || rollout.SkipsPreflight(app.Documents) {
+		if unchanged || rollout.SkipsPreflight(app.Documents) {
 			continue
 		}
+		if len(edit.Before) == 0 {
+			rejected, err := withoutNamespace(ctx, cluster, after, all)
+			if err != nil {
+				return nil, fmt.Errorf("check %s: %w", app.Name, err)
+			}
+			predictions = append(predictions, rejected...)
+		}
 
-		findings, err := cluster.Check(ctx, edit)
+		problems, err := predictHold(ctx, cluster, edit)
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
-		moved, err := cluster.CheckMounts(ctx, edit)
-		if err != nil {
-			return nil, fmt.Errorf("check %s: %w", app.Name, err)
-		}
-		prediction := Prediction{Problems: slices.Concat(moved, findings.All())}
+		prediction := Prediction{Problems: problems}
 		for _, d := range slices.Concat(edit.Before, app.Documents) {
 			prediction.Blocked = append(prediction.Blocked, d.Key)
 		}
 		if len(prediction.Problems) > 0 {
 			predictions = append(predictions, prediction)
 		}
+	}
+	return predictions, nil
+}
+
+// predictHold returns why the node would hold an edit.
+func predictHold(ctx context.Context, cluster *rollout.Cluster, edit rollout.Edit) ([]manifest.Problem, error) {
+	if len(edit.Before) == 0 {
+		return cluster.CheckPorts(ctx, edit)
+	}
+	findings, err := cluster.Check(ctx, edit)
+	if err != nil {
+		return nil, err
+	}
+	moved, err := cluster.CheckMounts(ctx, edit)
+	return slices.Concat(moved, findings.All()), err
+}
+
+// withoutNamespace predicts a problem for each namespace of docs that neither exists nor would be created by all.
+func withoutNamespace(ctx context.Context, cluster *rollout.Cluster, docs, all []manifest.Document) ([]Prediction, error) {
+	var predictions []Prediction
+	seen := sets.New(metav1.NamespaceNone)
+	for _, d := range docs {
+		name := d.Key.Namespace
+		mayCreate := func(other manifest.Document) bool {
+			isNamespace := other.Key == manifest.Key{Kind: "Namespace", Name: name}
+			return isNamespace || (helmchart.IsDocument(other) && bytes.Contains(other.Written, []byte(name)))
+		}
+		if seen.Has(name) {
+			continue
+		}
+		seen.Insert(name)
+
+		_, err := cluster.Client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
+		if err == nil || slices.ContainsFunc(all, mayCreate) {
+			continue
+		}
+		if !apierrors.IsNotFound(err) {
+			return nil, err
+		}
+		problem := d.Problem(manifest.ReasonNotApplied, "metadata.namespace", fmt.Sprintf("namespace %q does not exist", name), "add a Namespace document of that name")
+		predictions = append(predictions, Prediction{Problems: []manifest.Problem{problem}})
 	}
 	return predictions, nil
 }

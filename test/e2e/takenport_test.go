@@ -24,9 +24,13 @@ func TestEditTakesNoPortFromAnotherApplication(t *testing.T) {
 	serves("web", 81)
 	publish("news", 82)
 	serves("news", 82)
+	n.holdfast("wait", "web")
 
 	const conflict = "TCP port 82 of the host is already used by Service default/news"
-	n.write("wiki.yaml", server("wiki", "ports: [{containerPort: 8080, hostPort: 82}]", ""))
+	wiki, draft := server("wiki", "ports: [{containerPort: 8080, hostPort: 82}]", ""), t.TempDir()+"/wiki.yaml"
+	writeFile(t, draft, wiki+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: wiki, namespace: prod}}\n")
+	n.awaitOutput("diff "+draft, conflict, `namespace "prod" does not exist`)
+	n.write("wiki.yaml", wiki)
 	n.awaitState("wiki", "Held", conflict)
 	n.remove("wiki.yaml")
 	publish("web", 82)
@@ -34,8 +38,23 @@ func TestEditTakesNoPortFromAnotherApplication(t *testing.T) {
 	serves("web", 81)
 	serves("news", 82)
 
-	// Two applications can swap their ports.
 	publish("news", 81)
+	n.awaitState("news", "Held", "already used by Service default/web")
+	publish("news", 83)
 	serves("web", 82)
+	publish("news", 81)
 	serves("news", 81)
+	n.contains(n.exits(1, "rollback", "web"), "already used by Service default/news")
+
+	n.write("host.yaml", server("host", "", "hostNetwork: true"))
+	serves("", 8080)
+	publish("web", 8080)
+	n.awaitState("web", "Held", "already used by demo (process")
+
+	n.write("wiki.yaml", server("wiki", "ports: [{containerPort: 8080, hostPort: 84}]", ""))
+	serves("wiki", 84)
+	n.write("blog.yaml", server("blog", "ports: [{containerPort: 8080, hostPort: 84}]", ""))
+	n.awaitState("blog", "Held", "already used by Deployment default/wiki")
+	n.holdfast("stop", "wiki")
+	serves("blog", 84)
 }

@@ -67,7 +67,11 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	if f.Problems, err = c.CheckCopies(ctx, e); err != nil {
 		return Findings{}, err
 	}
-	f.Problems = append(f.Problems, c.CheckPorts(e)...)
+	conflicts, err := c.CheckPorts(ctx, e)
+	if err != nil {
+		return Findings{}, err
+	}
+	f.Problems = append(f.Problems, conflicts...)
 	for _, r := range rejections {
 		f.addRejection(e, r, s)
 	}

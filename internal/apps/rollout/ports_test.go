@@ -16,10 +16,12 @@ func TestCheckPorts(t *testing.T) {
 	news := service("news", "80", "")
 	on80, on81 := service("web", "80", ""), service("web", "81", "")
 	internal := strings.Replace(on80, "LoadBalancer", "ClusterIP", 1)
+	tool := strings.ReplaceAll(published("80"), "web", "tool")
 	const address = "loadBalancerIP: 192.0.2.1"
 
 	for name, tc := range map[string]struct {
 		other, before, after string
+		listening            []string // the addresses on which a process has port 90
 		cluster              Cluster
 		held                 bool
 	}{
@@ -29,6 +31,13 @@ func TestCheckPorts(t *testing.T) {
 		"an edited hostPort":           {other: news, before: published("81"), after: published("80"), held: true},
 		"a new application's hostPort": {other: news, after: published("80"), held: true},
 		"a new application's Service":  {other: news, after: on80},
+		"a Service on a hostPort":      {other: tool, before: on81, after: on80, held: true},
+		"two hostPorts":                {other: tool, after: published("80"), held: true},
+		"it runs already":              {other: tool + "\n---\n" + published("80"), after: published("80")},
+		"a Service on a process":       {other: news, listening: []string{""}, before: on81, after: service("web", "90", ""), held: true},
+		"a hostPort on a process":      {other: news, listening: []string{""}, after: published("90"), held: true},
+		"a local stub":                 {other: news, listening: []string{"127.0.0.53"}, after: published("90")},
+		"its own process":              {other: news, listening: []string{""}, before: web("web:1", "", "hostNetwork: true"), after: published("90")},
 		"a free port":                  {other: news, before: on80, after: on81},
 		"the conflict exists already":  {other: news, before: on80, after: service("renamed", "80", "")},
 		"another protocol":             {other: news, before: on81, after: service("web", "80, protocol: UDP", "")},
@@ -41,11 +50,15 @@ func TestCheckPorts(t *testing.T) {
 		"another controller":           {other: news, before: on81, after: on80, cluster: Cluster{NoLoadBalancer: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			edit := Edit{Others: parse(t, tc.other), After: parse(t, tc.after)}
+			edit := Edit{After: parse(t, tc.after)}
 			if tc.before != "" {
 				edit.Before = parse(t, tc.before)
 			}
-			if got := tc.cluster.CheckPorts(edit); (len(got) > 0) != tc.held {
+			used := tc.cluster.portsOf(parse(t, tc.other)...)
+			for _, address := range tc.listening {
+				used = append(used, portUse{protocol: "TCP", number: 90, address: address, process: "httpd"})
+			}
+			if got := tc.cluster.checkPorts(edit, used); (len(got) > 0) != tc.held {
 				t.Errorf("got %v, want a problem: %v", got, tc.held)
 			}
 		})
