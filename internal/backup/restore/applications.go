@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,7 +147,7 @@ func (f filling) whileStopped(ctx context.Context, apps []string, restore func()
 		}()
 		f.Progress.Step("stopping application " + name)
 		if err := agent.StopApplication(ctx, name); err != nil {
-			return fmt.Errorf("stop application %s: %w", name, err)
+			return fmt.Errorf("stop application %s: %w; its data is unchanged", name, cmp.Or(context.Cause(ctx), err))
 		}
 	}
 	return restore()

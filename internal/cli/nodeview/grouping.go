@@ -24,7 +24,7 @@ func printGroups(w io.Writer, groups []control.Group, format cli.Format) {
 		}
 		line := fmt.Sprintf("Application %s: %s in %s", g.Name, count(len(g.Objects), "object"), files)
 		if len(g.HeldBy) > 0 {
-			line += "; held by " + strings.Join(g.HeldBy, ", ")
+			line += "; not applied because of an error in " + strings.Join(g.HeldBy, ", ")
 		}
 		fmt.Fprintln(w, cli.Visible(line))
 		if format == cli.Wide {
