@@ -40,6 +40,7 @@ type plan struct {
 	undoes bool
 	// These are the fields of the same names in [rollout.Edit].
 	requested, hasFailed, neverWorked bool
+	stopped                           []manifest.Document
 	// For a first revision, relatives are the applications with the same chart, and firstObjects are what it renders.
 	relatives    []helmchart.Version
 	firstObjects []manifest.Document
@@ -74,6 +75,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		}
 	}
 	p.edit.Others = others
+	p.edit.Stopped = p.stopped
 	p.edit.RestartOnChange = c.cfg.RestartOnChange
 	if rollout.SkipsPreflight(p.to.Documents) {
 		// Without a pull, it is unknown whether a tag still names the image that was rolled back.
@@ -219,6 +221,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.cancel = cancel
 	k.result = result
 
+	k.plan.stopped = c.stoppedObjects(a)
 	k.plan.hasFailed = a.Phase == revision.Failed
 	k.plan.neverWorked = k.plan.hasFailed && a.Fallback == nil
 	p, others := k.plan, c.others(a, k.plan)

@@ -80,6 +80,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		}
 		p = c.planReturn(a, good)
 		p.requested = true
+		p.stopped = c.stoppedObjects(a)
 		p.hasFailed = a.Phase == revision.Failed
 		if a.IsEquivalent(good) {
 			return fmt.Errorf("it already runs the objects and images of revision %d", good.Number)

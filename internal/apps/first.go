@@ -63,7 +63,7 @@ func (c *Controller) evaluateFirst(ctx context.Context, p plan, others []manifes
 		p.firstObjects = rendered.After
 	}
 
-	edit := rollout.Edit{After: p.knownObjects(), Others: slices.Concat(others, related), Rendered: sets.New[manifest.Key]()}
+	edit := rollout.Edit{After: p.knownObjects(), Others: slices.Concat(others, related), Stopped: p.stopped, Rendered: sets.New[manifest.Key]()}
 	for _, d := range (rollout.Edit{Before: p.to.Documents, After: p.firstObjects}).Added() {
 		edit.Rendered.Insert(d.Key)
 	}

@@ -283,6 +283,8 @@ func (a *application) view(f revision.Facts) control.Application {
 	view.Files = sets.List(files)
 
 	switch {
+	case state == revision.Paused && f.Stopping:
+		view.Message = errStopping.Error()
 	case state == revision.Held && f.Invalid:
 		view.Message = a.source.Invalid[0] + " is invalid"
 	case state == revision.Held:

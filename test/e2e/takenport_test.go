@@ -55,6 +55,15 @@ func TestEditTakesNoPortFromAnotherApplication(t *testing.T) {
 	serves("wiki", 84)
 	n.write("blog.yaml", server("blog", "ports: [{containerPort: 8080, hostPort: 84}]", ""))
 	n.awaitState("blog", "Held", "already used by Deployment default/wiki")
+
+	// A stopped application retains its port.
 	n.holdfast("stop", "wiki")
+	publish("web", 84)
+	n.awaitState("web", "Held", "already used by Deployment default/wiki")
+	n.holdfast("start", "wiki")
+	serves("wiki", 84)
+
+	publish("web", 82)
+	n.remove("wiki.yaml")
 	serves("blog", 84)
 }

@@ -263,7 +263,7 @@ func (c *Cluster) checkClaims(ctx context.Context, e Edit, f *Findings) error {
 		slices.SortFunc(keys, func(a, b manifest.Key) int { return strings.Compare(a.Name, b.Name) })
 		for _, key := range keys {
 			f.hold(d, "", fmt.Sprintf("it would start on the empty claim %s, while %s", claimNames(key), e.locateData(d, key, left)),
-				"give the claim its old name and namespace; or stop the application, create the new claim, "+
+				"give the claim its old name and namespace; or stop the application, create the new claim and its namespace with holdfast kubectl apply, "+
 					"copy the data with holdfast volume export OLD | holdfast volume import NEW, and start it; to start empty, "+skipChecks)
 		}
 	}

@@ -72,7 +72,8 @@ func (c *Cluster) CheckPorts(ctx context.Context, e Edit) ([]manifest.Problem, e
 	if err != nil {
 		return nil, err
 	}
-	return c.checkPorts(e, slices.Concat(ofObjects, ofProcesses)), nil
+	// A stopped application has no workloads in the API, and needs its ports when it starts again.
+	return c.checkPorts(e, slices.Concat(ofObjects, ofProcesses, c.portsOf(e.Stopped...))), nil
 }
 
 func (c *Cluster) checkPorts(e Edit, used []portUse) []manifest.Problem {
@@ -102,7 +103,7 @@ func (c *Cluster) checkPorts(e Edit, used []portUse) []manifest.Problem {
 		d := e.After[slices.IndexFunc(e.After, func(d manifest.Document) bool { return ObjectOf(d.Key) == use.object })]
 		holder := cmp.Or(foreign[i].process, foreign[i].object.String())
 		f.hold(d, "", fmt.Sprintf("%s port %d of the host is already used by %s", use.protocol, use.number, holder),
-			"choose another port, or free this one; to swap two ports, first move one of them to a third")
+			"choose another port, or free this one, which stopping an application does not; to swap two ports, first move one of them to a third")
 	}
 	return f.Problems
 }

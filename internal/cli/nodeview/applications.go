@@ -87,7 +87,7 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 	if app.Stopped {
 		field("Stopped", `until "holdfast start `+shellword.Quote(app.Name)+`"`)
 	}
-	if app.State == appstatus.Paused {
+	if app.State == appstatus.Paused && app.Message == "" { // With a message, it is being stopped.
 		field("Paused", `until "holdfast resume `+shellword.Quote(app.Name)+`"`)
 	}
 
