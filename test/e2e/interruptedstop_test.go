@@ -32,6 +32,7 @@ func TestInterruptedStop(t *testing.T) {
 		cmd.Stderr = t.Output()
 		testkit.Must(t, cmd.Start())
 		n.awaitOutput("kubectl get pod "+pod+" -o json", "deletionTimestamp")
+		n.awaitOutput("status db", "it is being stopped")
 		testkit.Must(t, cmd.Process.Signal(syscall.SIGHUP))
 		if cmd.Wait() == nil {
 			t.Fatalf("%s has succeeded", args[0])
@@ -51,7 +52,7 @@ func TestInterruptedStop(t *testing.T) {
 func TestInterruptedRestart(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT} {
+	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM} {
 		old := n.report().PID
 		cmd := exec.CommandContext(t.Context(), holdfastBin, "--root-dir", n.root, "restart")
 		cmd.Stderr = t.Output()

@@ -97,7 +97,7 @@ func Differences(last, next Config) ([]string, error) {
 		switch {
 		case lastValue == nextValue:
 		case strings.Contains(lastValue+nextValue, "{"): // a section is long, and may contain credentials
-			out = append(out, fmt.Sprintf("other values under %q", name))
+			out = append(out, "different settings in the section "+name)
 		default:
 			out = append(out, fmt.Sprintf("%s %s, not %s", name, lastValue, nextValue))
 		}

@@ -67,12 +67,12 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	return s.replaceAgent(ctx, in, pid, cfg, f)
 }
 
-// surviveInterruption lets the process outlast its terminal and one Ctrl-C, until release is called. Either could
+// surviveInterruption lets the process outlast its terminal and one SIGINT or SIGTERM, until release is called. Each could
 // otherwise leave the node without an agent.
 func (s Supervisor) surviveInterruption(ctx context.Context) (release func()) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, unix.SIGHUP, unix.SIGPIPE)
-	interrupted, stop := signal.NotifyContext(ctx, unix.SIGINT)
+	interrupted, stop := signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM)
 	cancelNote := context.AfterFunc(interrupted, func() {
 		stop()
 		fmt.Fprintln(s.Err, "finishing the restart; a second Ctrl-C may leave the agent stopped")
