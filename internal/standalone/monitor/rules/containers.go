@@ -136,6 +136,9 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		if strings.Contains(exit.Message, "OOM-killed") { // runc's words
 			p.Hint = memoryRemedy(pod)
 		}
+		if strings.Contains(exit.Message, "/run/secrets/kubernetes.io") {
+			p.Hint = `Kubernetes mounts a token below /run/secrets: add "automountServiceAccountToken: false" to the pod's spec, or choose another mountPath`
+		}
 	case failed && record.EndedBy != journal.Itself && record.EndedBy != journal.Signal:
 		p.Message = "container " + s.Name + " " + record.Cause
 		p.Hint = e.describePod(pod)

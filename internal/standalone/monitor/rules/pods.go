@@ -336,6 +336,6 @@ func unschedulableHint(message string) string {
 	case strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found"):
 		return "create the claim, or correct the pod's claimName; Helm creates a chart's deleted claim at the next upgrade"
 	default:
-		return "check the pod's requests, node selector, tolerations and claims"
+		return "check the pod's requests, host ports, node selector, tolerations and claims"
 	}
 }

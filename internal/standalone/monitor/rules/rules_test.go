@@ -185,6 +185,14 @@ func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 	}
 }
 
+func TestRemedyForSecretsAtComposesPath(t *testing.T) {
+	const exit = `reason: StartError, exitCode: 128, message: "mkdirat /rootfs/run/secrets/kubernetes.io: read-only file system"`
+	status := container("restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {" + exit + "}}")
+	if got := Evaluate(input(t, pod("p", "", status)))[0].Hint; !strings.Contains(got, "automountServiceAccountToken") {
+		t.Errorf("got %q, want the field that frees the path", got)
+	}
+}
+
 func TestMemoryRemedyNamesVolume(t *testing.T) {
 	for _, exit := range []string{
 		"reason: OOMKilled, exitCode: 137",
