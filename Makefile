@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.6.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.7.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
 	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
@@ -24,7 +24,7 @@ LINT        := $(BIN)/tools/golangci-lint
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0)
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -51,8 +51,8 @@ up: deps $(BIN)/holdfast runtime ## install what is missing, build, and start a 
 	@command -v holdfast >/dev/null || ln -sfv $(abspath $(BIN))/holdfast $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing
-	@./test/runner/run unit smoke
+test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector)
+	@./test/runner/run $(if $(filter-out 0,$(RACE)),unit,plain) smoke
 
 deps: ## install the packages that a build and a node need
 	@./hack/deps
@@ -134,7 +134,7 @@ test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) #
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race test-skew faults ageing silence lifetime fuzz guest-arm64 guest-small conformance
+	@$(MAKE) -k -j1 race test-skew faults ageing long silence lifetime fuzz guest-arm64 guest-small conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -169,6 +169,9 @@ lifetime: $(needs-lifetime) ## an operator's steps and accidents in random order
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
+
+long: $(needs-integration) $(needs-guest) ## the request budgets, and every memory leak in a guest (root)
+	@./test/runner/run long
 
 silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check that a healthy, busy node sends no notification for an hour (root)
 	@./test/runner/run silence
@@ -295,9 +298,12 @@ $(BIN)/tools/v0.4.0:
 $(BIN)/tools/v0.5.0:
 	@./hack/build-release $(@F) 484c324f $@
 
+$(BIN)/tools/v0.6.0:
+	@./hack/build-release $(@F) 5387235e $@
+
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.5.0
+$(BIN)/tools/released: $(BIN)/tools/v0.6.0
 $(BIN)/tools/first-release $(BIN)/tools/released:
 	@rm -rf $@ && ln -s $(<F) $@
 
@@ -340,4 +346,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-skew test-soak faults ageing silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-skew test-soak faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

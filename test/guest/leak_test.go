@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -20,15 +21,18 @@ const (
 )
 
 // TestLeaks exhausts the memory of a node that has default settings. Beside each leak runs a steady application
-// that is larger, so the kernel would kill that application first.
+// that is larger, so the kernel would kill that application first. Only the soak tier has more than two leaks.
 func TestLeaks(t *testing.T) {
 	t.Run("512MiB", func(t *testing.T) {
 		newLeakNode(t, 512).slowLeak("slow")
 	})
 	t.Run("1GiB", func(t *testing.T) {
 		n := newLeakNode(t, 1024)
-		n.slowLeak("slow")
 		n.fastLeak("fast")
+		if !testkit.Soak {
+			return
+		}
+		n.slowLeak("slow")
 		n.leakBetweenChecks("unseen")
 
 		n.addSwapFile()
@@ -38,6 +42,9 @@ func TestLeaks(t *testing.T) {
 		sh(t, n.m, fmt.Sprintf("swapoff /swap; modprobe zram; echo %dM >/sys/block/zram0/disksize; mkswap /dev/zram0; swapon /dev/zram0", swapMiB))
 		n.slowLeak("slow-zram")
 	})
+	if !testkit.Soak {
+		return
+	}
 	t.Run("4GiB", func(t *testing.T) {
 		n := newLeakNode(t, 4096)
 		n.slowLeak("slow")
