@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -89,6 +90,8 @@ type Controller struct {
 	calls   chan func(context.Context)
 	imports imports
 	running sync.WaitGroup
+
+	declarations atomic.Pointer[writers.Declarations]
 
 	reported broadcast // fires after each update of views
 
@@ -172,6 +175,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		return err
 	}
 	c.publishPins()
+	c.publishDeclarations()
 
 	var chartsReconciled, valuesChanged <-chan struct{}
 	if c.cfg.Charts != nil {

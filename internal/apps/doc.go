@@ -6,7 +6,7 @@
 //	revision                             chooses the next step of each: the state machine and its store
 //	rollout, pinning                     check a change, resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
-//	lineage                              finds the pods that a new pod replaces
+//	writers                              lets only one server write some data
 //	manifestdiff                         previews a change
 //
 // Only the state machine chooses a revision; the applier and Helm converge on it. The outcome of a change
@@ -19,7 +19,7 @@
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
-//	publish.go      what is applied, frozen and retained
+//	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine

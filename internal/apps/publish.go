@@ -26,6 +26,7 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	}
 
 	c.publishPins() // before any pod of a new revision can exist
+	c.publishDeclarations()
 	c.cfg.Applier.Update(desired)
 	if c.cfg.Charts != nil {
 		c.cfg.Charts.Update(all, desiredReleases(apps), desired.Prune)

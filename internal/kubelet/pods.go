@@ -43,7 +43,7 @@ type podGroup struct {
 	freezer  *freezer.Freezer
 	mirrors  *mirror.Manager
 	journal  *journal.Recorder
-	gate     *succession.Gate // see Kubelet.WaitForPredecessors; may be nil
+	gate     *succession.Gate // see Kubelet.GuardData; may be nil
 
 	dirs         *poddir.Dirs
 	pullRecords  *pullauth.Store

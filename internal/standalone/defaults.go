@@ -39,6 +39,15 @@ func (e *environment) restartsOnChange() bool {
 	return ptr.Deref(e.cfg.RestartOnChange, e.in.Defaults >= instance.RestartDefaults)
 }
 
+// allowsOneWriter reports whether a server waits while another runs the same program on its data. It returns nil
+// for an upgraded node without the setting, where that depends on the workloads.
+func (e *environment) allowsOneWriter() *bool {
+	if e.cfg.OneWriter == nil && e.in.Defaults >= instance.WriterDefaults {
+		return new(true)
+	}
+	return e.cfg.OneWriter
+}
+
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:
 // it falls when a pod reads large files, yet can stay above the default threshold until the OOM killer runs.
 func (e *environment) memoryModel() hoststats.MemoryModel {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
@@ -102,11 +103,11 @@ func claimPathsOf(volumes []v1.PersistentVolume) []storedPath {
 func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 	var paths []storedPath
 	for _, pod := range pods {
-		for _, volume := range pod.Spec.Volumes {
-			if volume.HostPath == nil || !canStoreData(volume.HostPath) || !isWritable(pod, volume.Name) {
+		for _, m := range poddata.Mounts(pod.Namespace, &pod.Spec) {
+			if m.Volume.HostPath == nil || !m.WritesData() || !canStoreData(m.Volume.HostPath) {
 				continue
 			}
-			path := filepath.Clean(volume.HostPath.Path)
+			path := filepath.Clean(m.Volume.HostPath.Path)
 			stored := storedPath{object: owners.OfPod(pod), description: "the hostPath volume", path: path, mount: path}
 			if !slices.Contains(paths, stored) {
 				paths = append(paths, stored)
@@ -123,16 +124,4 @@ func canStoreData(source *v1.HostPathVolumeSource) bool {
 	isSystem := slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
 	isSpecialFile := slices.Contains(special, ptr.Deref(source.Type, ""))
 	return path != "/" && !isSystem && !isSpecialFile
-}
-
-// isWritable reports whether a container of a pod can write to a volume.
-func isWritable(pod *v1.Pod, volume string) bool {
-	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		for _, mount := range c.VolumeMounts {
-			if mount.Name == volume && !mount.ReadOnly {
-				return true
-			}
-		}
-	}
-	return false
 }

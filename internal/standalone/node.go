@@ -86,7 +86,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins); err != nil {
 		return nil, err
 	}
-	if err := n.sources.connectLineage(n.api); err != nil {
+	if err := n.sources.connectWriters(n.api); err != nil {
 		return nil, err
 	}
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
@@ -149,6 +149,7 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("restored images", n.loadRestoredImages)
 	}
 	n.sources.addReaders(&g)
+	g.Add("one writer", after(n.ready, n.sources.writers.Run))
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)
 	if n.notifier != nil {

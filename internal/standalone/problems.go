@@ -103,7 +103,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
 		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
 		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods)...)
-		in.Reported = append(in.Reported, n.sharedStateWarnings(ctx, in.Objects, in.Pods)...)
+		in.Reported = append(in.Reported, n.writerWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
 }

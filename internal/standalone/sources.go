@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -49,6 +50,7 @@ type sources struct {
 	apps       *apps.Controller
 	objects    *applier.Applier
 	events     *applier.Recorder
+	writers    *writers.Arbiter
 	// charts installs the releases that HelmChart documents describe. It is nil on a node that already
 	// applied such documents to the API under 0.2.0. There, a controller that the user installed acts on
 	// the objects, and would uninstall their releases if the objects were pruned.

@@ -96,31 +96,6 @@ func TestSuccessorWaits(t *testing.T) {
 	n.awaitProblem(health.RolloutSharesData, "renamed")
 }
 
-// TestReplicasOfADatabase scales an image that has a VOLUME, first in its file and then with kubectl.
-func TestReplicasOfADatabase(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	n.holdfast("image", "load", databaseImage(t))
-	dir := t.TempDir()
-	write := func(spec string) {
-		n.write("db.yaml", demoWorkload("Deployment", "db", spec, "holdfast.local/db:latest", "serve", mountsData, hostData(dir)))
-	}
-	write("")
-	n.waitForApp("db")
-
-	write("replicas: 2")
-	n.awaitState("db", "Held", "its 2 replicas would all write hostPath "+dir)
-	write("")
-
-	n.kubectl("scale", "deployment", "db", "--replicas=2")
-	n.eventually("the replicas are reported", func() error {
-		out, _ := n.try("status") // The exit code does not matter.
-		return containsAll(out, "2 pods run the image holdfast.local/db:latest on hostPath "+dir)
-	})
-	n.kubectl("scale", "deployment", "db", "--replicas=1")
-	testkit.Until(t, "the warning ends", func() bool { return !health.Has(n.report().Warnings, health.RolloutSharesData) })
-}
-
 // TestSwitchToOlderData moves a database to a copy of its directory, and rolls that back.
 func TestSwitchToOlderData(t *testing.T) {
 	t.Parallel()

@@ -31,6 +31,8 @@ metadata:
 spec:
   {{- if .Values.ScaledDown}}
   replicas: 0
+  {{- else if .Values.Replicas}}
+  replicas: {{.Values.Replicas}}
   {{- end}}
   selector:
     matchLabels:
@@ -53,6 +55,9 @@ const ownerData = `      - name: data
 {{- if .Values.HostPath}}
         hostPath:
           path: {{.Values.HostPath}}
+{{- else if .Values.ForeignClaim}}
+        persistentVolumeClaim:
+          claimName: {{.Values.ForeignClaim}}
 {{- else}}
         persistentVolumeClaim:
           claimName: {{.Values.Name}}
@@ -131,7 +136,9 @@ type appValues struct {
 	Port, TargetPort int
 	Repository, Tag  string
 	HostPath         string // replaces the claim
+	ForeignClaim     string // likewise, with the claim of another application
 	ScaledDown       bool
+	Replicas         int    // 0 omits the field
 	Note             string // a variable in the pod template
 	Setting          string // in the ConfigMap or Secret; the program exits unless it is a number
 }
@@ -159,7 +166,11 @@ type ownerApp struct {
 // ownerApps returns PostgreSQL and Redis on claims, another Redis in hostDir, and nginx. Their clients are on lan.
 func ownerApps(t *testing.T, lan netns, hostDir string) []*ownerApp {
 	t.Helper()
-	db := newOwnerApp("db", postgresManifest, postgresImage(t), 5432)
+	// Many images declare no VOLUME, so no rule may depend on that.
+	postgres, redis := postgresImage(t), redisImage(t)
+	postgres.Volumes, redis.Volumes = nil, nil
+
+	db := newOwnerApp("db", postgresManifest, postgres, 5432)
 	db.client = &dbClient{
 		from: lan,
 		command: []string{
@@ -171,7 +182,6 @@ func ownerApps(t *testing.T, lan netns, hostDir string) []*ownerApp {
 	}
 	db.querySetting = func() (string, error) { return db.client.query(t.Context(), "show max_connections;") }
 
-	redis := redisImage(t)
 	cache := newOwnerApp("cache", redisManifest, redis, 6379)
 	queue := newOwnerApp("queue", redisManifest, redis, 6379)
 	queue.Port = 6380

@@ -85,9 +85,11 @@ func ownerSteps() []ownerStep {
 		{"drain", (*owner).drainNode},
 		{"scale", (*owner).scaleWithKubectl},
 		{"scale-file", (*owner).scaleInFiles},
+		{"second-replica", (*owner).addReplicas},
 		{"stop-start", (*owner).stopAndStart},
 
 		{"backup", (*owner).backUpVolumes},
+		{"restore-node", (*owner).copyOnRestoredNode},
 		{"restart-agent", (*owner).restartNodeAgent},
 		{"down-up", (*owner).downAndUp},
 		{"reboot", (*owner).rebootInOrder},
@@ -239,38 +241,6 @@ func (o *owner) renameFiles() {
 			}
 		}
 	})
-}
-
-// renameByCopy copies the file of the database on a host directory, and removes the original only later.
-func (o *owner) renameByCopy() {
-	for _, a := range o.apps {
-		if a.HostPath == "" {
-			continue
-		}
-		values := a.appValues
-		values.Name = a.Name + "-" + o.next()
-		values.Deployment = values.Name
-		values.Label = values.Name
-		second := *a
-		second.appValues = values
-		second.file = values.Name + ".yaml"
-		second.chart = strings.Replace(a.chart, "name: "+a.Name, "name: "+values.Name, 1)
-		o.writeValues(&second, values)
-		cause := "the same image as Deployment default/" + a.Deployment
-		o.waitForFileProblem(health.ManifestNotApplied, second.file, cause)
-		o.holdfast("restart")
-		o.waitForFileProblem(health.ManifestNotApplied, second.file, cause)
-		if pods := o.podsOfApp(values.Label); len(pods) > 0 {
-			o.t.Fatalf("the copy has started pod %s", pods[0].Name)
-		}
-
-		testkit.Must(o.t, os.Remove(filepath.Join(o.root, "manifests", a.file)))
-		a.appValues = values
-		a.file = second.file
-		a.chart = second.chart
-		clear(a.revisions) // It may count as a new application.
-		a.rolledBack = false
-	}
 }
 
 // awaitTrials lets the applications become Good. All other steps follow each other without that delay.

@@ -39,7 +39,7 @@ const claimsAnnotation = "holdfast.dev/release-claims"
 const hostData = "hostPath"
 
 func writesHostData(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), poddata.Location("hostPath /").Overlaps)
+	return slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), poddata.HostPath("/").Overlaps)
 }
 
 func isHandedOver(obj *object) bool {

@@ -29,7 +29,7 @@
 //	deploy.go                installations, upgrades and rollbacks
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains
-//	writers.go               the default strategy of Deployments, and renamed workloads
+//	writers.go               the default strategy of Deployments, and workloads that are being renamed or changed
 //	passwords.go             passwords that a release retains; generated.go: how they are found
 //	objects.go               missing objects
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there

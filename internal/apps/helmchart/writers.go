@@ -9,6 +9,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
@@ -126,4 +127,24 @@ func (c *Controller) Replaces(ctx context.Context, release types.NamespacedName,
 		}
 	}
 	return false, nil
+}
+
+// Upcoming returns an object as an unfinished upgrade or rollback of its release will leave it. It returns nil if
+// the release is not being changed, or loses the object. Upcoming is safe for concurrent use.
+func (c *Controller) Upcoming(ctx context.Context, release types.NamespacedName, key manifest.Key) (runtime.Object, error) {
+	op := &operation{Controller: c, release: release}
+	h, err := op.reread(ctx)
+	if err != nil || !h.last().isPending() {
+		return nil, err
+	}
+	objects, err := op.newestObjects(ctx)
+	i := slices.IndexFunc(objects, func(obj *unstructured.Unstructured) bool { return keyOf(obj) == key })
+	if i < 0 {
+		return nil, err
+	}
+	d, err := documentOf(objects[i], c.cfg.Parser, &chart{})
+	if err != nil {
+		return nil, fmt.Errorf("decode %s of release %s: %w", key, release, err)
+	}
+	return d.Object, nil
 }

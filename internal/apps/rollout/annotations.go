@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
 const (
@@ -77,6 +78,7 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 		{PolicyAnnotation, oneOf(string(Always), string(Never)), `write "always" or "never"`, false},
 		{PreflightAnnotation, oneOf("true", "false"), `write "false" to apply edits unchecked`, false},
 		{WaitAnnotation, oneOf("true", "false"), `write "true" or "false"`, false},
+		{poddata.SharingAnnotation, oneOf("true", "false"), `write "true" if the program can share its files`, false},
 		{DeadlineAnnotation, isDeadline, `write a duration, such as "30m"`, true},
 		{RestartAnnotation, oneOf("true", "false"), `write "true" or "false"`, true},
 	} {

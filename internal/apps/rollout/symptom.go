@@ -18,8 +18,15 @@ const eventLifetime = 2 * time.Minute
 // symptomOf returns the worst symptom of the pods of a workload's present template.
 func (s *Snapshot) symptomOf(w *workload) symptom {
 	var worst *symptom
+	_, mayRun := w.countWaitingForData()
 	for _, pod := range w.current {
 		if !isUnready(pod) {
+			continue
+		}
+		if why := waitForData(pod); why != "" {
+			if mayRun == 0 {
+				return symptom{state: unplaced, pod: pod.Name, message: why}
+			}
 			continue
 		}
 		found := diagnose(pod)
@@ -90,4 +97,28 @@ func (s *Snapshot) warning(uid types.UID, reasons ...string) string {
 		}
 	}
 	return ""
+}
+
+// waitForData returns why a pod waits for data that another server writes, or "".
+func waitForData(pod *v1.Pod) string {
+	for _, status := range containerStatuses(pod) {
+		if w := status.State.Waiting; w != nil && w.Reason == reason.DataInUse {
+			return w.Message
+		}
+	}
+	return ""
+}
+
+// countWaitingForData counts the active pods of the present template that wait for data, and the others.
+func (w *workload) countWaitingForData() (waiting, others int32) {
+	for _, pod := range w.current {
+		switch {
+		case !isActive(pod):
+		case waitForData(pod) != "":
+			waiting++
+		default:
+			others++
+		}
+	}
+	return waiting, others
 }

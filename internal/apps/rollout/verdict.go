@@ -200,7 +200,12 @@ func (m *Member) isReady(w *workload) bool {
 	if w.stale || (w.excluded && m.Ready > 0) {
 		return false
 	}
-	return readyPods(w) >= min(max(m.Ready, 1), w.desired)
+	needed := min(max(m.Ready, 1), w.desired)
+	if waiting, others := w.countWaitingForData(); waiting > 0 {
+		// Those pods never become ready. That fails the edit only if it takes the last pod away.
+		needed = min(needed, max(others, min(m.Ready, 1)))
+	}
+	return readyPods(w) >= needed
 }
 
 func readyPods(w *workload) int32 {

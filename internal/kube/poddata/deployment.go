@@ -8,8 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // RunsAlone reports whether a Deployment has at most one replica, beside which a second pod could not
@@ -71,30 +69,11 @@ func Surges(d *appsv1.Deployment) bool {
 	return err == nil && surge > 0
 }
 
-// CheckRollout returns a warning, without its object, if a rollout would give the data of a Deployment's one
-// replica a second writer. Otherwise it returns nil. d has the API's defaults.
-func CheckRollout(d *appsv1.Deployment) *health.Problem {
-	data := Written(d.Namespace, &d.Spec.Template.Spec)
-	if ptr.Deref(d.Spec.Replicas, 1) != 1 || !Surges(d) || len(data) == 0 {
-		return nil
-	}
-	return &health.Problem{
-		Code:     health.RolloutSharesData,
-		Severity: health.Warning,
-		Field:    "spec.strategy",
-		Message:  "a rolling update starts the new pod while the old pod still writes " + string(data[0]) + ", which can destroy a database",
-		Hint:     `set "strategy: {type: Recreate}"; ` + SharingRemedy,
-	}
-}
-
-// SharingRemedy says how to declare that the pods of a workload may write the same data.
-const SharingRemedy = `if the program can share its files, add the annotation "` + health.SilenceAnnotation + ": " + string(health.RolloutSharesData) + `"`
-
 // OldPodRemedy is the advice for a rolling update whose new pod may need what its old pod holds.
 const OldPodRemedy = `if the old pod occupies what the new pod needs, set "strategy: {type: Recreate}"`
 
 // MayHoldLock reports whether a pod can hold something that the scheduler does not know of, and for lack of which
 // a second pod would start but not work: the lock of a file, a device, or a port of the host's network.
 func MayHoldLock(spec *corev1.PodSpec) bool {
-	return spec.HostNetwork || slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return rootOf("", &v) != "" })
+	return spec.HostNetwork || slices.ContainsFunc(Mounts("", spec), func(m Mount) bool { return m.WritesData() || m.Volume.HostPath != nil })
 }

@@ -1,81 +1,139 @@
-// Package poddata finds the persistent data that a pod can write, and the Deployments whose pods must
-// therefore not run together. Its functions are pure.
+// Package poddata defines the data of a pod, and says which pods must not write it at the same time. Every
+// rule about data begins with [Mounts]. The functions are pure.
 package poddata
 
 import (
+	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 )
 
-// A Location names a file or a directory tree that outlives pods, such as "claim default/db" or
-// "hostPath /srv/db". A subPath is appended after a slash. Sandboxes record locations, so their spelling
-// must not change.
-type Location string
-
-// Overlaps reports whether one of two locations contains the other.
-func (l Location) Overlaps(other Location) bool {
-	a, b := strings.TrimSuffix(string(l), "/")+"/", strings.TrimSuffix(string(other), "/")+"/"
-	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
+// A Mount is a container's use of a volume, as a directory, a file or a block device.
+type Mount struct {
+	Container *corev1.Container
+	// Init is set for an init container that ends before the others start, but not for a sidecar.
+	Init   bool
+	Volume *corev1.Volume
+	// Path is the clean path in the container.
+	Path    string
+	SubPath string
+	// PerPod is set for a subPathExpr, which usually gives each pod its own part of Location.
+	PerPod bool
+	// Location includes SubPath. It is empty unless the mount is data: a claim, a network volume, or a host
+	// directory or disk that is not part of the host's system.
+	Location Location
+	Writable bool
 }
 
-// Shared returns the locations of a that overlap one of b.
-func Shared(a, b []Location) []Location {
-	return slices.DeleteFunc(slices.Clone(a), func(l Location) bool { return !slices.ContainsFunc(b, l.Overlaps) })
+// WritesData reports whether the container can change data through the mount.
+func (m Mount) WritesData() bool { return m.Writable && m.Location != "" }
+
+// Contains reports whether a path of the container is in the mount.
+func (m Mount) Contains(name string) bool { return contains(m.Path, path.Clean(name)) }
+
+// Mounts returns the mounts of all containers of a pod, in the order of the spec. They point into spec.
+func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
+	var mounts []Mount
+	for i := range spec.InitContainers {
+		c := &spec.InitContainers[i]
+		isSidecar := ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways
+		mounts = append(mounts, mountsOf(namespace, spec, c, !isSidecar)...)
+	}
+	for i := range spec.Containers {
+		mounts = append(mounts, mountsOf(namespace, spec, &spec.Containers[i], false)...)
+	}
+	return mounts
+}
+
+func mountsOf(namespace string, spec *corev1.PodSpec, c *corev1.Container, isInit bool) []Mount {
+	uses := slices.Clone(c.VolumeMounts)
+	for _, device := range c.VolumeDevices {
+		uses = append(uses, corev1.VolumeMount{Name: device.Name, MountPath: device.DevicePath})
+	}
+
+	var mounts []Mount
+	for _, use := range uses {
+		i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == use.Name })
+		if i < 0 {
+			continue
+		}
+		volume := &spec.Volumes[i]
+		location, readOnly := locate(namespace, volume, use.SubPath)
+		mounts = append(mounts, Mount{
+			Container: c, Init: isInit, Volume: volume,
+			Path: path.Clean(use.MountPath), SubPath: use.SubPath, PerPod: use.SubPathExpr != "",
+			Location: location, Writable: !readOnly && !use.ReadOnly,
+		})
+	}
+	return mounts
+}
+
+// locate returns the location of a part of a volume, or "" if it is not data, and whether the volume is read-only.
+func locate(namespace string, v *corev1.Volume, subPath string) (_ Location, readOnly bool) {
+	switch {
+	case v.PersistentVolumeClaim != nil:
+		return Claim(namespace, v.PersistentVolumeClaim.ClaimName).Join(subPath), v.PersistentVolumeClaim.ReadOnly
+	case v.HostPath != nil:
+		source := corev1.HostPathVolumeSource{Path: path.Join(v.HostPath.Path, subPath), Type: v.HostPath.Type}
+		if !hostvolume.IsData(&source) && ptr.Deref(source.Type, "") != corev1.HostPathBlockDev {
+			return "", false
+		}
+		return HostPath(source.Path), false
+	case v.NFS != nil:
+		return nfsExport(v.NFS).Join(subPath), v.NFS.ReadOnly
+	case v.CSI != nil: // only its driver knows whether it outlives the pod, as an SMB share does
+		name := csiPrefix + v.CSI.Driver
+		for _, key := range slices.Sorted(maps.Keys(v.CSI.VolumeAttributes)) {
+			name += " " + key + "=" + v.CSI.VolumeAttributes[key]
+		}
+		return Location(name).Join(subPath), ptr.Deref(v.CSI.ReadOnly, false)
+	default:
+		return "", v.EmptyDir == nil && v.Ephemeral == nil
+	}
 }
 
 // Written returns the sorted locations that the containers of a pod can write.
 func Written(namespace string, spec *corev1.PodSpec) []Location {
 	var locations []Location
-	for i := range spec.Volumes {
-		volume := &spec.Volumes[i]
-		root := rootOf(namespace, volume)
-		if root == "" {
-			continue
-		}
-		for _, subPath := range writableParts(spec, volume.Name) {
-			host := volume.HostPath
-			if host == nil || hostvolume.IsData(&corev1.HostPathVolumeSource{Path: path.Join(host.Path, subPath), Type: host.Type}) {
-				locations = append(locations, Location(path.Join(root, subPath)))
-			}
+	for _, m := range Mounts(namespace, spec) {
+		if m.WritesData() {
+			locations = append(locations, m.Location)
 		}
 	}
 	slices.Sort(locations)
 	return slices.Compact(locations)
 }
 
-// rootOf returns the location of a whole volume, or "" if the volume is read-only or ends with its pod.
-func rootOf(namespace string, v *corev1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil && !v.PersistentVolumeClaim.ReadOnly:
-		return "claim " + namespace + "/" + v.PersistentVolumeClaim.ClaimName
-	case v.HostPath != nil:
-		return "hostPath " + v.HostPath.Path
-	case v.NFS != nil && !v.NFS.ReadOnly:
-		return "NFS export " + v.NFS.Server + ":" + v.NFS.Path
-	default:
-		return ""
+// ReplicaSpec returns the spec of one replica of a StatefulSet, counted from its first. Unlike the
+// template, it has the volumes of the claim templates.
+func ReplicaSpec(set *appsv1.StatefulSet, replica int32) *corev1.PodSpec {
+	spec := set.Spec.Template.Spec
+	spec.Volumes = slices.Clone(spec.Volumes)
+	for _, template := range set.Spec.VolumeClaimTemplates {
+		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: template.Name + "-" + ReplicaName(set, replica)}
+		spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == template.Name })
+		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: template.Name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}})
 	}
+	return &spec
 }
 
-// writableParts returns the subPath of each writable use of a volume, which is "" for the whole volume.
-func writableParts(spec *corev1.PodSpec, volume string) []string {
-	var parts []string
-	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-		for _, mount := range c.VolumeMounts {
-			if mount.Name == volume && !mount.ReadOnly {
-				parts = append(parts, mount.SubPath)
-			}
-		}
-		for _, device := range c.VolumeDevices {
-			if device.Name == volume {
-				parts = append(parts, "")
-			}
-		}
+// ReplicaName returns the name of the pod of one replica of a StatefulSet, counted from its first.
+func ReplicaName(set *appsv1.StatefulSet, replica int32) string {
+	if set.Spec.Ordinals != nil {
+		replica += set.Spec.Ordinals.Start
 	}
-	return parts
+	return fmt.Sprint(set.Name, "-", replica)
+}
+
+// contains reports whether name is the clean path dir, or is below it.
+func contains(dir, name string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

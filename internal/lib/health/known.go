@@ -35,6 +35,7 @@ var knownCodes = []Code{
 	DRACheckpointDamaged,
 	DataInContainer,
 	DataInImageVolume,
+	DataInUse,
 	DependencyNotReady,
 	DeviceCheckpointDamaged,
 	EncryptionIncomplete,

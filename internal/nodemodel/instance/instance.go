@@ -54,8 +54,10 @@ const (
 	CautiousDefaults = 2
 	// ApplicationDefaults is the generation of 0.5.0.
 	ApplicationDefaults = 3
-	// RestartDefaults is the generation since 0.6.0.
+	// RestartDefaults is the generation of 0.6.0.
 	RestartDefaults = 4
+	// WriterDefaults is the generation since 0.7.0.
+	WriterDefaults = 5
 )
 
 // HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
@@ -117,7 +119,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: RestartDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: WriterDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

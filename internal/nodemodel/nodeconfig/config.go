@@ -149,6 +149,10 @@ type Config struct {
 	// The default is true for a node that 0.6.0 or later has created.
 	RestartOnChange *bool `json:"restartOnChange,omitempty"`
 
+	// OneWriter is whether a server of an application waits while another pod runs the same program on its data. The
+	// default is true, but false on a node that had such pods when it was upgraded to 0.7.0.
+	OneWriter *bool `json:"oneWriter,omitempty"`
+
 	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
 	// The default is true for a node that 0.6.0 or later has created.
 	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`

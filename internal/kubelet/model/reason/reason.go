@@ -29,6 +29,7 @@ const (
 	Error                      = "Error"
 	OOMKilled                  = "OOMKilled"
 	RestartingAllContainers    = "RestartingAllContainers"
+	DataInUse                  = "DataInUse" // specific to Holdfast
 )
 
 // Evicted is the reason of a pod that was terminated or rejected because of node pressure, and of

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -51,8 +52,13 @@ type run struct {
 func (r *run) do(ctx context.Context) error {
 	// The wait precedes the mounts, which may change the group of the predecessor's files.
 	if r.s.gate != nil {
-		if err := r.s.gate.Wait(ctx, r.pod, r.status); err != nil {
+		why, mayStart, err := r.s.gate.Wait(ctx, r.pod, r.status)
+		if err != nil {
 			return err
+		}
+		if !mayStart {
+			r.postpone(why)
+			return nil
 		}
 	}
 	if err := r.prepare(ctx); err != nil {
@@ -99,6 +105,18 @@ func (r *run) do(ctx context.Context) error {
 		}
 	}
 	return r.start(ctx, acts)
+}
+
+// postpone ends a sync, so that the status of all containers shows why they wait, and schedules the next.
+func (r *run) postpone(why reason.Wait) {
+	r.retryAt = time.Now()
+	r.waits = map[string]reason.Wait{}
+	if why.Reason == "" {
+		return
+	}
+	for _, c := range slices.Concat(r.pod.Spec.InitContainers, r.pod.Spec.Containers) {
+		r.waits[c.Name] = why
+	}
 }
 
 // podBackoffs are the crash backoffs of one pod.

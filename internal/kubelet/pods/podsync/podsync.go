@@ -396,7 +396,7 @@ func New(cfg Config) *Syncer {
 	return s
 }
 
-// SetGate makes pods wait for their predecessors. It must be called before the first step.
+// SetGate makes pods wait for the other writers of their data. It must be called before the first step.
 func (s *Syncer) SetGate(gate *succession.Gate) { s.gate = gate }
 
 // RetryAt returns when a pod must be synced even without an event, such as at the end of a backoff,

@@ -1,11 +1,13 @@
-// Package succession delays the start of a pod while its predecessor can still write the same data. A
-// predecessor is a pod that the new pod replaces: a terminating pod of the same workload, or a pod of a
-// workload that is being removed, as after a rename. Only a standalone node applies this rule.
+// Package succession delays the start of a pod while another pod must be the only one to write its data. The
+// gate collects what the node knows of the pods with that data, and a [Policy] decides. Only a standalone node
+// has a gate.
 //
-// The rule is in the kubelet, because the API forgets a pod at a forced deletion, while its containers run.
+// The gate is in the kubelet, because every pod starts there, and because the API forgets a pod at a forced
+// deletion, while its containers run.
 //
-// Waits cannot form a cycle. A pod waits only for pods that are being removed, and no removal waits for a
-// start. If the facts cannot be read, the pod starts after a timeout.
+// A pod passes the gate once. Its sandbox shows that across restarts of the agent and of the host, so what has run
+// needs no API to run again. Of two pods with the same data, one sees that the other has passed. If the facts
+// cannot be read, a pod starts after a timeout, unless another pod has the same program on its data.
 //
 // The package starts no goroutine. A Gate is safe for concurrent use.
 package succession
@@ -22,33 +24,63 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 const (
-	// eventReason is the reason of the event of a pod that waits.
-	eventReason = "WaitingForPredecessor"
-	// The backoff between two checks of a pod that waits.
+	// predecessorReason is the reason of the event of a pod whose wait ends by itself.
+	predecessorReason = "WaitingForPredecessor"
+	// The backoff between two checks of a pod that waits, and the interval if only the owner can end the wait.
 	minBackoff, maxBackoff = 10 * time.Millisecond, time.Second
-	// errorTimeout is how long a pod waits while it is unknown whether it has a predecessor.
+	lastingInterval        = 3 * time.Second
+	// errorTimeout is how long a pod waits while the facts cannot be read.
 	errorTimeout = 30 * time.Second
-	// quietTime is how long a pod may wait before that is a problem.
+	// quietTime is how long a wait that ends by itself may last before that is a problem.
 	quietTime = time.Minute
 )
 
-var errIncomplete = errors.New("the desired pods are not known yet")
+// A Policy decides when a pod may start. Its methods are called concurrently.
+type Policy interface {
+	// Directories returns where the claims are.
+	Directories(context.Context) (poddata.Directories, error)
+	// Check returns why a pod must wait, or nil. With an error, a nil result means that this is unknown.
+	Check(context.Context, Candidate) (*Wait, error)
+	// Started is called once for each pod that has passed the gate, also after a restart of the agent.
+	Started(context.Context, Writer)
+}
 
-// A ReplacesFunc reports whether successor replaces old, where that depends on their workloads in the API.
-// It must report true only if old is terminating or is about to be deleted.
-type ReplacesFunc func(ctx context.Context, successor, old Writer) (bool, error)
+// A Candidate is a pod at the gate.
+type Candidate struct {
+	Writer
+	// Others are the pods that have some of its data, and that can write it now or later.
+	Others      []Writer
+	Directories poddata.Directories
+	// WasDenied is set if the pod has had a lasting wait.
+	WasDenied bool
+}
+
+// A Wait says why a pod may not start.
+type Wait struct {
+	Message, Hint string
+	// Lasting is set if only the owner can end the wait. It is then a problem at once, of that Severity.
+	Lasting  bool
+	Severity health.Severity
+}
+
+// containerState returns what the status of the pod's containers shows. w may be nil.
+func (w *Wait) containerState() reason.Wait {
+	if w == nil || !w.Lasting {
+		return reason.Wait{}
+	}
+	return reason.Wait{Reason: reason.DataInUse, Message: w.Message}
+}
 
 // Config configures a Gate. All fields are required.
 type Config struct {
@@ -60,234 +92,214 @@ type Config struct {
 	// Observed returns the pods of the last relist, and Inspect queries the runtime.
 	Observed func() []observed.Pod
 	Inspect  func(context.Context, types.UID) (*observed.Status, error)
-	Replaces ReplacesFunc
+	Policy   Policy
 
 	Recorder record.EventRecorder
 	Log      *slog.Logger
 }
 
-// A Gate holds pods back until their predecessors have stopped.
+// A Gate holds pods back until they may write their data.
 type Gate struct {
 	cfg Config
 
 	mu struct {
 		sync.Mutex
-		started map[types.UID]startedPod
-		waiting map[types.UID]health.Problem
+		// started has the pods that have passed, and starts counts them, including those that have ended.
+		started map[types.UID]start
+		starts  int
+		waiting map[types.UID]waiter
 	}
 }
 
-// A startedPod is a pod with data that has passed the gate.
-type startedPod struct {
-	workload workload.Key
-	data     []poddata.Location
-	// neighbours are the workloads that have run beside the pod on the same data.
-	neighbours sets.Set[workload.Key]
+// A start is the passage of a pod with data.
+type start struct {
+	number int
+	data   []poddata.Location
+}
+
+// A waiter is a pod that has been told to wait, and has neither started nor ended.
+type waiter struct {
+	pod       health.Object
+	wait      *Wait // nil between the end of a lasting wait and the start
+	since     time.Time
+	wasDenied bool
 }
 
 // New returns a Gate.
 func New(cfg Config) *Gate {
 	g := &Gate{cfg: cfg}
-	g.mu.started = map[types.UID]startedPod{}
-	g.mu.waiting = map[types.UID]health.Problem{}
+	g.mu.started = map[types.UID]start{}
+	g.mu.waiting = map[types.UID]waiter{}
 	return g
 }
 
-// Wait blocks until a pod may start. It must be called in each sync, also of a pod that runs already. It
-// fails only if ctx is done.
-func (g *Gate) Wait(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
-	w := writerOf(pod)
-	if len(w.Data) == 0 {
-		return nil
+// Wait blocks until a pod may start, or until the state of its containers changes to why, which is zero for their
+// usual state. The caller must then publish that state and call Wait again. It must be called in each sync, also of
+// a pod that runs already. It fails only if ctx is done.
+func (g *Gate) Wait(ctx context.Context, pod *v1.Pod, status *observed.Status) (why reason.Wait, mayStart bool, err error) {
+	w := WriterOf(pod)
+	if len(w.Data) == 0 || g.hasStarted(w.UID) {
+		return reason.Wait{}, true, nil
 	}
-	if !status.Running() {
-		if err := g.wait(ctx, w); err != nil {
-			return err
-		}
+	if status != nil && len(status.Sandboxes) > 0 {
+		g.admit(ctx, w, func(start) bool { return false })
+		return reason.Wait{}, true, nil
 	}
-	g.noteStart(w)
-	return nil
+	return g.wait(ctx, w)
 }
 
-func (g *Gate) wait(ctx context.Context, w Writer) error {
-	defer g.endWait(w)
-
+func (g *Gate) wait(ctx context.Context, w Writer) (why reason.Wait, mayStart bool, _ error) {
 	lastKnown := time.Now()
 	for attempt := 1; ; attempt++ {
-		old, err := g.predecessorOf(ctx, w)
-		switch {
-		case old != nil:
-			lastKnown = time.Now()
-			g.noteWait(w, old)
-		case err == nil:
-			return nil
-		case ctx.Err() == nil && time.Since(lastKnown) >= errorTimeout:
-			g.cfg.Log.Warn("cannot check whether a pod has a predecessor; starting it", "pod", w.Pod.Namespace+"/"+w.Name, "err", err)
-			return nil
+		starts, before := g.snapshot(w.UID)
+		c, wait, err := g.check(ctx, w, before.wasDenied)
+		if ctx.Err() != nil {
+			return reason.Wait{}, false, ctx.Err()
 		}
-		if !retry.Sleep(ctx, retry.Backoff(attempt, minBackoff, maxBackoff)) {
-			return ctx.Err()
+
+		isUnknown := wait == nil && err != nil
+		if !isUnknown {
+			lastKnown = time.Now()
+		} else if time.Since(lastKnown) >= errorTimeout {
+			isUnknown = false
+			wait = g.decideBlindly(c, err)
+		}
+
+		if !isUnknown {
+			g.noteWait(w, wait)
+			if state := wait.containerState(); state != before.wait.containerState() {
+				return state, false, nil
+			}
+			isMissed := func(s start) bool { return s.number > starts && len(c.Directories.Shared(w.Data, s.data)) > 0 }
+			if wait == nil && g.admit(ctx, w, isMissed) {
+				return reason.Wait{}, true, nil
+			}
+		}
+
+		delay := retry.Backoff(attempt, minBackoff, maxBackoff)
+		if wait != nil && wait.Lasting {
+			delay = lastingInterval
+		}
+		if !retry.Sleep(ctx, delay) {
+			return reason.Wait{}, false, ctx.Err()
 		}
 	}
 }
 
-// predecessorOf returns a pod for which w must wait, or nil. An error means that there may be such a pod.
-func (g *Gate) predecessorOf(ctx context.Context, w Writer) (*Writer, error) {
+// check collects the facts, and queries the policy. An error means that there may be a further reason to wait.
+func (g *Gate) check(ctx context.Context, w Writer, wasDenied bool) (Candidate, *Wait, error) {
 	ctx, cancel := context.WithTimeout(ctx, errorTimeout)
 	defer cancel()
 
-	others, err := g.others(ctx, w)
-	errs := []error{err}
-	for _, old := range others {
-		if !g.contends(w, old, others) {
-			continue
-		}
-		replaces, err := g.replaces(ctx, w, old)
-		if replaces && g.canWrite(ctx, old) {
-			return &old, nil
-		}
-		errs = append(errs, err)
-	}
-	return nil, errors.Join(errs...)
+	c, errFacts := g.candidate(ctx, w)
+	c.WasDenied = wasDenied
+	wait, err := g.cfg.Policy.Check(ctx, c)
+	return c, wait, errors.Join(errFacts, err)
 }
 
-// others returns the other pods that may have containers. With an error, some may be missing.
-func (g *Gate) others(ctx context.Context, w Writer) ([]Writer, error) {
-	known := sets.New[types.UID]()
-	for _, pod := range g.cfg.Desired() {
-		known.Insert(pod.UID)
-	}
-	if !known.Has(w.UID) {
-		return nil, errIncomplete // the update that adds the pod may go on to delete its predecessor
-	}
-
-	var others []Writer
-	for _, info := range g.cfg.Workers() {
-		if info.Pod == nil {
-			continue
-		}
-		known.Insert(info.UID)
-		if info.UID != w.UID && info.State < lifecycle.Terminated {
-			other := writerOf(info.Pod)
-			other.Terminating = info.State == lifecycle.Terminating
-			others = append(others, other)
+// decideBlindly decides when the facts have been unreadable for too long. A wrong wait costs a replica, and a
+// wrong start can destroy a database.
+func (g *Gate) decideBlindly(c Candidate, cause error) *Wait {
+	for _, other := range c.Others {
+		if same := c.Directories.Duplicates(c.Programs(), other.Programs()); len(same) > 0 && other.Started {
+			return &Wait{
+				Message: fmt.Sprintf("cannot check whether it may write %s beside pod %s/%s: %v", same[0].Data, other.Workload.Namespace, other.Name, cause),
+				Hint:    "correct the node's other problems",
+			}
 		}
 	}
-
-	var errs []error
-	for _, pod := range g.cfg.Observed() {
-		if known.Has(pod.UID) {
-			continue
-		}
-		status, err := g.cfg.Inspect(ctx, pod.UID)
-		if err == nil && hasLiveContainer(status) {
-			others = append(others, orphanOf(&pod, status, w))
-		}
-		errs = append(errs, err)
-	}
-	return others, errors.Join(errs...)
+	g.cfg.Log.Warn("cannot check whether a pod must wait for its data; starting it", "pod", c.Pod.Namespace+"/"+c.Name, "err", cause)
+	return nil
 }
 
-// contends reports whether w and old write data that is not evidently meant to be shared. The evidence is that
-// their workloads have run side by side, or that a running replica writes the data too.
-func (g *Gate) contends(w, old Writer, others []Writer) bool {
+func (g *Gate) hasStarted(uid types.UID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-
-	data := poddata.Shared(w.Data, old.Data)
-	if old.Workload != w.Workload {
-		return len(data) > 0 && !g.mu.started[old.UID].neighbours.Has(w.Workload)
-	}
-	for _, replica := range others {
-		_, started := g.mu.started[replica.UID]
-		if started && !replica.Terminating && replica.UID != old.UID && replica.Workload == w.Workload {
-			data = slices.DeleteFunc(data, func(l poddata.Location) bool { return slices.Contains(replica.Data, l) })
-		}
-	}
-	return len(data) > 0
+	_, started := g.mu.started[uid]
+	return started
 }
 
-// replaces reports whether w is the successor of old.
-func (g *Gate) replaces(ctx context.Context, w, old Writer) (bool, error) {
-	switch {
-	case old.Pod == nil && old.Static && !g.cfg.Synced():
-		return false, errIncomplete // its file may still exist, and then nothing stops it
-	case old.Terminating && (old.Workload == w.Workload || old.Static):
-		return true, nil
-	case old.Workload.Kind == "Pod":
-		return false, nil
-	default:
-		return g.cfg.Replaces(ctx, w, old)
-	}
-}
-
-// canWrite reports whether a pod may have a running container, now or later.
-func (g *Gate) canWrite(ctx context.Context, w Writer) bool {
-	if !w.Terminating {
-		return true
-	}
-	status, err := g.cfg.Inspect(ctx, w.UID)
-	return err != nil || hasLiveContainer(status)
-}
-
-// noteStart records that a pod has passed the gate, and forgets the pods that have ended.
-func (g *Gate) noteStart(w Writer) {
+// snapshot returns the number of starts so far, and the state of a pod's wait.
+func (g *Gate) snapshot(uid types.UID) (int, waiter) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if _, ok := g.mu.started[w.UID]; ok {
-		return
-	}
+	return g.mu.starts, g.mu.waiting[uid]
+}
 
+// admit lets a pod pass, unless the decision has missed the start of another pod.
+func (g *Gate) admit(ctx context.Context, w Writer, isMissed func(start) bool) bool {
+	g.mu.Lock()
+	g.forgetEndedLocked()
+	admitted := !slices.ContainsFunc(slices.Collect(maps.Values(g.mu.started)), isMissed)
+	if admitted {
+		g.mu.starts++
+		g.mu.started[w.UID] = start{number: g.mu.starts, data: w.Data}
+		delete(g.mu.waiting, w.UID)
+	}
+	g.mu.Unlock()
+
+	if admitted {
+		g.cfg.Policy.Started(ctx, w)
+	}
+	return admitted
+}
+
+// forgetEndedLocked forgets the pods that have ended, and the waits of those that will never start.
+func (g *Gate) forgetEndedLocked() {
 	states := map[types.UID]lifecycle.State{}
 	for _, info := range g.cfg.Workers() {
 		states[info.UID] = info.State
 	}
-	pod := startedPod{workload: w.Workload, data: w.Data, neighbours: sets.New[workload.Key]()}
-	for uid, other := range g.mu.started {
-		switch state, exists := states[uid]; {
-		case !exists || state >= lifecycle.Terminated:
-			delete(g.mu.started, uid)
-		case state < lifecycle.Terminating && len(poddata.Shared(pod.data, other.data)) > 0:
-			pod.neighbours.Insert(other.workload)
-			other.neighbours.Insert(pod.workload)
+	hasReached := func(uid types.UID, limit lifecycle.State) bool {
+		state, exists := states[uid]
+		return !exists || state >= limit
+	}
+	maps.DeleteFunc(g.mu.started, func(uid types.UID, _ start) bool { return hasReached(uid, lifecycle.Terminated) })
+	maps.DeleteFunc(g.mu.waiting, func(uid types.UID, _ waiter) bool { return hasReached(uid, lifecycle.Terminating) })
+}
+
+// noteWait records why a pod waits, if it does. It emits an event when a wait begins, or changes its kind.
+func (g *Gate) noteWait(w Writer, wait *Wait) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	state := g.mu.waiting[w.UID]
+	if wait != nil && (state.wait == nil || state.wait.Lasting != wait.Lasting) {
+		state.since = time.Now()
+		if wait.Lasting {
+			g.cfg.Recorder.Event(w.Pod, v1.EventTypeWarning, reason.DataInUse, wait.Message)
+		} else {
+			g.cfg.Recorder.Event(w.Pod, v1.EventTypeNormal, predecessorReason, wait.Message)
 		}
 	}
-	g.mu.started[w.UID] = pod
+	state.pod = health.Pod(w.Pod.Namespace, w.Name)
+	state.wait = wait
+	state.wasDenied = state.wasDenied || (wait != nil && wait.Lasting)
+	g.mu.waiting[w.UID] = state
 }
 
-// noteWait records that w waits for old, and emits an event at the beginning of the wait.
-func (g *Gate) noteWait(w Writer, old *Writer) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-
-	p, waited := g.mu.waiting[w.UID]
-	p.Message = fmt.Sprintf("waiting until pod %s/%s has stopped, because it can still write %s", old.Workload.Namespace, old.Name, poddata.Shared(w.Data, old.Data)[0])
-	p.Hint = "the old pod is killed at the end of its grace period; if it outlasts that, check its disk"
-	if !old.Terminating {
-		p.Hint = fmt.Sprintf("%s has yet to be removed; correct any problem of its manifest or chart", old.Workload)
-	}
-	if !waited {
-		p.Code = health.PodNotReady
-		p.Severity = health.Warning
-		p.Object = health.Pod(w.Pod.Namespace, w.Name)
-		p.Since = time.Now()
-		g.cfg.Recorder.Event(w.Pod, v1.EventTypeNormal, eventReason, p.Message)
-	}
-	g.mu.waiting[w.UID] = p
-}
-
-func (g *Gate) endWait(w Writer) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	delete(g.mu.waiting, w.UID)
-}
-
-// Problems returns the pods that have waited for long. g may be nil.
+// Problems returns the pods whose wait lasts, or has been long. g may be nil.
 func (g *Gate) Problems() []health.Problem {
 	if g == nil {
 		return nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Values(g.mu.waiting)), func(p health.Problem) bool { return time.Since(p.Since) < quietTime })
+	if len(g.mu.waiting) > 0 {
+		g.forgetEndedLocked()
+	}
+
+	var problems []health.Problem
+	for _, w := range g.mu.waiting {
+		if w.wait == nil || (!w.wait.Lasting && time.Since(w.since) < quietTime) {
+			continue
+		}
+		p := health.Problem{Code: health.PodNotReady, Severity: health.Warning, Object: w.pod, Message: w.wait.Message, Hint: w.wait.Hint, Since: w.since}
+		if w.wait.Lasting {
+			p.Code = health.DataInUse
+			p.Severity = w.wait.Severity
+		}
+		problems = append(problems, p)
+	}
+	return problems
 }

@@ -3,8 +3,11 @@ package succession
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,9 +18,12 @@ import (
 	"k8s.io/client-go/tools/record"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // podOf returns the pod WORKLOAD-SUFFIX, which writes host directories.
@@ -40,7 +46,8 @@ func asStatic(pod *v1.Pod) *v1.Pod {
 	return pod
 }
 
-// A fakeNode is the kubelet and the API around a Gate. All of its containers exit at stopAt.
+// A fakeNode is the kubelet around a Gate, and a Policy by which a pod waits for each other pod that has started.
+// All of its containers exit at stopAt.
 type fakeNode struct {
 	t        *testing.T
 	gate     *Gate
@@ -51,8 +58,10 @@ type fakeNode struct {
 	stopAt   time.Time
 
 	unsynced bool
-	removed  string // the workload that the API is removing
+	lasting  bool
 	apiErr   error
+	dirs     poddata.Directories
+	starts   atomic.Int32
 }
 
 const shutdown = 10 * time.Minute
@@ -65,13 +74,24 @@ func newFakeNode(t *testing.T) *fakeNode {
 		Workers:  func() []lifecycle.Info { return n.workers },
 		Observed: func() []observed.Pod { return n.observed },
 		Inspect:  func(_ context.Context, uid types.UID) (*observed.Status, error) { return n.status(uid), nil },
-		Replaces: func(_ context.Context, _, old Writer) (bool, error) {
-			return old.Workload.Name == n.removed && time.Now().Before(n.stopAt), n.apiErr
-		},
+		Policy:   n,
 		Recorder: &record.FakeRecorder{},
 		Log:      slog.New(slog.DiscardHandler),
 	})
 	return n
+}
+
+func (n *fakeNode) Directories(context.Context) (poddata.Directories, error) { return n.dirs, n.apiErr }
+func (n *fakeNode) Started(context.Context, Writer)                          { n.starts.Add(1) }
+
+func (n *fakeNode) Check(_ context.Context, c Candidate) (*Wait, error) {
+	time.Sleep(time.Millisecond) // so that concurrent checks overlap
+	for _, other := range c.Others {
+		if other.Started && n.apiErr == nil && time.Now().Before(n.stopAt) {
+			return &Wait{Message: "waiting for " + other.Name, Lasting: n.lasting, Severity: health.Error}, nil
+		}
+	}
+	return nil, n.apiErr
 }
 
 func (n *fakeNode) status(uid types.UID) *observed.Status {
@@ -90,20 +110,12 @@ func (n *fakeNode) add(pod *v1.Pod) {
 	n.workers = append(n.workers, lifecycle.Info{UID: pod.UID, Pod: pod, State: lifecycle.Syncing})
 }
 
-// run adds running pods.
-func (n *fakeNode) run(pods ...*v1.Pod) {
-	for _, pod := range pods {
-		n.add(pod)
-		if err := n.gate.Wait(n.t.Context(), pod, n.status(pod.UID)); err != nil {
-			n.t.Fatal(err)
-		}
+// run adds a running pod.
+func (n *fakeNode) run(pod *v1.Pod) {
+	n.add(pod)
+	if _, mayStart, err := n.gate.Wait(n.t.Context(), pod, n.status(pod.UID)); !mayStart {
+		n.t.Fatalf("a pod that has run must wait: %v", err)
 	}
-}
-
-// terminate adds running pods, of which the first then terminates.
-func (n *fakeNode) terminate(pods ...*v1.Pod) {
-	n.run(pods...)
-	n.workers[len(n.workers)-len(pods)].State = lifecycle.Terminating
 }
 
 // orphan adds a pod that only the runtime knows.
@@ -113,28 +125,32 @@ func (n *fakeNode) orphan(pod *v1.Pod) {
 }
 
 func TestWait(t *testing.T) {
-	old, neighbour := podOf("db-old", "/db", "/media"), podOf("player-1", "/media")
+	const never = 2 * shutdown
+	old := podOf("db-old", "/db")
+	onClaim := podOf("other-1", "/db")
+	onClaim.Spec.Volumes[0].VolumeSource = v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+	browser := podOf("browser-1", "/db")
+	browser.Spec.Containers[0].Image = "browser"
+
 	for name, tc := range map[string]struct {
 		prepare func(*fakeNode)
 		want    time.Duration
 	}{
-		"deleted predecessor":      {func(n *fakeNode) { n.terminate(old) }, shutdown},
-		"explicit rolling update":  {func(n *fakeNode) { n.run(old) }, 0},
-		"other data":               {func(n *fakeNode) { n.terminate(podOf("db-old", "/other")) }, 0},
-		"replicas share all data":  {func(n *fakeNode) { n.terminate(old, podOf("db-2", "/db", "/media")) }, 0},
-		"replicas share some data": {func(n *fakeNode) { n.terminate(old, podOf("db-2", "/db2", "/media")) }, shutdown},
-		"a replica waits too":      {func(n *fakeNode) { n.terminate(old); n.add(podOf("db-2", "/db", "/media")) }, shutdown},
-		"forced deletion":          {func(n *fakeNode) { n.orphan(old) }, shutdown},
-		"orphan without a record":  {func(n *fakeNode) { n.orphan(old); clear(n.records) }, shutdown},
-		"orphaned neighbour":       {func(n *fakeNode) { n.orphan(neighbour) }, 0},
-		"stuck neighbour":          {func(n *fakeNode) { n.terminate(neighbour) }, 0},
-		"removed neighbour":        {func(n *fakeNode) { n.terminate(neighbour, old); n.removed = "player" }, 0},
-		"rename":                   {func(n *fakeNode) { n.run(podOf("pg-1", "/db")); n.removed = "pg" }, shutdown},
-		"orphan of a rename":       {func(n *fakeNode) { n.orphan(podOf("pg-1", "/db")); n.removed = "pg" }, shutdown},
-		"removed static pod":       {func(n *fakeNode) { n.terminate(asStatic(podOf("pg", "/db"))) }, shutdown},
-		"unreadable source":        {func(n *fakeNode) { n.orphan(asStatic(podOf("pg", "/db"))); n.unsynced = true }, errorTimeout},
-		"API down":                 {func(n *fakeNode) { n.run(neighbour); n.apiErr = errors.New("down") }, errorTimeout},
-		"API down at a deletion":   {func(n *fakeNode) { n.run(neighbour); n.terminate(old); n.apiErr = errors.New("down") }, shutdown},
+		"a running pod":           {func(n *fakeNode) { n.run(old) }, shutdown},
+		"a pod that waits too":    {func(n *fakeNode) { n.add(old) }, 0},
+		"other data":              {func(n *fakeNode) { n.run(podOf("db-old", "/other")) }, 0},
+		"a pod before its resync": {func(n *fakeNode) { n.add(old); n.orphan(old) }, shutdown},
+		"a pod that has ended":    {func(n *fakeNode) { n.run(old); n.workers[0].State = lifecycle.Terminated }, 0},
+		"forced deletion":         {func(n *fakeNode) { n.orphan(old) }, shutdown},
+		"orphan without a record": {func(n *fakeNode) { n.orphan(old); clear(n.records) }, shutdown},
+		"unreadable source":       {func(n *fakeNode) { n.orphan(asStatic(podOf("pg", "/db"))); n.unsynced = true }, errorTimeout},
+		"a claim elsewhere":       {func(n *fakeNode) { n.run(onClaim) }, 0},
+		"a claim on the directory": {func(n *fakeNode) {
+			n.run(onClaim)
+			n.dirs = poddata.Directories{{Namespace: "ns", Name: "data"}: "hostPath /db"}
+		}, shutdown},
+		"API down beside another program":  {func(n *fakeNode) { n.run(browser); n.apiErr = errors.New("down") }, errorTimeout},
+		"API down beside the same program": {func(n *fakeNode) { n.run(old); n.apiErr = errors.New("down") }, never},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -143,11 +159,13 @@ func TestWait(t *testing.T) {
 				pod := podOf("db-new", "/db", "/media")
 				n.add(pod)
 
+				ctx, cancel := context.WithTimeout(t.Context(), never)
+				defer cancel()
 				began := time.Now()
-				if err := n.gate.Wait(t.Context(), pod, nil); err != nil {
-					t.Fatal(err)
+				if _, mayStart, err := n.gate.Wait(ctx, pod, nil); mayStart == (tc.want == never) {
+					t.Fatalf("got %t, %v", mayStart, err)
 				}
-				if got := time.Since(began); (got - tc.want).Abs() > maxBackoff {
+				if got := time.Since(began); (got - tc.want).Abs() > 2*maxBackoff {
 					t.Errorf("waited %v, want %v", got, tc.want)
 				}
 			})
@@ -155,28 +173,78 @@ func TestWait(t *testing.T) {
 	}
 }
 
+func TestOneOfConcurrentPodsStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode(t)
+		for i := range 10 {
+			n.add(podOf(fmt.Sprint("db-", i), "/db"))
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), shutdown/2)
+		defer cancel()
+		var waits sync.WaitGroup
+		for _, pod := range n.desired {
+			waits.Go(func() { _, _, _ = n.gate.Wait(ctx, pod, nil) }) // the policy counts the starts
+		}
+		waits.Wait()
+		if got := n.starts.Load(); got != 1 {
+			t.Errorf("%d pods have started, want 1", got)
+		}
+	})
+}
+
 func TestLongWaitIsAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode(t)
-		n.terminate(podOf("db-old", "/db"))
+		n.run(podOf("db-old", "/db"))
 		pod := podOf("db-new", "/db")
 		n.add(pod)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := context.WithTimeout(t.Context(), 2*quietTime)
+		defer cancel()
 		result := make(chan error)
-		go func() { result <- n.gate.Wait(ctx, pod, nil) }()
+		go func() {
+			_, _, err := n.gate.Wait(ctx, pod, nil)
+			result <- err
+		}()
 
-		synctest.Wait()
+		time.Sleep(quietTime / 2)
 		if got := n.gate.Problems(); len(got) > 0 {
-			t.Errorf("at once: got %v, want none", got)
+			t.Errorf("at first: got %v, want none", got)
 		}
 		time.Sleep(quietTime)
-		const want = "waiting until pod ns/db-old has stopped, because it can still write hostPath /db"
-		if got := n.gate.Problems(); len(got) != 1 || got[0].Message != want {
-			t.Errorf("got %v, want %q", got, want)
+		if got := n.gate.Problems(); len(got) != 1 || got[0].Code != health.PodNotReady {
+			t.Errorf("later: got %v, want PodNotReady", got)
 		}
-		cancel()
-		if err := <-result; !errors.Is(err, context.Canceled) || len(n.gate.Problems()) > 0 {
-			t.Errorf("after the cancellation: got %v and the problems %v", err, n.gate.Problems())
+		if err := <-result; !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the error of the context", err)
+		}
+		n.workers[1].State = lifecycle.Terminating
+		if got := n.gate.Problems(); len(got) > 0 {
+			t.Errorf("after the pod's deletion: got %v, want none", got)
+		}
+	})
+}
+
+func TestLastingWaitShowsInTheStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode(t)
+		n.lasting = true
+		n.run(podOf("db-old", "/db"))
+		pod := podOf("db-new", "/db")
+		n.add(pod)
+
+		for i, want := range []struct {
+			why      reason.Wait
+			mayStart bool
+			problems int
+		}{
+			{why: reason.Wait{Reason: reason.DataInUse, Message: "waiting for db-old"}, problems: 1},
+			{},
+			{mayStart: true},
+		} {
+			why, mayStart, err := n.gate.Wait(t.Context(), pod, nil)
+			if problems := n.gate.Problems(); why != want.why || mayStart != want.mayStart || err != nil || len(problems) != want.problems {
+				t.Fatalf("sync %d: got %v, %t, %v and the problems %v, want %+v", i, why, mayStart, err, problems, want)
+			}
 		}
 	})
 }

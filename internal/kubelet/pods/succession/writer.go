@@ -29,9 +29,20 @@ type Writer struct {
 	// Pod is nil if only the runtime knows the pod, which is then Terminating.
 	Pod         *v1.Pod `json:"-"`
 	Terminating bool    `json:"-"`
+	// Started is set if the pod has passed the gate, even if none of its containers runs at the moment.
+	Started bool `json:"-"`
 }
 
-func writerOf(pod *v1.Pod) Writer {
+// Programs returns the programs of the pod, or none if only the runtime knows it.
+func (w Writer) Programs() []poddata.Program {
+	if w.Pod == nil {
+		return nil
+	}
+	return poddata.Programs(w.Pod.Namespace, &w.Pod.Spec)
+}
+
+// WriterOf describes a pod, without its state.
+func WriterOf(pod *v1.Pod) Writer {
 	return Writer{
 		Workload: workload.Of(pod), Static: staticpod.IsStatic(pod), Data: poddata.Written(pod.Namespace, &pod.Spec),
 		UID: pod.UID, Name: pod.Name, Pod: pod,
@@ -43,7 +54,7 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
-	record, _ := json.Marshal(writerOf(pod)) // it has no field that can fail
+	record, _ := json.Marshal(WriterOf(pod)) // it has no field that can fail
 	annotations[sandboxAnnotation] = string(record)
 	return annotations
 }
@@ -51,7 +62,7 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 // orphanOf describes a pod that only the runtime knows. Sandboxes of 0.5.0 and earlier have no record. Such a
 // pod is assumed to be like successor if it is named after the same workload.
 func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writer {
-	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true}
+	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true, Started: true}
 	for _, sandbox := range status.Sandboxes {
 		if json.Unmarshal([]byte(sandbox.GetAnnotations()[sandboxAnnotation]), &w) == nil {
 			return w

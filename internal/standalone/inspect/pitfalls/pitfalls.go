@@ -12,6 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -30,7 +31,7 @@ const (
 // command, which may contain a password.
 func Find(docs []manifest.Document) []health.Problem {
 	in := newInput(docs)
-	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs))
+	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs), writers.Predict(docs))
 	for _, d := range docs {
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
@@ -41,7 +42,6 @@ func Find(docs []manifest.Document) []health.Problem {
 			warnings = append(warnings, invalidExclusion(d, obj)...)
 		case *appsv1.Deployment:
 			warnings = append(warnings, readyAtOnce(d, obj)...)
-			warnings = append(warnings, twoWriters(d, obj, docs)...)
 		case *corev1.Pod:
 			warnings = append(warnings, barePod(d)...)
 		}

@@ -60,7 +60,8 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 // waitingContainer reports a container that the node cannot create.
 func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ health.Problem, found bool) {
 	w := s.State.Waiting
-	if w == nil || !workloads.IsFailedWait(w.Reason) || w.Reason == reason.CrashLoopBackOff {
+	// The kubelet reports DataInUse, because only it knows the remedy.
+	if w == nil || !workloads.IsFailedWait(w.Reason) || w.Reason == reason.CrashLoopBackOff || w.Reason == reason.DataInUse {
 		return health.Problem{}, false
 	}
 	p := health.Problem{

@@ -202,7 +202,7 @@ func (e *evaluation) withDeadlines(problems []health.Problem) []health.Problem {
 					p.Severity = health.Error
 				}
 			}
-			explained = explained || p.IsError()
+			explained = explained || p.IsError() || p.Code == health.DataInUse
 		}
 		if w.Overdue != "" && !explained {
 			problems = append(problems, health.Problem{

@@ -131,7 +131,6 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.resourceProblems()...)
 	problems = slices.Concat(problems, e.tlsProblems(problems), e.apiServiceProblems(problems), e.crashProblems(problems))
 	problems = append(problems, e.nextStartProblems(problems)...)
-	problems = append(problems, e.writerProblems()...)
 	e.adviseRecreate(problems)
 	problems = e.withSilences(problems)
 	for i := range problems {

@@ -265,11 +265,11 @@ func (e *evaluation) hostPathProblems(pod *v1.Pod, stats *statsapi.PodStats) []h
 	return problems
 }
 
-// writesData reports whether a volume of a pod is data in the sense of [poddata.Written].
+// writesData reports whether a pod can write data through one of its volumes.
 func writesData(pod *v1.Pod, volume v1.Volume) bool {
-	spec := pod.Spec
-	spec.Volumes = []v1.Volume{volume}
-	return len(poddata.Written(pod.Namespace, &spec)) > 0
+	return slices.ContainsFunc(poddata.Mounts(pod.Namespace, &pod.Spec), func(m poddata.Mount) bool {
+		return m.Volume.Name == volume.Name && m.WritesData()
+	})
 }
 
 func spaceOf(fs *statsapi.FsStats) space {

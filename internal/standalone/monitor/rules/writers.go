@@ -1,33 +1,12 @@
 package rules
 
 import (
-	"slices"
-
 	appsv1 "k8s.io/api/apps/v1"
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
-
-// writerProblems warns of the Deployments of a standalone node whose next rollout would give data two writers.
-func (e *evaluation) writerProblems() []health.Problem {
-	if !e.isStandalone() {
-		return nil
-	}
-
-	var problems []health.Problem
-	for _, d := range e.Deployments {
-		object := workloads.Ref("Deployment", d)
-		scales := func(a *autoscalingv2.HorizontalPodAutoscaler) bool { return workloads.TargetOf(a) == object }
-		if p := poddata.CheckRollout(d); p != nil && !slices.ContainsFunc(e.Autoscalers, scales) {
-			p.Object = object
-			problems = append(problems, *p)
-		}
-	}
-	return problems
-}
 
 // adviseRecreate extends the remedy of a new pod that may be failing because its rollout retains the old pod.
 // On a standalone node the two compete for everything: ports, devices, memory, quota and the locks of files.

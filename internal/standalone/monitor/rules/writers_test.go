@@ -3,23 +3,9 @@ package rules
 import (
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const surging = "replicas: 1, strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 25%}}"
-
-func TestRolloutSharesData(t *testing.T) {
-	in := input(t, object("apps/v1", "Deployment", "web", "", "spec: {"+surging+
-		", template: {spec: {volumes: [{name: v, hostPath: {path: /srv/db}}], containers: [{name: c, volumeMounts: [{name: v}]}]}}}"))
-	for started, want := range map[time.Time]bool{in.Now: true, {}: false} {
-		in.Started = started
-		if got := Evaluate(in); health.Has(got, health.RolloutSharesData) != want {
-			t.Errorf("standalone %t: got %v", want, got)
-		}
-	}
-}
 
 func TestRolloutWaitsForOldPod(t *testing.T) {
 	const pending = "phase: Pending, conditions: [{type: PodScheduled, status: 'False', message: Insufficient example.com/gpu}]"

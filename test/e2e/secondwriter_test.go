@@ -1,0 +1,167 @@
+//go:build full
+
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+const sharesData = poddata.SharingAnnotation + `: "true"`
+
+// awaitWriters waits until an application has some ready pods, whose spec has the texts, and all its other pods wait for data.
+func (n *node) awaitWriters(app string, want int, texts ...string) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("%s has %d writers", app, want), func() error {
+		pods := n.podsOfApp(app)
+		ready := 0
+		for _, pod := range pods {
+			status := append(pod.Status.ContainerStatuses, v1.ContainerStatus{})[0]
+			switch waiting := status.State.Waiting; {
+			case waiting != nil && waiting.Reason == reason.DataInUse:
+			case status.Ready && containsAll(pod.Spec.String(), texts...) == nil:
+				ready++
+			default:
+				return fmt.Errorf("pod %s has %+v", pod.Name, status)
+			}
+		}
+		if ready != want || len(pods) == 0 {
+			return fmt.Errorf("%d of %d pods are ready", ready, len(pods))
+		}
+		return nil
+	})
+}
+
+func (n *node) wantNoOverlap(dirs ...string) {
+	n.t.Helper()
+	for _, dir := range dirs {
+		if _, err := os.Stat(dir + "/overlap"); err == nil {
+			n.t.Fatalf("two pods had %s at the same time", dir)
+		}
+	}
+}
+
+// inRevision changes the arguments of a lockingDatabase, which its script ignores.
+func inRevision(doc string, number int) string {
+	return strings.Replace(doc, `done"]`, fmt.Sprintf(`done", revision-%d]`, number), 1)
+}
+
+// TestRolloutsWithOneWriter edits workloads whose controllers would retain the old pod until a new pod is ready.
+func TestRolloutsWithOneWriter(t *testing.T) {
+	t.Parallel()
+	replicas, set, chart := t.TempDir(), t.TempDir(), t.TempDir()
+	n := startNode(t)
+	n.importBusybox()
+
+	for revision := range 3 {
+		n.write("replicas.yaml", inRevision(lockingDatabase("replicas", replicas, "replicas: 2"), revision))
+		n.write("set.yaml", strings.Replace(inRevision(lockingDatabase("set", set, "replicas: 2"), revision), "Deployment", "StatefulSet", 1))
+		n.write("chart.yaml", n.inlineChart("chart", inRevision(lockingDatabase("chart", chart, "strategy: {type: RollingUpdate}"), revision)))
+		for _, app := range []string{"replicas", "set", "chart"} {
+			n.awaitWriters(app, 1, fmt.Sprint("revision-", revision))
+		}
+	}
+	n.wantNoOverlap(replicas, set, chart)
+
+	n.awaitProblem(health.DataInUse, "replicas")
+	n.awaitProblem(health.DataInUse, "set")
+	n.holdfast("wait")
+	if report := n.report(); len(report.Problems) > 0 || health.Has(report.Warnings, health.RolloutSharesData) {
+		t.Errorf("got the errors %v and the warnings %v", report.Problems, report.Warnings)
+	}
+}
+
+// TestCopyWaits checks that the original keeps its place, and that the annotation ends the wait.
+func TestCopyWaits(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := newIsolatedHost(t).startNode(t)
+	n.importBusybox()
+	n.write("original.yaml", lockingDatabase("original", dir, ""))
+	n.waitForApp("original")
+	n.write("copy.yaml", lockingDatabase("copy", dir, ""))
+	n.wantOutput(n.holdfast("check", n.root+"/manifests"), "only one of them would start")
+
+	for _, disturb := range []func(){
+		func() {},
+		func() { n.holdfast("restart", "original") },
+		func() { n.holdfast("stop", "original"); n.reboot(); n.up(); n.holdfast("start", "original") },
+	} {
+		disturb()
+		n.awaitWriters("copy", 0)
+		n.awaitWriters("original", 1)
+		n.wantOutput(n.awaitProblem(health.DataInUse, "copy").Message, "Deployment default/original")
+	}
+	n.wantNoOverlap(dir)
+
+	n.write("copy.yaml", annotated(lockingDatabase("copy", dir, ""), sharesData))
+	n.awaitWriters("copy", 1)
+	n.awaitEnd(health.DataInUse, "copy")
+}
+
+// TestHandover gives the data of a Deployment that remains to another Deployment, with another command.
+func TestHandover(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t)
+	n.importBusybox()
+	n.write("db.yaml", lockingDatabase("first", dir, ""))
+	n.waitForApp("first")
+
+	second := inRevision(lockingDatabase("second", dir, ""), 2)
+	n.handOver(dir, "second", func() { n.write("db.yaml", second+lockingDatabase("first", dir, "replicas: 0")) })
+
+	// The rolling update of this pod cannot finish before the third has started.
+	neverReady := demoWorkload("Deployment", "second", "", demoImage, "serve", "readinessProbe: {tcpSocket: {port: 1}}", "")
+	n.handOver(dir, "third", func() { n.write("db.yaml", inRevision(lockingDatabase("third", dir, ""), 3)+neverReady) })
+}
+
+// TestUpgradeAdoptsOneWriter upgrades a node whose workloads would not wait, and a node with replicas on one directory.
+func TestUpgradeAdoptsOneWriter(t *testing.T) {
+	t.Parallel()
+	for replicas, adopts := range map[int]bool{1: true, 2: false} {
+		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
+			t.Parallel()
+			forEachRelease(t, func(t *testing.T, released string) {
+				dir := t.TempDir()
+				n := newIsolatedHost(t).newNode(t)
+				n.mustShell(released + " up --detach")
+				in := n.openInstance()
+				n.instances[in.ID] = in
+				write := func(replicas int) {
+					n.write("web.yaml", demoWorkload("Deployment", "web", fmt.Sprint("replicas: ", replicas), demoImage, "serve", mountsData, hostData(dir)))
+				}
+				write(replicas)
+				n.awaitWriters("web", replicas)
+				before := n.waitForApp("web")
+
+				n.stopAgent()
+				n.up()
+				n.eventually("the node has decided", func() error {
+					state, _ := os.ReadFile(in.Path("state", "writers.json"))
+					return containsAll(string(state), map[bool]string{true: "adopted", false: "declinedFor"}[adopts])
+				})
+				if got := n.waitForApp("web"); got != before {
+					t.Errorf("the upgrade has replaced a container: got %s, want %s", got, before)
+				}
+
+				write(3)
+				if adopts {
+					n.awaitProblem(health.DataInUse, "web")
+					n.awaitWriters("web", 1)
+				} else {
+					n.awaitWriters("web", 3)
+					n.awaitProblem(health.RolloutSharesData, "web")
+				}
+			}, "v0.6.0")
+		})
+	}
+}
