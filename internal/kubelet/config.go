@@ -167,6 +167,8 @@ type Config struct {
 	// ServiceHost and ServicePort are the API server's address for pods. Default: that of the
 	// Service "kubernetes".
 	ServiceHost, ServicePort string
+	// APIClusterIP, if not nil, replaces ServiceHost for the pods that can reach the Service; see criconfig.Node.
+	APIClusterIP func(hostNetwork bool) netip.Addr
 	// ClusterDNS and ClusterDomain apply to pods with the DNS policy ClusterFirst. Both may be empty.
 	ClusterDNS    []string
 	ClusterDomain string

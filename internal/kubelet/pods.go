@@ -237,6 +237,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		HiddenPaths:          e.host().ThermalThrottle(),
 		ServiceHost:          e.ServiceHost,
 		ServicePort:          e.ServicePort,
+		APIClusterIP:         e.APIClusterIP,
 		ClusterDomain:        e.ClusterDomain,
 		ClusterDNS:           e.ClusterDNS,
 		PodLogs:              e.LogDir,

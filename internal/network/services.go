@@ -100,7 +100,8 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 	cfg := s.cfg
 	in := s.cfg.Instance
 	factory := s.informers
-	networks := []serviceproxy.Network{{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet, ServiceRange: cfg.ServiceRange.IPv4}}
+	api := netip.AddrPortFrom(in.Gateway(), uint16(cfg.APIPort))
+	networks := []serviceproxy.Network{{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet, ServiceRange: cfg.ServiceRange.IPv4, API: api}}
 	if cfg.ServiceRange.IPv6.IsValid() {
 		networks = append(networks, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6, ServiceRange: cfg.ServiceRange.IPv6})
 	}
@@ -154,7 +155,7 @@ func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 }
 
 // AddLate adds the components that need the API. Components added after it start once pods can reach
-// the DNS server, and NetworkPolicies are known.
+// the DNS server and the API's Service, and NetworkPolicies are known.
 func (s *Services) AddLate(g *rungroup.Group) {
 	g.AddReady("network state", s.settle, s.settled)
 	g.Add("DNS records", s.records.Run)
@@ -176,6 +177,11 @@ func (s *Services) WaitDrained(ctx context.Context, pod netip.Addr) {
 	for _, proxy := range s.proxies {
 		proxy.WaitDrained(ctx, pod)
 	}
+}
+
+// APIClusterIP returns the cluster IP at which a pod reaches the API, if there is one.
+func (s *Services) APIClusterIP(hostNetwork bool) netip.Addr {
+	return s.proxies[0].APIClusterIP(hostNetwork)
 }
 
 // HostAddress returns the IPv4 address at which other hosts reach Services, if there is one.

@@ -122,6 +122,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		cfg.CollectGarbage = runtime.CollectGarbage
 		cfg.ExternalAddresses = services.ExternalAddresses
 		cfg.WaitDrained = services.WaitDrained
+		cfg.APIClusterIP = services.APIClusterIP
 		cfg.Forwarder = env.address
 	}
 	hider := hiddentrash.Hider{PodsDir: env.in.PodsDir(), TrashesIn: storage.gate.TrashesIn}

@@ -73,6 +73,8 @@ type Proxy struct {
 	listed bool           // whether the API's Services have been applied
 	ports  []*servicePort // the ports that were last applied
 	synced chan struct{}  // closed and replaced whenever ports is replaced
+	// podsOnly is set while the host itself cannot reach cluster IPs, because of an overlap.
+	podsOnly bool
 }
 
 // New registers the Proxy's event handlers.
@@ -161,6 +163,17 @@ func (p *Proxy) SetDNS(address netip.AddrPort) {
 	p.changed.Notify()
 }
 
+// APIClusterIP returns the cluster IP at which a pod reaches the API. It returns the zero value for a pod on
+// the host's network while another network of the host overlaps the Service range.
+func (p *Proxy) APIClusterIP(hostNetwork bool) netip.Addr {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if hostNetwork && p.podsOnly {
+		return netip.Addr{}
+	}
+	return p.cfg.Network.apiClusterIP()
+}
+
 // Attempted is closed after the first sync, which does not wait for the API.
 func (p *Proxy) Attempted() <-chan struct{} { return p.attempted }
 
@@ -237,6 +250,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 
 	p.mu.Lock()
 	dns := p.dns
+	p.podsOnly = s.host.overlap != nil
 	p.mu.Unlock()
 	if !listed {
 		return s.applyBase(ctx, dns)

@@ -48,6 +48,7 @@ var sharedChains = []chain{clusterIPs, externalIPs, hostPorts, masquerade, deny,
 
 const (
 	dnsPort = 53
+	apiPort = 443
 	// closedPort is a privileged port that IANA has not assigned. A pod's packet for a
 	// cluster IP without endpoints is sent to it on the bridge's address, where the
 	// kernel refuses it. Rejected in FORWARD, the packet would first cause an ICMP
@@ -95,6 +96,20 @@ type Network struct {
 	ServiceRange netip.Prefix
 	// Allowed are the networks of other hosts that may connect to cluster IPs.
 	Allowed []netip.Prefix
+	// API is the API server's socket, to which the Service default/kubernetes leads. Optional.
+	API netip.AddrPort
+}
+
+// apiClusterIP returns the cluster IP of the Service default/kubernetes.
+func (n Network) apiClusterIP() netip.Addr { return n.ServiceRange.Masked().Addr().Next() }
+
+// apiRules returns the first rules of the chain of cluster IPs. They route the Service default/kubernetes
+// before the API has listed it, because the first container of a boot may already use it.
+func (n Network) apiRules() []string {
+	if !n.API.IsValid() {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s -j DNAT --to-destination %s", frontend{"tcp", n.apiClusterIP(), apiPort}.match(), n.API)}
 }
 
 func (n Network) reachesClusterIPs(client netip.Addr) bool {
@@ -263,6 +278,7 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 	for _, c := range sharedChains {
 		r[c] = nil
 	}
+	r[clusterIPs] = n.apiRules()
 
 	pods := map[netip.Addr]bool{}
 	for _, s := range ports {

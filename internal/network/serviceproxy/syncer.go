@@ -132,6 +132,7 @@ func (s *syncer) applyBase(ctx context.Context, dns netip.AddrPort) error {
 	for _, c := range sharedChains {
 		desired[c] = nil
 	}
+	desired[clusterIPs] = s.cfg.Network.apiRules()
 	maps.Copy(desired, s.firewall.applied)
 	maps.Copy(desired, s.cfg.Network.baseRules(&s.host, dns))
 	return s.firewall.apply(ctx, desired)

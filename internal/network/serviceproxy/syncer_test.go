@@ -238,6 +238,25 @@ func TestRestartKeepsRulesUntilTheAPIIsRead(t *testing.T) {
 	}
 }
 
+func TestAPIIsRoutedBeforeItsServiceIsListed(t *testing.T) {
+	enterPodNetwork(t)
+	f := newFixture()
+	f.cfg.Network.API = netip.MustParseAddrPort("10.77.0.1:6443")
+	routesAPI := func(rule iptables.Rule) bool {
+		return rule.Value("-d") == "10.96.0.1/32" && rule.Value("--dport") == "443" && rule.Value("--to-destination") == "10.77.0.1:6443"
+	}
+
+	testkit.Must(t, f.inspect(t.Context()))
+	testkit.Must(t, f.applyBase(t.Context(), testDNS))
+	if rules := kernelRules(t)["nat"].Rules; !slices.ContainsFunc(rules, routesAPI) {
+		t.Errorf("no rule for the API before the Services are listed: %v", rules)
+	}
+	testkit.Must(t, f.apply(t.Context(), testDNS))
+	if rules := kernelRules(t)["nat"].Rules; !slices.ContainsFunc(rules, routesAPI) {
+		t.Errorf("no rule for the API before its Service exists: %v", rules)
+	}
+}
+
 func TestAnotherClusterWithTheSameRange(t *testing.T) {
 	enterPodNetwork(t)
 	ctx, f := t.Context(), newFixture()

@@ -8,6 +8,7 @@
 package criconfig
 
 import (
+	"net/netip"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -58,6 +59,10 @@ type Node struct {
 	// _PORT. If empty, the Service "kubernetes" is used, if it exists.
 	ServiceHost string
 	ServicePort string
+	// APIClusterIP, if not nil, returns the cluster IP of the Service "kubernetes", or the zero value if a
+	// pod cannot reach it. The Service's variables then replace those of ServiceHost and ServicePort, except the
+	// variables that have ServicePort in their names.
+	APIClusterIP func(hostNetwork bool) netip.Addr
 
 	ClusterDomain string   // such as cluster.local; may be empty
 	ClusterDNS    []string // if empty, ClusterFirst falls back to Default

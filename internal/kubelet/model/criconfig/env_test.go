@@ -2,6 +2,7 @@ package criconfig
 
 import (
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -272,6 +273,30 @@ func TestEnvOfTheAPIServer(t *testing.T) {
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got -, want +:\n%s", diff)
+	}
+}
+
+func TestEnvOfTheAPIClusterIP(t *testing.T) {
+	node := testNode()
+	node.APIClusterIP = func(hostNetwork bool) netip.Addr {
+		if hostNetwork {
+			return netip.Addr{}
+		}
+		return netip.MustParseAddr("10.96.0.1")
+	}
+	const names = "$(KUBERNETES_SERVICE_HOST):$(KUBERNETES_SERVICE_PORT) $(KUBERNETES_PORT_443_TCP) $(KUBERNETES_PORT_6443_TCP)"
+	for hostNetwork, want := range map[bool]string{
+		false: "10.96.0.1:443 tcp://10.96.0.1:443 tcp://10.88.0.1:6443",
+		true:  "10.88.0.1:6443 $(KUBERNETES_PORT_443_TCP) tcp://10.88.0.1:6443",
+	} {
+		pod := testPod(func(p *v1.Pod) { p.Spec.HostNetwork = hostNetwork })
+		got, err := node.Env(pod, &v1.Container{Env: []v1.EnvVar{{Name: "API", Value: names}}}, testSources())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got[0].Value != want {
+			t.Errorf("hostNetwork %t: got %q, want %q", hostNetwork, got[0].Value, want)
+		}
 	}
 }
 

@@ -23,43 +23,58 @@ func serviceLinksEnabled(pod *v1.Pod) bool {
 // in its namespace if service links are enabled. As upstream, a Service "kubernetes" in the pod's
 // namespace shadows the API server's.
 func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string {
-	var api *v1.Service
-	var linked []*v1.Service
+	var api, linked []*v1.Service
 	for _, s := range services {
 		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == v1.ClusterIPNone || len(s.Spec.Ports) == 0 {
 			continue
 		}
 		if s.Namespace == v1.NamespaceDefault && s.Name == apiServiceName {
-			api = s
+			api = append(api, s)
 		} else if s.Namespace == pod.Namespace && serviceLinksEnabled(pod) {
 			linked = append(linked, s)
 		}
 	}
 
 	if n.ServiceHost != "" {
-		api = n.apiService()
+		api = n.localAPIServices(pod)
 	}
-	out := map[string]string{}
-	if api != nil && !slices.ContainsFunc(linked, func(s *v1.Service) bool { return s.Name == apiServiceName }) {
-		addService(out, api)
+	if slices.ContainsFunc(linked, func(s *v1.Service) bool { return s.Name == apiServiceName }) {
+		api = nil
 	}
 
-	for _, s := range linked {
+	out := map[string]string{}
+	for _, s := range slices.Concat(api, linked) {
 		addService(out, s)
 	}
 	return out
 }
 
-// apiServiceName is the API server's service in the namespace "default".
-const apiServiceName = "kubernetes"
+// The API server's Service in the namespace "default".
+const (
+	apiServiceName = "kubernetes"
+	apiServicePort = 443
+)
 
-// apiService returns the Service "kubernetes" at the address that pods on this node use.
-func (n *Node) apiService() *v1.Service {
+// localAPIServices returns the addresses at which a pod reaches the node's own API server, as Services. The
+// preferred address is last, so that its variables win.
+func (n *Node) localAPIServices(pod *v1.Pod) []*v1.Service {
 	port, err := strconv.ParseInt(n.ServicePort, 10, 32)
 	if err != nil {
-		port = 443
+		port = apiServicePort
 	}
-	s := &v1.Service{Spec: v1.ServiceSpec{ClusterIP: n.ServiceHost, Ports: []v1.ServicePort{{Name: "https", Port: int32(port)}}}}
+	services := []*v1.Service{apiService(n.ServiceHost, int32(port))}
+
+	if n.APIClusterIP == nil {
+		return services
+	}
+	if ip := n.APIClusterIP(pod.Spec.HostNetwork); ip.IsValid() {
+		services = append(services, apiService(ip.String(), apiServicePort))
+	}
+	return services
+}
+
+func apiService(host string, port int32) *v1.Service {
+	s := &v1.Service{Spec: v1.ServiceSpec{ClusterIP: host, Ports: []v1.ServicePort{{Name: "https", Port: port}}}}
 	s.Name = apiServiceName
 	return s
 }
