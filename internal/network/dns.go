@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -45,7 +46,7 @@ func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, onListe
 	records, err := clusterdns.NewPublisher(clusterdns.PublisherConfig{
 		Dir:            in.DNSDir(),
 		Server:         in.Gateway(),
-		Settings:       cfg.Node.DNS,
+		Settings:       cfg.Node.DNS.WithDefaultHost(cfg.Node.NodeName, internalIPs(in)),
 		Namespaces:     factory.Core().V1().Namespaces(),
 		Services:       factory.Core().V1().Services(),
 		EndpointSlices: factory.Discovery().V1().EndpointSlices(),
@@ -53,6 +54,15 @@ func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, onListe
 		Log:            log,
 	})
 	return server, records, err
+}
+
+// internalIPs returns the Node's addresses of the type InternalIP, at which pods reach the kubelet.
+func internalIPs(in *instance.Instance) []string {
+	addresses := []string{in.Gateway().String()}
+	if in.SubnetIPv6.IsValid() {
+		addresses = append(addresses, in.SubnetIPv6.Addr().Next().String())
+	}
+	return addresses
 }
 
 // forwardingReporter returns a function that shows the DNS server's stats as metrics and problems.

@@ -72,6 +72,18 @@ func (s Settings) LocalNames(namespace, host string) []string {
 	return names
 }
 
+// WithDefaultHost returns s with a further host, unless s already applies to its name or the name cannot be a host.
+func (s Settings) WithDefaultHost(name string, addresses Addresses) Settings {
+	absolute, err := canonicalName(name)
+	if err != nil || s.covers(absolute) {
+		return s
+	}
+	hosts := map[string]Addresses{name: addresses}
+	maps.Copy(hosts, s.Hosts)
+	s.Hosts = hosts
+	return s
+}
+
 // covers reports whether a host, a rewrite or a forward zone other than "." applies to an absolute name.
 func (s Settings) covers(name string) bool {
 	zone, _ := s.Zone() // the settings have been checked
