@@ -278,6 +278,9 @@ func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 		return "", err
 	}
 	h.cfg.warnMissingHandlers()
+	if err := h.cfg.raiseOpenFiles(); err != nil {
+		h.cfg.Log.Warn("cannot raise the limit on open files that containers inherit", "err", err)
+	}
 	hash, err = h.cfg.write()
 	if err != nil {
 		return "", err

@@ -165,12 +165,12 @@ func pids(h Host) Finding {
 }
 
 func openFileLimit(h Host) Finding {
-	const low = 4096
+	const low = 4096 // the kernel's default
 	switch {
 	case h.OpenFiles == 0:
 		return Finding{}
-	case h.OpenFiles < low:
-		return Finding{"open-files", Warning, fmt.Sprintf("%d at most", h.OpenFiles), "each pod needs about a dozen", "ulimit -n 65536, or LimitNOFILE= in the unit"}
+	case h.OpenFiles <= low:
+		return Finding{"open-files", Warning, fmt.Sprintf("%d at most", h.OpenFiles), "containers inherit this limit, and databases need more", "start the node after ulimit -n 65536, or with LimitNOFILE= in its unit"}
 	}
 	return ok("open-files", "%d at most", h.OpenFiles)
 }

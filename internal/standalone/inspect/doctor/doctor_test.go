@@ -108,6 +108,7 @@ func TestEvaluate(t *testing.T) {
 		{"few watches", func(h *Host) { h.InotifyWatches = 100 }, "inotify", Warning, "100 watches"},
 		{"no inotify", func(h *Host) { h.InotifyWatches = -1 }, "inotify", Warning, "no inotify"},
 		{"few processes", func(h *Host) { h.PIDs = 1000 }, "pids", Warning, "1000"},
+		{"the kernel's limit on open files", func(h *Host) { h.OpenFiles = 4096 }, "open-files", Warning, "4096"},
 		{"few open files", func(h *Host) { h.OpenFiles = 1024 }, "open-files", Warning, "1024"},
 		{"no DNS", func(h *Host) { h.Nameservers = nil }, "dns", Note, "no server"},
 		{"DNS stub", func(h *Host) { h.Nameservers = []string{"127.0.0.53"} }, "dns", Note, "127.0.0.53"},

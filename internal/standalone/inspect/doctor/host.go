@@ -57,7 +57,7 @@ type Host struct {
 	InotifyWatches   int64  // fs.inotify.max_user_watches
 	InotifyInstances int64  // fs.inotify.max_user_instances
 	PIDs             int64  // kernel.pid_max
-	OpenFiles        uint64 // the hard limit RLIMIT_NOFILE
+	OpenFiles        uint64 // the hard limit RLIMIT_NOFILE of the running agent, or else of this process
 	Nameservers      []string
 }
 
@@ -175,7 +175,7 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.InotifyWatches = readNumber("/proc/sys/fs/inotify/max_user_watches")
 	h.InotifyInstances = readNumber("/proc/sys/fs/inotify/max_user_instances")
 	h.PIDs = readNumber("/proc/sys/kernel/pid_max")
-	h.OpenFiles = openFiles()
+	h.OpenFiles = openFiles(cfg.NodePID)
 	h.Nameservers = nameservers(readText("/etc/resolv.conf"))
 	return h
 }

@@ -244,9 +244,11 @@ func modules() string {
 	return builtin + readText(filepath.Join(dir, "modules.dep")) + readText("/proc/modules")
 }
 
-func openFiles() uint64 {
+// openFiles returns the hard limit on open files of a process, or 0 if it is unknown. The PID 0 stands for
+// this process.
+func openFiles(pid int) uint64 {
 	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
+	if unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
 		return 0
 	}
 	return limit.Max
