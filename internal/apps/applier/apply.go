@@ -158,7 +158,7 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err := r.retainKeys(ctx, key, obj); err != nil {
 		return "", err
 	}
-	yieldInjected(obj, old, r.accepted.docs[key])
+	yieldPlaceholders(obj, old, r.accepted.docs[key])
 
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
 	result, err := serverSideApply(ctx, client, obj)

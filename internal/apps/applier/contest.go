@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -34,6 +36,16 @@ func findContest(before *object, ownedAfter string) contest {
 		}
 	}
 	return first
+}
+
+// otherManager returns a field manager besides Manager that owns a field, or "".
+func otherManager(obj *object, path fieldpath.Path) string {
+	for _, m := range obj.ManagedFields {
+		if m.Manager != Manager && m.FieldsV1 != nil && parseFields(m.FieldsV1.GetRawString()).Has(path) {
+			return m.Manager
+		}
+	}
+	return ""
 }
 
 // revertWindow is the longest time between two reverts in a row.

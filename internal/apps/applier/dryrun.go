@@ -67,7 +67,7 @@ func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edi
 		if err := s.retainTemplateSizes(ctx, key, obj); err != nil {
 			return err
 		}
-		yieldInjected(obj, old, edit.Old)
+		yieldPlaceholders(obj, old, edit.Old)
 		obj.SetResourceVersion("")
 	}
 

@@ -40,6 +40,10 @@ func isWorkload(kind schema.GroupKind) bool {
 	return kind.Group == "apps" || kind.Group == "batch" || kind == schema.GroupKind{Kind: "ReplicationController"}
 }
 
+func isWebhookConfiguration(kind schema.GroupKind) bool {
+	return kind.Group == "admissionregistration.k8s.io" && strings.HasSuffix(kind.Kind, "WebhookConfiguration")
+}
+
 // grantsAccess reports whether a kind grants a permission, or directs traffic to pods.
 func grantsAccess(kind schema.GroupKind) bool {
 	switch kind.Group {

@@ -246,6 +246,41 @@ func TestSharedFields(t *testing.T) {
 		c.await("deployments.apps/account", "{.spec.template.spec.serviceAccountName}", "")
 	})
 
+	t.Run("an empty value yields to another manager", func(t *testing.T) {
+		const address = "{.subsets[*].addresses[*].ip}"
+		endpoints := func(version, subsets string) string {
+			return "{apiVersion: v1, kind: Endpoints, metadata: {name: leader, labels: {version: " + version + "}}, subsets: " + subsets + "}"
+		}
+		subsets := func(ip string) string { return "[{addresses: [{ip: " + ip + "}], ports: [{port: 5432}]}]" }
+		c, r := newCluster(t, cfg), start(t, cfg)
+		r.update(docs(t, endpoints("one", "[]")))
+		c.awaitPresent("endpoints/leader")
+		c.patch("endpoints/leader", "subsets: "+subsets("10.0.0.1"))
+		r.awaitIdle(t)
+		c.want("endpoints/leader", address, "10.0.0.1")
+
+		r.stop()
+		r = start(t, cfg)
+		r.update(docs(t, endpoints("two", "[]")))
+		c.await("endpoints/leader", "{.metadata.labels.version}", "two")
+		c.want("endpoints/leader", address, "10.0.0.1")
+
+		r.update(docs(t, endpoints("two", subsets("10.0.0.2"))))
+		c.await("endpoints/leader", address, "10.0.0.2")
+		r.update(docs(t, endpoints("two", "[]")))
+		c.await("endpoints/leader", address, "")
+	})
+
+	t.Run("an empty value in a list item yields, and its neighbours are reverted", func(t *testing.T) {
+		const env = "{.spec.template.spec.containers[0].env[*].value}"
+		c, r := newCluster(t, cfg), start(t, cfg)
+		r.update(docs(t, `{apiVersion: apps/v1, kind: Deployment, metadata: {name: item}, spec: {replicas: 0, selector: {matchLabels: {app: item}},
+  template: {metadata: {labels: {app: item}}, spec: {containers: [{name: c, image: i, env: [{name: A, value: file}, {name: B, value: ""}]}]}}}}`))
+		c.awaitPresent("deployments.apps/item")
+		c.patch("deployments.apps/item", "{spec: {template: {spec: {containers: [{name: c, env: [{name: A, value: other}, {name: B, value: other}]}]}}}}")
+		c.await("deployments.apps/item", env, "file other")
+	})
+
 	t.Run("a new certificate replaces an injected one", func(t *testing.T) {
 		const (
 			webhook     = "validatingwebhookconfigurations.admissionregistration.k8s.io/hook"

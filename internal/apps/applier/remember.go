@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/metadata"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -103,6 +105,28 @@ func (r *round) restoreAddresses(ctx context.Context, client metadata.ResourceIn
 	return nil
 }
 
+// caBundleField contains the certificates, in base64, with which the API server verifies a webhook or an APIService.
+const caBundleField = "caBundle"
+
+func hasCertificate(bundle string) bool {
+	pem, _ := base64.StdEncoding.DecodeString(bundle) // an invalid bundle has none
+	return bytes.Contains(pem, []byte("-----BEGIN CERTIFICATE-----"))
+}
+
+// clientConfigs returns the mappings of a webhook configuration or an APIService that may have a CA bundle, by the
+// bundle's path.
+func clientConfigs(obj *unstructured.Unstructured) map[string]map[string]any {
+	configs := map[string]map[string]any{}
+	if obj.GroupVersionKind().GroupKind() == apiServiceKind {
+		configs[fieldpath.MakePathOrDie("spec", caBundleField).String()] = mapping(obj.Object, "spec")
+	}
+	for _, webhook := range mappings(obj.Object["webhooks"]) {
+		path := fieldpath.MakePathOrDie("webhooks", fieldpath.KeyElementByFields("name", webhook["name"]), "clientConfig", caBundleField)
+		configs[path.String()] = mapping(webhook, "clientConfig")
+	}
+	return configs
+}
+
 // rememberAllocations records in a tombstone the addresses or the CA bundles of an object that is about to
 // be deleted. An object of a kind that has neither loses its tombstone.
 func (s session) rememberAllocations(ctx context.Context, key manifest.Key) error {
@@ -121,8 +145,8 @@ func (s session) rememberAllocations(ctx context.Context, key manifest.Key) erro
 	if kind == serviceKind {
 		stone.Addresses = addressesOf(obj)
 	}
-	for _, field := range injectableFields(obj) {
-		stone.CABundles[field.path.String()] = field.value()
+	for path, config := range clientConfigs(obj) {
+		stone.CABundles[path], _ = config[caBundleField].(string)
 	}
 
 	s.tombstones.put(stone)
@@ -142,10 +166,10 @@ func (r *round) restoreCABundles(ctx context.Context, gvr schema.GroupVersionRes
 	if err != nil {
 		return err
 	}
-	for _, field := range injectableFields(obj) {
-		former := stone.CABundles[field.path.String()]
-		if former != "" && field.isPlaceholder() {
-			field.parent[field.name] = former
+	for path, config := range clientConfigs(obj) {
+		bundle, _ := config[caBundleField].(string)
+		if former := stone.CABundles[path]; former != "" && !hasCertificate(bundle) {
+			config[caBundleField] = former
 		}
 	}
 	_, err = client.Update(ctx, obj, metav1.UpdateOptions{FieldManager: restoreManager})
