@@ -4,9 +4,10 @@
 // including while the agent was stopped. It finds the served kinds by discovery.
 //
 // A managed object carries [Label] and has [Manager] among its field managers. Both are required, because
-// any client can copy a label. An object that existed before its document is adopted: pruning releases its
+// any client can copy a label. A backup tool copies both, so only an object with the mark for its name is
+// pruned (marks.go). An object that existed before its document is adopted: pruning releases its
 // fields instead of deleting it. The applier detects drift by watching its own entry in an object's
-// managedFields.
+// managedFields. An empty value takes no field from another manager (placeholders.go).
 //
 // Files go missing by accident, so pruning can be undone. It never deletes a
 // claim that has a volume (guard.go, owners.go). It deletes at once what runs,
@@ -58,6 +59,8 @@ const (
 	LabelAdopted = "adopted"
 	// FileAnnotation contains an object's file, relative to the manifest directory.
 	FileAnnotation = "holdfast.dev/manifest-file"
+	// MarkAnnotation contains a digest of the name and the store under which an object was applied.
+	MarkAnnotation = "holdfast.dev/applied-as"
 	// PruneAnnotation exempts an object from pruning if its value is "false".
 	PruneAnnotation = "holdfast.dev/prune"
 	// StampAnnotation contains the stamp of a pod template. See [Desired.Stamps].
@@ -118,6 +121,7 @@ type Applier struct {
 	handedOver atomic.Bool
 	wake       notify.Signal
 	tombstones *tombstones
+	marks      marks
 	progress   atomic.Pointer[progress]
 	reconciled notify.Signal
 
@@ -204,6 +208,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	if err := a.accepted.load(a.cfg.Log); err != nil {
 		return err
 	}
+	a.marks.setUnmarked(a.accepted.unmarked)
 	watches := watchSet{client: a.metadata, cfg: a.cfg, changed: a.wake}
 	defer watches.stop()
 

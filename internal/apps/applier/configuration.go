@@ -26,7 +26,13 @@ func (a *Applier) decryptedConfiguration(key manifest.Key, d manifest.Document, 
 		}
 		d.Written = plaintext
 	}
-	return configuration(key, d, label)
+	obj, err := configuration(key, d, label)
+	if err != nil {
+		return nil, err
+	}
+	meta := mapping(obj.Object, "metadata")
+	mapping(meta, "annotations")[MarkAnnotation] = a.marks.of(key.Namespace, key.Name)
+	return obj, nil
 }
 
 // Secret returns the Secret that a document would create, in plaintext. It is safe for concurrent use.

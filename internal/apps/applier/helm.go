@@ -253,7 +253,7 @@ func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, cl
 			"name":        key.Name,
 			"uid":         obj.UID,
 			"labels":      map[string]string{Label: LabelValue},
-			"annotations": map[string]string{claimsAnnotation: strings.Join(claims, ",")},
+			"annotations": map[string]string{claimsAnnotation: strings.Join(claims, ","), MarkAnnotation: s.marks.of(key.Namespace, key.Name)},
 		},
 	})
 	if err != nil {

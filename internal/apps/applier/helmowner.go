@@ -102,7 +102,7 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": obj.ResourceVersion,
 		"labels":          map[string]any{Label: nil},
-		"annotations":     map[string]any{FileAnnotation: nil},
+		"annotations":     map[string]any{FileAnnotation: nil, MarkAnnotation: nil},
 		"managedFields":   managers,
 	}})
 	if err != nil {

@@ -199,21 +199,21 @@ func (s session) delete(ctx context.Context, key manifest.Key, obj *object) erro
 }
 
 // WillPrune reports whether a workload is to be deleted because its document is gone. It fails before the first
-// Update. It is safe for concurrent use.
+// reconcile. It is safe for concurrent use.
 func (a *Applier) WillPrune(key manifest.Key, obj *metav1.PartialObjectMetadata) (bool, error) {
 	if labelFor(obj) != LabelValue || Exempt(obj) {
 		return false, nil
 	}
 	desired := a.desired.Load()
-	if desired == nil {
+	if desired == nil || !a.marks.hasStore() {
 		return false, errors.New("the manifests have not been read yet")
 	}
 	isDefined := slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })
-	return !isDefined && !desired.Frozen.Has(key), nil
+	return !isDefined && !desired.Frozen.Has(key) && a.marks.isOriginal(obj), nil
 }
 
 // release gives up the fields of an adopted object. If the object would be invalid
-// without them, it retains them and loses only the label and annotation.
+// without them, it retains them and loses only the label and annotations.
 func (r *round) release(ctx context.Context, key manifest.Key) error {
 	gvr := r.resources[kindOf(key)].gvr
 	client := r.client(key)
@@ -229,7 +229,7 @@ func (r *round) release(ctx context.Context, key manifest.Key) error {
 
 	_, err = client.Patch(ctx, key.Name, types.ApplyPatchType, empty, metav1.PatchOptions{FieldManager: Manager, Force: new(true)})
 	if apierrors.IsInvalid(err) {
-		unmark := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null},"annotations":{%q:null}}}`, Label, FileAnnotation)
+		unmark := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null},"annotations":{%q:null,%q:null}}}`, Label, FileAnnotation, MarkAnnotation)
 		_, err = client.Patch(ctx, key.Name, types.MergePatchType, unmark, metav1.PatchOptions{FieldManager: Manager})
 	}
 	if err != nil {

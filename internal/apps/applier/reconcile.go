@@ -29,7 +29,7 @@ type round struct {
 	session
 	// desired contains all documents. It includes Pods, although they are not applied.
 	desired map[manifest.Key]manifest.Document
-	// live contains the managed objects as they were at the start of the round.
+	// live contains the managed objects, except copies, as they were at the start of the round.
 	live map[manifest.Key]*object
 	// unlisted contains the kinds that could not be listed, and whose objects are missing from live.
 	unlisted map[schema.GroupKind]bool
@@ -101,6 +101,7 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 			delete(a.applied, key)
 		}
 	}
+	r.recordUnmarked()
 	if err := a.accepted.save(); err != nil {
 		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
 		r.needsRetry = true
@@ -167,7 +168,7 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 			continue
 		}
 		for i := range list.Items {
-			if obj := &list.Items[i]; isManaged(obj) {
+			if obj := &list.Items[i]; isManaged(obj) && r.marks.isOriginal(obj) {
 				r.live[keyOf(kind, obj)] = obj
 				r.tracked[kind] = true
 			}

@@ -22,6 +22,9 @@ type session struct {
 }
 
 func (a *Applier) newSession(ctx context.Context) (session, error) {
+	if err := a.identifyStore(ctx); err != nil {
+		return session{}, err
+	}
 	c, err := discover(ctx, a.discovery)
 	return session{a, c}, err
 }

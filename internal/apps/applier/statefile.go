@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -24,6 +25,8 @@ type stateFile struct {
 	Documents []savedDocument `json:"documents"`
 	// Applications is always written as true. Releases before 0.5.0 drop it when they apply a change.
 	Applications bool `json:"applications,omitempty"`
+	// Unmarked is the field of the same name in [marks]. Releases before 0.7.0 drop it when they apply a change.
+	Unmarked []types.UID `json:"unmarked,omitzero"`
 }
 
 type savedDocument struct {
@@ -38,6 +41,8 @@ type acceptedSet struct {
 	path  string // "" if the set is not persisted
 	docs  map[manifest.Key]manifest.Document
 	dirty bool
+	// unmarked is the field of the same name in [marks].
+	unmarked []types.UID
 }
 
 func newAcceptedSet(path string) *acceptedSet {
@@ -56,6 +61,11 @@ func (s *acceptedSet) remove(key manifest.Key) {
 	s.dirty = true
 }
 
+func (s *acceptedSet) setUnmarked(uids []types.UID) {
+	s.unmarked = uids
+	s.dirty = true
+}
+
 // load reads the state file. It only logs a corrupt file, because applying the
 // manifests rebuilds it. The only error it returns is statefile.ErrNewer.
 func (s *acceptedSet) load(log *slog.Logger) error {
@@ -67,6 +77,7 @@ func (s *acceptedSet) load(log *slog.Logger) error {
 		return err
 	}
 	s.dirty = !saved.Applications
+	s.unmarked = saved.Unmarked
 
 	for _, sd := range saved.Documents {
 		var obj metav1.PartialObjectMetadata
@@ -91,7 +102,7 @@ func (s *acceptedSet) save() error {
 		return nil
 	}
 
-	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true}
+	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true, Unmarked: s.unmarked}
 	for key, d := range s.docs {
 		state.Documents = append(state.Documents, savedDocument{Saved: d.Saved(), Namespace: key.Namespace})
 	}

@@ -85,6 +85,8 @@ func (g goal) isExhausted(h history) bool {
 
 // An absence describes a release whose document is missing.
 type absence struct {
+	// mark is the mark that the release has if this node has installed it under its name.
+	mark string
 	// mayReturn is set until the document has been missing for returnWindow.
 	mayReturn bool
 	// hasDeleteHooks is set if the removal runs hooks, which cannot be undone.
@@ -113,8 +115,9 @@ func (a absence) deferral(h history) string {
 func planRemoval(h history, a absence) step {
 	last := h.last()
 
-	// A release that existed before its document, or is exempt from pruning, is never removed.
-	if last.origin != originCreated || last.exempt {
+	// A release that existed before its document, is exempt from pruning or is a copy is never removed.
+	isCopy := last.mark != "" && last.mark != a.mark
+	if last.origin != originCreated || last.exempt || isCopy {
 		return stepNone
 	}
 	if a.deferral(h) != "" {

@@ -93,12 +93,14 @@ func TestPlan(t *testing.T) {
 
 func TestOnlyCreatedReleasesAreRemoved(t *testing.T) {
 	for r, want := range map[revision]step{
-		{origin: originCreated}:               stepUninstall,
-		{origin: originCreated, exempt: true}: stepNone,
-		{origin: originAdopted}:               stepNone,
-		{}:                                    stepNone,
+		{origin: originCreated}:                stepUninstall,
+		{origin: originCreated, exempt: true}:  stepNone,
+		{origin: originAdopted}:                stepNone,
+		{origin: originCreated, mark: "own"}:   stepUninstall,
+		{origin: originCreated, mark: "other"}: stepNone,
+		{}:                                     stepNone,
 	} {
-		if got := planRemoval(history{r}, absence{}); got != want {
+		if got := planRemoval(history{r}, absence{mark: "own"}); got != want {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}
 	}

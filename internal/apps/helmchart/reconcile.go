@@ -131,14 +131,19 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 		state.absentSince = r.now
 	}
 
+	mark, err := r.cfg.Applier.Mark(ctx, op.release)
+	if err != nil {
+		return err
+	}
+
 	// Some releases are never removed, however long their documents are missing.
-	longAbsence := absence{mayReturn: false}
+	longAbsence := absence{mark: mark, mayReturn: false}
 	if planRemoval(op.history, longAbsence) == stepNone {
 		return nil
 	}
 
 	left := returnWindow - r.now.Sub(state.absentSince)
-	a := absence{mayReturn: left > 0}
+	a := absence{mark: mark, mayReturn: left > 0}
 	if op.history.isInstalled() {
 		// An unreadable revision delays the removal only during returnWindow. After that, the removal
 		// itself reports the error.
@@ -179,7 +184,7 @@ func (r *round) syncChart(ctx context.Context, op *operation) error {
 
 	if !state.isRunning() {
 		op.step = plan(op.goal, op.history, op.history.last().number <= state.idleRevision)
-		if err := r.markExemption(ctx, op); err != nil {
+		if err := r.markForPruning(ctx, op); err != nil {
 			return err
 		}
 		if r.hasValues(ctx, op, state) {
@@ -212,15 +217,21 @@ func (r *round) hasValues(ctx context.Context, op *operation, state *releaseStat
 	return false
 }
 
-// markExemption records on the last revision whether the document is exempt from pruning.
-func (r *round) markExemption(ctx context.Context, op *operation) error {
+// markForPruning records on the last revision that this node has a document for the release, and whether the
+// document is exempt from pruning.
+func (r *round) markForPruning(ctx context.Context, op *operation) error {
+	mark, err := r.cfg.Applier.Mark(ctx, op.release)
+	if err != nil {
+		return err
+	}
 	last := op.history.last()
 	exempt := applier.Exempt(op.chart.doc.Meta())
-	if last.origin == "" || op.step == stepWait || last.exempt == exempt {
+	isCurrent := last.mark == mark && last.exempt == exempt
+	if last.origin == "" || op.step == stepWait || isCurrent {
 		return nil
 	}
 
-	labels := map[string]any{exemptLabel: nil}
+	labels := map[string]any{markLabel: mark, exemptLabel: nil}
 	if exempt {
 		labels[exemptLabel] = "false"
 	}

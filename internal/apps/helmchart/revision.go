@@ -25,6 +25,8 @@ const (
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
+	// markLabel contains the applier's mark for the release's name. A copy of the release from a backup has another.
+	markLabel = applier.MarkAnnotation
 	// restorableLabel is "true" on an uninstalled revision that the return of its document restores.
 	restorableLabel = "holdfast.dev/chart-restorable"
 
@@ -56,6 +58,8 @@ type revision struct {
 	// origin is originCreated or originAdopted. It is "" if no document has been applied to the release.
 	origin string
 	digest string
+	// mark is "" until the reconcile after an installation, and in the revisions of releases before 0.7.0.
+	mark string
 	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
@@ -173,6 +177,7 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 		status:     labels["status"],
 		origin:     labels[originLabel],
 		digest:     labels[digestLabel],
+		mark:       labels[markLabel],
 		exempt:     labels[exemptLabel] == "false",
 		restorable: labels[restorableLabel] == "true",
 	}

@@ -1,0 +1,105 @@
+package applier
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// marks tells the objects that this node has applied from copies of them. A backup tool restores labels,
+// annotations and managedFields with an object, also into another namespace or onto another node. So each
+// object gets a mark: a digest of its name and of the store that it was applied to. The marks are in that
+// store, so they stay valid when the whole node is restored.
+//
+// marks is safe for concurrent use.
+type marks struct {
+	mu sync.Mutex // guards the fields below
+	// store is the UID of the namespace kube-system, which cannot be deleted. It is "" before the first session.
+	store types.UID
+	// unmarked lists the objects that releases before 0.7.0 have applied, and that the first reconcile after the
+	// upgrade has not marked. It is nil until that reconcile.
+	unmarked []types.UID
+}
+
+// of returns the mark for a name.
+func (m *marks) of(namespace, name string) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%s", m.store, namespace, name))
+	return hex.EncodeToString(sum[:8])
+}
+
+// isOriginal reports whether this node has applied a managed object under the object's name.
+func (m *marks) isOriginal(obj *object) bool {
+	if mark, ok := obj.Annotations[MarkAnnotation]; ok {
+		return mark == m.of(obj.Namespace, obj.Name)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.unmarked == nil || slices.Contains(m.unmarked, obj.UID)
+}
+
+func (m *marks) hasStore() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.store != ""
+}
+
+func (m *marks) setStore(uid types.UID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.store = uid
+}
+
+func (m *marks) setUnmarked(uids []types.UID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.unmarked = uids
+}
+
+// identifyStore reads the identity of the store, unless it is known.
+func (a *Applier) identifyStore(ctx context.Context) error {
+	if a.marks.hasStore() {
+		return nil
+	}
+	namespaces := a.metadata.Resource(corev1.SchemeGroupVersion.WithResource("namespaces"))
+	system, err := namespaces.Get(ctx, metav1.NamespaceSystem, metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("get namespace %s: %w", metav1.NamespaceSystem, err)
+	}
+	a.marks.setStore(system.UID)
+	return nil
+}
+
+// Mark returns the value of [MarkAnnotation] for a name. It is safe for concurrent use.
+func (a *Applier) Mark(ctx context.Context, name types.NamespacedName) (string, error) {
+	if err := a.identifyStore(ctx); err != nil {
+		return "", err
+	}
+	return a.marks.of(name.Namespace, name.Name), nil
+}
+
+// recordUnmarked records, once, the managed objects that have no mark and have not just got one: those that are
+// retained, frozen or about to be pruned. Any other object without a mark is a copy from an older backup.
+func (r *round) recordUnmarked() {
+	if r.accepted.unmarked != nil || len(r.unlisted) > 0 {
+		return
+	}
+	uids := []types.UID{}
+	for key, obj := range r.live {
+		_, isApplied := r.applied[key]
+		if !isApplied && !metav1.HasAnnotation(obj.ObjectMeta, MarkAnnotation) {
+			uids = append(uids, obj.UID)
+		}
+	}
+	slices.Sort(uids)
+	r.accepted.setUnmarked(uids)
+	r.marks.setUnmarked(uids)
+}
