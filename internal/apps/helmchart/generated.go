@@ -8,6 +8,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
 
 var (
@@ -33,8 +35,15 @@ type rendering struct {
 	rest    []byte       // the text of all other objects
 }
 
-// findPasswords returns the values of existing Secrets that the Helm command with these arguments must
-// retain. A value is generated if it differs between two renderings of the chart.
+// generated contains the values of existing Secrets that a chart generates again in each rendering.
+type generated struct {
+	values secretValues
+	// obstacle says why the values cannot be retained, or is "". Several values may contain the same password, so
+	// they are all retained or all replaced.
+	obstacle string
+}
+
+// findPasswords returns the values of existing Secrets that the Helm command with these arguments must retain.
 func (o *operation) findPasswords(ctx context.Context, args []string) (secretValues, error) {
 	owned, err := o.ownedSecrets(ctx)
 	if err != nil {
@@ -50,26 +59,86 @@ func (o *operation) findPasswords(ctx context.Context, args []string) (secretVal
 	if err != nil {
 		return o.passwordsWithoutRendering(ctx, owned, err)
 	}
-	existing, err := o.readSecrets(ctx, slices.Collect(maps.Keys(first.secrets)))
+	g, err := o.findGenerated(ctx, args, first)
 	if err != nil {
 		return nil, err
 	}
+	if g.obstacle != "" {
+		o.cfg.Log.Warn("cannot retain the generated passwords of a chart; set them in its values", "name", o.release.String(), "reason", g.obstacle)
+		return nil, nil
+	}
+	return g.values, nil
+}
+
+// findGenerated compares a rendering of the Helm command with these arguments to a second one. A value is
+// generated if it differs between the two.
+func (o *operation) findGenerated(ctx context.Context, args []string, first rendering) (generated, error) {
+	existing, err := o.readSecrets(ctx, slices.Collect(maps.Keys(first.secrets)))
+	if err != nil {
+		return generated{}, err
+	}
 	if len(existing.differing(existing, first.secrets)) == 0 {
-		return nil, nil // most charts look their passwords up, or have them in their values
+		return generated{}, nil // most charts look their passwords up, or have them in their values
 	}
 	second, err := o.renderSecrets(ctx, args)
 	if err != nil {
-		return nil, err
+		return generated{}, err
 	}
 
-	passwords := existing.differing(first.secrets, second.secrets)
-	hidesEdit := !o.repeatsInstallation() && passwords.mayHideEdit(first.secrets, second.secrets)
-	if hidesEdit || first.copies(passwords) {
-		// Several values may contain the same password, so they are all retained or all replaced.
-		o.cfg.Log.Warn("cannot retain the generated passwords of a chart; set them in its values", "name", o.release.String())
-		return nil, nil
+	g := generated{values: existing.differing(first.secrets, second.secrets)}
+	switch {
+	case first.copies(g.values):
+		g.obstacle = "the chart also writes a password outside its existing Secrets"
+	case !o.repeatsInstallation() && g.values.mayHideEdit(first.secrets, second.secrets):
+		g.obstacle = "retaining a generated value could undo a part of the edit"
 	}
-	return passwords, nil
+	return g, nil
+}
+
+// checkPasswords returns an error if an upgrade would replace the generated passwords of a release that has
+// data. next is the result of a dry run with these arguments.
+func (o *operation) checkPasswords(ctx context.Context, args []string, next content) error {
+	deletion, err := o.deletion(ctx)
+	if err != nil || len(deletion.Claims) == 0 {
+		return err
+	}
+	first, err := o.renderingOf(next)
+	if err != nil {
+		return err
+	}
+	g, err := o.findGenerated(ctx, args, first)
+	if err != nil {
+		return err
+	}
+
+	lost := g.lostPasswords()
+	if len(lost) == 0 {
+		return nil
+	}
+	return &fieldError{
+		field: "spec",
+		message: fmt.Sprintf("the edit would replace generated passwords that the release's data may need (%s), because %s",
+			strings.Join(lost, "; "), g.obstacle),
+		hint: "set the present passwords in the chart's values; to get new ones, add the annotation " +
+			rollout.PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`,
+	}
+}
+
+// lostPasswords names the keys whose values would be replaced, for each Secret. It omits salted hashes, which
+// differ although their password is the same.
+func (g generated) lostPasswords() []string {
+	if g.obstacle == "" {
+		return nil
+	}
+	var lost []string
+	for _, name := range slices.SortedFunc(maps.Keys(g.values), compareNames) {
+		data := g.values[name]
+		keys := slices.DeleteFunc(slices.Sorted(maps.Keys(data)), func(key string) bool { return saltedHash.Match(data[key]) })
+		if len(keys) > 0 {
+			lost = append(lost, fmt.Sprintf("Secret %s: %s", name, strings.Join(keys, ", ")))
+		}
+	}
+	return lost
 }
 
 // mayAdoptSecrets reports whether the step is an installation that may take over existing Secrets: those of the
@@ -158,6 +227,10 @@ func (o *operation) renderSecrets(ctx context.Context, args []string) (rendering
 	if err != nil {
 		return rendering{}, err
 	}
+	return o.renderingOf(c)
+}
+
+func (o *operation) renderingOf(c content) (rendering, error) {
 	objects, err := c.objects(o.release.Namespace)
 	if err != nil {
 		return rendering{}, err

@@ -1,6 +1,7 @@
 package helmchart
 
 import (
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -42,6 +43,24 @@ func TestGeneratedValues(t *testing.T) {
 				t.Errorf("the other password is retained: %t, want %t", retained, test.retainsOther)
 			}
 		})
+	}
+}
+
+func TestLostPasswords(t *testing.T) {
+	const hash = "admin:$2a$10$salt"
+	db, login := types.NamespacedName{Namespace: "shop", Name: "db"}, types.NamespacedName{Namespace: "shop", Name: "login"}
+	all := secretValues{db: {"url": []byte("pg://u:old@db"), "password": []byte("old")}, login: {"auth": []byte(hash)}}
+	for name, test := range map[string]struct {
+		generated generated
+		want      string
+	}{
+		"retained":           {generated{values: all}, ""},
+		"replaced":           {generated{values: all, obstacle: "an edit"}, "Secret shop/db: password, url"},
+		"only a salted hash": {generated{values: secretValues{login: all[login]}, obstacle: "an edit"}, ""},
+	} {
+		if got := strings.Join(test.generated.lostPasswords(), "; "); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
 	}
 }
 

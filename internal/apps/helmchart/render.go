@@ -67,7 +67,8 @@ func (o *operation) configMap(ctx context.Context, name string) (*corev1.ConfigM
 }
 
 // Render returns the edit between two versions of an application, with the objects of its releases in place
-// of their documents. It returns a problem if a chart cannot be rendered. It is safe for concurrent use.
+// of their documents. It returns a problem if a chart cannot be rendered, or would replace the passwords of its
+// data. It is safe for concurrent use.
 func (c *Controller) Render(ctx context.Context, from, to Version) (rollout.Edit, *manifest.Problem) {
 	edit := rollout.Edit{Rendered: sets.New[manifest.Key]()}
 	_, edit.Before = Split(from.Documents)
@@ -148,7 +149,7 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bo
 	return c, err
 }
 
-// dryRun renders the operation's step in a workspace of its own.
+// dryRun renders the operation's step in a workspace of its own, and checks that an upgrade loses no password.
 func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	if o.values, err = o.loadValues(ctx); err != nil {
 		return content{}, err
@@ -173,7 +174,14 @@ func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	if o.step == stepInstall {
 		return o.render(ctx, append(args, "--take-ownership"))
 	}
-	return o.render(ctx, append(args, "--reset-values"))
+
+	args = append(args, "--reset-values")
+	c, err = o.render(ctx, args)
+	isApplied := o.history.last().status == statusDeployed && o.history.last().digest == o.values.digest
+	if err != nil || isApplied || rollout.SkipsPreflight(o.unapplied) {
+		return c, err
+	}
+	return c, o.checkPasswords(ctx, args, c)
 }
 
 // render returns the revision that an installation or an upgrade would create.
