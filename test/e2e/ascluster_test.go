@@ -1,0 +1,178 @@
+//go:build full
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// upFromShell starts the node with a binary, under the usual soft limit of a shell.
+func (n *node) upFromShell(binary string) {
+	n.t.Helper()
+	n.mustShell("ulimit -Sn 1024; " + binary + " up --detach --node-name " + n.name + " " + strings.Join(n.flags, " "))
+	in := n.openInstance()
+	n.instances[in.ID] = in
+}
+
+// wantRaisedOpenFiles checks that the soft limit of a pod's first process is this process's hard limit.
+func (n *node) wantRaisedOpenFiles(pod string) {
+	n.t.Helper()
+	var limit unix.Rlimit
+	testkit.Must(n.t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
+	limits := strings.Join(strings.Fields(n.kubectl("exec", pod, "--", "/bin/cat", "/proc/1/limits")), " ")
+	if err := containsAll(limits, fmt.Sprintf("Max open files %d ", min(limit.Max, 1<<20))); err != nil {
+		n.t.Error(err)
+	}
+}
+
+// restoreInto copies an object into another namespace with its labels, annotations and managedFields, as
+// Velero does. It returns the result of uidOfCopy.
+func (n *node) restoreInto(namespace, object string) string {
+	n.t.Helper()
+	var obj unstructured.Unstructured
+	testkit.Must(n.t, obj.UnmarshalJSON([]byte(n.kubectl("get", object, "--show-managed-fields", "-o", "json"))))
+	obj.SetNamespace(namespace)
+	obj.SetUID("")
+	obj.SetResourceVersion("")
+	text, err := obj.MarshalJSON()
+	testkit.Must(n.t, err)
+	n.kubectlIn(string(text), "create", "-f", "-")
+
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"managedFields": obj.GetManagedFields()}})
+	testkit.Must(n.t, err)
+	n.kubectl("patch", "-n", namespace, object, "--type", "merge", "-p", string(patch))
+	return n.uidOfCopy(namespace, object)
+}
+
+// uidOfCopy is uidOf for another namespace.
+func (n *node) uidOfCopy(namespace, object string) string {
+	n.t.Helper()
+	return n.kubectl("get", "-n", namespace, object, "-o", "jsonpath={.metadata.uid}{.metadata.deletionTimestamp}")
+}
+
+// TestAsInACluster does what monitoring agents, replicated databases and backup tools do in a cluster.
+func TestAsInACluster(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).newNode(t)
+	testkit.Must(t, os.Mkdir(filepath.Join(n.root, "manifests"), 0o755))
+	// Each pod makes one attempt, and has no CA certificate. Netdata builds its URL from the same variables.
+	const getAPI = `get, "https://$(KUBERNETES_SERVICE_HOST):$(KUBERNETES_PORT_443_TCP_PORT)/version"`
+	n.write("first.yaml", demoPod("first", getAPI, "  restartPolicy: Never\n"))
+	n.write("host.yaml", demoPod("host", getAPI, "  restartPolicy: Never\n  hostNetwork: true\n"))
+	n.upFromShell(holdfastBin)
+	gateway := n.openInstance().Gateway().String()
+	n.write("web.yaml", server("web", "", ""))
+	n.waitForApp("web")
+	web := &n.podsOfApp("web")[0]
+	client := n.podNetns(web)
+
+	n.subtest("the first pods reach the API through its Service", func(*testing.T) {
+		clusterIP := n.getService("kubernetes").Spec.ClusterIP
+		for _, pod := range []string{"first", "host"} {
+			n.awaitOutput("kubectl logs "+pod+"-"+n.name, "https://"+clusterIP+":443/version", "unknown authority")
+		}
+		n.prints(clusterIP+"\n"+gateway, "exec", web.Name, "--", "/demo", "env", "KUBERNETES_PORT_443_TCP_ADDR", "KUBERNETES_PORT_6443_TCP_ADDR")
+	})
+
+	n.subtest("the node's name resolves", func(*testing.T) {
+		n.eventually("the node's name", client.resolves(gateway, n.name+". A", gateway))
+	})
+
+	n.subtest("the shell's limit on open files is not inherited", func(*testing.T) {
+		n.importBusybox()
+		n.busyboxPod("shell", "sleep 1d", "", "")
+		n.running("shell")
+		n.wantRaisedOpenFiles("shell")
+	})
+
+	n.subtest("a leader's address stays in empty Endpoints", func(t *testing.T) {
+		leader := func(version string) string {
+			return "{apiVersion: v1, kind: Service, metadata: {name: leader}, spec: {ports: [{port: 8080}]}}\n---\n" +
+				"{apiVersion: v1, kind: Endpoints, metadata: {name: leader, labels: {version: " + version + "}}, subsets: []}\n"
+		}
+		n.write("leader.yaml", leader("one"))
+		n.awaitOutput("kubectl get endpoints leader --show-labels", "version=one")
+		subsets := "subsets: [{addresses: [{ip: " + web.Status.PodIP + "}], ports: [{port: 8080}]}]"
+		n.kubectl("patch", "endpoints", "leader", "--field-manager", "Patroni", "--type", "merge", "-p", subsets)
+
+		// The edit shows that the node has applied the document again.
+		n.write("leader.yaml", leader("two"))
+		n.awaitOutput("kubectl get endpoints leader --show-labels", "version=two")
+		if err := containsAll(n.kubectl("get", "endpoints", "leader"), web.Status.PodIP); err != nil {
+			t.Fatal(err)
+		}
+		n.eventually("the Service leads to the leader", client.serves(n.getService("leader").Spec.ClusterIP+":8080"))
+	})
+
+	n.subtest("restored copies are not pruned", func(t *testing.T) {
+		const revision = "secret/sh.helm.release.v1.shop.v1"
+		n.write("shop.yaml", n.inlineChart("shop", "{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}}"))
+		n.awaitOutput("kubectl get --show-labels "+revision, "status=deployed", "holdfast.dev/applied-as")
+		n.kubectl("create", "namespace", "copy")
+		deployment := n.restoreInto("copy", "deployment/web")
+		n.restoreInto("copy", revision)
+
+		n.remove("web.yaml")
+		n.remove("shop.yaml")
+		n.awaitAbsent("deployment/web")
+		n.awaitAbsent("configmap/shop")
+		if got := n.uidOfCopy("copy", "deployment/web"); got != deployment {
+			t.Errorf("the copy of the Deployment is %q, want %q", got, deployment)
+		}
+		if labels := n.kubectl("get", "-n", "copy", revision, "--show-labels"); strings.Contains(labels, "restorable") || strings.Contains(labels, "uninstall") {
+			t.Errorf("the removal of the copied release has begun: %s", labels)
+		}
+	})
+}
+
+// TestUpgradeToMarks takes the objects of a release without marks through an upgrade and a restore.
+func TestUpgradeToMarks(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, testUpgradeToMarks, "v0.6.0")
+}
+
+func testUpgradeToMarks(t *testing.T, released string) {
+	n := newIsolatedHost(t).newNode(t)
+	n.env = append(n.env, "HOLDFAST_RUNTIME_DIR="+filepath.Dir(ctrBin)) // so the upgrade adopts containerd and the shims
+	n.upFromShell(released)
+	n.write("web.yaml", server("web", "resources: {}", ""))
+	n.write("gone.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: gone}}")
+	running := n.waitForApp("web")
+	n.awaitOutput("kubectl get configmap gone -o name", "configmap/gone")
+
+	n.stopAgent()
+	n.remove("gone.yaml")
+	n.upFromShell(holdfastBin)
+	n.awaitAbsent("configmap/gone")
+	n.awaitOutput("kubectl get deployment web -o yaml", "holdfast.dev/applied-as")
+	n.importBusybox()
+	n.busyboxPod("shell", "sleep 1d", "", "")
+	n.running("shell") // by now the new agent has synced the old pod too
+	n.wantRaisedOpenFiles("shell")
+	if got := n.waitForApp("web"); got != running {
+		t.Errorf("the containers are %s, want %s", got, running)
+	}
+	n.kubectl("delete", "pod", "shell")
+
+	n.kubectl("create", "namespace", "copy")
+	copied := n.restoreInto("copy", "deployment/web")
+	file := filepath.Join(t.TempDir(), "node.tar.gz")
+	n.holdfast("backup", file)
+	n.holdfast("down")
+	n.startAsPrinted(n.holdfast("restore", file))
+	n.remove("web.yaml")
+	n.awaitAbsent("deployment/web")
+	if got := n.uidOfCopy("copy", "deployment/web"); got != copied {
+		t.Errorf("the copy is %q, want %q", got, copied)
+	}
+}
