@@ -71,6 +71,7 @@ func (c *Controller) adopt(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	c.store.SetInherited(nil) // without records, no release has held an edit by the former rules
 	c.adopted = true
 	return nil
 }

@@ -44,6 +44,8 @@ type application struct {
 	repulled map[string]string
 	// leftovers name what kubectl has changed during a pause, and the files do not set back.
 	leftovers []health.Problem
+	// reviewAt is when the data that edits have left behind is checked next, or zero.
+	reviewAt time.Time
 
 	activity activity
 	// stop is nil unless the application is being stopped.
@@ -66,6 +68,8 @@ const (
 	following
 	// stopping leaves the objects alone while a command deletes the workloads.
 	stopping
+	// reviving creates the workloads of a paused application again after a stop, and then leads to confirming.
+	reviving
 )
 
 func newApplication(name string, record *revision.Record) *application {

@@ -38,12 +38,12 @@ type plan struct {
 	fallbackPins revision.Pins
 	// undoes is set if the owner has undone the edit that is on trial.
 	undoes bool
-	// These are the fields of the same names in [rollout.Edit].
-	requested, hasFailed, neverWorked bool
-	stopped                           []manifest.Document
-	// For a first revision, relatives are the applications with the same chart, and firstObjects are what it renders.
-	relatives    []helmchart.Version
-	firstObjects []manifest.Document
+	// wasGood is set if a good revision had the files of to, and inherited if they were pending at an upgrade.
+	wasGood, inherited bool
+	// These are the fields of the same names in [datacheck.Edit].
+	application            string
+	hasFailed, neverWorked bool
+	stopped                []manifest.Document
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -51,6 +51,8 @@ type plan struct {
 	// problems are why the last attempt has failed. fetchFailed is set if a costly step was the cause.
 	problems    []manifest.Problem
 	fetchFailed bool
+	// vacated is [datacheck.Findings.Vacated].
+	vacated bool
 	// immutable are the objects whose deletion is all that the plan waits for.
 	immutable []manifest.Key
 }
@@ -62,8 +64,12 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.immutable = nil
 	p.fetchFailed = false
 
+	if p.isFirst() && p.inherited {
+		p.problems = p.heldByUpgrade()
+		return p
+	}
 	if p.isFirst() {
-		return c.evaluateFirst(ctx, p, others)
+		return c.evaluateFirst(ctx, p)
 	}
 	if len(p.to.Documents) == 0 {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], errors.New("that revision has no object that can return"))}
@@ -77,23 +83,20 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.edit.Others = others
 	p.edit.Stopped = p.stopped
 	p.edit.RestartOnChange = c.cfg.RestartOnChange
+	losses := c.checkData(ctx, &p) // also an unchecked edit may leave data behind
 	if rollout.SkipsPreflight(p.to.Documents) {
 		// Without a pull, it is unknown whether a tag still names the image that was rolled back.
 		p.unpin(slices.DeleteFunc(p.edit.Images(), func(image rollout.Image) bool { return len(p.rejected[image.Container.Image]) > 0 }))
 		return p
 	}
 
-	p.edit.Restores = p.to.Restored
-	p.edit.Requested = p.requested
-	p.edit.HasFailed = p.hasFailed
-	p.edit.NeverWorked = p.neverWorked
 	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
 		return p
 	}
-	if len(findings.Problems) > 0 {
-		p.problems = findings.All()
+	if len(losses)+len(findings.Problems) > 0 {
+		p.problems = slices.Concat(losses, findings.All())
 		return p
 	}
 
@@ -107,12 +110,12 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		}
 	}
 
-	moved, err := c.cfg.Cluster.CheckMounts(ctx, p.edit)
-	if err != nil {
-		moved = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
+	held := c.checkData(ctx, &p) // only a pulled image shows its VOLUME directories
+	if len(held) == 0 {
+		held = p.heldByUpgrade()
 	}
-	p.problems = slices.Concat(moved, findings.All())
-	if len(moved) > 0 {
+	p.problems = slices.Concat(held, findings.All())
+	if len(held) > 0 {
 		return p
 	}
 
@@ -185,9 +188,6 @@ func (c *Controller) others(a *application, p plan) []manifest.Document {
 	for _, other := range c.sorted() {
 		switch {
 		case other == a:
-		case other.Active == nil && other.forward != nil && len(other.forward.plan.problems) > 0:
-			// Two held copies must not both start when their original is removed.
-			docs = append(docs, other.forward.plan.knownObjects()...)
 		case other.forward != nil && other.forward.plan.rendered:
 			docs = append(docs, other.forward.plan.edit.After...)
 		default:
@@ -222,6 +222,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.result = result
 
 	k.plan.stopped = c.stoppedObjects(a)
+	k.plan.application = a.name
 	k.plan.hasFailed = a.Phase == revision.Failed
 	k.plan.neverWorked = k.plan.hasFailed && a.Fallback == nil
 	p, others := k.plan, c.others(a, k.plan)

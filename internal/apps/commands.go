@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -79,7 +80,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 			return err
 		}
 		p = c.planReturn(a, good)
-		p.requested = true
+		p.application = name
 		p.stopped = c.stoppedObjects(a)
 		p.hasFailed = a.Phase == revision.Failed
 		if a.IsEquivalent(good) {
@@ -98,9 +99,9 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 	if p = c.evaluate(ctx, p, others); len(p.problems) > 0 {
 		return 0, fmt.Errorf("application %s is unchanged: %s", name, p.problems[0].Summary())
 	}
-	if s := p.edit.Switches(); len(s) > 0 && number == 0 && !p.hasFailed {
+	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !p.hasFailed {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
-			`to return to that older data, run "holdfast rollback %s %[2]d"`, name, p.to.Number, s[0].To(), s[0].From(), shellword.Quote(name))
+			`to return to that older data, run "holdfast rollback %s %[2]d"`, name, p.to.Number, s[0].To, s[0].From, shellword.Quote(name))
 	}
 
 	return p.to.Number, c.with(ctx, name, func(ctx context.Context, a *application) error {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
@@ -52,11 +53,15 @@ type recordStore interface {
 	Locked() bool
 	Load(*manifest.Parser) (map[string]*revision.Record, error)
 	Save(map[string]*revision.Record) error
+	Inherited() (digests []string, known bool)
+	SetInherited(digests []string)
 }
 
 // Config configures a Controller. All fields but Charts are required.
 type Config struct {
 	Cluster *rollout.Cluster
+	// ImageVolumes is [datacheck.Checker.ImageVolumes].
+	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 	// Applier and Charts receive the active revisions. The Controller must be their only source. Without
 	// Charts, a HelmChart is an object like any other.
 	Applier objectApplier
@@ -84,6 +89,7 @@ type Config struct {
 // A Controller keeps each application at one revision.
 type Controller struct {
 	cfg     Config
+	data    datacheck.Checker
 	latest  atomic.Pointer[input]
 	views   atomic.Pointer[[]control.Application]
 	wake    notify.Signal
@@ -149,6 +155,7 @@ func newInput(set manifestdir.Set, prune bool) *input {
 func New(cfg Config) *Controller {
 	c := &Controller{
 		cfg:     cfg,
+		data:    datacheck.Checker{Cluster: cfg.Cluster, ImageVolumes: cfg.ImageVolumes},
 		wake:    notify.NewSignal(),
 		calls:   make(chan func(context.Context)),
 		apps:    map[string]*application{},
@@ -273,6 +280,9 @@ func (c *Controller) round(ctx context.Context) error {
 		if err := c.adopt(ctx); err != nil {
 			return fmt.Errorf("adopt the applied manifests: %w", err)
 		}
+	}
+	if err := c.reviewInherited(ctx); err != nil {
+		return fmt.Errorf("find the edits that were pending at the upgrade: %w", err)
 	}
 	c.noteImports()
 	for _, a := range c.removed {

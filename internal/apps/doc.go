@@ -5,6 +5,7 @@
 //	grouping                             sorts the documents into applications
 //	revision                             chooses the next step of each: the state machine and its store
 //	rollout, pinning                     check a change, resolve its tags, and watch it
+//	datacheck                            holds a change that would start a program without its data
 //	applier, helmchart                   keep the API at the active revisions
 //	writers                              lets only one server write some data
 //	manifestdiff                         previews a change
@@ -19,6 +20,7 @@
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
+//	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, update.go and restart.go

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -51,7 +52,7 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 			predictions = append(predictions, rejected...)
 		}
 
-		problems, err := predictHold(ctx, cluster, edit)
+		problems, err := predictHold(ctx, cluster, app.Name, edit)
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
@@ -67,7 +68,7 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 }
 
 // predictHold returns why the node would hold an edit.
-func predictHold(ctx context.Context, cluster *rollout.Cluster, edit rollout.Edit) ([]manifest.Problem, error) {
+func predictHold(ctx context.Context, cluster *rollout.Cluster, application string, edit rollout.Edit) ([]manifest.Problem, error) {
 	if len(edit.Before) == 0 {
 		return cluster.CheckPorts(ctx, edit)
 	}
@@ -75,8 +76,9 @@ func predictHold(ctx context.Context, cluster *rollout.Cluster, edit rollout.Edi
 	if err != nil {
 		return nil, err
 	}
-	moved, err := cluster.CheckMounts(ctx, edit)
-	return slices.Concat(moved, findings.All()), err
+	checker := datacheck.Checker{Cluster: cluster}
+	data, err := checker.Check(ctx, datacheck.Edit{Edit: edit, Application: application})
+	return slices.Concat(data.Problems, findings.All()), err
 }
 
 // withoutNamespace predicts a problem for each namespace of docs that neither exists nor would be created by all.

@@ -34,7 +34,9 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	return nil
 }
 
-func (a *application) isFrozen() bool { return a.Mode != "" || a.activity != following }
+func (a *application) isFrozen() bool {
+	return a.activity != reviving && (a.Mode != "" || a.activity != following)
+}
 
 // desiredObjects returns the documents of the active revisions, and what must be left alone.
 func desiredObjects(apps []*application, in *input) applier.Desired {
@@ -49,7 +51,8 @@ func desiredObjects(apps []*application, in *input) applier.Desired {
 		for _, d := range a.documents() {
 			desired.Documents = append(desired.Documents, d)
 			active[d.Key] = d
-			if a.isFrozen() {
+			// What kubectl has changed in the other objects of a paused application stays.
+			if a.isFrozen() || (a.activity == reviving && !rollout.IsWorkload(d.Key)) {
 				desired.Frozen.Insert(d.Key)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -116,7 +117,7 @@ func sharesResource(a *application, source grouping.Application) bool {
 // sharesPrograms reports whether a source runs the same images as an application, with other data at the same paths.
 // A rename by search and replace leaves nothing else in common, and would start them on new, empty volumes.
 func sharesPrograms(a *application, source grouping.Application) bool {
-	return rollout.Edit{Before: a.documents(), After: source.Documents}.RenamesData()
+	return datacheck.RenamesData(rollout.Edit{Before: a.documents(), After: source.Documents})
 }
 
 // sharesChart reports whether a source installs a chart of an application that has data. Most charts name their

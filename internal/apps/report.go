@@ -75,7 +75,7 @@ func (a *application) heldProblems() []manifest.Problem {
 	}
 	problems := slices.Clone(a.forward.problems())
 	outcome := fmt.Sprint("stays at revision ", a.forward.plan.from.Number)
-	if a.forward.plan.isFirst() {
+	if a.forward.plan.isFirst() || a.awaitsData() {
 		outcome = "is not started"
 	}
 	for i, p := range problems {
@@ -105,6 +105,7 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	}
 
 	problems = append(problems, a.skippedChecks()...)
+	problems = append(problems, a.leftBehindProblems()...)
 
 	// A correction that fails the checks leaves the failed revision in place, so it stays reported.
 	switch obstacle := a.obstacle(f); {

@@ -85,6 +85,8 @@ func (a *application) reviewRequest() {
 		a.answer(errRemoved)
 	case a.isSuspended():
 		a.answer(a.checkRunning())
+	case a.awaitsData():
+		a.answer(errors.New(`its data has been moved for an edit that is held; see "holdfast status"`))
 	case k != nil && k.change == a.request.change && len(k.plan.problems) > 0:
 		a.answer(fmt.Errorf("it is unchanged: %s", k.plan.problems[0].Summary()))
 	}

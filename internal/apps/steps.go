@@ -27,6 +27,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
+	c.reviewLeftBehind(ctx, a)
 	a.reviewRequest()
 	for {
 		facts := c.facts(a)
@@ -42,10 +43,13 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		}
 	}
 
+	if a.activity == reviving {
+		return c.revive(a, snapshot)
+	}
 	if a.isSuspended() {
 		return nil
 	}
-	if a.activity == confirming && !a.mayChangeSoon() {
+	if a.activity == confirming && !a.mayChangeSoon() && !a.awaitsData() {
 		a.activity = following
 		a.observeSoon()
 	}
@@ -101,17 +105,17 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		if err != nil {
 			return err
 		}
+		p.inherited = change == revision.Edited && c.isInherited(facts.Source)
 		a.forward = newCheck(p)
 		a.forward.change = change
 		a.forward.source = facts.Source
 	}
 
 	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
-	if p := &a.forward.plan; a.Active == nil {
-		p.relatives = c.relativesOf(p.to.Documents)
-		needsCheck = p.mayHarm(c.cfg.Cluster, c.others(a, *p))
+	if a.Active == nil {
+		needsCheck = a.forward.plan.mayHarm(c.cfg.Cluster)
 	}
-	if !needsCheck {
+	if !needsCheck && !a.forward.plan.inherited {
 		a.forward.passed = true
 		return nil
 	}
@@ -147,7 +151,7 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 
 // planEdit returns the unchecked plan that applies the source.
 func planEdit(a *application) plan {
-	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported}
+	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported, wasGood: a.WasGood(a.desired)}
 	p.to.Pins = a.Active.Pins
 	if !a.asksForRetry() {
 		p.rejected = a.RejectedImages
@@ -187,6 +191,7 @@ func (a *application) asksForRetry() bool {
 func planImages(a *application, tags []string) plan {
 	from := *a.Active
 	to := revision.Revision{Commit: from.Commit, Documents: from.Documents, Charts: from.Charts, Pins: from.Pins, Restored: from.Restored}
+	to.LeftBehind = from.LeftBehind
 	return plan{from: from, to: to, refresh: tags}
 }
 

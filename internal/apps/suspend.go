@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -112,6 +113,36 @@ func (c *Controller) Start(ctx context.Context, name string) error {
 		}
 		return c.setMode(a, "")
 	})
+}
+
+// StartPaused undoes the Stop of a paused application. It creates the workloads of the active revision, and applies
+// no pending change. After a crash the application is paused, but may lack workloads until it is resumed.
+func (c *Controller) StartPaused(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(_ context.Context, a *application) error {
+		a.cancelStop()
+		if err := c.setMode(a, revision.Paused); err != nil {
+			return err
+		}
+		a.activity = reviving
+		return nil
+	})
+}
+
+// revive ends the activity reviving once the workloads exist, or cannot be created.
+func (c *Controller) revive(a *application, snapshot snapshotFunc) error {
+	s, err := snapshot()
+	if err != nil {
+		return err
+	}
+	isMissing := func(d manifest.Document) bool {
+		return rollout.IsWorkload(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
+	}
+	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
+		c.wakeAt(time.Now().Add(rollout.PollInterval))
+	} else {
+		a.activity = confirming
+	}
+	return nil
 }
 
 // undoSuspension ends the effects of a stop or a pause on the fields that the files do not set, and that the

@@ -25,7 +25,6 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		Shortage:       api.Shortage,
 		HiddenData:     s.hiddenData,
-		ImageVolumes:   s.kubelet.ImageVolumes,
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()
@@ -42,6 +41,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 	}
 	return apps.New(apps.Config{
 		Cluster:         cluster,
+		ImageVolumes:    s.kubelet.ImageVolumes,
 		Applier:         s.objects,
 		Charts:          s.charts,
 		Pins:            s.pins,

@@ -28,22 +28,28 @@ func TestClaimWinsOverImageVolume(t *testing.T) {
 	n.wantOutput(n.mustShell("cd "+tables+"; cat note; stat -c %u:%g ."), "precious", "999:998")
 }
 
-// TestMistypedMountPath mistypes a mountPath in the edit that changes the image, and corrects it.
+// TestMistypedMountPath mistypes a mountPath of an image with a VOLUME there, and of one without.
 func TestMistypedMountPath(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
 	n.holdfast("image", "load", databaseImage(t))
 	dir := t.TempDir()
-	write := func(image, path string) {
-		n.write("db.yaml", demoWorkload("Deployment", "db", "", image, "serve", "volumeMounts: [{name: data, mountPath: "+path+"}]", hostData(dir)))
+	write := func(path string) {
+		for name, image := range map[string]string{"db": "holdfast.local/db:latest", "web": demoImage} {
+			n.write(name+".yaml", demoWorkload("Deployment", name, "", image, "serve", "volumeMounts: [{name: data, mountPath: "+path+"}]", hostData(dir)))
+		}
 	}
-	write(demoImage, "/srv")
+	write("/data/tables")
 	n.waitForApp("db")
+	n.waitForApp("web")
 
-	write("holdfast.local/db:latest", "/data/tabels")
-	n.awaitState("db", "Held", "from /srv to /data/tabels")
-	write("holdfast.local/db:latest", "/data/tables")
-	n.awaitOutput("kubectl get deployment db -o jsonpath={..mountPath}", "/data/tables")
+	write("/data/tabels")
+	n.awaitState("db", "Held", "no volume at /data/tables")
+	n.waitForApp("web", "/data/tabels")
+	n.awaitProblem(health.DataLeftBehind, "web")
+
+	write("/data/tables")
+	n.awaitEnd(health.DataLeftBehind, "web")
 }
 
 // TestHiddenDataHoldsChanges upgrades a node whose container has its data in a VOLUME, with an edit pending.

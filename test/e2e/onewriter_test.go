@@ -96,35 +96,6 @@ func TestSuccessorWaits(t *testing.T) {
 	n.awaitProblem(health.RolloutSharesData, "renamed")
 }
 
-// TestSwitchToOlderData moves a database to a copy of its directory, and rolls that back.
-func TestSwitchToOlderData(t *testing.T) {
-	t.Parallel()
-	first, second := t.TempDir(), t.TempDir()
-	n := startNode(t)
-	n.holdfast("image", "load", databaseImage(t))
-	moveTo := func(dir string) {
-		writeFile(t, dir+"/note", "precious")
-		n.write("db.yaml", demoWorkload("Deployment", "db", "", "holdfast.local/db:latest", "serve", mountsData, hostData(dir)))
-	}
-	moveTo(first)
-	n.holdfast("wait", "db")
-
-	moveTo(second)
-	n.awaitState("db", "Held", "lacks its latest writes to hostPath "+first)
-	n.kubectl("scale", "deployment", "db", "--replicas=0")
-	n.holdfast("down")
-	n.up()
-	n.awaitState("db", "Held", "lacks its latest writes")
-
-	n.holdfast("stop", "db")
-	n.holdfast("start", "db")
-	n.waitForApp("db", second)
-
-	n.fails("holdfast rollback db", "revision 1 uses hostPath "+first+", which lacks what has since been written to hostPath "+second)
-	n.holdfast("rollback", "db", "1")
-	n.waitForApp("db", first)
-}
-
 func TestOneWriterInAChart(t *testing.T) {
 	t.Parallel()
 	for name, method := range map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`} {

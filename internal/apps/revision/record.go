@@ -258,6 +258,12 @@ func (r *Record) Numbered(number int) *Revision {
 	return nil
 }
 
+// WasGood reports whether the history has a good revision with the documents and values of source.
+func (r *Record) WasGood(source *Revision) bool {
+	digest := source.Digest()
+	return slices.ContainsFunc(r.History, func(entry *Revision) bool { return entry.Outcome == Good && entry.Digest() == digest })
+}
+
 // Rejected returns the digests of a release that were rolled back, and were in no good revision.
 func (r *Record) Rejected(release string) []string {
 	var rolledBack, good []string

@@ -13,6 +13,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -41,6 +42,8 @@ type Revision struct {
 	// Images and Needs describe the revision's pods, also those that charts render. See [Revision.Describe].
 	Images []string `json:"images,omitempty"`
 	Needs  []Need   `json:"needs,omitempty"`
+	// LeftBehind is the data that this revision, or a recent one, has taken from a workload.
+	LeftBehind []datacheck.LeftBehind `json:"leftBehind,omitempty"`
 
 	// Outcome and Message are set in the history.
 	Outcome State  `json:"outcome,omitempty"`
@@ -126,6 +129,7 @@ func (r *Revision) Describe(objects []manifest.Document) {
 func (r *Revision) unparsed() *Revision {
 	entry := *r
 	entry.Needs = nil
+	entry.LeftBehind = nil
 	entry.Documents = make([]manifest.Document, len(r.Documents))
 	for i, d := range r.Documents {
 		entry.Documents[i] = manifest.Document{File: d.File, Line: d.Line, Written: d.Written}

@@ -22,6 +22,8 @@ type Store struct {
 	Path string
 	// saved is the digest of the file's content, or zero if there is no file.
 	saved [sha256.Size]byte
+	// inherited is nil until it is known.
+	inherited []string
 }
 
 type storeFile struct {
@@ -29,6 +31,8 @@ type storeFile struct {
 	Applications map[string]*Record `json:"applications"`
 	// Removed are the records that have RemovedAt. They are apart, so that 0.5.0 does not start them.
 	Removed map[string]*Record `json:"removed,omitempty"`
+	// Inherited is absent from the files of 0.6.0 and earlier; see [Store.Inherited].
+	Inherited []string `json:"inherited,omitzero"`
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
 	Documents []storedDocument `json:"documents"`
@@ -47,6 +51,13 @@ func (s *Store) Locked() bool {
 	}
 	return err != nil
 }
+
+// Inherited returns the digests of the sources that an upgrade must not apply. known is false from the Load of a
+// file that 0.6.0 or an earlier release has written, until SetInherited.
+func (s *Store) Inherited() (digests []string, known bool) { return s.inherited, s.inherited != nil }
+
+// SetInherited sets the digests for the next Save.
+func (s *Store) SetInherited(digests []string) { s.inherited = append([]string{}, digests...) }
 
 // Load returns the records by name. A revision lacks the Secrets that cannot be decrypted, and no rollback
 // returns to it. The error for a missing file matches [fs.ErrNotExist].
@@ -81,6 +92,7 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
 	}
+	s.inherited = file.Inherited
 	return records, nil
 }
 
@@ -129,7 +141,7 @@ func (r *Record) revisions() []*Revision {
 
 // Encode returns the content of the file, before its encryption.
 func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
-	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}}
+	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]

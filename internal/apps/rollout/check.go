@@ -8,17 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // Findings are the result of the checks before an edit. The edit may be applied if it has no problems,
-// once its images have been pulled and it has passed [Cluster.CheckMounts].
+// once its images have been pulled and it has passed the check of its data.
 type Findings struct {
 	// Problems hold the edit until their causes are gone.
 	Problems []manifest.Problem
@@ -64,9 +60,6 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	var f Findings
-	if f.Problems, err = c.CheckCopies(ctx, e); err != nil {
-		return Findings{}, err
-	}
 	conflicts, err := c.CheckPorts(ctx, e)
 	if err != nil {
 		return Findings{}, err
@@ -95,16 +88,7 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	c.checkHiddenData(ctx, e, s, &f)
-	if err := c.checkHostDirs(ctx, e, s, &f); err != nil {
-		return Findings{}, err
-	}
-	if err := c.checkClaims(ctx, e, &f); err != nil {
-		return Findings{}, err
-	}
-	if len(f.Problems) == 0 { // The problem of an empty volume says more.
-		err = c.checkSwitches(ctx, e, s, &f)
-	}
-	return f, err
+	return f, nil
 }
 
 // addRejection adds the result of a dry run, unless the real request may fare better.
@@ -184,7 +168,7 @@ func isAdmissionRule(d manifest.Document) bool {
 // checkNeeds adds what the pods of one document would lack after the edit.
 func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Findings) error {
 	contents := map[manifest.Key]Data{} // what has been read from the API
-	for _, n := range slices.Concat(needsOf(effect.doc), subPathsOf(effect.doc)) {
+	for _, n := range needsOf(effect.doc) {
 		live, isRead := contents[n.object]
 		if !isRead {
 			var err error
@@ -201,11 +185,9 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 		case cause == "":
 		case !effect.replaces && live.lacks(n) != "":
 			// What running pods already lack matters only if the edit replaces them.
-		case n.isSubPath && (!isDefined || live.lacks(n) != ""):
-			// Some programs do without the file, so only the removal of a key is held.
 		case !isDefined && e.mayProduce(n.object):
 		case !isDefined && !wasDefined:
-			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+skipChecks)
+			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+SkipChecks)
 		case !effect.foreign:
 			f.hold(effect.doc, n.field, "after the edit, "+cause, "put it back, or correct the reference")
 		case isDefined:
@@ -217,7 +199,8 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 	return nil
 }
 
-const skipChecks = "add the annotation " + PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`
+// SkipChecks is the remedy for a hold that the owner does not want.
+const SkipChecks = "add the annotation " + PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`
 
 // mayProduce reports whether the edit may create an object that it does not define. A custom resource names
 // its product, as a Certificate does its Secret, or the product is named after the resource.
@@ -226,101 +209,4 @@ func (e Edit) mayProduce(object manifest.Key) bool {
 		names := bytes.Contains(c.New.Written, []byte(strconv.Quote(object.Name)))
 		return isCustom(c.New) && (names || strings.HasPrefix(object.Name, c.New.Key.Name+"-"))
 	})
-}
-
-// checkClaims holds an edit that leaves a claim with data for a claim that does not exist yet, as a rename or
-// a move to another namespace does.
-func (c *Cluster) checkClaims(ctx context.Context, e Edit, f *Findings) error {
-	before, after := ClaimsOf(e.Before), ClaimsOf(e.After)
-	if after.IsSuperset(before) || before.IsSuperset(after) {
-		return nil
-	}
-	claims, err := c.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list claims: %w", err)
-	}
-
-	var left []manifest.Key
-	empty := after.Difference(before)
-	for _, claim := range claims.Items {
-		key := manifest.Key{Kind: kindClaim, Namespace: claim.Namespace, Name: claim.Name}
-		empty.Delete(key)
-		if claim.Status.Phase == v1.ClaimBound && before.Has(key) && !after.Has(key) {
-			left = append(left, key)
-		}
-	}
-	if len(left) == 0 {
-		return nil
-	}
-
-	for _, d := range e.After {
-		if namesDataSource(d) {
-			empty.Delete(d.Key)
-		}
-	}
-	for _, d := range e.After {
-		keys := ClaimsOf([]manifest.Document{d}).Intersection(empty).UnsortedList()
-		slices.SortFunc(keys, func(a, b manifest.Key) int { return strings.Compare(a.Name, b.Name) })
-		for _, key := range keys {
-			f.hold(d, "", fmt.Sprintf("it would start on the empty claim %s, while %s", claimNames(key), e.locateData(d, key, left)),
-				"give the claim its old name and namespace; or stop the application, create the new claim and its namespace with holdfast kubectl apply, "+
-					"copy the data with holdfast volume export OLD | holdfast volume import NEW, and start it; to start empty, "+skipChecks)
-		}
-	}
-	return nil
-}
-
-// locateData says which of the claims that the edit leaves has the data for a new claim of d: the claim that
-// the workload mounted at the same path, or else the claim of the same name. The owner copies data on the
-// strength of this message, so without a single match it only lists the candidates.
-func (e Edit) locateData(d manifest.Document, claim manifest.Key, left []manifest.Key) string {
-	paths := mountPaths(d, claim)
-	sameMount := func(key manifest.Key) bool {
-		return slices.ContainsFunc(e.Before, func(old manifest.Document) bool {
-			return old.Key.Name == d.Key.Name && mountPaths(old, key).Intersection(paths).Len() > 0
-		})
-	}
-	sameName := func(key manifest.Key) bool { return key.Name == claim.Name }
-
-	for _, matches := range []func(manifest.Key) bool{sameMount, sameName} {
-		found := slices.DeleteFunc(slices.Clone(left), func(key manifest.Key) bool { return !matches(key) })
-		if len(found) == 1 {
-			return "the data is in " + claimNames(found...)
-		}
-	}
-	return "the edit leaves data behind in " + claimNames(left...)
-}
-
-// mountPaths returns the paths at which the pods of a document mount a claim that their volumes name.
-func mountPaths(d manifest.Document, claim manifest.Key) sets.Set[string] {
-	pod, _ := d.Pod()
-	if pod == nil || d.Key.Namespace != claim.Namespace {
-		return nil
-	}
-
-	volumes := sets.New[string]()
-	for _, v := range pod.Spec.Volumes {
-		if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name && !hasClaimTemplate(d, v.Name) {
-			volumes.Insert(v.Name)
-		}
-	}
-
-	paths := sets.New[string]()
-	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		for _, m := range c.VolumeMounts {
-			if volumes.Has(m.Name) {
-				paths.Insert(m.MountPath)
-			}
-		}
-	}
-	return paths
-}
-
-func claimNames(keys ...manifest.Key) string {
-	var names []string
-	for _, key := range keys {
-		names = append(names, key.Namespace+"/"+key.Name)
-	}
-	slices.Sort(names)
-	return strings.Join(names, ", ")
 }

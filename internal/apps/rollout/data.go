@@ -11,10 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
 // riskOf describes the data that a new container of a workload could change, or returns "". A container
@@ -52,54 +51,14 @@ func changesCustomSpec(c manifest.Edit) bool {
 	return !equality.Semantic.DeepEqual(before.Object["spec"], after.Object["spec"])
 }
 
-// storageOf describes the first persistent volume that the pods of the documents can write to, or
-// returns "".
+// storageOf describes the first data that the pods of the documents can write, or returns "".
 func storageOf(docs []manifest.Document) string {
-	for _, d := range docs {
-		if set, ok := d.Object.(*appsv1.StatefulSet); ok && len(set.Spec.VolumeClaimTemplates) > 0 {
-			return "the claims of " + d.Key.String()
-		}
-		pod, _ := d.Pod()
-		if pod == nil {
-			continue
-		}
-		for _, volume := range pod.Spec.Volumes {
-			if name := persistentName(volume); name != "" && isWritable(pod, volume.Name) {
-				return name
-			}
+	for _, m := range MountsOf(docs...) {
+		if m.WritesData() {
+			return string(m.Location)
 		}
 	}
 	return ""
-}
-
-// persistentName describes a volume whose data outlives its pod. It returns "" for other volumes,
-// and for those that are read-only.
-func persistentName(v v1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly:
-		return ""
-	case v.PersistentVolumeClaim != nil:
-		return "claim " + v.PersistentVolumeClaim.ClaimName
-	case v.HostPath != nil && !hostvolume.IsData(v.HostPath) && ptr.Deref(v.HostPath.Type, "") != v1.HostPathBlockDev:
-		return ""
-	case v.HostPath != nil:
-		return "hostPath " + v.HostPath.Path
-	case v.EmptyDir != nil, v.Ephemeral != nil, v.ConfigMap != nil, v.Secret != nil, v.Projected != nil, v.DownwardAPI != nil, v.Image != nil:
-		return ""
-	default: // NFS, CSI and the like
-		return "volume " + v.Name
-	}
-}
-
-func isWritable(pod *v1.Pod, volume string) bool {
-	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		mounted := slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.Name == volume && !m.ReadOnly })
-		attached := slices.ContainsFunc(c.VolumeDevices, func(d v1.VolumeDevice) bool { return d.Name == volume })
-		if mounted || attached {
-			return true
-		}
-	}
-	return false
 }
 
 // operatorStorage describes a claim that a custom resource among the documents owns, such as the claim of a
@@ -123,56 +82,60 @@ func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document)
 	return "", nil
 }
 
-// ClaimsOf returns the claims that the pods of the documents mount.
+// SpecsOf returns the pod spec of a document, or one for each replica if the replicas have their own claims.
+func SpecsOf(d manifest.Document) []*v1.PodSpec {
+	pod, _ := d.Pod()
+	if pod == nil {
+		return nil
+	}
+	set, ok := d.Object.(*appsv1.StatefulSet)
+	if !ok || len(set.Spec.VolumeClaimTemplates) == 0 {
+		return []*v1.PodSpec{&pod.Spec}
+	}
+
+	var specs []*v1.PodSpec
+	for replica := range max(replicasOf(d), 1) {
+		specs = append(specs, poddata.ReplicaSpec(set, replica))
+	}
+	return specs
+}
+
+// MountsOf returns the mounts of all [SpecsOf] the documents.
+func MountsOf(docs ...manifest.Document) []poddata.Mount {
+	var mounts []poddata.Mount
+	for _, d := range docs {
+		for _, spec := range SpecsOf(d) {
+			mounts = append(mounts, poddata.Mounts(d.Key.Namespace, spec)...)
+		}
+	}
+	return mounts
+}
+
+// ClaimsOf returns the claims that the pods of the documents need, even if no container mounts them.
 func ClaimsOf(docs []manifest.Document) sets.Set[manifest.Key] {
 	claims := sets.New[manifest.Key]()
 	for _, d := range docs {
-		for _, n := range needsOf(d) {
-			if n.object.Kind == kindClaim {
-				claims.Insert(n.object)
+		for _, spec := range SpecsOf(d) {
+			for _, v := range spec.Volumes {
+				if v.PersistentVolumeClaim != nil {
+					claims.Insert(manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: v.PersistentVolumeClaim.ClaimName})
+				}
 			}
-		}
-		for ordinal := range max(replicasOf(d), 1) {
-			claims.Insert(generatedClaims(d, ordinal)...)
 		}
 	}
 	return claims
 }
 
-// HasData reports whether the pods of the documents mount a claim, or write to a host directory.
-func HasData(docs []manifest.Document) bool {
-	return ClaimsOf(docs).Len() > 0 || len(dataMountsOf(docs)) > 0
-}
+// HasData reports whether the pods of the documents can write data.
+func HasData(docs []manifest.Document) bool { return storageOf(docs) != "" }
 
-// generatedClaims returns the claims of one replica of a StatefulSet, counted from its first.
-func generatedClaims(d manifest.Document, replica int32) []manifest.Key {
-	set, ok := d.Object.(*appsv1.StatefulSet)
-	if !ok {
-		return nil
-	}
-	if set.Spec.Ordinals != nil {
-		replica += set.Spec.Ordinals.Start
-	}
-
-	var keys []manifest.Key
-	for _, template := range set.Spec.VolumeClaimTemplates {
-		keys = append(keys, manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: fmt.Sprint(template.Name, "-", set.Name, "-", replica)})
-	}
-	return keys
-}
-
-// HostPathsOf returns the hostPath volumes that the pods of a document can write to.
+// HostPathsOf returns the hostPath volumes that the pods of a document can write to, also those of the host's system.
 func HostPathsOf(d manifest.Document) []string {
-	pod, _ := d.Pod()
-	if pod == nil {
-		return nil
-	}
-
-	var paths []string
-	for _, v := range pod.Spec.Volumes {
-		if v.HostPath != nil && isWritable(pod, v.Name) {
-			paths = append(paths, v.HostPath.Path)
+	paths := sets.New[string]()
+	for _, m := range MountsOf(d) {
+		if m.Volume.HostPath != nil && m.Writable {
+			paths.Insert(m.Volume.HostPath.Path)
 		}
 	}
-	return paths
+	return sets.List(paths)
 }

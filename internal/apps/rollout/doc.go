@@ -19,5 +19,5 @@
 //
 // The other files read the API through a [Cluster]. Only sweep.go writes to it.
 //
-// The package starts a goroutine only to read a host directory. A Cluster is safe for concurrent use, and a Trial is not.
+// The package starts no goroutine. A Cluster is safe for concurrent use, and a Trial is not.
 package rollout

@@ -32,12 +32,6 @@ type Edit struct {
 	RestartOnChange bool
 	// Restart is set if the edit changes nothing, and replaces the pods of all servers.
 	Restart bool
-	// Restores is set if After is a revision that has been good.
-	Restores bool
-	// Requested is set if the owner has asked for that revision with a command.
-	Requested bool
-	// HasFailed is set if Before has failed. NeverWorked is set if, besides, no revision has been good.
-	HasFailed, NeverWorked bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
 	Since time.Time
 	// PausedAt is the start of a pause whose changes may still be in effect, or zero.

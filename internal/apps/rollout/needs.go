@@ -54,8 +54,6 @@ type need struct {
 	field  string
 	object manifest.Key
 	key    string // "" for the whole object
-	// isSubPath is set if the key is mounted as one file. Without the key, the container gets an empty directory.
-	isSubPath bool
 }
 
 // needsOf returns the needs of a document's pods.
@@ -86,35 +84,6 @@ func needsOf(d manifest.Document) []need {
 		// The controller replaces a volume that has the name of a claim template.
 		if volume.PersistentVolumeClaim != nil && !hasClaimTemplate(d, volume.Name) {
 			add(fmt.Sprintf("spec.volumes[%d]", i), kindClaim, volume.PersistentVolumeClaim.ClaimName, "")
-		}
-	}
-	return needs
-}
-
-// subPathsOf returns the keys that a document's containers select by subPath from a whole ConfigMap or Secret.
-func subPathsOf(d manifest.Document) []need {
-	pod, prefix := d.Pod()
-	if pod == nil {
-		return nil
-	}
-
-	objects := map[string]manifest.Key{}
-	for _, v := range pod.Spec.Volumes {
-		switch {
-		case v.ConfigMap != nil && len(v.ConfigMap.Items) == 0:
-			objects[v.Name] = manifest.Key{Kind: kindConfigMap, Namespace: d.Key.Namespace, Name: v.ConfigMap.Name}
-		case v.Secret != nil && len(v.Secret.Items) == 0:
-			objects[v.Name] = manifest.Key{Kind: kindSecret, Namespace: d.Key.Namespace, Name: v.Secret.SecretName}
-		}
-	}
-
-	var needs []need
-	for i, c := range pod.Spec.Containers {
-		for j, m := range c.VolumeMounts {
-			if object, ok := objects[m.Name]; ok && m.SubPath != "" {
-				field := fmt.Sprintf("%sspec.containers[%d].volumeMounts[%d].subPath", prefix, i, j)
-				needs = append(needs, need{field: field, object: object, key: m.SubPath, isSubPath: true})
-			}
 		}
 	}
 	return needs

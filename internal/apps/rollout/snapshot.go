@@ -28,8 +28,6 @@ type Cluster struct {
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.
 	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
-	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it. It may be nil in a preview.
-	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
@@ -79,7 +77,8 @@ func (s *Snapshot) Stamp(object health.Object) string {
 	return ""
 }
 
-func (s *Snapshot) hasReadyPod(key manifest.Key) bool {
+// HasReadyPod reports whether a workload has a ready pod of any template.
+func (s *Snapshot) HasReadyPod(key manifest.Key) bool {
 	w := s.workloads[ObjectOf(key)]
 	return w != nil && countReady(w.pods()) > 0
 }

@@ -178,14 +178,14 @@ func TestDataRisk(t *testing.T) {
 	}{
 		"no volume":              {states: "crashing"},
 		"an emptyDir":            {container: mount, pod: "volumes: [{name: v, emptyDir: {}}]", states: "crashing"},
-		"a claim":                {container: mount, pod: claim, states: "crashing", want: "the data in claim data"},
+		"a claim":                {container: mount, pod: claim, states: "crashing", want: "the data in claim default/data"},
 		"a hostPath":             {container: mount, pod: "volumes: [{name: v, hostPath: {path: /srv}}]", states: "crashing", want: "hostPath /srv"},
-		"NFS":                    {container: mount, pod: "volumes: [{name: v, nfs: {server: s, path: /}}]", states: "crashing", want: "volume v"},
+		"NFS":                    {container: mount, pod: "volumes: [{name: v, nfs: {server: s, path: /}}]", states: "crashing", want: "NFS export s:"},
 		"a read-only mount":      {container: readOnly, pod: claim, states: "crashing"},
 		"nothing has started":    {container: mount, pod: claim, states: "creating no-command"},
 		"no room":                {container: mount, pod: claim, states: "too-large"},
-		"about to start":         {container: mount, pod: claim, states: "creating", want: "claim data"},
-		"an earlier pod has run": {container: mount, pod: claim, states: "slow too-large", want: "claim data"},
+		"about to start":         {container: mount, pod: claim, states: "creating", want: "claim default/data"},
+		"an earlier pod has run": {container: mount, pod: claim, states: "slow too-large", want: "claim default/data"},
 		"a Job":                  {added: job, states: "no-command", want: "Job default/migrate may have changed data"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -57,7 +58,11 @@ func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, sess
 		return f.fillUnused(ctx, a, session)
 	}
 	if f.DryRun {
-		f.Progress.Step("These applications would be stopped meanwhile: " + strings.Join(users, ", "))
+		var names []string
+		for _, app := range users {
+			names = append(names, app.Name)
+		}
+		f.Progress.Step("These applications would be stopped meanwhile: " + strings.Join(names, ", "))
 		return ahead.fill(ctx, a, session)
 	}
 	if len(unbound) > 0 || !plan.CanWriteAhead() {
@@ -81,7 +86,7 @@ func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, sess
 
 // runningUsers returns the applications that are not stopped, and that use the data through a claim or can
 // write to it.
-func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (names []string) {
+func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (users []control.Application) {
 	apps, err := nodeaccess.ListApplications(ctx, f.Instance)
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so none is stopped: %v", err))
@@ -95,9 +100,9 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (names 
 			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until "%s start %[1]s".`, app.Name, f.Instance.Command()))
 			continue
 		}
-		names = append(names, app.Name)
+		users = append(users, app)
 	}
-	return names
+	return users
 }
 
 // noteInnerVolumes adds a note for each hostPath volume that a plan replaces as a part of a host directory.
@@ -132,18 +137,19 @@ func innerVolumeNotes(dir string, apps []control.Application, separate []*claimd
 	return sets.List(notes)
 }
 
-// whileStopped runs restore while applications are stopped. It starts them again even after a failure or an
-// interruption, unless only some of their claims have the new data.
-func (f filling) whileStopped(ctx context.Context, apps []string, restore func() error) (err error) {
+// whileStopped runs restore while applications are stopped. It returns them to their modes even after a failure
+// or an interruption, unless only some of their claims have the new data.
+func (f filling) whileStopped(ctx context.Context, apps []control.Application, restore func() error) (err error) {
 	agent := control.NewClient(f.Instance.ControlSocket())
-	for _, name := range apps {
+	for _, app := range apps {
+		name := app.Name
 		// A request to stop that has failed may have taken effect.
 		defer func() {
 			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
 				f.Progress.Step(fmt.Sprintf("Application %s stays stopped, because its volumes may contain data from different times.", name))
 				return
 			}
-			err = errors.Join(err, f.start(context.WithoutCancel(ctx), agent, name))
+			err = errors.Join(err, f.start(context.WithoutCancel(ctx), agent, app))
 		}()
 		f.Progress.Step("stopping application " + name)
 		if err := agent.StopApplication(ctx, name); err != nil {
@@ -153,12 +159,17 @@ func (f filling) whileStopped(ctx context.Context, apps []string, restore func()
 	return restore()
 }
 
-func (f filling) start(ctx context.Context, agent *control.Client, name string) error {
+func (f filling) start(ctx context.Context, agent *control.Client, app control.Application) error {
 	ctx, cancel := context.WithTimeout(ctx, nodeaccess.AgentTimeout)
 	defer cancel()
-	f.Progress.Step("starting application " + name)
-	if err := agent.StartApplication(ctx, name); err != nil {
-		return fmt.Errorf(`start application %s: %w: run "%s start %[1]s"`, name, err, f.Instance.Command())
+	f.Progress.Step("starting application " + app.Name)
+	start := agent.StartApplication
+	if app.State == appstatus.Paused {
+		f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s resume %[1]s".`, app.Name, f.Instance.Command()))
+		start = agent.StartApplicationPaused
+	}
+	if err := start(ctx, app.Name); err != nil {
+		return fmt.Errorf(`start application %s: %w: run "%s start %[1]s"`, app.Name, err, f.Instance.Command())
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ const (
 	ManifestNotApplied Code = "ManifestNotApplied"
 	// ChecksSkipped means that an application has the annotation `holdfast.dev/preflight: "false"`, so its edits are applied unchecked.
 	ChecksSkipped Code = "ChecksSkipped"
+	// DataLeftBehind means that a recent edit has taken a claim, a host directory or a mounted key from the path where a workload had it.
+	DataLeftBehind Code = "DataLeftBehind"
 	// RevisionRejected means that the newest commit of the manifest repository lacks one of the node's paths, is too large, is not signed as required, or waits for a confirmation; the last good commit remains applied.
 	RevisionRejected Code = "RevisionRejected"
 	// RepositoryUnreachable means that the manifest repository has not been fetched for three intervals, or never; the last good commit remains applied.

@@ -36,6 +36,7 @@ var knownCodes = []Code{
 	DataInContainer,
 	DataInImageVolume,
 	DataInUse,
+	DataLeftBehind,
 	DependencyNotReady,
 	DeviceCheckpointDamaged,
 	EncryptionIncomplete,

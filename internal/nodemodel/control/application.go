@@ -107,6 +107,7 @@ type Applications interface {
 	List(ctx context.Context) ([]Application, error)
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
+	StartPaused(ctx context.Context, name string) error
 	Pause(ctx context.Context, name string) error
 	Resume(ctx context.Context, name string) error
 	Restart(ctx context.Context, name string) error
@@ -129,6 +130,12 @@ func (c *Client) StopApplication(ctx context.Context, name string) error {
 // StartApplication undoes StopApplication. It does not wait for the pods.
 func (c *Client) StartApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start", name)
+}
+
+// StartApplicationPaused is StartApplication for an application that was paused before its stop. The workloads
+// return at the applied revision, and a pending change waits until the application is resumed.
+func (c *Client) StartApplicationPaused(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "start-paused", name)
 }
 
 // PauseApplication makes the node leave the objects of an application as they are.
@@ -211,6 +218,8 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 		return nil, apps.Stop(ctx, name)
 	case "start":
 		return nil, apps.Start(ctx, name)
+	case "start-paused":
+		return nil, apps.StartPaused(ctx, name)
 	case "pause":
 		return nil, apps.Pause(ctx, name)
 	case "resume":

@@ -1,0 +1,266 @@
+// Package datacheck applies the rule for edits of volumes:
+//
+//	Where the same image had data at a path, an edit is held if that path would get an empty store, or if it
+//	is a declared VOLUME that would get none.
+//
+// Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule uses only what the
+// owner has declared and what the node can see: a database cannot be recognized.
+//
+//	moves.go        which containers no longer have which data; pure
+//	stores.go       what is in a claim or a directory
+//	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent one
+//	leftbehind.go   what to warn of, and until when
+//
+// The package changes and stores nothing. It starts a goroutine only to read a host directory.
+package datacheck
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	"golang.org/x/sync/singleflight"
+	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+)
+
+// A Checker checks edits. It is safe for concurrent use.
+type Checker struct {
+	Cluster *rollout.Cluster
+	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it. It may be nil in a preview.
+	ImageVolumes func(ctx context.Context, image string) ([]string, error)
+
+	dirReads singleflight.Group
+}
+
+// An Edit is a [rollout.Edit] with what is known of its application. Only Before and After are required.
+type Edit struct {
+	rollout.Edit
+	// Application is the name that remedies use.
+	Application string
+	// Restores is set if After has been good before.
+	Restores bool
+	// HasFailed is set if Before has failed. NeverWorked is set if, besides, no revision has been good.
+	HasFailed, NeverWorked bool
+	// Digest returns the digest that an image of After is pinned to, or "".
+	Digest func(rollout.Image) string
+	// LeftBehind is what earlier edits have left behind.
+	LeftBehind []LeftBehind
+}
+
+// Findings say what an edit does to the data of its application.
+type Findings struct {
+	// Problems hold the edit.
+	Problems []manifest.Problem
+	// LeftBehind is [Edit.LeftBehind] once the edit is applied.
+	LeftBehind []LeftBehind
+	// Vacated is set if data has been moved away from where Before mounts it, so that Before must not start either.
+	Vacated bool
+}
+
+// A loss is a path at which a container would certainly start without the data that its image had there.
+type loss struct {
+	from, to container
+	path     string
+	// isAmbiguous is set if the data may be meant for another container.
+	isAmbiguous bool
+}
+
+// Check checks an edit. It finds no VOLUME in an image that has not been pulled.
+func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
+	moves := movesOf(e.Edit)
+	if len(moves) == 0 && len(e.LeftBehind) == 0 {
+		return Findings{LeftBehind: e.removedKeys()}, nil
+	}
+	stores, err := c.readStores(ctx, slices.Concat(e.Expected, e.After))
+	if err != nil {
+		return Findings{}, err
+	}
+	snapshot, err := c.Cluster.Snapshot(ctx)
+	if err != nil {
+		return Findings{}, err
+	}
+
+	var found Findings
+	var losses []loss
+	var left []move
+	for _, m := range moves {
+		if m.isVoid(stores.dirs) || !stores.isBound(m.data()) {
+			continue
+		}
+		source := m.from.mountAt(m.path).Location // unlike m.data(), it has no subPathExpr
+		if m.isInner {
+			source = m.data()
+		}
+		old := stores.inspect(ctx, source)
+		if !e.hadData(m, old, snapshot) {
+			continue
+		}
+
+		lost, err := stores.lossOf(ctx, e, m)
+		if err != nil {
+			return Findings{}, err
+		}
+		losses = append(losses, lost...)
+		if old == absent {
+			found.Vacated = true
+		} else {
+			left = append(left, m)
+		}
+	}
+
+	found.Problems = stores.describe(ctx, e, losses)
+	found.LeftBehind = e.leftBehind(left, stores.dirs)
+	return found, nil
+}
+
+// hadData reports whether a move concerns any data, given the present contents. An empty directory does not prove
+// the contrary: Redis writes its first file when it stops, and the owner may have moved the files already.
+func (e Edit) hadData(m move, old contents, s *rollout.Snapshot) bool {
+	switch {
+	case m.isInner:
+		return old == filledDir || old == nonDir
+	case e.HasFailed && !s.HasReadyPod(m.from.id.workload):
+		return !e.NeverWorked && !old.isEmpty()
+	default:
+		return true
+	}
+}
+
+// lossOf returns the loss that a move causes, or none.
+func (s *stores) lossOf(ctx context.Context, e Edit, m move) ([]loss, error) {
+	var losses []loss
+	for _, to := range m.to {
+		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
+			return nil, nil
+		}
+		volumes, err := s.checker.declaredVolumes(ctx, e, to)
+		if err != nil {
+			return nil, err
+		}
+
+		paths := filter(volumes, func(volume string) bool {
+			return poddata.Mount{Path: m.path}.Contains(volume) && m.from.mountAt(volume).Path == m.from.mountAt(m.path).Path
+		})
+		if !m.isInner {
+			paths = slices.Insert(paths, 0, m.path)
+		}
+		i := slices.IndexFunc(paths, func(at string) bool {
+			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(volumes, at))
+		})
+		if i < 0 {
+			return nil, nil
+		}
+		losses = []loss{{from: m.from, to: to, path: paths[i], isAmbiguous: len(m.to) > 1}}
+	}
+	return losses, nil
+}
+
+func isScaledToZero(d manifest.Document) bool {
+	switch obj := d.Object.(type) {
+	case *appsv1.Deployment:
+		return ptr.Deref(obj.Spec.Replicas, 1) == 0
+	case *appsv1.StatefulSet:
+		return ptr.Deref(obj.Spec.Replicas, 1) == 0
+	default:
+		return false
+	}
+}
+
+// startsWithout reports whether a possible loss is certain.
+func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared bool) bool {
+	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
+	switch {
+	case !isStore(now):
+		return isDeclared && !e.Restores
+	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
+		return false
+	case e.Restores:
+		return s.inspectMount(ctx, now) == absent
+	default:
+		return s.inspectMount(ctx, now).isEmpty()
+	}
+}
+
+// isStore reports false for no mount, and for that of a ConfigMap, a Secret and the like.
+func isStore(m poddata.Mount) bool { return m.Location != "" || m.Writable }
+
+// mayCopy reports whether an init container or a Job can read the old data and write the new store.
+func (e Edit) mayCopy(l loss) bool {
+	target := l.to.mountAt(l.path)
+	return slices.ContainsFunc(containersOf(e.After...), func(c container) bool {
+		fillsTarget := func(m poddata.Mount) bool {
+			isSameVolume := c.id.workload == l.to.id.workload && m.Volume.Name == target.Volume.Name
+			isSameData := target.Location != "" && m.Location != "" && m.Location.Overlaps(target.Location)
+			return m.Writable && (m.Init || rollout.IsJob(c.id.workload)) && (isSameVolume || isSameData)
+		}
+		return c.id != l.to.id && c.mountsPartOf(l.from.dataAt(l.path)) && slices.ContainsFunc(c.mounts, fillsTarget)
+	})
+}
+
+// declaredVolumes returns the clean VOLUME paths of the image that a container will run. A tag may name another
+// image than the revision's digest, or none, as on a restored node.
+func (c *Checker) declaredVolumes(ctx context.Context, e Edit, of container) ([]string, error) {
+	if c.ImageVolumes == nil {
+		return nil, nil
+	}
+	names := []string{of.image}
+	for _, image := range rollout.ImagesOf(of.doc) {
+		if e.Digest != nil && image.Container.Name == of.id.name && e.Digest(image) != "" {
+			names = imagepin.Names(map[string]string{of.image: e.Digest(image)})
+		}
+	}
+
+	var paths []string
+	for _, name := range names {
+		volumes, err := c.ImageVolumes(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		for _, volume := range volumes {
+			paths = append(paths, path.Join("/", volume))
+		}
+	}
+	return paths, nil
+}
+
+// describe returns the problems of losses.
+func (s *stores) describe(ctx context.Context, e Edit, losses []loss) []manifest.Problem {
+	var problems []manifest.Problem
+	for _, l := range losses {
+		data, now := l.from.dataAt(l.path), l.to.mountAt(l.path)
+		effect := fmt.Sprintf("would start on the empty %s at %s", now.Location, l.path)
+		remedy := "undo or correct the edit"
+		switch {
+		case !isStore(now):
+			effect = fmt.Sprintf("would have no volume at %s, which its image declares as a VOLUME", l.path)
+		case now.Location == "":
+			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
+		default:
+			// The owner copies data on the strength of this remedy, so it must not guess.
+			hasRival := slices.ContainsFunc(losses, func(other loss) bool {
+				return other.to.dataAt(other.path) == l.to.dataAt(l.path) && other.from.dataAt(other.path) != data
+			})
+			if !l.isAmbiguous && !hasRival && !now.PerPod {
+				remedy += s.copyRemedy(ctx, e, data, l.to.dataAt(l.path))
+			}
+		}
+
+		source := fmt.Sprint("while its data is in ", data)
+		if s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
+			source = fmt.Sprintf("and its former %s no longer exists", data)
+		}
+		remedy += "; or, to start without the data, " + rollout.SkipChecks
+		p := l.to.doc.Problem(manifest.ReasonNotApplied, "", fmt.Sprintf("container %s %s, %s", l.to.id.name, effect, source), remedy)
+		if !slices.Contains(problems, p) { // replicas share their other volumes
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}

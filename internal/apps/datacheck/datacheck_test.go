@@ -1,0 +1,291 @@
+package datacheck
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func TestCheck(t *testing.T) {
+	app := func(mounts ...string) string { return runs("app", "app", mounts...) }
+	db := func(mounts ...string) string { return runs("db", "db", mounts...) }
+	onClaim, onHost, newClaim := app("/data=claim:old"), app("/data=host:old"), claimDoc("new", "")
+	set := func(name string, replicas int) string {
+		return scaled(replicas, runs("StatefulSet "+name, "app", "/data=template:data"))
+	}
+	pinned := func(digest string) Edit { return Edit{Digest: func(rollout.Image) string { return digest }} }
+	withInit := func(mounts string) string {
+		return strings.Replace(app("/data=claim:new", "/old=claim:old"), "containers:", "initContainers: [{name: copy, image: sh, volumeMounts: ["+mounts+"]}], containers:", 1)
+	}
+
+	runDataCases(t, map[string]dataCase{
+		"a new version":                  {before: onClaim, after: runs("app", "app:2", "/data/=claim:old"), want: "applied"},
+		"a rename":                       {before: onClaim, after: runs("site", "app", "/data=claim:old"), want: "applied"},
+		"another spelling":               {before: onHost, after: app("/data=host:old/"), want: "applied"},
+		"a second mount":                 {before: onClaim, after: app("/data=claim:old", "/more=claim:new") + newClaim, want: "applied"},
+		"read-only":                      {before: onClaim, after: app("/data=claim:old,readOnly: true"), want: "applied"},
+		"the claim's own directory":      {before: onClaim, after: onHost, want: "applied"},
+		"the same part of a wider mount": {before: app("/srv/data=claim:old,subPath: data"), after: app("/srv=claim:old"), want: "applied"},
+
+		"a new claim": {
+			before: onClaim, after: app("/data=claim:new") + newClaim,
+			want: "held: container c would start on the empty claim default/new at /data, while its data is in claim default/old",
+		},
+		"an emptyDir":              {before: onClaim, after: app("/data=emptyDir"), want: `held: temporary volume "v0" at /data`},
+		"an emptyDir above it":     {before: onClaim, after: app("/=emptyDir"), want: "held"},
+		"an emptyDir for NFS":      {before: app("/data=nfs:a"), after: app("/data=emptyDir"), want: "held: NFS export nas:/a"},
+		"a missing directory":      {before: onHost, after: app("/data=host:odl"), want: "held: empty hostPath /HOST/odl"},
+		"a new filesystem":         {before: onHost, after: app("/data=host:new"), prepare: "mkdir -p new/lost+found", want: "held"},
+		"a missing subPath":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), want: "held: empty claim default/old/sub"},
+		"nothing is saved yet":     {before: onHost, after: app("/data=host:new"), prepare: "rm old/table", want: "held"},
+		"a typo after mv":          {before: onHost, after: app("/data=host:nwe"), prepare: "mv old new", want: "held: hostPath /HOST/old no longer exists"},
+		"a renamed workload":       {before: onClaim, after: runs("site", "app:2", "/data=claim:new") + newClaim, want: "held"},
+		"a renamed StatefulSet":    {before: set("a", 2), after: set("b", 2), want: "held: data-b-1 at /data, while its data is in claim default/data-a-1"},
+		"the old claim moves away": {before: onClaim, after: app("/data=claim:new", "/old=claim:old") + newClaim, want: "held"},
+		"a static volume of another class than the default": {
+			before: onClaim, after: app("/data=claim:new") + newClaim + staticVolume("pv", "old"), want: "held",
+		},
+
+		"a copy":                      {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new", want: "warned: Deployment default/app no longer has hostPath /HOST/old at /data"},
+		"mv":                          {before: onHost, after: app("/data=host:new"), prepare: "mv old new", want: "applied"},
+		"another export":              {before: app("/data=nfs:a"), after: app("/data=nfs:b"), want: "warned"},
+		"a subPathExpr":               {before: onClaim, after: app(`/data=claim:old,subPathExpr: "$(POD)"`), want: "warned"},
+		"another image":               {before: onClaim, after: runs("app", "fork", "/data=emptyDir"), want: "warned"},
+		"no replicas":                 {before: onClaim, after: scaled(0, app("/data=claim:new")) + newClaim, want: "warned"},
+		"a data source":               {before: onClaim, after: app("/data=claim:new") + claimDoc("new", "dataSource: {kind: PersistentVolumeClaim, name: old}"), want: "warned"},
+		"a recovery":                  {before: onClaim, after: app("/data=claim:new") + strings.Replace(newClaim, "name:", "annotations: {holdfast.dev/recover-volume: pvc-1}, name:", 1), want: "warned"},
+		"a Job copies it":             {before: onClaim, after: app("/data=claim:new") + newClaim + runs("Job copy", "sh", "/a=claim:old", "/b=claim:new"), want: "warned"},
+		"an init container copies it": {before: onClaim, after: withInit("{name: v0, mountPath: /to}, {name: v1, mountPath: /from}") + newClaim, want: "warned"},
+		"an init container cannot":    {before: onClaim, after: withInit("{name: v0, mountPath: /to}") + newClaim, want: "held"},
+
+		"a removed workload":           {before: onClaim + db(), after: db(), want: "warned: claim default/old"},
+		"a removed worker":             {before: onClaim + runs("worker", "app", "/data=claim:old"), after: onClaim, want: "applied"},
+		"a removed Job":                {before: onClaim + runs("Job import", "sh", "/a=claim:a"), after: onClaim, want: "applied"},
+		"fewer replicas":               {before: set("a", 3), after: set("a", 1), want: "applied"},
+		"a client replaces the server": {before: db("/data=claim:old"), after: runs("Job dump", "db"), want: "warned"},
+
+		"away from a VOLUME":       {before: db("/data=claim:old"), after: runs("db", "db:2", "/date=claim:old"), want: "held: no volume at /data, which its image declares"},
+		"away from above a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/gp=claim:old"), want: "held: no volume at /pg/data"},
+		"a ConfigMap at a VOLUME":  {before: db("/data=claim:old"), after: db("/data=config"), want: "held"},
+		"to a VOLUME":              {before: db("/date=claim:old"), after: db("/data=claim:old"), want: "warned"},
+		"a VOLUME by its digest":   {before: onClaim, after: app(), edit: pinned("sha256:2"), want: "held"},
+		"a VOLUME by its ID":       {before: onClaim, after: app(), edit: pinned("sha256:3"), want: "held"},
+		"a VOLUME of a moved tag":  {before: db("/data=claim:old"), after: db(), edit: pinned("sha256:1"), want: "warned"},
+
+		"a volume over a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/pg=claim:old", "/pg/data=emptyDir"), prepare: "mkdir old/data; touch old/data/f", want: "held"},
+		"a volume over files":    {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), prepare: "mkdir old/cache; touch old/cache/f", want: "warned: claim default/old/cache"},
+		"a volume over nothing":  {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), want: "applied"},
+
+		"a return to an emptyDir":         {before: onClaim, after: app("/data=emptyDir"), edit: Edit{Restores: true}, want: "warned"},
+		"a return to no volume":           {before: db("/data=claim:old"), after: db(), edit: Edit{Restores: true}, want: "warned"},
+		"a return to an empty directory":  {before: onHost, after: app("/data=host:first"), prepare: "mkdir first", edit: Edit{Restores: true}, want: "warned"},
+		"a return to a deleted directory": {before: onHost, after: app("/data=host:first"), edit: Edit{Restores: true}, want: "held"},
+		"a return to a deleted claim":     {before: onClaim, after: app("/data=claim:new") + newClaim, edit: Edit{Restores: true}, want: "held"},
+
+		"it has never worked":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), edit: Edit{HasFailed: true, NeverWorked: true}, want: "applied"},
+		"it has failed without data": {before: onHost, after: app("/data=host:new"), prepare: "rm -r old", edit: Edit{HasFailed: true}, want: "applied"},
+		"it has failed on its data":  {before: onHost, after: app("/data=host:new"), edit: Edit{HasFailed: true}, want: "held"},
+	})
+}
+
+// TestRealEdits has the shapes of edits in the histories of public repositories.
+func TestRealEdits(t *testing.T) {
+	app := func(mounts ...string) string { return runs("app", "app", mounts...) }
+	db := func(mounts ...string) string { return runs("db", "db", mounts...) }
+	state := db("/data=claim:state")
+	static := func(claim, spec, dir string) string {
+		return claimDoc(claim, "storageClassName: static, "+spec) + staticVolume("pv", dir)
+	}
+	site := app("/etc/a=config,subPath: a", "/etc/b=config,subPath: b")
+
+	runDataCases(t, map[string]dataCase{
+		"a corrected mountPath":             {before: app("/config=claim:state"), after: app("/opt/app/config=claim:state"), want: "warned"},
+		"a share at a new path":             {before: db("/data=claim:state", "/downloads=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "warned"},
+		"a share one level down":            {before: db("/data=claim:state", "/media=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "warned"},
+		"a subPath of a library":            {before: app("/books=claim:share"), after: app("/books=claim:share,subPath: books"), prepare: "mkdir share/books; touch share/books/a", want: "warned"},
+		"a mount widened to the VOLUME":     {before: db("/data/content=claim:state"), after: state, want: "warned"},
+		"a major upgrade with its new path": {before: runs("db", "pg:17", "/pg/data=claim:state"), after: runs("db", "pg:18", "/pg/=claim:state"), want: "warned"},
+		"a major upgrade by the tag alone":  {before: runs("db", "pg:17", "/pg/data=claim:state"), after: runs("db", "pg:18", "/pg/data=claim:state"), want: "applied"},
+		"another image at its own VOLUME":   {before: state, after: runs("db", "other-db", "/other=claim:state"), want: "warned"},
+		"another database on a new claim":   {before: state, after: runs("sql", "other-db", "/other=claim:new") + claimDoc("new", ""), want: "warned: claim default/state"},
+
+		// Whether the new pods may run beside the old ones is decided when they start.
+		"a worker or a copy": {before: state, after: state + runs("worker", "db", "/data=claim:state"), want: "applied"},
+		"more replicas":      {before: state, after: scaled(3, state), want: "applied"},
+
+		"a claim that names its volume":      {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), prepare: "cp -a state copy", want: "warned"},
+		"a claim that names an empty volume": {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), want: "held"},
+		"a new claim for the same directory": {before: state, after: db("/data=claim:new") + static("new", "", "state"), want: "applied"},
+		"a new claim of another class":       {before: state, after: db("/data=claim:new") + claimDoc("new", "storageClassName: fast"), want: "held"},
+		"another namespace":                  {before: state, after: runs("home/db", "db", "/data=claim:state") + claimDoc("home/state", ""), want: "held: claim home/state"},
+		"claims become templates": {
+			before: app("/a=claim:a", "/b=claim:b"), after: runs("StatefulSet app", "app", "/a=template:x", "/b=template:z"),
+			want: "held: z-app-0 at /b, while its data is in claim default/b",
+		},
+		"a StatefulSet on the same claim": {before: state, after: runs("StatefulSet db", "db", "/data=claim:state"), want: "applied"},
+		"a sidecar becomes a Deployment":  {before: runs("app", "db", "/data=claim:state"), after: app() + state, want: "applied"},
+		"another read-only share":         {before: app("/tv=claim:a,readOnly: true"), after: app("/tv=claim:b,readOnly: true") + claimDoc("b", ""), want: "applied"},
+
+		"a dropped mount":             {before: app("/config=claim:state"), after: app(), want: "warned: claim default/state at /config"},
+		"a dropped mount at a VOLUME": {before: state, after: db(), want: "held"},
+		"a removed key":               {before: site + settings("a: x, b: x"), after: site + settings("a: x"), want: `warned: the key "b" of ConfigMap default/settings at /etc/b`},
+		"a key that was never there":  {before: site + settings("a: x"), after: site + settings("a: z"), want: "applied"},
+	})
+}
+
+func TestVacated(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	typo := runs("app", "app", "/data=host:nwe")
+	if n.check(Edit{}, typo).Vacated {
+		t.Error("data that is in place counts as moved")
+	}
+	n.shell("mv old new")
+	if !n.check(Edit{}, typo).Vacated {
+		t.Error("the applied revision may start on a directory that has been moved")
+	}
+}
+
+// commandsOf returns the quoted commands of a remedy between "holdfast stop" and "holdfast start".
+func commandsOf(remedy string) []string {
+	match := regexp.MustCompile(`run "holdfast stop shop", "(.*)", "holdfast start shop"`).FindStringSubmatch(remedy)
+	if match == nil {
+		return nil
+	}
+	return strings.Split(match[1], `", "`)
+}
+
+// TestCopyOnHost runs the commands of remedies, which must release the edit.
+func TestCopyOnHost(t *testing.T) {
+	for name, tc := range map[string]struct{ before, after, prepare, copied string }{
+		"a directory":      {"host:old", "host:a b/new", "", "a b/new/table"},
+		"from a claim":     {"claim:old", "host:new", "mkdir new", "new/table"},
+		"into a subPath":   {"claim:old", "claim:old,subPath: a/b", "", "old/a/b/table"},
+		"a single file":    {"host:old", "host:etc/new", "rm -r old; touch old", "etc/new"},
+		"between subPaths": {"claim:old,subPath: a", "claim:old,subPath: b", "", "old/b/table"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data="+tc.before))
+			n.shell(tc.prepare)
+			after := runs("app", "app", "/data="+tc.after)
+			found := n.check(Edit{}, after)
+			if len(found.Problems) != 1 {
+				t.Fatalf("got %s, want one problem", n.outcome(found))
+			}
+
+			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+			if got := n.outcome(n.check(Edit{}, after)); !n.has(tc.copied) || !strings.HasPrefix(got, "warned") {
+				t.Errorf("after the remedy %q: got %s, want the file %s and a warning", found.Problems[0].Hint, got, tc.copied)
+			}
+		})
+	}
+}
+
+func TestCopyToClaim(t *testing.T) {
+	create := func(name, namespace string) string {
+		return "echo '{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: " + name + ", namespace: " + namespace + "}, spec: {" +
+			claimSpec + ", storageClassName: local}}' | holdfast kubectl create -f -"
+	}
+	two := runs("db", "app", "/data=claim:rows") + runs("web", "app", "/data=claim:files")
+	for name, tc := range map[string]struct {
+		before, after string
+		want          []string
+	}{
+		"from a directory": {
+			runs("db", "app", "/data=host:old"), runs("db", "app", "/data=claim:new") + claimDoc("new", ""),
+			[]string{create("new", "default"), "tar --acls --xattrs --sparse -cC /HOST/old . | holdfast volume import default/new"},
+		},
+		"the workload's name counts, not the claim's": {
+			two, runs("home/db", "app", "/data=claim:files") + claimDoc("home/files", "") + runs("web", "app", "/data=claim:files"),
+			[]string{"holdfast kubectl create namespace home", create("files", "home"), "holdfast volume export default/rows | holdfast volume import home/files"},
+		},
+		"two possible sources": {two, runs("sql", "app", "/data=claim:a") + claimDoc("a", ""), nil},
+		"two possible targets": {
+			runs("db", "app", "/data=claim:rows"), runs("a", "app", "/data=claim:a") + runs("b", "app", "/data=claim:b") + claimDoc("a", "") + claimDoc("b", ""), nil,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, tc.before)
+			found := n.check(Edit{}, tc.after)
+			if len(found.Problems) == 0 {
+				t.Fatal("the edit is not held")
+			}
+			got := commandsOf(strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"))
+			if diff := cmp.Diff(got, tc.want); diff != "" {
+				t.Errorf("commands (-got +want):\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestLeftBehindEnds applies a series of edits, and expects the outcome of the last.
+func TestLeftBehindEnds(t *testing.T) {
+	at := func(path string) string { return runs("app", "app", path+"=claim:old") }
+	backup := runs("backup", "sh", "/data=claim:old")
+	site := runs("app", "app", "/etc/a=config,subPath: a")
+	for name, tc := range map[string]struct {
+		versions []string
+		want     string
+	}{
+		"an unrelated edit":         {[]string{at("/data"), at("/date"), scaled(2, at("/date"))}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
+		"another workload has it":   {[]string{at("/data") + backup, at("/date") + backup, at("/date") + scaled(2, backup)}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
+		"a correction":              {[]string{at("/data"), at("/date"), at("/data")}, "applied"},
+		"a second attempt":          {[]string{at("/data"), at("/date"), at("/dat"), at("/data")}, "applied"},
+		"the key stays missing":     {[]string{site + settings("a: x"), site + settings("b: x"), site + settings("c: x")}, `warned: [Deployment default/app no longer has the key "a" of ConfigMap default/settings at /etc/a]`},
+		"the key returns":           {[]string{site + settings("a: x"), site + settings("b: x"), site + settings("a: x")}, "applied"},
+		"the key is no longer used": {[]string{site + settings("a: x"), site + settings("b: x"), runs("app", "app") + settings("b: x")}, "applied"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, tc.versions[0])
+			var found Findings
+			for _, version := range tc.versions[1:] {
+				found = n.check(Edit{LeftBehind: found.LeftBehind}, version)
+				n.applied = n.parse(version)
+			}
+			if got := n.outcome(found); got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestDeleted(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/a=claim:a", "/b=host:b", "/c=nfs:c"))
+	left := n.check(Edit{}, runs("app", "app")).LeftBehind
+	wantDeleted := func(want []LeftBehind) {
+		t.Helper()
+		got, err := n.checker.Deleted(t.Context(), left)
+		testkit.Must(t, err)
+		if diff := cmp.Diff(got, want); diff != "" {
+			t.Errorf("entries (-got +want):\n%s", diff)
+		}
+	}
+
+	wantDeleted(left[:0])
+	testkit.Must(t, n.checker.Cluster.Client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "a", metav1.DeleteOptions{}))
+	wantDeleted(left[:1])
+	n.shell("rm -r b")
+	wantDeleted(left[:2])
+}
+
+func TestRenamesData(t *testing.T) {
+	before := runs("db", "db", "/data=claim:db")
+	for name, tc := range map[string]struct {
+		after string
+		want  bool
+	}{
+		"search and replace": {runs("sql", "db", "/data=claim:sql"), true},
+		"the same data":      {runs("sql", "db", "/data=claim:db"), false},
+		"another version":    {runs("sql", "db:2", "/data=claim:sql"), false},
+		"another path":       {runs("sql", "db", "/srv=claim:sql"), false},
+	} {
+		if got := RenamesData(rollout.Edit{Before: parse(t, before), After: parse(t, tc.after)}); got != tc.want {
+			t.Errorf("%s: got %t, want %t", name, got, tc.want)
+		}
+	}
+}

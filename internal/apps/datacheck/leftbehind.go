@@ -1,0 +1,118 @@
+package datacheck
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+)
+
+// LeftBehind is what a workload had at a path until an edit.
+type LeftBehind struct {
+	Workload manifest.Key `json:"workload"`
+	Path     string       `json:"path"`
+	// Data is empty for a Key of a ConfigMap or Secret, the Object, that the workload still mounts by subPath.
+	Data   poddata.Location `json:"data,omitempty"`
+	Object manifest.Key     `json:"object,omitzero"`
+	Key    string           `json:"key,omitempty"`
+	Since  time.Time        `json:"since"`
+}
+
+func (l LeftBehind) String() string {
+	what := string(l.Data)
+	if l.Key != "" {
+		what = fmt.Sprintf("the key %q of %s", l.Key, l.Object)
+	}
+	return fmt.Sprintf("%s no longer has %s at %s", l.Workload, what, l.Path)
+}
+
+// leftBehind returns [Edit.LeftBehind] after an edit whose moves leave data.
+func (e Edit) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
+	all := slices.Concat(e.LeftBehind, e.removedKeys())
+	for _, m := range moves {
+		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now()}
+		// A removed container, such as a worker, leaves nothing behind if another has the data.
+		isInUse := len(m.to) == 0 && isMounted(e.After, l.Data)
+		if !isInUse && !slices.ContainsFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }) {
+			all = append(all, l)
+		}
+	}
+
+	hasReturned := func(l LeftBehind) bool {
+		hasIt := func(c container) bool { return dirs.Resolve(c.dataAt(l.Path)) == dirs.Resolve(l.Data) }
+		return len(filter(containersOf(e.After...), hasIt)) > len(filter(containersOf(e.Before...), hasIt))
+	}
+	var left []LeftBehind
+	var returned []poddata.Location
+	for i, l := range all {
+		switch {
+		case l.Key != "" && !e.lacksKey(l):
+		case l.Key == "" && i < len(e.LeftBehind) && hasReturned(l):
+			returned = append(returned, l.Data)
+		case slices.ContainsFunc(returned, func(data poddata.Location) bool { return data.Contains(l.Data) }):
+			// Once data is back at its path, it is no news that it has left the paths where it was meanwhile.
+		default:
+			left = append(left, l)
+		}
+	}
+	return left
+}
+
+// removedKeys returns the keys that an edit removes although a container mounts them by subPath. The container
+// then gets an empty directory, which some programs do not mind.
+func (e Edit) removedKeys() []LeftBehind {
+	return filter(mountedKeys(slices.Concat(e.After, e.Others)), func(l LeftBehind) bool {
+		_, remains := rollout.Find(e.After, l.Object)
+		return remains && definesKey(e.Before, l) && !definesKey(e.After, l)
+	})
+}
+
+// lacksKey reports whether a key is mounted and missing after the edit.
+func (e Edit) lacksKey(l LeftBehind) bool {
+	isSame := func(other LeftBehind) bool { return other.String() == l.String() }
+	return !definesKey(e.After, l) && slices.ContainsFunc(mountedKeys(slices.Concat(e.After, e.Others)), isSame)
+}
+
+func definesKey(docs []manifest.Document, l LeftBehind) bool {
+	d, _ := rollout.Find(docs, l.Object)
+	_, defined := rollout.DataOf(d.Object)[l.Key]
+	return defined
+}
+
+// mountedKeys returns the keys that containers select by subPath from a whole ConfigMap or Secret.
+func mountedKeys(docs []manifest.Document) []LeftBehind {
+	var keys []LeftBehind
+	for _, d := range docs {
+		for _, m := range rollout.MountsOf(d) {
+			l := LeftBehind{Workload: d.Key, Path: m.Path, Key: m.SubPath, Since: time.Now()}
+			switch v := m.Volume; {
+			case m.SubPath == "":
+			case v.ConfigMap != nil && len(v.ConfigMap.Items) == 0:
+				l.Object = manifest.Key{Kind: "ConfigMap", Namespace: d.Key.Namespace, Name: v.ConfigMap.Name}
+			case v.Secret != nil && len(v.Secret.Items) == 0:
+				l.Object = manifest.Key{Kind: "Secret", Namespace: d.Key.Namespace, Name: v.Secret.SecretName}
+			}
+			if l.Object.Name != "" && !slices.ContainsFunc(keys, func(other LeftBehind) bool { return other.String() == l.String() }) {
+				keys = append(keys, l)
+			}
+		}
+	}
+	return keys
+}
+
+// Deleted returns the entries whose claim or directory no longer exists. It may wait for a dead mount.
+func (c *Checker) Deleted(ctx context.Context, left []LeftBehind) ([]LeftBehind, error) {
+	stores, err := c.readStores(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	return filter(left, func(l LeftBehind) bool {
+		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr
+		return l.Data != "" && (!stores.isBound(l.Data) || (!isPerPod && stores.inspect(ctx, l.Data) == absent))
+	}), nil
+}

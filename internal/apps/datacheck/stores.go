@@ -1,0 +1,209 @@
+package datacheck
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+// dirTimeout bounds the read of a host directory. An edit may be what moves an application off a dead mount.
+const dirTimeout = 15 * time.Second
+
+// contents is what the node can see at a location.
+type contents int
+
+const (
+	// unknown is a network volume, a claim with a data source, or a directory that cannot be read.
+	unknown contents = iota
+	// absent is a path that does not exist, or a claim that is yet to get a new volume.
+	absent
+	emptyDir
+	filledDir
+	// nonDir is a file or a device.
+	nonDir
+)
+
+func (c contents) isEmpty() bool { return c == absent || c == emptyDir }
+
+// stores are the claims and volumes of the node, as they will be once some documents are applied.
+type stores struct {
+	checker *Checker
+	// live are the claims in the API. claims has the new ones too, and names the volume that each will get.
+	live, claims map[types.NamespacedName]*v1.PersistentVolumeClaim
+	dirs         poddata.Directories
+}
+
+func (c *Checker) readStores(ctx context.Context, docs []manifest.Document) (*stores, error) {
+	claims, err := c.Cluster.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list claims: %w", err)
+	}
+	volumeList, err := c.Cluster.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
+	}
+	classes, err := c.Cluster.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list StorageClasses: %w", err)
+	}
+
+	s := &stores{checker: c, live: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, claims: claimsIn(docs), dirs: poddata.Directories{}}
+	for _, claim := range claims.Items {
+		s.live[types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}] = &claim
+	}
+	maps.Copy(s.claims, s.live)
+
+	volumes := map[string]*v1.PersistentVolume{}
+	for _, d := range docs {
+		if volume, ok := d.Object.(*v1.PersistentVolume); ok {
+			volumes[volume.Name] = volume.DeepCopy()
+			volumes[volume.Name].Status.Phase = v1.VolumeAvailable
+		}
+	}
+	for _, volume := range volumeList.Items {
+		volumes[volume.Name] = &volume
+	}
+	var defaultClass *string
+	for _, class := range classes.Items {
+		if class.Annotations["storageclass.kubernetes.io/is-default-class"] == "true" {
+			defaultClass = &class.Name
+		}
+	}
+	s.bind(volumes, defaultClass)
+	return s, nil
+}
+
+// claimsIn returns copies of the claims that the documents define, also by claim templates.
+func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentVolumeClaim {
+	claims := map[types.NamespacedName]*v1.PersistentVolumeClaim{}
+	for _, d := range docs {
+		add := func(name string, claim v1.PersistentVolumeClaim) {
+			claim.Namespace, claim.Name = d.Key.Namespace, name
+			claims[types.NamespacedName{Namespace: claim.Namespace, Name: name}] = &claim
+		}
+		switch obj := d.Object.(type) {
+		case *v1.PersistentVolumeClaim:
+			add(obj.Name, *obj)
+		case *appsv1.StatefulSet:
+			for _, template := range obj.Spec.VolumeClaimTemplates {
+				for replica := range rollout.SpecsOf(d) {
+					add(template.Name+"-"+poddata.ReplicaName(obj, int32(replica)), template)
+				}
+			}
+		}
+	}
+	return claims
+}
+
+// bind predicts which existing volume each unbound claim gets, and finds the directories of all claims.
+func (s *stores) bind(volumes map[string]*v1.PersistentVolume, defaultClass *string) {
+	sorted := slices.SortedFunc(maps.Values(volumes), func(a, b *v1.PersistentVolume) int { return cmp.Compare(a.Name, b.Name) })
+	taken := map[string]*v1.PersistentVolume{}
+	for _, claim := range s.claims {
+		taken[claim.Spec.VolumeName] = nil
+	}
+
+	for _, name := range slices.SortedFunc(maps.Keys(s.claims), func(a, b types.NamespacedName) int { return cmp.Compare(a.String(), b.String()) }) {
+		claim := s.claims[name]
+		if claim.Spec.VolumeName == "" {
+			claim.Spec.StorageClassName = cmp.Or(claim.Spec.StorageClassName, defaultClass)
+			candidates := filter(sorted, func(v *v1.PersistentVolume) bool { return storagehelpers.CheckAccessModes(claim, v) })
+			// The only error is an invalid selector, which the parser rejects.
+			if volume, _ := storagehelpers.FindMatchingVolume(claim, candidates, nil, taken, false, true); volume != nil {
+				claim.Spec.VolumeName = volume.Name
+				taken[volume.Name] = volume
+			}
+		}
+		if volume := volumes[claim.Spec.VolumeName]; volume != nil {
+			s.dirs.Add(name, volume)
+		}
+	}
+}
+
+// isBound reports false for a location in a claim that is missing or has no volume yet.
+func (s *stores) isBound(l poddata.Location) bool {
+	name, _, isClaim := l.Claim()
+	return !isClaim || (s.live[name] != nil && s.live[name].Status.Phase == v1.ClaimBound)
+}
+
+func (s *stores) inspect(ctx context.Context, l poddata.Location) contents {
+	if dir, ok := s.dirs.Resolve(l).HostPath(); ok {
+		return s.checker.inspectDir(ctx, dir)
+	}
+	name, _, _ := l.Claim()
+	if claim := s.claims[name]; claim != nil && startsEmpty(claim.ObjectMeta, claim.Spec) {
+		return absent
+	}
+	return unknown
+}
+
+// inspectMount is inspect for the store of any mount. Each pod gets a new emptyDir or ephemeral volume.
+func (s *stores) inspectMount(ctx context.Context, m poddata.Mount) contents {
+	switch ephemeral := m.Volume.Ephemeral; {
+	case m.Volume.EmptyDir != nil:
+		return emptyDir
+	case ephemeral != nil && startsEmpty(ephemeral.VolumeClaimTemplate.ObjectMeta, ephemeral.VolumeClaimTemplate.Spec):
+		return emptyDir
+	default:
+		return s.inspect(ctx, m.Location)
+	}
+}
+
+func startsEmpty(meta metav1.ObjectMeta, spec v1.PersistentVolumeClaimSpec) bool {
+	recovers := cmp.Or(meta.Annotations[lifecycle.AnnRecover], lifecycle.RecoverNone) != lifecycle.RecoverNone
+	return spec.VolumeName == "" && spec.DataSource == nil && spec.DataSourceRef == nil && !recovers
+}
+
+// inspectDir abandons a read from a dead mount, which cannot be interrupted. Later calls wait for the same read.
+func (c *Checker) inspectDir(ctx context.Context, name string) contents {
+	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
+	defer cancel()
+	select {
+	case result := <-c.dirReads.DoChan(name, func() (any, error) { return readDir(name), nil }):
+		return result.Val.(contents)
+	case <-ctx.Done():
+		return unknown
+	}
+}
+
+// readDir counts a directory as empty if it has no more than a new filesystem has.
+func readDir(name string) contents {
+	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return absent
+	case errors.Is(err, unix.ENOTDIR):
+		return nonDir
+	case err != nil:
+		return unknown
+	}
+	defer dir.Close()
+
+	switch names, err := dir.Readdirnames(2); {
+	case errors.Is(err, io.EOF), slices.Equal(names, []string{"lost+found"}):
+		return emptyDir
+	case err != nil:
+		return unknown
+	default:
+		return filledDir
+	}
+}

@@ -1,0 +1,182 @@
+//go:build full
+
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// atOnce spares the revisions of an application the minute of their trial.
+func atOnce(docs string) string { return annotated(docs, `holdfast.dev/wait: "false"`) }
+
+// copyData runs the commands with which the remedy of a held edit copies the data.
+func (n *node) copyData(object string) {
+	n.t.Helper()
+	remedy := n.awaitProblem(health.ManifestNotApplied, object).Hint
+	match := regexp.MustCompile(`to copy the data, run "(.*)"; or`).FindStringSubmatch(remedy)
+	if match == nil {
+		n.t.Fatalf("the remedy %q copies nothing", remedy)
+	}
+	n.mustShell(strings.ReplaceAll(match[1], `", "`, "\n"))
+}
+
+// awaitNote waits until a Deployment reads the file /data/note.
+func (n *node) awaitNote(namespace, deployment string) {
+	n.t.Helper()
+	n.awaitOutput("kubectl -n "+namespace+" exec deployment/"+deployment+" -- /demo cat /data/note", "precious")
+}
+
+// TestMoveOfADirectory moves the host directory of an application, first with cp and then with mv.
+func TestMoveOfADirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	first, second, third := dir+"/first", dir+"/second", dir+"/third"
+	n := startNode(t)
+	write := func(dir string) {
+		n.write("db.yaml", atOnce(demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(dir))))
+	}
+	testkit.WriteFile(t, first+"/note", "precious")
+	write(first)
+	n.waitForApp("db")
+
+	write(second)
+	n.awaitState("db", "Held", "empty hostPath "+second+" at /data, while its data is in hostPath "+first)
+	n.copyData("db")
+	n.waitForApp("db", second)
+	n.awaitNote("default", "db")
+	n.wantOutput(n.awaitProblem(health.DataLeftBehind, "db").Message, "hostPath "+first+" at /data")
+	n.fails("holdfast rollback db", "revision 1 uses hostPath "+first+", which lacks what has since been written to hostPath "+second)
+
+	// While the typo is held, the applied revision must not start on the directory that is gone.
+	n.holdfast("stop", "db")
+	testkit.Must(t, os.Rename(second, third))
+	write(dir + "/typo")
+	n.holdfast("start", "db")
+	n.awaitState("db", "Held", "hostPath "+second+" no longer exists")
+	n.fails("holdfast restart db", "its data has been moved")
+	write(third)
+	n.waitForApp("db", third)
+	n.awaitNote("default", "db")
+	if _, err := os.Stat(second); err == nil {
+		t.Error("a pod has started on the former directory")
+	}
+
+	testkit.Must(t, os.RemoveAll(first))
+	n.awaitEnd(health.DataLeftBehind, "db")
+}
+
+// TestMoveOfAClaim moves an application to another namespace, and reverts that.
+func TestMoveOfAClaim(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	original := atOnce(demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, mountsClaim("db"))) + claimOf("db", "4Mi")
+	n.write("db.yaml", original)
+	n.waitForApp("db")
+	n.demo("deployment/db", "write", "/data/note", "precious")
+
+	n.write("db.yaml", strings.Replace(original, "persistentVolumeClaim: {claimName: db}", "emptyDir: {}", 1))
+	n.awaitState("db", "Held", `temporary volume "data"`)
+
+	n.write("db.yaml", strings.ReplaceAll(original, "name: db", "name: db, namespace: home")+"---\n{apiVersion: v1, kind: Namespace, metadata: {name: home}}\n")
+	n.awaitState("db", "Held", "empty claim home/db")
+	n.copyData("db")
+	n.awaitNote("home", "db")
+	n.wantOutput(n.awaitProblem(health.DataLeftBehind, "db").Message, "claim default/db at /data")
+
+	n.write("db.yaml", original)
+	n.awaitNote("default", "db")
+	if got := n.awaitProblem(health.DataLeftBehind, "db").Message; !strings.Contains(got, "claim home/db") || strings.Contains(got, "claim default/db") {
+		t.Errorf("after the revert: got the warning %q, want it to name only the newer claim", got)
+	}
+}
+
+// TestUpgradeAppliesNoHeldEdit upgrades a node that holds edits which the present rules would apply.
+func TestUpgradeAppliesNoHeldEdit(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, func(t *testing.T, released string) {
+		dir := t.TempDir()
+		testkit.WriteFile(t, dir+"/b/note", "precious")
+		n := newIsolatedHost(t).newNode(t)
+		n.mustShell(released + " up --detach --node-name edge-1; " + released + " image load " + databaseImage(t))
+		in := n.openInstance()
+		n.instances[in.ID] = in
+		db := func(name, spec, data string) string {
+			return atOnce(demoWorkload("Deployment", name, spec, "holdfast.local/db:latest", "serve", mountsData, hostData(dir+data)))
+		}
+		moved := strings.Replace(db("moved", "", "/a"), "db:latest", "demo:latest", 1)
+		n.write("moved.yaml", moved)
+		n.write("scaled.yaml", db("scaled", "", "/b"))
+		before := n.waitForApp("moved") + n.waitForApp("scaled")
+
+		moved = strings.Replace(moved, "mountPath: /data", "mountPath: /srv", 1)
+		n.write("moved.yaml", moved)
+		n.write("scaled.yaml", db("scaled", "replicas: 2", "/b"))
+		n.write("copy.yaml", db("copy", "", "/b"))
+		awaitHolds := func(cause string) {
+			t.Helper()
+			for _, name := range []string{"moved", "scaled", "copy"} {
+				n.awaitState(name, "Held", cause)
+			}
+		}
+		awaitHolds("")
+
+		for range 2 {
+			n.stopAgent()
+			n.up()
+			awaitHolds("pending when Holdfast was upgraded")
+		}
+		if got := n.waitForApp("moved") + n.waitForApp("scaled"); got != before {
+			t.Errorf("got the containers %s, want %s", got, before)
+		}
+
+		n.write("moved.yaml", strings.Replace(moved, "annotations: {", "annotations: {holdfast.dev/retry: now, ", 1))
+		n.waitForApp("moved", "/srv")
+		n.awaitState("scaled", "Held", "upgraded")
+		n.holdfast("down")
+	}, "v0.6.0")
+}
+
+// TestRestoreRetainsPause restores the data of paused applications whose next version waits in their files.
+func TestRestoreRetainsPause(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	write := func(version string) {
+		app := func(name string) string {
+			container := fmt.Sprintf("%s, env: [{name: V, value: %s}]", mountsData, version)
+			return demoWorkload("Deployment", name, "", demoImage, "serve", container, mountsClaim(name)) + claimOf(name, "4Mi")
+		}
+		n.write("plain.yaml", app("plain"))
+		n.write("chart.yaml", n.inlineChart("chart", app("chart")))
+	}
+	names := []string{"plain", "chart"}
+	write("applied")
+	for _, name := range names {
+		n.waitForApp(name)
+		n.demo("deployment/"+name, "write", "/data/note", "precious")
+	}
+	backup := filepath.Join(t.TempDir(), "backup.tar.zst")
+	n.holdfast("backup", "--volumes", backup)
+	for _, name := range names {
+		n.holdfast("pause", name)
+		n.demo("deployment/"+name, "write", "/data/note", "damaged")
+	}
+	write("waiting")
+
+	for _, name := range names {
+		n.wantOutput(n.mustShell("holdfast restore --overwrite --application "+name+" "+backup+" 2>&1"), "was paused")
+		n.awaitNote("default", name)
+		n.waitForApp(name, "Value:applied")
+		n.awaitState(name, "Paused", "")
+
+		n.holdfast("resume", name)
+		n.waitForApp(name, "Value:waiting")
+	}
+}
