@@ -43,7 +43,9 @@ type plan struct {
 	// These are the fields of the same names in [datacheck.Edit].
 	application            string
 	hasFailed, neverWorked bool
-	stopped                []manifest.Document
+	// otherWaits are the changes of other applications that wait only for ports. wait is set if this one does.
+	otherWaits []portWait
+	wait       *portWait
 
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
@@ -62,6 +64,7 @@ type plan struct {
 func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Document) plan {
 	p.problems = nil
 	p.immutable = nil
+	p.wait = nil
 	p.fetchFailed = false
 
 	if p.isFirst() && p.inherited {
@@ -81,7 +84,6 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		}
 	}
 	p.edit.Others = others
-	p.edit.Stopped = p.stopped
 	p.edit.RestartOnChange = c.cfg.RestartOnChange
 	losses := c.checkData(ctx, &p) // also an unchecked edit may leave data behind
 	if rollout.SkipsPreflight(p.to.Documents) {
@@ -116,6 +118,10 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 	p.problems = slices.Concat(held, findings.All())
 	if len(held) > 0 {
+		return p
+	}
+	found := len(p.problems)
+	if p = c.checkPorts(ctx, p, p.edit); len(p.problems) > found {
 		return p
 	}
 
@@ -221,7 +227,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.cancel = cancel
 	k.result = result
 
-	k.plan.stopped = c.stoppedObjects(a)
+	k.plan.otherWaits = c.portWaits(a)
 	k.plan.application = a.name
 	k.plan.hasFailed = a.Phase == revision.Failed
 	k.plan.neverWorked = k.plan.hasFailed && a.Fallback == nil

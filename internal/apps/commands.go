@@ -81,7 +81,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		}
 		p = c.planReturn(a, good)
 		p.application = name
-		p.stopped = c.stoppedObjects(a)
+		p.otherWaits = c.portWaits(a)
 		p.hasFailed = a.Phase == revision.Failed
 		if a.IsEquivalent(good) {
 			return fmt.Errorf("it already runs the objects and images of revision %d", good.Number)

@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -57,7 +58,7 @@ type recordStore interface {
 	SetInherited(digests []string)
 }
 
-// Config configures a Controller. All fields but Charts are required.
+// Config configures a Controller. All fields but Charts and ReservePorts are required.
 type Config struct {
 	Cluster *rollout.Cluster
 	// ImageVolumes is [datacheck.Checker.ImageVolumes].
@@ -70,6 +71,8 @@ type Config struct {
 	// Metadata watches ConfigMaps and Secrets, and patches workloads.
 	Metadata metadata.Interface
 	Parser   *manifest.Parser
+	// ReservePorts receives, in each round, the ports of the host that the active revisions request.
+	ReservePorts func([]hostport.Reservation)
 	// Rescan returns once Update has received the present content of the sources.
 	Rescan func(context.Context) error
 

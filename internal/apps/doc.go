@@ -22,6 +22,7 @@
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
+//	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // Before an application's first revision, none of its pods run that a check could protect. That revision is held
@@ -14,14 +13,10 @@ func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
 
 // mayHarm reports whether the plan of a first revision needs a check.
 func (p plan) mayHarm(cluster *rollout.Cluster) bool {
-	return !rollout.SkipsPreflight(p.to.Documents) && cluster.NeedsPorts(rollout.Edit{After: p.to.Documents})
+	return !rollout.SkipsPreflight(p.to.Documents) && len(cluster.AddedPorts(rollout.Edit{After: p.to.Documents})) > 0
 }
 
 // evaluateFirst is evaluate for a first revision. It renders no chart.
 func (c *Controller) evaluateFirst(ctx context.Context, p plan) plan {
-	var err error
-	if p.problems, err = c.cfg.Cluster.CheckPorts(ctx, rollout.Edit{After: p.to.Documents, Stopped: p.stopped}); err != nil {
-		p.problems = []manifest.Problem{errorProblem(p.to.Documents[0], err)}
-	}
-	return p
+	return c.checkPorts(ctx, p, rollout.Edit{After: p.to.Documents})
 }

@@ -29,6 +29,7 @@ type Prediction struct {
 func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, others []manifest.Document) ([]Prediction, error) {
 	all := slices.Concat(desired, others)
 	in := newInput(manifestdir.Set{Documents: all}, true)
+	released := cluster.ReleasedPorts(rollout.Edit{Before: applied, After: desired})
 
 	var predictions []Prediction
 	for _, app := range in.applications {
@@ -56,7 +57,11 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
-		prediction := Prediction{Problems: problems}
+		conflicts, err := cluster.CheckPorts(ctx, edit)
+		if err != nil {
+			return nil, fmt.Errorf("check %s: %w", app.Name, err)
+		}
+		prediction := Prediction{Problems: append(problems, edit.PortProblems(conflicts, released)...)}
 		for _, d := range slices.Concat(edit.Before, app.Documents) {
 			prediction.Blocked = append(prediction.Blocked, d.Key)
 		}
@@ -67,10 +72,10 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 	return predictions, nil
 }
 
-// predictHold returns why the node would hold an edit.
+// predictHold returns why the node would hold an edit, apart from its ports.
 func predictHold(ctx context.Context, cluster *rollout.Cluster, application string, edit rollout.Edit) ([]manifest.Problem, error) {
 	if len(edit.Before) == 0 {
-		return cluster.CheckPorts(ctx, edit)
+		return nil, nil
 	}
 	findings, err := cluster.Check(ctx, edit)
 	if err != nil {

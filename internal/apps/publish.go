@@ -25,6 +25,7 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 		return err
 	}
 
+	c.reservePorts(apps)
 	c.publishPins() // before any pod of a new revision can exist
 	c.publishDeclarations()
 	c.cfg.Applier.Update(desired)

@@ -279,5 +279,6 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 
 	c.cfg.Log.Info("applying a revision", "name", a.name, "revision", a.Active.Number)
 	a.onActivated()
+	c.each((*application).onPortsReleased)
 	return nil
 }

@@ -98,17 +98,6 @@ func (a *application) cancelStop() {
 	}
 }
 
-// stoppedObjects returns the objects of the applications besides a that are stopped or being stopped.
-func (c *Controller) stoppedObjects(a *application) []manifest.Document {
-	var docs []manifest.Document
-	for _, other := range c.sorted() {
-		if other != a && (other.Mode == revision.Stopped || other.activity == stopping) {
-			docs = append(docs, other.objects...)
-		}
-	}
-	return docs
-}
-
 // noteDataRisk records the risk to data before the pods that would show it are deleted.
 func (a *application) noteDataRisk() {
 	if a.Trial != nil {

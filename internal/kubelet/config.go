@@ -161,6 +161,9 @@ type Config struct {
 	// HostPorts detects conflicts on host ports. It is nil if Holdfast does not manage the runtime's
 	// network.
 	HostPorts *podnet.HostPorts
+	// AdmitPorts grants a pod its host ports, or returns why the pod is rejected. It may block briefly if another
+	// object has one of them. Default: only the ports of other pods count, as upstream.
+	AdmitPorts func(*v1.Pod) error
 	// WaitDrained blocks, for a bounded time, while Services send new connections to an address: before
 	// a deleted pod stops, and before a new sandbox gets containers. Default: no wait, as upstream.
 	WaitDrained func(context.Context, netip.Addr)

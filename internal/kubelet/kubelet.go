@@ -78,6 +78,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 			AppArmor:      hoststats.AppArmor,
 			UnsafeSysctls: cfg.UnsafeSysctls,
 		})),
+		hostPortHandler(cfg.AdmitPorts),
 		podadmit.CPUHandler(resources.cpus.Admit),
 	)
 

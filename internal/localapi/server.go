@@ -149,8 +149,9 @@ type Server struct {
 	staticPods       claimprotection.StaticPods
 	enforcesPolicies func() bool
 	annotatePod      PodAnnotator
-	// Set by ConnectProvisioner; may be nil.
+	// Set by ConnectProvisioner and ConnectPorts; may be nil.
 	checkClaim binder.ClaimCheck
+	admitPorts binder.PortAdmission
 
 	cfg       Config
 	log       *slog.Logger
@@ -313,7 +314,7 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 			return s.components.clientConfig(a.loopback, program, username)
 		},
 		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
-		Usage: a, Preemption: s.cfg.Preemption,
+		Usage: a, Preemption: s.cfg.Preemption, AdmitPorts: s.admitPorts,
 		Node: s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
@@ -361,3 +362,6 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 // ConnectProvisioner sets the check that a claim must pass before it gets a volume. It must be called
 // before Run.
 func (s *Server) ConnectProvisioner(check binder.ClaimCheck) { s.checkClaim = check }
+
+// ConnectPorts sets what grants a pod its host ports before it is bound. It must be called before Run.
+func (s *Server) ConnectPorts(admit binder.PortAdmission) { s.admitPorts = admit }

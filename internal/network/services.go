@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -37,6 +38,7 @@ type ServicesConfig struct {
 	// APIPort is the API's port on the bridge, and RuntimeEndpoint is the socket of the private containerd.
 	APIPort         int
 	RuntimeEndpoint string
+	Ports           *portregistry.Registry
 	Status          *control.StatusRegistry
 	Metrics         prometheus.Registerer
 	Log             *slog.Logger
@@ -115,6 +117,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 			Services:       factory.Core().V1().Services(),
 			EndpointSlices: factory.Discovery().V1().EndpointSlices(),
 			Client:         s.client.CoreV1(),
+			Ports:          cfg.Ports,
 			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),
 			Unpinned:       s.unpinned,
 			Report:         cfg.Status.Reporter("service proxy for "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),

@@ -23,6 +23,7 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 		Client:         api.admin,
 		DryRun:         s.objects.DryRun,
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
+		PortConflicts:  s.ports.Conflicts,
 		Shortage:       api.Shortage,
 		HiddenData:     s.hiddenData,
 		LogTail: func(ctx context.Context, p health.Problem) string {
@@ -47,6 +48,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		Pins:            s.pins,
 		Metadata:        client,
 		Parser:          parser,
+		ReservePorts:    s.ports.Reserve,
 		Rescan:          s.dir.Rescan,
 		StateDir:        s.env.in.Path("state"),
 		AppliedFile:     s.env.in.AppliedState(),

@@ -53,7 +53,9 @@ func newKubeletEndpoint(ctx context.Context, env *environment, api *apiServer) (
 }
 
 // newKubelet creates the kubelet. runtime and services are nil with an external runtime.
-func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *privateRuntime, services *network.Services) (*nodeKubelet, error) {
+func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *privateRuntime,
+	services *network.Services, admitPorts func(*v1.Pod) error,
+) (*nodeKubelet, error) {
 	config := api.KubeletConfig()
 	config.QPS = -1 // The client needs no rate limit: the server is in this process and limits its own load.
 	config.Wrap(componentmetrics.NewRequests(env.metrics).Wrap)
@@ -87,6 +89,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		StatusStartDelay:   2 * time.Second, // The API server shares the CPU with the pods that start.
 		CheckLocalVolume:   storage.checkMount,
 		CheckHostPath:      storage.checkHostPath,
+		AdmitPorts:         admitPorts,
 		APIFailed:          api.store.isDamaged,
 		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
@@ -13,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/network"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
@@ -29,6 +32,7 @@ type node struct {
 	api        *apiServer
 	runtime    *privateRuntime   // nil with an external runtime
 	services   *network.Services // nil with an external runtime
+	hostPorts  *portregistry.Registry
 	kubelet    *nodeKubelet
 	metricsAPI *metricsserver.Pipeline
 	sources    *sources
@@ -59,6 +63,8 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if err != nil {
 		return nil, err
 	}
+	n.hostPorts = n.newPortRegistry()
+	n.api.ConnectPorts(n.hostPorts.Admit)
 	ports := []int{n.api.Port(), endpoint.Port()}
 	if env.externalRuntime() {
 		env.status.SetComponent(componentRuntime, control.External, env.cfg.ContainerRuntimeEndpoint)
@@ -66,7 +72,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		if n.runtime, err = newRuntime(env, ports); err != nil {
 			return nil, err
 		}
-		if n.services, err = newServices(env, n.api, n.runtime); err != nil {
+		if n.services, err = newServices(env, n.api, n.runtime, n.hostPorts); err != nil {
 			return nil, err
 		}
 		n.api.ConnectNetwork(n.services.EnforcesPolicies)
@@ -75,7 +81,8 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	n.api.ConnectProvisioner(n.storage.provisioner.CheckClaim)
-	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.storage, n.runtime, n.services); err != nil {
+	admitPorts := func(pod *v1.Pod) error { return n.hostPorts.Admit(ctx, pod) }
+	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.storage, n.runtime, n.services, admitPorts); err != nil {
 		return nil, err
 	}
 	n.api.ConnectKubelet(endpoint.Dial, n.kubelet.staticPods)
@@ -83,7 +90,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	pins := newPinner(env, n.api, n.runtime, n.kubelet.Kubelet)
-	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins); err != nil {
+	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins, n.hostPorts); err != nil {
 		return nil, err
 	}
 	if err := n.sources.connectWriters(n.api); err != nil {
@@ -121,6 +128,7 @@ func (n *node) run(ctx context.Context) error {
 		n.services.AddEarly(&g, n.runtime.Ready())
 	}
 	n.api.add(&g, n.status)
+	g.Add("host ports", n.hostPorts.Run)
 	g.Add("problem events", n.sources.events.Run)
 	// Before manifests are applied: a claim gets the default class at creation.
 	g.AddReady("storage classes", n.storage.classes.Run, n.storage.classes.Tried())

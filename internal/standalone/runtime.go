@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/network"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -171,7 +172,7 @@ func (n *node) provideLogs(ctx context.Context) error {
 
 // newServices creates the components that route Services, resolve their names and enforce
 // NetworkPolicies.
-func newServices(env *environment, api *apiServer, runtime *privateRuntime) (*network.Services, error) {
+func newServices(env *environment, api *apiServer, runtime *privateRuntime, ports *portregistry.Registry) (*network.Services, error) {
 	return network.NewServices(network.ServicesConfig{
 		Node:            env.cfg,
 		Instance:        env.in,
@@ -180,6 +181,7 @@ func newServices(env *environment, api *apiServer, runtime *privateRuntime) (*ne
 		APIFailed:       api.store.isDamaged,
 		APIPort:         api.Port(),
 		RuntimeEndpoint: runtime.Endpoint(),
+		Ports:           ports,
 		Status:          env.status,
 		Metrics:         env.metrics,
 		Log:             env.log,

@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/network"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
@@ -43,6 +44,7 @@ type sources struct {
 	kubelet  *kubelet.Kubelet
 	pins     *pinning.Pinner
 	services *network.Services // nil with an external runtime
+	ports    *portregistry.Registry
 
 	dir        *manifestdir.Dir
 	repository *gitrepo.Repository // nil unless one is or was configured
@@ -68,12 +70,12 @@ type sources struct {
 	dirRead, urlRead chan bool
 }
 
-func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet, pins *pinning.Pinner) (*sources, error) {
+func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet, pins *pinning.Pinner, ports *portregistry.Registry) (*sources, error) {
 	rateLimitedClient, err := kubernetes.NewForConfig(api.AdminConfig())
 	if err != nil {
 		return nil, err
 	}
-	s := &sources{env: env, kubelet: k, pins: pins, services: services, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
+	s := &sources{env: env, kubelet: k, pins: pins, services: services, ports: ports, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = applier.NewRecorder(applier.RecorderConfig{
 		Node:   env.cfg.NodeName,
 		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),

@@ -7,63 +7,126 @@ import (
 	"testing"
 )
 
+// publishedApp returns an application whose LoadBalancer has a name and a port.
+func publishedApp(app, service string, port int) string {
+	return server(app, "", "") + fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, "+
+		"spec: {type: LoadBalancer, selector: {app: %s}, ports: [{port: %d, targetPort: 8080}]}}\n", service, app, port)
+}
+
+func withHostPort(app string, port int) string {
+	return server(app, fmt.Sprintf("ports: [{containerPort: 8080, hostPort: %d}]", port), "")
+}
+
+// awaitServer waits until a pod of an application responds on a port of the node's host.
+func (n *node) awaitServer(app string, port int) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("%s serves port %d", app, port), func() error {
+		out, _ := n.shell(fmt.Sprintf("curl -sS -m 5 --noproxy '*' 127.0.0.1:%d", port))
+		return containsAll(out, "hello from "+app)
+	})
+}
+
 func TestEditTakesNoPortFromAnotherApplication(t *testing.T) {
 	t.Parallel()
 	n := newIsolatedHost(t).startNode(t)
-	publish := func(app string, port int) {
-		n.write(app+".yaml", server(app, "", "")+fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, "+
-			"spec: {type: LoadBalancer, selector: {app: %[1]s}, ports: [{port: %d, targetPort: 8080}]}}\n", app, port))
-	}
-	serves := func(app string, port int) {
-		n.eventually(fmt.Sprintf("%s serves port %d", app, port), func() error {
-			out, _ := n.shell(fmt.Sprintf("curl -sS -m 5 --noproxy '*' 127.0.0.1:%d", port))
-			return containsAll(out, "hello from "+app)
-		})
-	}
+	publish := func(app string, port int) { n.write(app+".yaml", publishedApp(app, app, port)) }
 	publish("web", 81)
-	serves("web", 81)
 	publish("news", 82)
-	serves("news", 82)
+	n.awaitServer("web", 81)
+	n.awaitServer("news", 82)
 	n.holdfast("wait", "web")
 
 	const conflict = "TCP port 82 of the host is already used by Service default/news"
-	wiki, draft := server("wiki", "ports: [{containerPort: 8080, hostPort: 82}]", ""), t.TempDir()+"/wiki.yaml"
-	writeFile(t, draft, wiki+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: wiki, namespace: prod}}\n")
+	draft := t.TempDir() + "/wiki.yaml"
+	writeFile(t, draft, withHostPort("wiki", 82)+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: wiki, namespace: prod}}\n")
 	n.awaitOutput("diff "+draft, conflict, `namespace "prod" does not exist`)
-	n.write("wiki.yaml", wiki)
+	n.write("wiki.yaml", withHostPort("wiki", 82))
 	n.awaitState("wiki", "Held", conflict)
 	n.remove("wiki.yaml")
 	publish("web", 82)
 	n.awaitState("web", "Held", conflict)
-	serves("web", 81)
-	serves("news", 82)
+	n.awaitServer("web", 81)
+	n.awaitServer("news", 82)
 
+	// The two applications swap their ports.
 	publish("news", 81)
-	n.awaitState("news", "Held", "already used by Service default/web")
-	publish("news", 83)
-	serves("web", 82)
-	publish("news", 81)
-	serves("news", 81)
+	n.awaitServer("web", 82)
+	n.awaitServer("news", 81)
 	n.contains(n.exits(1, "rollback", "web"), "already used by Service default/news")
 
 	n.write("host.yaml", server("host", "", "hostNetwork: true"))
-	serves("", 8080)
+	n.awaitServer("", 8080)
 	publish("web", 8080)
 	n.awaitState("web", "Held", "already used by demo (process")
 
-	n.write("wiki.yaml", server("wiki", "ports: [{containerPort: 8080, hostPort: 84}]", ""))
-	serves("wiki", 84)
-	n.write("blog.yaml", server("blog", "ports: [{containerPort: 8080, hostPort: 84}]", ""))
-	n.awaitState("blog", "Held", "already used by Deployment default/wiki")
-
-	// A stopped application retains its port.
+	// A stopped application retains its port, which "holdfast diff" knows too.
+	n.write("wiki.yaml", withHostPort("wiki", 84))
+	n.awaitServer("wiki", 84)
 	n.holdfast("stop", "wiki")
-	publish("web", 84)
-	n.awaitState("web", "Held", "already used by Deployment default/wiki")
+	draft = t.TempDir() + "/blog.yaml"
+	writeFile(t, draft, withHostPort("blog", 84))
+	n.awaitOutput("diff "+draft, "already used by Deployment default/wiki")
+	n.write("blog.yaml", withHostPort("blog", 84))
+	n.awaitState("blog", "Held", "already used by Deployment default/wiki")
 	n.holdfast("start", "wiki")
-	serves("wiki", 84)
+	n.awaitServer("wiki", 84)
 
-	publish("web", 82)
+	publish("blog", 85)
 	n.remove("wiki.yaml")
-	serves("blog", 84)
+	publish("web", 84)
+	n.awaitServer("web", 84)
+}
+
+// The rivals here pass no check of an edit, as the objects of a new chart do not.
+func TestPortStaysWithItsHolder(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	apply := func(text string) { n.kubectlIn(text, "apply", "-f", "-") }
+	apply(publishedApp("older", "older", 80))
+	n.awaitServer("older", 80)
+	n.write("web.yaml", publishedApp("web", "web", 81))
+	n.write("wiki.yaml", withHostPort("wiki", 82))
+	n.write("shop.yaml", publishedApp("shop", "shop", 8080))
+	holdersServe := func() {
+		t.Helper()
+		n.awaitServer("web", 81)
+		n.awaitServer("wiki", 82)
+		n.awaitServer("shop", 8080)
+	}
+	holdersServe()
+
+	apply(publishedApp("older", "older", 81))
+	apply(withHostPort("mapped", 81))
+	apply(withHostPort("second", 82))
+	apply(server("listener", "", "hostNetwork: true"))
+	n.applyService("balanced", "type: LoadBalancer, selector: {app: older}, ports: [{port: 82, targetPort: 8080}]")
+	n.write("static.yaml", servePod("static", "{containerPort: 8080, hostPort: 81}"))
+	n.eventually("the rivals are reported", allOf(
+		n.hasProblem("Service default/older", "already used by Service default/web"),
+		n.hasWarning("Service default/shop", "no traffic reaches demo (process"),
+		func() error {
+			return containsAll(n.kubectl("get", "events"), "(TCP port 81 of the host is already used by Service default/web)", "NodePorts")
+		},
+	))
+	holdersServe()
+
+	n.kubectl("delete", "pod", "-l", "app=wiki")
+	n.kubectl("delete", "service", "web")
+	holdersServe()
+
+	n.write("web.yaml", publishedApp("web", "renamed", 81))
+	n.eventually("the renamed Service has the port", n.hasProblem("already used by Service default/renamed"))
+	n.holdfast("stop", "wiki")
+	n.reboot()
+	n.up()
+	n.eventually("a stopped application retains its port", n.hasProblem("already used by Deployment default/wiki"))
+	n.holdfast("start", "wiki")
+	holdersServe()
+
+	n.remove("static.yaml")
+	n.kubectl("delete", "service", "older", "balanced")
+	n.remove("web.yaml")
+	n.remove("wiki.yaml")
+	n.awaitServer("mapped", 81)
+	n.awaitServer("second", 82)
 }

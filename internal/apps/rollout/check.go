@@ -14,7 +14,7 @@ import (
 )
 
 // Findings are the result of the checks before an edit. The edit may be applied if it has no problems,
-// once its images have been pulled and it has passed the check of its data.
+// once its images have been pulled and it has passed the checks of its data and its ports.
 type Findings struct {
 	// Problems hold the edit until their causes are gone.
 	Problems []manifest.Problem
@@ -60,11 +60,6 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 	}
 
 	var f Findings
-	conflicts, err := c.CheckPorts(ctx, e)
-	if err != nil {
-		return Findings{}, err
-	}
-	f.Problems = append(f.Problems, conflicts...)
 	for _, r := range rejections {
 		f.addRejection(e, r, s)
 	}

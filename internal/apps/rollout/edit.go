@@ -22,8 +22,6 @@ type Edit struct {
 	// Others are the workloads of other applications, and static pods. They may use the application's
 	// ConfigMaps and Secrets.
 	Others []manifest.Document
-	// Stopped are the objects of the other applications that are stopped.
-	Stopped []manifest.Document
 	// Expected are documents of other applications that count as applied, in a preview.
 	Expected []manifest.Document
 	// Repinned are the workloads in which a tag is to resolve to another digest.

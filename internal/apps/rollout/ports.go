@@ -1,109 +1,75 @@
 package rollout
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A portUse is a port of the host that a LoadBalancer, a pod or a process has or asks for.
-type portUse struct {
-	protocol v1.Protocol
-	number   int32
-	// address is as written, or "" for all addresses.
-	address string
-
-	// object is zero for a process.
-	object  health.Object
-	process string
-	// labels are those of a pod, or the selector of a Service.
-	labels labels.Set
-}
-
-func (u portUse) isOfService() bool { return u.object.Kind == kindService }
-
-func (u portUse) hasSamePort(other portUse) bool {
-	return u.protocol == other.protocol && u.number == other.number
-}
-
-// selects reports whether u is a Service that leads to the pod of other.
-func (u portUse) selects(other portUse) bool {
-	isPod := other.process == "" && !other.isOfService()
-	return u.isOfService() && isPod && u.object.Namespace == other.object.Namespace && len(u.labels) > 0 && u.labels.AsSelector().Matches(other.labels)
-}
-
-// conflictsWith reports whether u cannot have its port without taking clients from holder.
-func (u portUse) conflictsWith(holder portUse) bool {
-	switch {
-	case !u.hasSamePort(holder), u.selects(holder), holder.selects(u):
-		return false
-	case u.address == holder.address, holder.address == "":
-		return true
-	default:
-		// A LoadBalancer leaves out an address that is taken. A process on one address is usually a local
-		// stub, such as that of systemd-resolved.
-		return u.address == "" && !u.isOfService() && holder.process == ""
+// PortRequests returns the ports of the host that LoadBalancers and pods among docs request.
+func (c *Cluster) PortRequests(docs []manifest.Document) []hostport.Request {
+	var requests []hostport.Request
+	for _, d := range docs {
+		if service, ok := d.Object.(*v1.Service); ok && !c.NoLoadBalancer {
+			requests = append(requests, hostport.OfLoadBalancer(ObjectOf(d.Key), service)...)
+		} else if pod, _ := d.Pod(); pod != nil && replicasOf(d) > 0 {
+			requests = append(requests, hostport.OfPod(ObjectOf(d.Key), pod.Labels, &pod.Spec)...)
+		}
 	}
+	return requests
 }
 
-// NeedsPorts reports whether [Cluster.CheckPorts] can find a problem in an edit.
-func (c *Cluster) NeedsPorts(e Edit) bool { return len(c.newPorts(e)) > 0 }
+// AddedPorts returns the requests that an edit adds. It omits the Services of a new application, which have no
+// port to lose.
+func (c *Cluster) AddedPorts(e Edit) []hostport.Request {
+	before := c.PortRequests(e.Before)
+	return slices.DeleteFunc(c.PortRequests(e.After), func(r hostport.Request) bool {
+		isNew := !slices.ContainsFunc(before, func(old hostport.Request) bool { return old.Overlaps(r.Port) })
+		return !isNew || (len(e.Before) == 0 && r.IsService())
+	})
+}
 
-// CheckPorts returns a problem for each port of the host that an edit adds, and that is in use. Either the edited
-// application would lose its old port and get no new one, or it would take the clients of the port's holder: the
-// Service proxy prefers a pod's hostPort and an older Service, regardless of which had the port first.
-func (c *Cluster) CheckPorts(ctx context.Context, e Edit) ([]manifest.Problem, error) {
-	wanted := c.newPorts(e)
-	if len(wanted) == 0 {
+// ReleasedPorts returns the requests that their owners give up in an edit.
+func (c *Cluster) ReleasedPorts(e Edit) []hostport.Request {
+	after := c.PortRequests(e.After)
+	return slices.DeleteFunc(c.PortRequests(e.Before), func(old hostport.Request) bool {
+		return slices.ContainsFunc(after, func(r hostport.Request) bool { return r.Owner == old.Owner && r.Overlaps(old.Port) })
+	})
+}
+
+// CheckPorts returns the conflicts of the ports that an edit adds. The holders would retain those ports, so the
+// application would give up its old ports and get no new ones.
+func (c *Cluster) CheckPorts(ctx context.Context, e Edit) ([]hostport.Conflict, error) {
+	added := c.AddedPorts(e)
+	if len(added) == 0 || c.PortConflicts == nil {
 		return nil, nil
 	}
-	ofObjects, err := c.portsOfObjects(ctx)
+	conflicts, err := c.PortConflicts(ctx, added)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("check the host's ports: %w", err)
 	}
-	ofProcesses, err := portsOfProcesses(wanted)
-	if err != nil {
-		return nil, err
-	}
-	// A stopped application has no workloads in the API, and needs its ports when it starts again.
-	return c.checkPorts(e, slices.Concat(ofObjects, ofProcesses, c.portsOf(e.Stopped...))), nil
+
+	own := slices.Concat(e.Before, e.After)
+	return slices.DeleteFunc(conflicts, func(conflict hostport.Conflict) bool {
+		mayBeOwnProcess := conflict.Process != "" && slices.ContainsFunc(e.Before, usesHostNetwork)
+		return mayBeOwnProcess || slices.ContainsFunc(own, func(d manifest.Document) bool { return ObjectOf(d.Key) == conflict.Holder })
+	}), nil
 }
 
-func (c *Cluster) checkPorts(e Edit, used []portUse) []manifest.Problem {
-	var own, foreign []portUse
-	for _, use := range used {
-		isHolder := func(d manifest.Document) bool { return ObjectOf(d.Key) == use.object }
-		isGivenUp := func(d manifest.Document) bool {
-			return isHolder(d) && !slices.ContainsFunc(c.portsOf(d), use.hasSamePort)
-		}
-		switch {
-		case slices.ContainsFunc(e.Before, isHolder), slices.ContainsFunc(e.After, isHolder):
-			own = append(own, use)
-		case slices.ContainsFunc(e.Expected, isGivenUp):
-		case use.process != "" && slices.ContainsFunc(e.Before, usesHostNetwork):
-			// The process may be the application's own.
-		default:
-			foreign = append(foreign, use)
-		}
-	}
-
+// PortProblems returns a problem for each of an edit's conflicts, unless its holder is about to give the port up.
+func (e Edit) PortProblems(conflicts []hostport.Conflict, released []hostport.Request) []manifest.Problem {
 	var f Findings
-	for _, use := range c.newPorts(e) {
-		i := slices.IndexFunc(foreign, use.conflictsWith)
-		if i < 0 || slices.ContainsFunc(own, use.hasSamePort) {
-			continue
+	for _, conflict := range conflicts {
+		for _, d := range e.After {
+			if ObjectOf(d.Key) == conflict.Owner && !conflict.EndsWith(released) {
+				f.hold(d, "", conflict.Error(), "choose another port, or free this one; a stopped application retains its ports")
+			}
 		}
-		d := e.After[slices.IndexFunc(e.After, func(d manifest.Document) bool { return ObjectOf(d.Key) == use.object })]
-		holder := cmp.Or(foreign[i].process, foreign[i].object.String())
-		f.hold(d, "", fmt.Sprintf("%s port %d of the host is already used by %s", use.protocol, use.number, holder),
-			"choose another port, or free this one, which stopping an application does not; to swap two ports, first move one of them to a third")
 	}
 	return f.Problems
 }
@@ -113,11 +79,29 @@ func usesHostNetwork(d manifest.Document) bool {
 	return pod != nil && pod.Spec.HostNetwork
 }
 
-// newPorts returns the ports that an edit adds. It omits the Services of a new application, which have no
-// port to lose, and yield to every holder.
-func (c *Cluster) newPorts(e Edit) []portUse {
-	before := c.portsOf(e.Before...)
-	return slices.DeleteFunc(c.portsOf(e.After...), func(use portUse) bool {
-		return slices.ContainsFunc(before, use.hasSamePort) || (len(e.Before) == 0 && use.isOfService())
+// watchedPorts returns the requests of Services that the trial of an edit must see granted: two edits may have
+// passed their checks for the same free port. A pod without its port is not scheduled, and needs no such watch.
+func (c *Cluster) watchedPorts(e Edit, previous *Trial) []hostport.Request {
+	if slices.ContainsFunc(e.After, usesHostNetwork) {
+		return nil // a process on the port may be the Service's endpoint
+	}
+	watched := c.AddedPorts(e)
+	if previous != nil {
+		watched = append(watched, previous.Ports...)
+	}
+	return slices.DeleteFunc(c.PortRequests(e.After), func(r hostport.Request) bool {
+		return !r.IsService() || !slices.ContainsFunc(watched, func(w hostport.Request) bool { return w.Overlaps(r.Port) })
 	})
+}
+
+// portFailure returns the first of a trial's ports that another object or a process has, or nil.
+func (c *Cluster) portFailure(ctx context.Context, t *Trial) *Failure {
+	if len(t.Ports) == 0 || t.NoWait || c.PortConflicts == nil {
+		return nil
+	}
+	// An error says nothing about the edit, and the Service proxy reports it.
+	if conflicts, _ := c.PortConflicts(ctx, t.Ports); len(conflicts) > 0 {
+		return &Failure{Object: conflicts[0].Owner, Message: conflicts[0].Error()}
+	}
+	return nil
 }

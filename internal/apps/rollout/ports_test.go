@@ -1,66 +1,105 @@
 package rollout
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func TestCheckPorts(t *testing.T) {
-	service := func(name, port, spec string) string {
-		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: LoadBalancer, selector: {app: %[1]s}, ports: [{port: %s}], %s}}", name, port, spec)
+func loadBalancer(name, port, spec string) string {
+	return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: LoadBalancer, selector: {app: %[1]s}, ports: [{port: %s}], %s}}", name, port, spec)
+}
+
+// withHolders returns a Cluster in which documents hold their ports, and a process has port 90.
+func withHolders(holders []manifest.Document) *Cluster {
+	c := &Cluster{}
+	c.PortConflicts = func(_ context.Context, requests []hostport.Request) (conflicts []hostport.Conflict, _ error) {
+		for _, r := range requests {
+			if r.Number == 90 {
+				conflicts = append(conflicts, hostport.Conflict{Request: r, Process: "httpd"})
+			}
+			for _, holder := range c.PortRequests(holders) {
+				if r.Displaces(holder) {
+					conflicts = append(conflicts, hostport.Conflict{Request: r, Holder: holder.Owner})
+				}
+			}
+		}
+		return conflicts, nil
 	}
+	return c
+}
+
+func TestCheckPorts(t *testing.T) {
 	published := func(port string) string {
 		return web("web:1", "ports: [{containerPort: 8080, hostPort: "+port+"}]", "")
 	}
-	news := service("news", "80", "")
-	on80, on81 := service("web", "80", ""), service("web", "81", "")
+	news := loadBalancer("news", "80", "")
+	on80, on81 := loadBalancer("web", "80", ""), loadBalancer("web", "81", "")
 	internal := strings.Replace(on80, "LoadBalancer", "ClusterIP", 1)
 	tool := strings.ReplaceAll(published("80"), "web", "tool")
-	const address = "loadBalancerIP: 192.0.2.1"
+	const address, otherAddress = "loadBalancerIP: 192.0.2.1", "loadBalancerIP: 192.0.2.2"
+	pinned := loadBalancer("news", "80", address)
 
 	for name, tc := range map[string]struct {
-		other, before, after string
-		listening            []string // the addresses on which a process has port 90
-		cluster              Cluster
-		held                 bool
+		holder, before, after string
+		noLoadBalancer        bool
+		held                  bool
 	}{
-		"an edited port":               {other: news, before: on81, after: on80, held: true},
-		"an edited type":               {other: news, before: internal, after: on80, held: true},
-		"the same address":             {other: service("news", "80", address), before: on81, after: service("web", "80", address), held: true},
-		"an edited hostPort":           {other: news, before: published("81"), after: published("80"), held: true},
-		"a new application's hostPort": {other: news, after: published("80"), held: true},
-		"a new application's Service":  {other: news, after: on80},
-		"a Service on a hostPort":      {other: tool, before: on81, after: on80, held: true},
-		"two hostPorts":                {other: tool, after: published("80"), held: true},
-		"it runs already":              {other: tool + "\n---\n" + published("80"), after: published("80")},
-		"a Service on a process":       {other: news, listening: []string{""}, before: on81, after: service("web", "90", ""), held: true},
-		"a hostPort on a process":      {other: news, listening: []string{""}, after: published("90"), held: true},
-		"a local stub":                 {other: news, listening: []string{"127.0.0.53"}, after: published("90")},
-		"its own process":              {other: news, listening: []string{""}, before: web("web:1", "", "hostNetwork: true"), after: published("90")},
-		"a free port":                  {other: news, before: on80, after: on81},
-		"the conflict exists already":  {other: news, before: on80, after: service("renamed", "80", "")},
-		"another protocol":             {other: news, before: on81, after: service("web", "80, protocol: UDP", "")},
-		"another address":              {other: service("news", "80", address), before: on81, after: service("web", "80", "loadBalancerIP: 192.0.2.2")},
-		"only on loopback":             {other: news, after: published("80, hostIP: 127.0.0.1"), held: true},
-		"another hostIP":               {other: service("news", "80", address), after: published("80, hostIP: 127.0.0.1")},
-		"the Service's own pod":        {other: on80, after: published("80")},
-		"the Service moves here":       {other: news, before: on81, after: news},
-		"another class":                {other: service("news", "80", "loadBalancerClass: example.com/lb"), before: on81, after: on80},
-		"another controller":           {other: news, before: on81, after: on80, cluster: Cluster{NoLoadBalancer: true}},
+		"an edited port":               {holder: news, before: on81, after: on80, held: true},
+		"an edited type":               {holder: news, before: internal, after: on80, held: true},
+		"an edited address":            {holder: pinned, before: loadBalancer("web", "80", otherAddress), after: loadBalancer("web", "80", address), held: true},
+		"an edited hostPort":           {holder: news, before: published("81"), after: published("80"), held: true},
+		"a new application's hostPort": {holder: news, after: published("80"), held: true},
+		"a new application's Service":  {holder: news, after: on80},
+		"the host network":             {holder: news, after: web("web:1", "ports: [{containerPort: 80}]", "hostNetwork: true"), held: true},
+		"a Service on a hostPort":      {holder: tool, before: on81, after: on80, held: true},
+		"a Service on a process":       {holder: news, before: on81, after: loadBalancer("web", "90", ""), held: true},
+		"its own process":              {holder: news, before: web("web:1", "", "hostNetwork: true"), after: published("90")},
+		"a free port":                  {holder: news, before: on80, after: on81},
+		"the conflict exists already":  {holder: news, before: on80, after: loadBalancer("renamed", "80", "")},
+		"another protocol":             {holder: news, before: on81, after: loadBalancer("web", "80, protocol: UDP", "")},
+		"another address":              {holder: pinned, before: on81, after: loadBalancer("web", "80", otherAddress)},
+		"the remaining addresses":      {holder: pinned, before: on81, after: on80},
+		"the Service's own pod":        {holder: on80, after: published("80")},
+		"another class":                {holder: loadBalancer("news", "80", "loadBalancerClass: example.com/lb"), before: on81, after: on80},
+		"another controller":           {holder: news, before: on81, after: on80, noLoadBalancer: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{After: parse(t, tc.after)}
 			if tc.before != "" {
 				edit.Before = parse(t, tc.before)
 			}
-			used := tc.cluster.portsOf(parse(t, tc.other)...)
-			for _, address := range tc.listening {
-				used = append(used, portUse{protocol: "TCP", number: 90, address: address, process: "httpd"})
-			}
-			if got := tc.cluster.checkPorts(edit, used); (len(got) > 0) != tc.held {
+			cluster := withHolders(parse(t, tc.holder))
+			cluster.NoLoadBalancer = tc.noLoadBalancer
+			conflicts, err := cluster.CheckPorts(t.Context(), edit)
+			testkit.Must(t, err)
+			if got := edit.PortProblems(conflicts, nil); (len(got) > 0) != tc.held {
 				t.Errorf("got %v, want a problem: %v", got, tc.held)
 			}
 		})
+	}
+}
+
+func TestEditThatLosesTheRaceForAPortFails(t *testing.T) {
+	edit := Edit{Before: parse(t, loadBalancer("web", "81", "")), After: parse(t, loadBalancer("web", "80", ""))}
+	s := &Snapshot{now: epoch}
+	trial, err := withHolders(nil).Begin(t.Context(), edit, nil, s)
+	testkit.Must(t, err)
+
+	cluster := withHolders(parse(t, loadBalancer("news", "80", "")))
+	if got := cluster.Observe(t.Context(), trial, s, Progress{}); got != Pending {
+		t.Errorf("got the verdict %v at once, although the holder may be about to release the port", got)
+	}
+	s.now = s.now.Add(rejectionGrace)
+	if got := cluster.Observe(t.Context(), trial, s, Progress{}); got != Failed || !strings.Contains(trial.Failure.Message, "used by Service default/news") {
+		t.Errorf("got the verdict %v and %v, want the conflict", got, trial.Failure)
+	}
+	if got := withHolders(nil).Observe(t.Context(), trial, s, Progress{}); got != Succeeded {
+		t.Errorf("got the verdict %v after the port's release", got)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -105,10 +106,8 @@ func HostPortsOf(d manifest.Document) []int32 {
 		}
 	}
 	if pod, _ := d.Pod(); pod != nil {
-		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			for _, p := range c.Ports {
-				ports = append(ports, p.HostPort)
-			}
+		for _, r := range hostport.OfPod(ObjectOf(d.Key), nil, &pod.Spec) {
+			ports = append(ports, r.Number)
 		}
 	}
 	return slices.DeleteFunc(ports, func(port int32) bool { return port == 0 })

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -24,6 +25,8 @@ type Cluster struct {
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
 	// NoLoadBalancer is set if LoadBalancers do not use the ports of the host.
 	NoLoadBalancer bool
+	// PortConflicts returns why some requests for ports of the host would not be granted now. If it is nil, all would.
+	PortConflicts func(context.Context, []hostport.Request) ([]hostport.Conflict, error)
 	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -24,6 +25,8 @@ type Trial struct {
 	Timeout time.Duration `json:"timeout,omitempty"`
 	// NoWait is set if the workloads need not become ready.
 	NoWait bool `json:"noWait,omitempty"`
+	// Ports are the ports of the host that the edits have added to Services.
+	Ports []hostport.Request `json:"ports,omitempty"`
 	// Ran says what has run that may have changed data. It is never cleared.
 	Ran string `json:"ran,omitempty"`
 	// Seamless is set while the edits have cost no downtime, and put no data at risk.
@@ -92,7 +95,9 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, previous *Trial, s *Snapsho
 			return nil, err
 		}
 	}
-	return begin(e, previous, storage, s), nil
+	t := begin(e, previous, storage, s)
+	t.Ports = c.watchedPorts(e, previous)
+	return t, nil
 }
 
 // begin is Begin for an application whose volume storage describes.

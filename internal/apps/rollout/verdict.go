@@ -58,6 +58,9 @@ type Progress struct {
 
 // Observe brings a trial up to date, and returns its verdict.
 func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress) Verdict {
+	if p == (Progress{}) {
+		p.Rejection = c.portFailure(ctx, t)
+	}
 	before := t.Failure
 	verdict := t.observe(s, p)
 	if f := t.Failure; f != nil && f != before && f.Pod != "" && f.Log.Container != "" {

@@ -12,7 +12,7 @@ const (
 	ServiceRulesFailed Code = "ServiceRulesFailed"
 	// ServiceRangeOverlaps means that another network of the host uses part of the Service range.
 	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
-	// ServicePortInUse means that a process, a rule or an older Service has a Service's port.
+	// ServicePortInUse means that another Service, a workload, a process or a firewall rule uses a Service's port.
 	ServicePortInUse Code = "ServicePortInUse"
 	// LoadBalancerContested means that another controller keeps overwriting the status of a LoadBalancer that the node serves.
 	LoadBalancerContested Code = "LoadBalancerContested"

@@ -1,12 +1,15 @@
 package serviceproxy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 )
 
 // An occupant is a socket or a nat rule that uses a port of the host, and is not one of this node's Services.
@@ -16,13 +19,16 @@ type occupant struct {
 	owner string
 	// socket is whether it is a listening socket rather than a nat rule.
 	socket bool
+	// takesPrecedence is set for the rule of a pod or of another node. Those decide by rules of their own, so a
+	// Service yields to them even if it holds the port.
+	takesPrecedence bool
 }
 
 // A binding is an [exposure] that is served: the proxy has rules that lead its traffic to target.
 type binding struct {
 	exposure
 	target *servicePort
-	// except are the host's addresses on which an occupant or an older Service has the port.
+	// except are the host's addresses on which an occupant or another Service has the port.
 	except []netip.Addr
 	// onHost are the target's external endpoints that are pods or the host itself.
 	onHost []netip.AddrPort
@@ -37,53 +43,97 @@ type conflict struct {
 	message   string
 }
 
-// bind decides which exposures are served. ports must be sorted by oldestFirst.
-//
-// A nat rule would silently capture the traffic of whatever else uses the port, the
-// host's SSH server for example, so a Service yields to every occupant. If the
-// occupant has only an address that clients do not use, as systemd-resolved has
-// 127.0.0.53, the Service is served on the other addresses. It also yields to older
-// Services, on each address that they are served on.
-func bind(ports []*servicePort, host *hostState, network Network) (bindings []binding, conflicts []conflict) {
-	occupants := map[frontend][]occupant{}
-	for _, o := range host.occupants {
-		key := frontend{protocol: o.protocol, port: o.port}
-		occupants[key] = append(occupants[key], o)
-	}
+// An assignment is the result of bind.
+type assignment struct {
+	bindings  []binding
+	conflicts []conflict
+	// shadowed are the served exposures whose port other software has begun to use. That software gets no traffic.
+	shadowed []conflict
+}
 
-	bound := map[frontend][]binding{} // by protocol and port
-	for _, port := range ports {
-		for _, e := range port.exposures {
-			key := frontend{protocol: e.protocol, port: e.port}
-			isDuplicate := slices.ContainsFunc(bound[key], func(b binding) bool { return b.target == port && b.frontend == e.frontend })
-			if isDuplicate {
-				continue
-			}
-			requestsAddress := e.loadBalancer && e.addr.IsValid()
-			if requestsAddress && !slices.Contains(host.addresses, e.addr) {
-				message := fmt.Sprintf("the requested address %s is not an address of the host", e.addr)
-				conflicts = append(conflicts, conflict{service: port.service, loadBalancer: true, noAddress: true, message: message})
-				continue
-			}
-			b := binding{exposure: e, target: port, onHost: endpointsOnHost(port.external, host, network)}
-			owner, taken := b.checkServices(bound[key], host)
-			if owner == "" {
-				owner, b.except = b.checkOccupants(occupants[key], host, network.gateway())
-			}
-			if owner != "" {
-				message := fmt.Sprintf("%s is already used by %s", e.frontend, owner)
-				if network.isIPv6() {
-					message = "IPv6: " + message
-				}
-				conflicts = append(conflicts, conflict{service: port.service, loadBalancer: e.loadBalancer, message: message})
-				continue
-			}
-			b.except = append(b.except, taken...)
-			bound[key] = append(bound[key], b)
-			bindings = append(bindings, b)
+// bind decides which exposures are served, and returns the next holds of the port registry. ports must be
+// sorted by oldestFirst.
+//
+// A port stays with its holder. A free port goes to the oldest Service, unless an occupant has it: a nat rule
+// would silently capture the occupant's traffic, that of the host's SSH server for example. If the occupant has
+// only an address that clients do not use, as systemd-resolved has 127.0.0.53, the Service is served on the
+// other addresses.
+func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold) (assignment, []portregistry.Hold) {
+	b := binder{host: host, network: network, holds: holds, candidates: network.candidates(ports, holds)}
+	var granted []candidate
+	for _, c := range b.candidates {
+		isNext, borrows := b.bind(c)
+		isOfHost := !c.addr.IsValid() || slices.Contains(host.addresses, c.addr)
+		switch {
+		case c.held:
+			granted = append(granted, c)
+		case isNext && isOfHost:
+			c.hold.Borrowed = borrows
+			granted = append(granted, c)
 		}
 	}
-	return bindings, conflicts
+	return b.assignment, network.nextHolds(holds, granted)
+}
+
+// A binder is the state of one call of bind.
+type binder struct {
+	assignment
+	host       *hostState
+	network    Network
+	holds      []portregistry.Hold
+	candidates []candidate
+}
+
+// bind adds a binding or a conflict for a candidate. isNext is whether no Service or pod stands in its way, and
+// borrows whether software that the node does not manage had the port first.
+func (b *binder) bind(c candidate) (isNext, borrows bool) {
+	if requestsAddress := c.loadBalancer && c.addr.IsValid(); requestsAddress && !slices.Contains(b.host.addresses, c.addr) {
+		message := fmt.Sprintf("the requested address %s is not an address of the host", c.addr)
+		b.conflicts = append(b.conflicts, conflict{service: c.target.service, loadBalancer: true, noAddress: true, message: message})
+		return false, false
+	}
+
+	holders, hostNetwork := c.rivals(b.candidates, b.holds)
+	var foreign []occupant
+	for _, o := range b.host.occupants {
+		switch {
+		case o.protocol != c.protocol || o.port != c.port:
+		case o.takesPrecedence:
+			holders = append(holders, o)
+		default:
+			foreign = append(foreign, o)
+		}
+	}
+
+	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network)}
+	service, ofServices := next.checkServices(b.bindings, b.host)
+	holder, ofHolders := next.checkOccupants(holders, b.host, b.network.gateway())
+	software, ofSoftware := next.checkOccupants(foreign, b.host, b.network.gateway())
+	switch {
+	case service != "" || holder != "":
+		b.conflicts = append(b.conflicts, b.conflict(c, "is already used by "+cmp.Or(service, holder)))
+		return false, false
+	case software != "" && !c.isFirm():
+		b.conflicts = append(b.conflicts, b.conflict(c, "is already used by "+software))
+		return true, true
+	case software != "":
+		b.shadowed = append(b.shadowed, b.conflict(c, "stays with the Service, so no traffic reaches "+software))
+	}
+
+	next.except = slices.Concat(ofServices, ofHolders, ofSoftware)
+	slices.SortFunc(next.except, netip.Addr.Compare)
+	next.except = slices.Compact(next.except)
+	b.bindings = append(b.bindings, next)
+	return true, hostNetwork
+}
+
+// conflict returns a conflict whose message is the candidate's port, followed by predicate.
+func (b *binder) conflict(c candidate, predicate string) conflict {
+	message := c.frontend.String() + " " + predicate
+	if b.network.isIPv6() {
+		message = "IPv6: " + message
+	}
+	return conflict{service: c.target.service, loadBalancer: c.loadBalancer, message: message}
 }
 
 func endpointsOnHost(endpoints []netip.AddrPort, host *hostState, network Network) []netip.AddrPort {
@@ -93,9 +143,12 @@ func endpointsOnHost(endpoints []netip.AddrPort, host *hostState, network Networ
 }
 
 // checkServices returns the Service that b must yield to, or else the addresses that b must leave
-// out. All older bindings have b's protocol and port.
-func (b binding) checkServices(older []binding, host *hostState) (owner string, taken []netip.Addr) {
-	for _, o := range older {
+// out.
+func (b binding) checkServices(earlier []binding, host *hostState) (owner string, taken []netip.Addr) {
+	for _, o := range earlier {
+		if o.protocol != b.protocol || o.port != b.port {
+			continue
+		}
 		name := "Service " + o.target.service.String()
 		switch {
 		case o.target == b.target:
@@ -106,7 +159,7 @@ func (b binding) checkServices(older []binding, host *hostState) (owner string, 
 			return name + " on all addresses", nil
 		case !b.addr.IsValid() && slices.Contains(host.addresses, o.addr):
 			taken = append(taken, o.addr)
-			// b yields entirely if older Services have taken all published addresses.
+			// b yields entirely if other Services have taken all published addresses.
 			if slices.Contains(host.published, o.addr) && len(without(host.published, taken)) == 0 {
 				return name, nil
 			}
@@ -119,8 +172,8 @@ func without(addresses, excluded []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return slices.Contains(excluded, a) })
 }
 
-// checkOccupants returns the owner of an occupant that b must yield to, or else the
-// addresses that b must leave out. All occupants have b's protocol and port.
+// checkOccupants returns the owner of an occupant whose clients b would take, and the
+// addresses that b can leave out. All occupants have b's protocol and port.
 func (b binding) checkOccupants(occupants []occupant, host *hostState, gateway netip.Addr) (owner string, except []netip.Addr) {
 	for _, o := range occupants {
 		switch {
@@ -129,16 +182,15 @@ func (b binding) checkOccupants(occupants []occupant, host *hostState, gateway n
 		case b.addr.IsValid():
 			coversAddress := !o.addr.IsValid() && slices.Contains(host.addresses, b.addr)
 			if o.addr == b.addr || coversAddress {
-				return o.owner, nil
+				owner = cmp.Or(owner, o.owner)
 			}
 		case !o.addr.IsValid() || slices.Contains(host.published, o.addr):
-			return o.owner, nil
-		case !slices.Contains(except, o.addr):
+			owner = cmp.Or(owner, o.owner)
+		default:
 			except = append(except, o.addr)
 		}
 	}
-	slices.SortFunc(except, netip.Addr.Compare)
-	return "", except
+	return owner, except
 }
 
 func (f frontend) String() string {

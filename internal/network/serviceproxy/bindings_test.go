@@ -35,15 +35,15 @@ func TestBind(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			addresses := []netip.Addr{netip.MustParseAddr(uplink)}
-			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{tc.occupant, "daemon", true}}}
+			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{frontend: tc.occupant, owner: "daemon", socket: true}}}
 			endpoint, _ := netip.ParseAddrPort(tc.endpoint)
 			port := &servicePort{exposures: []exposure{{frontend: tc.exposure}}, serving: []netip.AddrPort{endpoint}}
-			bindings, conflicts := bind([]*servicePort{port}, host, testNetwork)
+			result, _ := bind([]*servicePort{port}, host, testNetwork, nil)
 			var got []string
-			for _, b := range bindings {
+			for _, b := range result.bindings {
 				got = append(got, fmt.Sprint(b.except))
 			}
-			for _, c := range conflicts {
+			for _, c := range result.conflicts {
 				got = append(got, c.message)
 			}
 			if diff := cmp.Diff(got, []string{tc.want}); diff != "" {

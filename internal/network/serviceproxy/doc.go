@@ -14,9 +14,11 @@
 // software that the range is taken. If the host already uses part of the range, the
 // proxy adds no route and translates cluster IPs only for the node's own pods.
 //
+// Which Service gets a port of the host is decided in bindings.go, and recorded in package portregistry.
+//
 // A Proxy serves one IP family; a dual-stack node has two.
 //
 // Besides its watcher of the host's network, Run has two goroutines. The sync loop
-// alone touches the kernel. The status loop alone writes to the API, so a slow API
-// never delays a rule.
+// alone touches the kernel. The status loop alone writes to the API. The sync loop
+// reads from it only before a Service gets a port of the host, so a slow API delays a rule by two seconds at most.
 package serviceproxy

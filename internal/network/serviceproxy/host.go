@@ -51,12 +51,14 @@ func (n Network) natOccupants(nat iptables.Table, served map[frontend]bool) []oc
 				continue
 			}
 			o.owner = "another Holdfast node on this host (" + id + ")"
+			o.takesPrecedence = true
 		case rule.Chain == "KUBE-NODEPORTS":
 			o.owner = "a NodePort of another cluster on this host"
 		case target != "DNAT":
 			continue
 		case strings.HasPrefix(rule.Chain, "CNI-DN-"):
 			o.owner = "the hostPort of a pod"
+			o.takesPrecedence = true
 		default:
 			o.owner = "a rule in chain " + rule.Chain + " of the nat table"
 		}

@@ -94,7 +94,7 @@ func TestServicesOnOnePort(t *testing.T) {
 				service.Spec.ClusterIPs = []string{service.Spec.ClusterIP}
 				f.set(nil, service)
 			}
-			f.bindings, f.conflicts = bind(f.sorted, &f.host, testNetwork)
+			f.assign()
 			var got []string
 			for _, b := range f.bindings {
 				got = append(got, fmt.Sprintf("%s on %s but %v", b.target.service.Name, strings.Replace(b.addr.String(), "invalid IP", "all", 1), b.except))

@@ -39,6 +39,13 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		}
 	}
 
+	for _, c := range s.shadowed {
+		p := c.problem()
+		p.Severity = health.Warning
+		p.Hint = "give the Service or the other software another port"
+		problems = append(problems, p)
+	}
+
 	seen := map[types.NamespacedName]bool{}
 	for _, port := range s.sorted {
 		if !port.hostBalanced || seen[port.service] {

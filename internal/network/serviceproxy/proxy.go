@@ -22,10 +22,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 )
 
 const (
-	// socketScanInterval bounds the time until a Service yields its port to a new
+	// socketScanInterval bounds the time until a Service notices a new
 	// listener, or takes a port that became free. The kernel reports neither.
 	socketScanInterval = 10 * time.Second
 	// drainTimeout bounds WaitDrained. A healthy node needs only a small fraction of that time.
@@ -44,6 +45,8 @@ type Config struct {
 	EndpointSlices discoveryinformers.EndpointSliceInformer
 	// Client writes events and the status of LoadBalancer Services.
 	Client corev1client.CoreV1Interface
+	// Ports records which Services hold ports of the host, and which ports are held by workloads.
+	Ports *portregistry.Registry
 	// NoLoadBalancer leaves LoadBalancer Services to another controller. Default: the host serves
 	// those without a class.
 	NoLoadBalancer bool
@@ -97,6 +100,7 @@ func New(cfg Config) (*Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
+	cfg.Ports.Subscribe(p.changed)
 	p.handlers = []cache.DoneChecker{services.HasSyncedChecker(), endpointSlices.HasSyncedChecker()}
 	return p, nil
 }
@@ -255,6 +259,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	if !listed {
 		return s.applyBase(ctx, dns)
 	}
+	p.cfg.Ports.Refresh(ctx, p.cfg.Network.requests(s.sorted))
 	if err := s.apply(ctx, dns); err != nil {
 		return err
 	}

@@ -16,7 +16,8 @@ import (
 // portInfo is what the change tracker stores for a port of a Service.
 type portInfo struct {
 	*proxy.BaseServicePortInfo
-	created time.Time
+	created  time.Time
+	selector map[string]string
 	// hostBalanced is whether the host acts as the Service's load balancer.
 	hostBalanced bool
 	pin          pin
@@ -27,6 +28,7 @@ func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.
 	return &portInfo{
 		BaseServicePortInfo: base,
 		created:             service.CreationTimestamp.Time,
+		selector:            service.Spec.Selector,
 		hostBalanced:        c.isHostBalanced(service),
 		pin:                 c.pin(service),
 		clients:             c.Network.clients(service),
@@ -59,6 +61,7 @@ type servicePort struct {
 	service   types.NamespacedName
 	name      string // namespace/name:port
 	created   time.Time
+	selector  map[string]string
 	clusterIP frontend
 	exposures []exposure
 	// hostBalanced is whether the host acts as the Service's load balancer.
@@ -78,7 +81,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	protocol := strings.ToLower(string(info.Protocol()))
 	port := uint16(info.Port())
 	s := &servicePort{
-		service: name.NamespacedName, name: name.String(), created: info.created,
+		service: name.NamespacedName, name: name.String(), created: info.created, selector: info.selector,
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
@@ -127,7 +130,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	return s
 }
 
-// oldestFirst is the order in which Services claim a contested port.
+// oldestFirst is the order in which Services get a port that has no holder.
 func oldestFirst(a, b *servicePort) int {
 	return cmp.Or(a.created.Compare(b.created), cmp.Compare(a.name, b.name), cmp.Compare(a.clusterIP.protocol, b.clusterIP.protocol))
 }

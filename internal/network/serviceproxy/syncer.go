@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubernetes/pkg/proxy"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 )
 
 // A syncer is the state of the sync loop.
@@ -21,16 +22,15 @@ type syncer struct {
 	cfg      Config
 	firewall firewall
 	host     hostState
+	assignment
 
 	services  proxy.ServicePortMap
 	endpoints proxy.EndpointsMap
 	// sorted has all ports in the order of oldestFirst. Other goroutines read the slice, so it is replaced
 	// and never modified.
-	sorted    []*servicePort
-	rules     map[*servicePort]portRules
-	bindings  []binding
-	conflicts []conflict
-	udp       udpRoutes // the routes at the last conntrack cleanup
+	sorted []*servicePort
+	rules  map[*servicePort]portRules
+	udp    udpRoutes // the routes at the last conntrack cleanup
 	// inherited are the endpoints of the first sync that are still active. It is nil before that sync.
 	inherited sets.Set[netip.Addr]
 
@@ -197,7 +197,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	}
 
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
-	s.bindings, s.conflicts = bind(s.sorted, &s.host, network)
+	s.assign()
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
 	maps.Copy(desired, network.baseRules(&s.host, dns))
 	if err := s.firewall.apply(ctx, desired); err != nil {
@@ -210,6 +210,14 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 		s.loopbackAllowed = true
 	}
 	return nil
+}
+
+// assign decides which exposures are served. No pod can get a port between that decision and its record.
+func (s *syncer) assign() {
+	s.cfg.Ports.Update(func(holds []portregistry.Hold) []portregistry.Hold {
+		s.assignment, holds = bind(s.sorted, &s.host, s.cfg.Network, holds)
+		return holds
+	})
 }
 
 // deletePendingConnections deletes the unanswered connections to the inherited endpoints that have been

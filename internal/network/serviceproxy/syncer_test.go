@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -63,6 +64,7 @@ func newFixtureWith(cfg Config) *fixture {
 		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, "node", nil, nil),
 	}
 	cfg.Log = slog.New(slog.NewTextHandler(&f.log, nil))
+	cfg.Ports = portregistry.New(portregistry.Config{Log: cfg.Log})
 	f.syncer = newSyncer(cfg)
 	return f
 }

@@ -186,6 +186,9 @@ func (in *Instance) ManifestState() string { return in.Path("state", "manifests.
 // AppliedState is the file that persists the documents that the API server accepted.
 func (in *Instance) AppliedState() string { return in.Path("state", "applied.json") }
 
+// HostPortsState is the file that records which Service or workload holds each port of the host.
+func (in *Instance) HostPortsState() string { return in.Path("state", "host-ports.json") }
+
 // ExportedState returns the file that lists the volumes that were exported to a cluster.
 func (in *Instance) ExportedState() string { return in.Path("state", "exported.json") }
 

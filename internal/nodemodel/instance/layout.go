@@ -68,6 +68,8 @@ var layout = []entry{
 	{"state/exported.json", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// The imported images are not in the backup, so the archives must be imported again.
 	{"state/images.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},
+	// On another host, other processes have ports. A Service that counted as the holder would cut them off.
+	{"state/host-ports.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},
 	// The backup may be from a start with new settings that had not proved themselves yet. This file then has
 	// the settings before those, which the restored node must not fall back to.
 	{"state/last-good.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},

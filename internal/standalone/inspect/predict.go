@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -33,7 +34,8 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 	if err != nil {
 		return nil, err
 	}
-	cluster := &rollout.Cluster{Client: client, DryRun: objects.DryRun, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
+	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: slog.New(slog.DiscardHandler)})
+	cluster := &rollout.Cluster{Client: client, DryRun: objects.DryRun, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
 	return apps.Predict(ctx, cluster, applied, desired, others)
 }
 

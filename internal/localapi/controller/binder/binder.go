@@ -46,6 +46,8 @@ type Config struct {
 	Node string
 	// CheckClaim can make a pending claim wait for its volume. May be nil.
 	CheckClaim ClaimCheck
+	// AdmitPorts grants a pod its host ports. May be nil.
+	AdmitPorts PortAdmission
 	// Preemption lets a pod displace pods of lower priority. If it is off, the status of a pod that
 	// would displace others says so.
 	Preemption bool
@@ -59,6 +61,7 @@ type Binder struct {
 	client     kubernetes.Interface
 	log        *slog.Logger
 	gate       claimGate
+	admitPorts PortAdmission
 	preemption bool
 
 	pods       corelisters.PodLister
@@ -92,7 +95,7 @@ func New(cfg Config) *Binder {
 	backoff := newRejectionBackoff()
 	return &Binder{
 		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},
-		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption,
+		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption, admitPorts: cfg.AdmitPorts,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		namespaces: core.Namespaces().Lister(), classes: storage.StorageClasses().Lister(),

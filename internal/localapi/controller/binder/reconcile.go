@@ -176,6 +176,9 @@ func (b *Binder) schedule(ctx context.Context, pod *corev1.Pod, snap *snapshot) 
 	if message := cmp.Or(b.evictions.reason(pod), b.backoff.reason(pod)); message != "" {
 		return b.report(ctx, pod, podStatus{message: message})
 	}
+	if message := b.portsReason(ctx, pod, snap); message != "" {
+		return b.report(ctx, pod, podStatus{message: message})
+	}
 	if deviceclaims.Needed(pod, snap.node) {
 		return b.scheduleWithDevices(ctx, pod, snap)
 	}

@@ -49,7 +49,7 @@ type Usage interface {
 	Changed() <-chan struct{}
 }
 
-// Config configures a Manager. All fields but StaticPods, CheckClaim and Preemption are required.
+// Config configures a Manager. All fields but StaticPods, CheckClaim, AdmitPorts and Preemption are required.
 type Config struct {
 	// REST is the API server's own client configuration.
 	REST *rest.Config
@@ -64,9 +64,10 @@ type Config struct {
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
-	// StaticPods and CheckClaim may be nil.
+	// StaticPods, CheckClaim and AdmitPorts may be nil.
 	StaticPods claimprotection.StaticPods
 	CheckClaim binder.ClaimCheck
+	AdmitPorts binder.PortAdmission
 	// Preemption lets a pending pod displace pods of lower priority.
 	Preemption bool
 	// CA is published to pods and signs approved certificate requests.

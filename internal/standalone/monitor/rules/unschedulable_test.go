@@ -9,6 +9,7 @@ func TestUnschedulableHint(t *testing.T) {
 	for message, want := range map[string]string{
 		`resourceclaim "web-gpu": device class gpu.example.com does not exist.`: "deviceClassName",
 		`resourceclaimtemplate "gpu" not found.`:                                "resourceClaims",
+		`(TCP port 80 of the host is already used by Service a/b).`:             "free the port",
 		`resourceclaim "gpu" not found.`:                                        "resourceClaims",
 		`persistentvolumeclaim "data" not found.`:                               "claimName",
 	} {
