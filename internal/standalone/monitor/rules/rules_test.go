@@ -376,12 +376,23 @@ func TestWorkloads(t *testing.T) {
 			[]string{object("networking.k8s.io/v1", "Ingress", "web", "", "spec: {}")},
 			`warning IngressWithoutController Ingress ns/web: Ingress "web" has no controller: no IngressClass exists`,
 		},
+		"an Ingress that leads to missing ports": {
+			[]string{
+				object("networking.k8s.io/v1", "IngressClass", "c", "", "spec: {}"),
+				object("v1", "Service", "web", "", "spec: {ports: [{name: http, port: 80, targetPort: 8080}]}"),
+				object("v1", "Service", "nas", "", "spec: {type: ExternalName, externalName: nas.example.com}"),
+				object("networking.k8s.io/v1", "Ingress", "web", "", `spec: {ingressClassName: c, rules: [{http: {paths: [
+					{backend: {service: {name: web, port: {name: http}}}}, {backend: {service: {name: web, port: {name: htpp}}}},
+					{backend: {service: {name: web, port: {number: 8080}}}}, {backend: {service: {name: nas, port: {number: 5000}}}}]}}]}`),
+			},
+			"warning IngressServiceMissing Ingress ns/web: Service web has no port 8080, and Service web has no port htpp",
+		},
 		"an Ingress that leads to a missing Service": {
 			[]string{
 				object("networking.k8s.io/v1", "IngressClass", "c", "", "spec: {}"),
-				object("v1", "Service", "web", "", "spec: {}"),
+				object("v1", "Service", "web", "", "spec: {ports: [{port: 80}]}"),
 				object("networking.k8s.io/v1", "Ingress", "web", "", `spec: {ingressClassName: c, defaultBackend: {service: {name: gone}}, rules: [{host: a},
-					{http: {paths: [{backend: {service: {name: web}}}, {backend: {service: {name: wbe}}}, {backend: {resource: {name: bucket}}}]}}]}`),
+					{http: {paths: [{backend: {service: {name: web, port: {number: 80}}}}, {backend: {service: {name: wbe}}}, {backend: {resource: {name: bucket}}}]}}]}`),
 			},
 			"warning IngressServiceMissing Ingress ns/web: its namespace has no Service named gone or wbe",
 		},

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -177,35 +178,53 @@ func (e *evaluation) ingressProblems() []health.Problem {
 	return problems
 }
 
-// missingBackends reports the Services that an Ingress leads to and that do not exist.
+// missingBackends reports the Services that an Ingress leads to and that do not exist, and the ports that they lack.
 func (e *evaluation) missingBackends(i *networkingv1.Ingress) []health.Problem {
 	// Without any Service, the dashboard's user may just lack the permission to list them.
 	if len(e.Services) == 0 || e.Now.Sub(i.CreationTimestamp.Time) < applyGrace {
 		return nil
 	}
-	missing := backendServices(i)
-	for _, s := range e.Services {
-		if s.Namespace == i.Namespace {
-			missing.Delete(s.Name)
+	services, ports := sets.New[string](), sets.New[string]()
+	for _, b := range backendServices(i) {
+		found := slices.IndexFunc(e.Services, func(s *v1.Service) bool { return s.Namespace == i.Namespace && s.Name == b.Name })
+		if found < 0 {
+			services.Insert(b.Name)
+		} else if lacksPort(e.Services[found], b.Port) {
+			ports.Insert(fmt.Sprintf("Service %s has no port %s", b.Name, cmp.Or(b.Port.Name, fmt.Sprint(b.Port.Number))))
 		}
 	}
-	if missing.Len() == 0 {
+
+	causes, hint := sets.List(ports), "set the port in the Ingress's backend to the port or the name of an entry in the Service's spec.ports"
+	if services.Len() > 0 {
+		causes = slices.Insert(causes, 0, "its namespace has no Service named "+strings.Join(sets.List(services), " or "))
+		hint = "correct the name in the Ingress's backend, or create the Service"
+	}
+	if len(causes) == 0 {
 		return nil
 	}
 	return []health.Problem{{
 		Code: health.IngressServiceMissing, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
-		Message: "its namespace has no Service named " + strings.Join(sets.List(missing), " or "),
-		Hint:    "correct the name in the Ingress's backend, or create the Service",
+		Message: strings.Join(causes, ", and "), Hint: hint,
 	}}
 }
 
-// backendServices returns the names of the Services that an Ingress leads to.
-func backendServices(i *networkingv1.Ingress) sets.Set[string] {
-	names := sets.New[string]()
+// lacksPort reports whether a Service does not have the port of a backend. An ExternalName passes any number on.
+func lacksPort(s *v1.Service, port networkingv1.ServiceBackendPort) bool {
+	if s.Spec.Type == v1.ServiceTypeExternalName && port.Name == "" {
+		return false
+	}
+	return !slices.ContainsFunc(s.Spec.Ports, func(p v1.ServicePort) bool {
+		return p.Port == port.Number || (port.Name != "" && p.Name == port.Name)
+	})
+}
+
+// backendServices returns the Services that an Ingress leads to.
+func backendServices(i *networkingv1.Ingress) []*networkingv1.IngressServiceBackend {
+	var all []*networkingv1.IngressServiceBackend
 	add := func(b *networkingv1.IngressBackend) {
 		// With this port, AWS's controller reads the name as that of an annotation.
 		if b != nil && b.Service != nil && b.Service.Port.Name != "use-annotation" {
-			names.Insert(b.Service.Name)
+			all = append(all, b.Service)
 		}
 	}
 	add(i.Spec.DefaultBackend)
@@ -214,5 +233,5 @@ func backendServices(i *networkingv1.Ingress) sets.Set[string] {
 			add(&path.Backend)
 		}
 	}
-	return names
+	return all
 }
