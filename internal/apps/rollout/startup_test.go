@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,16 +19,20 @@ func TestRejectedConfigurationIsNoRisk(t *testing.T) {
 		imageID            string
 		ranFor             time.Duration
 		exitCode           int32 // 0 while it runs
+		generated          bool  // whether the edit renames the ConfigMap too, as kustomize does
 		risk               bool
 	}{
-		"it exits at once":       {ranFor: time.Second, exitCode: 1},
-		"it has just started":    {ranFor: time.Second},
-		"it exits later":         {ranFor: time.Minute, exitCode: 1, risk: true},
-		"it runs":                {ranFor: time.Minute, risk: true},
-		"it is killed":           {ranFor: time.Second, exitCode: 137, risk: true},
-		"its tag has moved":      {imageID: "new", ranFor: time.Second, exitCode: 1, risk: true},
-		"another command":        {container: "args: [migrate], ", ranFor: time.Second, exitCode: 1, risk: true},
-		"an earlier new command": {earlier: "args: [migrate], ", ranFor: time.Second, exitCode: 1, risk: true},
+		"generated, and it exits at once": {generated: true, ranFor: time.Second, exitCode: 1},
+		"generated, and it runs":          {generated: true, ranFor: time.Minute, risk: true},
+		"generated, with another command": {generated: true, container: "args: [migrate], ", ranFor: time.Second, exitCode: 1, risk: true},
+		"it exits at once":                {ranFor: time.Second, exitCode: 1},
+		"it has just started":             {ranFor: time.Second},
+		"it exits later":                  {ranFor: time.Minute, exitCode: 1, risk: true},
+		"it runs":                         {ranFor: time.Minute, risk: true},
+		"it is killed":                    {ranFor: time.Second, exitCode: 137, risk: true},
+		"its tag has moved":               {imageID: "new", ranFor: time.Second, exitCode: 1, risk: true},
+		"another command":                 {container: "args: [migrate], ", ranFor: time.Second, exitCode: 1, risk: true},
+		"an earlier new command":          {earlier: "args: [migrate], ", ranFor: time.Second, exitCode: 1, risk: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := podIn("ready", "old", epoch)
@@ -37,7 +42,11 @@ func TestRejectedConfigurationIsNoRisk(t *testing.T) {
 			if tc.earlier != "" {
 				trial = begin(Edit{Before: parse(t, version("", "hello")...), After: before}, nil, "", snapshotOf(1, old, epoch))
 			}
-			edit := Edit{Before: before, After: parse(t, version(tc.earlier+tc.container, "typo")...), RestartOnChange: true}
+			after := strings.Join(version(tc.earlier+tc.container, "typo"), "\n---\n")
+			if tc.generated {
+				after = strings.ReplaceAll(after, "name: settings", "name: settings-5f7b")
+			}
+			edit := Edit{Before: before, After: parse(t, after), RestartOnChange: true}
 			trial = restarted(t, begin(edit, trial, "", snapshotOf(1, old, epoch)))
 
 			now := epoch.Add(tc.ranFor)
