@@ -27,9 +27,9 @@ paused applications are left out, and any invalid manifest is a failure.
 With --commit, the node first fetches its repository until the ref points to that
 commit. Without a name, only the repository's applications then count.
 
-The exit code is 0 if every change is good, 4 if one is not, 124 after the timeout,
-3 if the node is not running, and 1 after another error, such as a later commit
-that has replaced the awaited one.`,
+The states are those of "holdfast status". The exit code is 0 if every application
+is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, and
+1 after another error, such as a later commit that has replaced the awaited one.`,
 		Example: `  cp shop.yaml /var/lib/holdfast/manifests && holdfast wait shop
   holdfast wait --commit "$(git rev-parse HEAD)" --timeout 30m`,
 		ValidArgsFunction: g.completeApplications,
@@ -50,7 +50,11 @@ that has replaced the awaited one.`,
 			if err != nil {
 				return err
 			}
-			if err := nodeview.PrintOutcomes(cmd.OutOrStdout(), result.apps, result.problems, format, time.Now()); err != nil {
+			apps := result.shown
+			if format == cli.JSON || format == cli.YAML {
+				apps = result.apps
+			}
+			if err := nodeview.PrintOutcomes(cmd.OutOrStdout(), apps, result.problems, format, time.Now()); err != nil {
 				return err
 			}
 			for _, p := range result.outdated {

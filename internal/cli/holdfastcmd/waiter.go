@@ -49,8 +49,9 @@ type outcome struct {
 	// changing is set if only a change of an application can end the wait.
 	changing bool
 	failed   bool
-	apps     []control.Application
-	problems []health.Problem
+	// apps are as the node reports them, and shown have the states that "holdfast status" shows.
+	apps, shown []control.Application
+	problems    []health.Problem
 	// outdated are the warnings about pods that have not loaded a change of their configuration.
 	outdated []health.Problem
 }
@@ -224,7 +225,7 @@ func (w *waiter) selected(apps []control.Application) ([]control.Application, er
 
 // evaluate returns the outcome of applications whose changes have ended.
 func (w *waiter) evaluate(report *control.Report, apps []control.Application) outcome {
-	o := outcome{apps: apps}
+	o := outcome{apps: apps, shown: appstatus.AsShown(report, apps)}
 	if len(w.names) == 0 {
 		o.problems = w.sourceProblems(report)
 		o.failed = len(o.problems) > 0
@@ -244,10 +245,13 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 		case appstatus.ChangeFailed(app):
 			o.failed = true
 			o.problems = health.Join(details.Problems, o.problems)
-		case len(w.names) > 0:
+		case len(w.names) > 0 && len(details.Unready()) > 0:
 			for _, workload := range details.Unready() {
 				unready = append(unready, workload.String()+" is not ready")
 			}
+		case details.State() == appstatus.Degraded && len(details.Problems) > 0: // As in "holdfast status", a silenced error is no failure.
+			o.failed = true
+			o.problems = health.Join(details.Problems, o.problems)
 		}
 	}
 	if !o.failed {

@@ -92,6 +92,9 @@ func TestWait(t *testing.T) {
 	}
 	noWorkload := func(r *control.Report) { r.Workloads = nil }
 	invalidFile := func(r *control.Report) { r.Sources[0].Problems = []health.Problem{{File: "git:new.yaml"}} }
+	broken := []health.Problem{{Severity: health.Error, Object: health.ParseObject("Deployment a/web")}}
+	degraded := func(r *control.Report) { r.Problems = broken }
+	silenced := func(r *control.Report) { r.Silenced = broken }
 	rejectsB := func(r *control.Report) { r.Sources[0].Repository.Rejected = &control.Commit{Name: "b"} }
 	localFailure := func(r *control.Report) {
 		r.Applications = append(r.Applications, control.Application{Name: "wiki", State: "Failed", Files: []string{"wiki.yaml"}})
@@ -111,6 +114,10 @@ func TestWait(t *testing.T) {
 		{"stopped and named", "shop", "", reports{at("a", "Stopped", noWorkload)}, exitProblems},
 		{"starts", "app/shop", "", reports{at("a", "Good", noWorkload), at("a", "Good")}, 0},
 		{"never starts", "shop", "", reports{at("a", "Good", noWorkload)}, exitTimeout},
+		{"degraded", "", "", reports{at("a", "Good", degraded)}, exitProblems},
+		{"degraded and named", "shop", "", reports{at("a", "Good", degraded)}, exitProblems},
+		{"degraded until it starts", "shop", "", reports{at("a", "Good", degraded, noWorkload), at("a", "Good")}, 0},
+		{"a silenced error", "shop", "", reports{at("a", "Good", silenced)}, 0},
 		{"invalid file", "", "", reports{at("a", "Good", invalidFile)}, exitProblems},
 		{"failures of others", "shop", "", reports{at("a", "Good", invalidFile, localFailure)}, 0},
 		{"commit repairs", "", "b", reports{at("a", "Held"), at("b1", "OnTrial"), at("b1", "Good", localFailure)}, 0},

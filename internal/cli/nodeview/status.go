@@ -45,6 +45,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	}
 	printVerdict(w, r, format, width, now)
 
+	apps := appstatus.AsShown(r, r.Applications)
 	if format != cli.Wide {
 		r = abridged(*r)
 	}
@@ -57,7 +58,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, r.Problems, now) }},
 		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
 		{repository >= 0, func(w io.Writer) error {
-			printRevisions(w, r.Sources[repository], r.Applications, now)
+			printRevisions(w, r.Sources[repository], apps, now)
 			return nil
 		}},
 		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},

@@ -23,9 +23,27 @@ const (
 	Stopped     = "Stopped"
 )
 
-// Degraded replaces Good in a Summary while the application has an error. Good only says that its
+// Degraded replaces Good in [Details.State] while the application has an error. Good only says that its
 // revision has once worked.
 const Degraded = "Degraded"
+
+// State returns the state that the commands and the dashboard show.
+func (d Details) State() string {
+	if d.Application.State == Good && slices.ContainsFunc(slices.Concat(d.Problems, d.Silenced), health.Problem.IsError) {
+		return Degraded
+	}
+	return d.Application.State
+}
+
+// AsShown returns a copy of apps in which each has its [Details.State]. It is not for JSON, whose readers know no
+// state Degraded.
+func AsShown(r *control.Report, apps []control.Application) []control.Application {
+	shown := slices.Clone(apps)
+	for i, app := range apps {
+		shown[i].State = Of(r, app).State()
+	}
+	return shown
+}
 
 // A Summary is an application's row in "holdfast status" and in the dashboard.
 type Summary struct {
@@ -62,11 +80,7 @@ func Summarize(r *control.Report) []Summary {
 // Summary returns the application's row.
 func (d Details) Summary() Summary {
 	app := d.Application
-	s := Summary{Name: app.Name, State: app.State, Revision: app.Revision, Workloads: app.Workloads, Addresses: d.addresses(), Backup: d.backup()}
-	if app.State == Good && slices.ContainsFunc(slices.Concat(d.Problems, d.Silenced), health.Problem.IsError) {
-		s.State = Degraded
-	}
-
+	s := Summary{Name: app.Name, State: d.State(), Revision: app.Revision, Workloads: app.Workloads, Addresses: d.addresses(), Backup: d.backup()}
 	for _, w := range d.Workloads {
 		if !isBatch(w.Kind) {
 			s.Ready += min(w.Ready, w.Desired) // The surge of one workload must not hide the outage of another.
