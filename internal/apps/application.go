@@ -86,6 +86,13 @@ func (a *application) mayChangeSoon() bool {
 
 func (a *application) observeSoon() { a.observeAt = time.Now() }
 
+// observeIfFailed observes a failed trial ahead of its time, because its pods may have become ready.
+func (a *application) observeIfFailed() {
+	if a.Phase == revision.Failed {
+		a.observeSoon()
+	}
+}
+
 // observeLater schedules an observation unless one is scheduled.
 func (a *application) observeLater() {
 	if a.observeAt.IsZero() {
@@ -283,7 +290,11 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 			a.Trial.Watch(a.objects) // a first revision is not rendered in advance
 		}
 		a.Trial.Follow(c.users(a))
-		a.verdict = c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)
+		verdict, err := c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)
+		if err != nil {
+			return err
+		}
+		a.verdict = verdict
 		a.observeAt = time.Now().Add(a.Trial.Interval())
 	case a.Phase == revision.RollingBack:
 		a.observeAt = time.Now().Add(rollout.PollInterval)

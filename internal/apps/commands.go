@@ -62,7 +62,10 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 	if err := c.cfg.Rescan(ctx); err != nil {
 		return nil, err
 	}
-	err := c.call(ctx, func(context.Context) error { return nil })
+	err := c.call(ctx, func(context.Context) error {
+		c.each((*application).observeIfFailed)
+		return nil
+	})
 	return c.Applications(), err
 }
 

@@ -3,6 +3,7 @@ package apps
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,6 +25,28 @@ import (
 
 // Applications returns the applications as of the last round, sorted by name. It never blocks.
 func (c *Controller) Applications() []control.Application { return *c.views.Load() }
+
+// Refresh makes [Controller.Applications] current if one of them has failed. A failed application is observed
+// rarely, so it may have recovered. Refresh returns early if ctx is done.
+func (c *Controller) Refresh(ctx context.Context) {
+	if !slices.ContainsFunc(c.Applications(), func(view control.Application) bool { return view.State == string(revision.Failed) }) {
+		return
+	}
+	done := make(chan struct{})
+	observe := func(ctx context.Context) {
+		defer close(done)
+		c.each((*application).observeIfFailed)
+		_ = c.round(ctx) // Run follows with a round of its own, which reports any error that persists.
+	}
+	select {
+	case c.calls <- observe:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
 
 // report publishes the state and the problems of every application.
 func (c *Controller) report() {

@@ -245,6 +245,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 			return err
 		}
 		p.edit.Others = c.objectsOfOthers(a)
+		p.edit.Listening = a.Listening
 		p.edit.Since = a.ReturnedAt
 		if a.Phase == revision.RollingBack {
 			p.edit.Since = time.Now()

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 )
 
 // newCluster returns the access to the node with which edits of manifests are checked before they are
@@ -24,6 +25,7 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 		DryRun:         s.objects.DryRun,
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		PortConflicts:  s.ports.Conflicts,
+		Accepts:        portcheck.Accepts,
 		Shortage:       api.Shortage,
 		HiddenData:     s.hiddenData,
 		LogTail: func(ctx context.Context, p health.Problem) string {

@@ -33,6 +33,8 @@ import (
 const (
 	// evaluationTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
 	evaluationTimeout = 3 * time.Second
+	// refreshTimeout bounds the wait for the current state of failed applications.
+	refreshTimeout = time.Second
 	// logTimeout and maxLogs bound the reading of crashed containers' logs for a report.
 	logTimeout = 2 * time.Second
 	maxLogs    = 20

@@ -127,6 +127,10 @@ func (e *environment) rebootProblems() []health.Problem {
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	// The phase is read first, because the node may become ready during the evaluation.
 	phase := n.monitor.Phase()
+	refreshCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	n.sources.apps.Refresh(refreshCtx)
+
 	r := n.report(ctx)
 	objects, problems := n.evaluate(ctx, r)
 	problems = n.monitor.Record(ctx, phase, problems)

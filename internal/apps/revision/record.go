@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -63,6 +64,8 @@ type Record struct {
 	ReturnedAt time.Time `json:"returnedAt,omitzero"`
 	// RejectedImages has, for each tag, the digests that were rolled back since its last good update.
 	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
+	// Listening are the workloads that accepted connections at the end of their last good trial.
+	Listening []health.Object `json:"listening,omitempty"`
 	// Repair is set from a pause until nothing is left of what kubectl has changed during it.
 	Repair *Repair `json:"repair,omitempty"`
 	// RemovedAt is when the application's files were removed, or zero if it has files.
@@ -156,6 +159,9 @@ func (r *Record) Accept() {
 		for tag := range movedTags(r.Fallback, r.Active) {
 			r.setRejected(tag, nil)
 		}
+	}
+	if r.Trial != nil {
+		r.Listening = r.Trial.Listening(r.Listening)
 	}
 	r.Active.Adopted = nil
 	r.Trial = nil

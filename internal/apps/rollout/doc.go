@@ -14,10 +14,11 @@
 //	trial.go, data.go     what a rollout must remember; the rule that protects data
 //	baseline.go           the crashes from before an edit; manual.go: what commands have done to a workload
 //	verdict.go            the clocks that separate a failure from a slow start
+//	listening.go          the pods that are ready, but no longer accept connections
 //	reconfigure.go        the pods that an edited ConfigMap or Secret replaces
 //	restore.go            what a rollback leaves as it is, and what is pruned early
 //
 // The other files read the API through a [Cluster]. Only sweep.go writes to it.
 //
-// The package starts no goroutine. A Cluster is safe for concurrent use, and a Trial is not.
+// The package starts goroutines only to connect to pods. A Cluster is safe for concurrent use, and a Trial is not.
 package rollout

@@ -35,6 +35,9 @@ type Edit struct {
 	// PausedAt is the start of a pause whose changes may still be in effect, or zero.
 	PausedAt time.Time
 
+	// Listening are the workloads that accepted connections at the last good revision; see [Trial.Listening].
+	Listening []health.Object
+
 	// Rendered are the objects that a chart has rendered, and Helm applies.
 	Rendered sets.Set[manifest.Key]
 	// Hook names a hook with containers that the edit runs.

@@ -91,15 +91,20 @@ func TestEditThatLosesTheRaceForAPortFails(t *testing.T) {
 	trial, err := withHolders(nil).Begin(t.Context(), edit, nil, s)
 	testkit.Must(t, err)
 
-	cluster := withHolders(parse(t, loadBalancer("news", "80", "")))
-	if got := cluster.Observe(t.Context(), trial, s, Progress{}); got != Pending {
+	observe := func(holders ...string) Verdict {
+		verdict, err := withHolders(parse(t, holders...)).Observe(t.Context(), trial, s, Progress{})
+		testkit.Must(t, err)
+		return verdict
+	}
+	news := loadBalancer("news", "80", "")
+	if got := observe(news); got != Pending {
 		t.Errorf("got the verdict %v at once, although the holder may be about to release the port", got)
 	}
 	s.now = s.now.Add(rejectionGrace)
-	if got := cluster.Observe(t.Context(), trial, s, Progress{}); got != Failed || !strings.Contains(trial.Failure.Message, "used by Service default/news") {
+	if got := observe(news); got != Failed || !strings.Contains(trial.Failure.Message, "used by Service default/news") {
 		t.Errorf("got the verdict %v and %v, want the conflict", got, trial.Failure)
 	}
-	if got := withHolders(nil).Observe(t.Context(), trial, s, Progress{}); got != Succeeded {
+	if got := observe(); got != Succeeded {
 		t.Errorf("got the verdict %v after the port's release", got)
 	}
 }

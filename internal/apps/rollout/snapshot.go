@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -27,6 +28,8 @@ type Cluster struct {
 	NoLoadBalancer bool
 	// PortConflicts returns why some requests for ports of the host would not be granted now. If it is nil, all would.
 	PortConflicts func(context.Context, []hostport.Request) ([]hostport.Conflict, error)
+	// Accepts reports whether a pod accepts a TCP connection. If it is nil, no pod is probed.
+	Accepts func(context.Context, netip.AddrPort) bool
 	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.

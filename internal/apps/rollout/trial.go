@@ -61,6 +61,8 @@ type Member struct {
 	Starts map[string]int32 `json:"starts,omitempty"`
 	// WasFailing is set if the workload kept crashing under the last good revision too.
 	WasFailing bool `json:"wasFailing,omitempty"`
+	// Listened is set if the workload accepted connections before the edit, and must therefore do so again.
+	Listened bool `json:"listened,omitempty"`
 	// Config is set if the edit has changed a ConfigMap or Secret that the pods use.
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
@@ -76,6 +78,9 @@ type Member struct {
 	// changing is [User.Changing].
 	changing bool
 	clocks   clocks
+	// accepts is whether a new pod accepted a connection at the last observation. refusal is set if one had to.
+	accepts bool
+	refusal *symptom
 }
 
 // A Failure is why a rollout has failed.
@@ -97,6 +102,9 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, previous *Trial, s *Snapsho
 	}
 	t := begin(e, previous, storage, s)
 	t.Ports = c.watchedPorts(e, previous)
+	if err := c.noteListeners(ctx, t, e, s); err != nil {
+		return nil, err
+	}
 	return t, nil
 }
 
@@ -183,7 +191,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 

@@ -57,7 +57,10 @@ type Progress struct {
 }
 
 // Observe brings a trial up to date, and returns its verdict.
-func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress) Verdict {
+func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress) (Verdict, error) {
+	if err := c.observeListeners(ctx, t, s); err != nil {
+		return Pending, err
+	}
 	if p == (Progress{}) {
 		p.Rejection = c.portFailure(ctx, t)
 	}
@@ -67,7 +70,7 @@ func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress
 		// The log is saved now, because a rollback deletes the pod.
 		f.Log.Tail = c.LogTail(ctx, health.Problem{Object: f.Object, Pod: f.Pod, Log: f.Log})
 	}
-	return verdict
+	return verdict, nil
 }
 
 // Interval returns the time until the trial should be observed again.
@@ -88,7 +91,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	for m, w := range t.servers(s) {
 		watched++
 		ready = ready && m.isReady(w)
-		if countReady(w.pods()) == 0 {
+		if countReady(w.pods()) == 0 || (m.refusal != nil && countReady(w.previous) == 0) {
 			t.Seamless = false
 		}
 		if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
@@ -121,6 +124,9 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		// The settleTime begins now, and begins again after each restart of a container.
 		t.readySince = s.now
 		t.restarts = restarts
+		if !crashed {
+			t.Failure = nil // only a container that crashes can be ready between two failures
+		}
 	case s.now.Sub(t.readySince) >= settleTime:
 		return Succeeded
 	case s.now.Sub(t.readySince) >= flickerTime:
@@ -184,7 +190,8 @@ func (t *Trial) awaitsSibling(m *Member, w *workload, s *Snapshot) bool {
 // hasStartingPod reports whether a workload is not ready, although nothing of it has failed.
 func (t *Trial) hasStartingPod(s *Snapshot) bool {
 	for m, w := range t.servers(s) {
-		if !m.isReady(w) && slices.ContainsFunc(w.current, isUnready) && !w.hasCrashed() && s.symptomOf(w).state == starting {
+		isStarting := m.refusal != nil || slices.ContainsFunc(w.current, isUnready)
+		if !m.isReady(w) && isStarting && !w.hasCrashed() && s.symptomOf(w).state == starting {
 			return true
 		}
 	}
@@ -200,7 +207,7 @@ func (w *workload) hasCrashed() bool {
 // autoscaler adds more replicas than fit, the edit is still good. A DaemonSet whose template no longer
 // matches the node desires no pod, but counts as not ready.
 func (m *Member) isReady(w *workload) bool {
-	if w.stale || (w.excluded && m.Ready > 0) {
+	if w.stale || m.refusal != nil || (w.excluded && m.Ready > 0) {
 		return false
 	}
 	needed := min(max(m.Ready, 1), w.desired)
@@ -211,11 +218,14 @@ func (m *Member) isReady(w *workload) bool {
 	return readyPods(w) >= needed
 }
 
-func readyPods(w *workload) int32 {
+func readyPods(w *workload) int32 { return countReady(w.onTrial()) }
+
+// onTrial returns the pods by which an edit is judged.
+func (w *workload) onTrial() []*v1.Pod {
 	if w.manual {
-		return countReady(w.pods())
+		return w.pods()
 	}
-	return countReady(w.current)
+	return w.current
 }
 
 // observe advances the clocks of one workload, and returns its failure or nil. timeout is the trial's Timeout.
@@ -237,6 +247,9 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	}
 
 	found := s.symptomOf(w)
+	if m.refusal != nil && found.state == starting {
+		found = *m.refusal
+	}
 	if found.runs > 0 && found.runs <= m.Starts[found.container] {
 		return nil // the container is in the backoff of an earlier version, and has yet to run this one
 	}

@@ -105,6 +105,17 @@ func runTrial(trial *Trial, phases []phase) string {
 	return "pending"
 }
 
+func TestFailureEndsWhenThePodsAreReady(t *testing.T) {
+	for state, want := range map[string]Verdict{"no-image": Pending, "crashing": Failed} {
+		edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
+		trial := begin(edit, nil, "", snapshotOf(1, podIn("ready", "old", epoch), epoch))
+		runTrial(trial, []phase{{state, time.Hour, ""}})
+		if got := trial.observe(phase{state: "ready"}.snapshot(epoch.Add(2*time.Minute)), Progress{}); got != want {
+			t.Errorf("ready after %s: got the verdict %v, want %v", state, got, want)
+		}
+	}
+}
+
 func TestDaemonSetThatMatchesNoNode(t *testing.T) {
 	for name, tc := range map[string]struct {
 		before string

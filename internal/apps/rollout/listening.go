@@ -1,0 +1,175 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// A pod without a readiness probe is ready even if its program keeps crashing under a supervisor, such as s6. So
+// a workload that has accepted connections before an edit is not ready for the trial until it accepts one again.
+// Any of its ports will do, because the edit may have moved a port or turned a feature off.
+
+// connectTimeout bounds the connections of one observation. On the node's own bridge, only a firewall delays one.
+const connectTimeout = time.Second
+
+// A target is a TCP port of a pod to which a Service or a hostPort leads.
+type target struct {
+	pod *v1.Pod
+	// port is as written. number is 0 if the pod has no port of that name.
+	port   intstr.IntOrString
+	number int32
+	// container declares the port, or else is the pod's first.
+	container string
+}
+
+// targetsOf returns the targets in the ready ones among pods.
+func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
+	var targets []target
+	for _, pod := range pods {
+		if !isReady(pod) {
+			continue
+		}
+		for _, s := range services {
+			if s.Namespace != pod.Namespace || len(s.Spec.Selector) == 0 || !labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+				continue
+			}
+			for _, p := range s.Spec.Ports {
+				if p.Protocol == v1.ProtocolTCP {
+					targets = append(targets, newTarget(pod, p.TargetPort))
+				}
+			}
+		}
+		for _, c := range pod.Spec.Containers {
+			for _, p := range c.Ports {
+				if p.HostPort != 0 && p.Protocol == v1.ProtocolTCP {
+					targets = append(targets, newTarget(pod, intstr.FromInt32(p.ContainerPort)))
+				}
+			}
+		}
+	}
+	return targets
+}
+
+func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
+	t := target{pod: pod, port: port, number: port.IntVal, container: pod.Spec.Containers[0].Name}
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		for _, p := range c.Ports {
+			if port == intstr.FromString(p.Name) || port == intstr.FromInt32(p.ContainerPort) {
+				t.number, t.container = p.ContainerPort, c.Name
+				return t
+			}
+		}
+	}
+	return t
+}
+
+// refusal returns the symptom of a workload none of whose targets accepts connections.
+func (t target) refusal() *symptom {
+	message := fmt.Sprintf("container %s runs, but no longer accepts connections on TCP port %d", t.container, t.number)
+	if t.number == 0 {
+		message = fmt.Sprintf("its pods have no port named %q, which their Service needs", t.port.StrVal)
+	}
+	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: t.container}}
+}
+
+// A probe is the result of connecting to the targets of a workload.
+type probe struct {
+	targets  []target
+	accepted atomic.Bool
+}
+
+// probe connects to the targets of each member. podsOf chooses the pods of a workload.
+func (c *Cluster) probe(ctx context.Context, members []*Member, s *Snapshot, podsOf func(*workload) []*v1.Pod) (map[*Member]*probe, error) {
+	if c.Accepts == nil || len(members) == 0 {
+		return nil, nil
+	}
+	services, err := c.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list Services: %w", err)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	var connections sync.WaitGroup
+	defer connections.Wait()
+	probes := map[*Member]*probe{}
+	for _, m := range members {
+		p := &probe{targets: targetsOf(podsOf(cmp.Or(s.workloads[m.Object], &workload{})), services.Items)}
+		probes[m] = p
+		for _, address := range addressesOf(p.targets) {
+			connections.Go(func() {
+				if c.Accepts(ctx, address) {
+					p.accepted.Store(true)
+				}
+			})
+		}
+	}
+	return probes, nil
+}
+
+func addressesOf(targets []target) []netip.AddrPort {
+	var addresses []netip.AddrPort
+	for _, t := range targets {
+		for _, ip := range t.pod.Status.PodIPs {
+			if addr, err := netip.ParseAddr(ip.IP); err == nil && t.number != 0 {
+				addresses = append(addresses, netip.AddrPortFrom(addr, uint16(t.number)))
+			}
+		}
+	}
+	slices.SortFunc(addresses, netip.AddrPort.Compare)
+	return slices.Compact(addresses)
+}
+
+// noteListeners records which servers accept connections before an edit, or did so at the last good revision.
+func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapshot) error {
+	probes, err := c.probe(ctx, t.serverMembers(), s, (*workload).pods)
+	for m, p := range probes {
+		// A new workload may have the name of one that was removed.
+		existed := slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return ObjectOf(d.Key) == m.Object })
+		m.Listened = m.Listened || p.accepted.Load() || (existed && slices.Contains(e.Listening, m.Object))
+	}
+	return err
+}
+
+// observeListeners finds the servers whose ready pods no longer accept connections.
+func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) error {
+	probes, err := c.probe(ctx, t.serverMembers(), s, (*workload).onTrial)
+	for m, p := range probes {
+		m.accepts = p.accepted.Load()
+		m.refusal = nil
+		if m.Listened && !m.accepts && len(p.targets) > 0 {
+			m.refusal = p.targets[0].refusal()
+		}
+	}
+	return err
+}
+
+func (t *Trial) serverMembers() []*Member {
+	return slices.DeleteFunc(slices.Clone(t.Members), func(m *Member) bool { return m.Object.Kind == kindJob || m.Object.Kind == kindCronJob })
+}
+
+// Listening returns the workloads that accept connections once the trial has succeeded. earlier are those from
+// before the trial.
+func (t *Trial) Listening(earlier []health.Object) []health.Object {
+	listening := slices.DeleteFunc(slices.Clone(earlier), func(o health.Object) bool { return t.find(o) != nil })
+	for _, m := range t.Members {
+		if m.accepts && !m.Foreign {
+			listening = append(listening, m.Object)
+		}
+	}
+	return listening
+}

@@ -1,0 +1,83 @@
+package rollout
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
+	const oldIP, newIP = "10.0.0.1", "10.0.0.2"
+	pod := func(name, ip, portName string) *v1.Pod {
+		p := podIn("ready", name, epoch)
+		p.Spec.Containers = []v1.Container{{Name: "sidecar"}, {Name: "c", Ports: []v1.ContainerPort{{Name: portName, ContainerPort: 80}}}}
+		p.Status.PodIPs = []v1.PodIP{{IP: ip}}
+		return p
+	}
+	service := &v1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: v1.ServiceSpec{
+		Selector: map[string]string{"app": "web"},
+		Ports:    []v1.ServicePort{{Protocol: v1.ProtocolTCP, TargetPort: intstr.FromString("http")}, {Protocol: v1.ProtocolTCP, TargetPort: intstr.FromInt32(81)}},
+	}}
+	const refuses = "no progress for 10m0s: container c runs, but no longer accepts connections on TCP port 80: the log of c"
+
+	for name, tc := range map[string]struct {
+		open      []string
+		opensIn   time.Duration // when the new pod's ports open
+		recorded  []health.Object
+		portName  string
+		want      string
+		listening bool
+	}{
+		"it listens again":       {open: []string{oldIP + ":80", newIP + ":80"}, portName: "http", listening: true},
+		"on another port":        {open: []string{oldIP + ":80", newIP + ":81"}, portName: "http", listening: true},
+		"after a slow migration": {open: []string{oldIP + ":80", newIP + ":80"}, opensIn: 9 * time.Minute, portName: "http", listening: true},
+		"it never listened":      {portName: "http"},
+		"it no longer listens":   {open: []string{oldIP + ":80"}, portName: "http", want: refuses},
+		"the old pod was down":   {recorded: []health.Object{webObject}, portName: "http", want: refuses},
+		"its port is renamed":    {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			now := epoch
+			c := &Cluster{
+				Client:  fake.NewClientset(service),
+				LogTail: func(_ context.Context, p health.Problem) string { return "the log of " + p.Log.Container },
+				Accepts: func(_ context.Context, address netip.AddrPort) bool {
+					return slices.Contains(tc.open, address.String()) && (address.Addr().String() == oldIP || now.Sub(epoch) >= tc.opensIn)
+				},
+			}
+			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", "")), Listening: tc.recorded}
+			trial, err := c.Begin(t.Context(), edit, nil, snapshotOf(1, pod("old", oldIP, "http"), now))
+			testkit.Must(t, err)
+			trial = restarted(t, trial)
+
+			for verdict := Pending; verdict == Pending; now = now.Add(SlowPollInterval) {
+				verdict, err = c.Observe(t.Context(), trial, snapshotOf(2, pod("new", newIP, tc.portName), now), Progress{})
+				testkit.Must(t, err)
+			}
+			got := ""
+			if f := trial.Failure; f != nil {
+				got = f.Message + ": " + f.Log.Tail
+			}
+			if !strings.HasPrefix(got, tc.want) || (got == "") != (tc.want == "") {
+				t.Errorf("got the failure %q, want %q", got, tc.want)
+			}
+			if got != "" && (trial.Healthy || trial.Seamless) {
+				t.Errorf("a trial without a serving pod counts as healthy or seamless: %+v", trial)
+			}
+			if got := trial.Listening(nil); (len(got) > 0) != tc.listening {
+				t.Errorf("got the listening workloads %v, want one: %v", got, tc.listening)
+			}
+		})
+	}
+}
