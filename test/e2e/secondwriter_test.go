@@ -133,7 +133,7 @@ func TestUpgradeAdoptsOneWriter(t *testing.T) {
 			forEachRelease(t, func(t *testing.T, released string) {
 				dir := t.TempDir()
 				n := newIsolatedHost(t).newNode(t)
-				n.mustShell(released + " up --detach")
+				n.mustShell(released + " up --detach --node-name edge-1")
 				in := n.openInstance()
 				n.instances[in.ID] = in
 				write := func(replicas int) {
