@@ -16,13 +16,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-)
-
-const (
-	initialBackoff = 2 * time.Second
-	maxBackoff     = 5 * time.Minute // the same limit as for the pulls of a starting container
 )
 
 // Config configures a Gate.
@@ -157,7 +152,7 @@ func (g *Gate) pullAll(ctx context.Context, p *pull) {
 			case <-ctx.Done():
 				return
 			case <-p.retry:
-			case <-time.After(retry.Backoff(failures, initialBackoff, maxBackoff)):
+			case <-time.After(pullerror.Backoff(failures, err)):
 			}
 		}
 	}

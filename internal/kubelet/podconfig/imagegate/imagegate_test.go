@@ -65,7 +65,7 @@ func TestGate(t *testing.T) {
 		<-cancelled
 
 		present.Store("v2", true)
-		time.Sleep(initialBackoff)
+		time.Sleep(2 * time.Second) // the longest first backoff
 		expect("spec.containers[1].image: not found", "v2", "v3")
 
 		<-g.Changed()

@@ -5,13 +5,12 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -50,7 +49,7 @@ func (r *run) history(st start) history {
 //
 //   - The container has run.
 //   - The image is pinned, as images from archives are.
-//   - The registry is unreachable and the pod has a controller, which replaces its pods at a reboot.
+//   - The registry has not rejected the pull.
 func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, pullErr error) *runtimeapi.Image {
 	if !p.fallback || q.noFallback || q.policy != v1.PullAlways {
 		return nil
@@ -66,18 +65,9 @@ func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.I
 	if named == nil {
 		return nil
 	}
-	ownedAndUnreachable := metav1.GetControllerOfNoCopy(q.pod) != nil && unreachable(pullErr)
-	eligible := q.past.ran || named.GetPinned() || ownedAndUnreachable
+	eligible := q.past.ran || named.GetPinned() || !pullerror.IsRejection(pullErr)
 	if eligible && p.authorizer.allows(q, named) {
 		return named
 	}
 	return nil
-}
-
-// unreachable reports whether a pull failed without a verdict from the registry. The CRI carries
-// only the runtime's message.
-func unreachable(err error) bool {
-	symptoms := []string{"failed to do request", "dial tcp", "502 Bad Gateway", "503 Service Unavailable", "504 Gateway"}
-	return errors.Is(err, observed.ErrRegistryUnavailable) ||
-		slices.ContainsFunc(symptoms, func(s string) bool { return strings.Contains(err.Error(), s) })
 }

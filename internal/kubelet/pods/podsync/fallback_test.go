@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
@@ -57,15 +56,18 @@ func TestNoFallbackByDefault(t *testing.T) {
 func TestFallbackOfANewPod(t *testing.T) {
 	denied := errors.New("401 Unauthorized")
 	for name, test := range map[string]struct {
-		pinned, owned, verify bool
-		err                   error
-		starts                bool
+		pinned, verify bool
+		err            error
+		starts         bool
 	}{
-		"a bare pod":                     {err: errNoRoute},
-		"an archive's image":             {pinned: true, err: denied, starts: true},
-		"a controller's pod":             {owned: true, err: errNoRoute, starts: true},
-		"a controller's pod, denied":     {owned: true, err: denied},
-		"a controller's pod, unverified": {owned: true, verify: true, err: errNoRoute},
+		"no route":           {err: errNoRoute, starts: true},
+		"a rate limit":       {err: errors.New("429 Too Many Requests"), starts: true},
+		"a server error":     {err: errors.New("500 Internal Server Error"), starts: true},
+		"denied":             {err: denied},
+		"forbidden":          {err: errors.New("403 Forbidden")},
+		"a deleted tag":      {err: errors.New(latest + ": not found")},
+		"an archive's image": {pinned: true, err: denied, starts: true},
+		"unverified":         {verify: true, err: errNoRoute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, func(c *Config) {
@@ -77,7 +79,6 @@ func TestFallbackOfANewPod(t *testing.T) {
 			w.fake.AddImage(latest, func(i *runtimeapi.Image) { i.Pinned = test.pinned })
 			w.fake.Fail("PullImage", test.err)
 			w.main().Image = latest
-			w.pod.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Controller: &test.owned}}
 			w.mustSync()
 			if test.starts {
 				w.wantRunning("main")

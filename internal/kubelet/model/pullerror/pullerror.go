@@ -1,0 +1,56 @@
+// Package pullerror decides what follows from a failed image pull. The CRI carries only the runtime's
+// message, so the functions match the messages of containerd and CRI-O.
+package pullerror
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// rejection matches the status codes 401, 403 and 404, and the words into which the runtimes translate them.
+var rejection = regexp.MustCompile(`(?m)(^| )40[134] [A-Z(]|[: ] ?not found($|[;: ])|authorization failed|access denied|(manifest|name) unknown| (unauthorized|denied): `)
+
+// IsRejection reports whether the registry has responded with 401, 403 or 404. Any other failure says
+// nothing about the image, or about the pod's right to use it.
+func IsRejection(err error) bool {
+	// With mirrors, a standalone node appends the failure of each endpoint, and the registry's own is the last.
+	// containerd prefers a mirror's 404 to the failure of a registry that it could not reach.
+	message, endpoints, hasMirrors := strings.Cut(err.Error(), "; endpoints: ")
+	if !rejection.MatchString(message) {
+		return false
+	}
+	failures := strings.Split(endpoints, "; ")
+	return !hasMirrors || rejection.MatchString(failures[len(failures)-1])
+}
+
+const (
+	minBackoff = 2 * time.Second
+	// maxBackoff is also the limit for the pulls of a starting container.
+	maxBackoff = 5 * time.Minute
+	// maxMeteredBackoff allows at most 22 attempts in six hours, in which Docker Hub grants 100 anonymous pulls.
+	maxMeteredBackoff = time.Hour
+)
+
+// Backoff returns the delay after the given failed attempt, counted from 1, to pull an image that no
+// container waits for. The delay grows longer if the registry may have counted the attempt against a rate limit.
+func Backoff(attempt int, err error) time.Duration {
+	limit := maxMeteredBackoff
+	if isUnmetered(err) {
+		limit = maxBackoff
+	}
+	return retry.JitteredBackoff(attempt, minBackoff, limit)
+}
+
+// isUnmetered reports whether a pull has failed before it reached a registry, or because of the network.
+func isUnmetered(err error) bool {
+	symptoms := []string{
+		"are never pulled", "pull policy of Never",
+		"failed to do request", "dial tcp", "the registry is unavailable",
+		"read tcp", "unexpected EOF", "context canceled",
+	}
+	return slices.ContainsFunc(symptoms, func(s string) bool { return strings.Contains(err.Error(), s) })
+}

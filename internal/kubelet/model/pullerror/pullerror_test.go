@@ -1,0 +1,65 @@
+package pullerror
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+const (
+	resolving   = `pull "reg.example/app:1": rpc error: code = Unknown desc = failed to resolve reference "reg.example/app:1": `
+	status      = resolving + "unexpected status from HEAD request to https://reg.example/v2/app/manifests/1: "
+	notFound    = resolving + "reg.example/app:1: not found"
+	unreachable = resolving + `failed to do request: Head "https://reg.example:404/v2/app/manifests/1": dial tcp 192.0.2.1:404: connect: connection refused`
+	interrupted = "failed to copy: read tcp 192.0.2.2:401->192.0.2.1:443: read: connection reset by peer"
+)
+
+func TestIsRejection(t *testing.T) {
+	for message, want := range map[string]bool{
+		status + "401 Unauthorized": true,
+		status + "403 Forbidden":    true,
+		notFound:                    true,
+		resolving + "pull access denied, repository does not exist or may require authorization: authorization failed: no basic auth credentials": true,
+		"reading manifest 1 in reg.example/app: manifest unknown":                                                                                 true,
+		"reading manifest 1 in reg.example/app: unauthorized: login is missing":                                                                   true,
+
+		status + "429 Too Many Requests":      false,
+		status + "500 Internal Server Error":  false,
+		status + "503 Service Unavailable":    false,
+		unreachable:                           false,
+		interrupted:                           false,
+		"open /etc/ca.pem: permission denied": false,
+
+		notFound + "; endpoints: mirror.example: 500 Internal Server Error; reg.example: 404 Not Found":                true,
+		notFound + "; endpoints: mirror.example: 404 Not Found; reg.example: connect: connection refused":              false,
+		status + "429 Too Many Requests; endpoints: mirror.example: 404 Not Found; reg.example: 429 Too Many Requests": false,
+		interrupted + "; endpoints: mirror.example: 404 Not Found":                                                     false,
+	} {
+		if got := IsRejection(errors.New(message)); got != want {
+			t.Errorf("%s: got %t, want %t", message, got, want)
+		}
+	}
+}
+
+func TestBackoffSparesTheRateLimit(t *testing.T) {
+	const window, allowance = 6 * time.Hour, 100
+	for _, message := range []string{notFound, status + "429 Too Many Requests", "no match for platform in manifest: not found"} {
+		for range 1000 { // The delays are random.
+			attempts := 0
+			for elapsed := time.Duration(0); elapsed <= window; elapsed += Backoff(attempts, errors.New(message)) {
+				attempts++
+			}
+			if attempts >= allowance/4 {
+				t.Fatalf("%s: got %d attempts in %v", message, attempts, window)
+			}
+		}
+	}
+}
+
+func TestBackoffStaysShortWithoutARegistry(t *testing.T) {
+	for _, message := range []string{unreachable, interrupted, `Container image "app:1" is not present with pull policy of Never`} {
+		if got := Backoff(100, errors.New(message)); got > maxBackoff {
+			t.Errorf("%s: got %v, want at most %v", message, got, maxBackoff)
+		}
+	}
+}
