@@ -53,13 +53,12 @@ type KubeletSettings struct {
 	// be below the high threshold.
 	ImageGCLowThresholdPercent *int32 `json:"imageGCLowThresholdPercent,omitempty"`
 
-	// RegistryPullQPS limits the image pulls started per second. Default 5; 0 is unlimited.
-	// RegistryBurst is the burst size; 0 means the default, 10. A pull over the limit fails and is
-	// retried.
+	// RegistryPullQPS limits the image pulls started per second. Default 0, which is unlimited,
+	// or 5 if RegistryBurst is set. RegistryBurst is the burst size; 0 means the default, 10. A pull
+	// over the limit fails and is retried.
 	RegistryPullQPS *int32 `json:"registryPullQPS,omitempty"`
 	RegistryBurst   int32  `json:"registryBurst,omitempty"`
-	// SerializeImagePulls pulls one image at a time. Default true, unless MaxParallelImagePulls is
-	// above 1.
+	// SerializeImagePulls pulls one image at a time. Default false, unless MaxParallelImagePulls is 1.
 	SerializeImagePulls *bool `json:"serializeImagePulls,omitempty"`
 	// MaxParallelImagePulls limits concurrent pulls when SerializeImagePulls is false. Default:
 	// unlimited.
@@ -193,6 +192,15 @@ func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error
 	}
 	if err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
+	}
+
+	// Unlike upstream, pulls run side by side: the only node cannot leave its other pods to another node
+	// during a long download. All of them may then begin at once, which upstream's rate limit would fail.
+	if full.SerializeImagePulls == nil && full.MaxParallelImagePulls == nil {
+		full.SerializeImagePulls = new(false)
+	}
+	if full.RegistryPullQPS == nil && full.RegistryBurst == 0 {
+		full.RegistryPullQPS = new(int32(0))
 	}
 	settings.SetDefaults(full)
 	return full, nil

@@ -96,19 +96,20 @@ func TestKubeletSettings(t *testing.T) {
 func TestImagePulls(t *testing.T) {
 	preloaded := pullauth.Policy{Kind: "NeverVerifyPreloadedImages"}
 	for section, want := range map[string]podsync.Pulls{
-		"":                               {QPS: 5, Burst: 10, MaxParallel: 1, Verify: preloaded},
-		"  serializeImagePulls: true\n":  {QPS: 5, Burst: 10, MaxParallel: 1, Verify: preloaded},
-		"  serializeImagePulls: false\n": {QPS: 5, Burst: 10, MaxParallel: -1, Verify: preloaded},
-		"  maxParallelImagePulls: 5\n":   {QPS: 5, Burst: 10, MaxParallel: 5, Verify: preloaded},
+		"":                               {QPS: -1, Burst: 10, MaxParallel: -1, Verify: preloaded},
+		"  serializeImagePulls: true\n":  {QPS: -1, Burst: 10, MaxParallel: 1, Verify: preloaded},
+		"  serializeImagePulls: false\n": {QPS: -1, Burst: 10, MaxParallel: -1, Verify: preloaded},
+		"  maxParallelImagePulls: 5\n":   {QPS: -1, Burst: 10, MaxParallel: 5, Verify: preloaded},
 		"  serializeImagePulls: false\n  maxParallelImagePulls: 1\n": {
-			QPS: 5, Burst: 10, MaxParallel: 1, Verify: preloaded,
+			QPS: -1, Burst: 10, MaxParallel: 1, Verify: preloaded,
 		},
-		"  registryPullQPS: 0\n": {QPS: -1, Burst: 10, MaxParallel: 1, Verify: preloaded},
+		"  registryBurst: 3\n":   {QPS: 5, Burst: 3, MaxParallel: -1, Verify: preloaded},
+		"  registryPullQPS: 0\n": {QPS: -1, Burst: 10, MaxParallel: -1, Verify: preloaded},
 		"  registryPullQPS: 7\n  registryBurst: 3\n": {
-			QPS: 7, Burst: 3, MaxParallel: 1, Verify: preloaded,
+			QPS: 7, Burst: 3, MaxParallel: -1, Verify: preloaded,
 		},
 		"  imagePullCredentialsVerificationPolicy: NeverVerifyAllowlistedImages\n  preloadedImagesVerificationAllowlist: [reg.example/*]\n": {
-			QPS: 5, Burst: 10, MaxParallel: 1,
+			QPS: -1, Burst: 10, MaxParallel: -1,
 			Verify: pullauth.Policy{Kind: "NeverVerifyAllowlistedImages", Allowlist: []string{"reg.example/*"}},
 		},
 	} {
