@@ -100,6 +100,8 @@ type Config struct {
 	ImageEndpoint string
 	// RuntimeTimeout bounds one call of the runtime. Default: 2m.
 	RuntimeTimeout time.Duration
+	// PullTimeout bounds one pull, even if it makes progress. Default: 1h; a negative value means no limit.
+	PullTimeout time.Duration
 	// PLEGThreshold is how long the pod lifecycle event generator (PLEG) may fail to list the runtime's
 	// pods before the node becomes NotReady. Default: 3m.
 	PLEGThreshold time.Duration
@@ -109,7 +111,7 @@ type Config struct {
 	// Set it for a runtime that does not measure them periodically.
 	// Default: the runtime's stats are used.
 	Snapshotter func(grpc.ClientConnInterface) layerstats.Snapshotter
-	// CollectGarbage waits until the runtime has freed the layers of removed containers. It is called under
+	// CollectGarbage waits until the runtime has freed the layers that nothing uses. It is called under
 	// disk pressure. Optional.
 	CollectGarbage func(context.Context) error
 

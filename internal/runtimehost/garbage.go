@@ -13,11 +13,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-const (
-	leasesService = "/containerd.services.leases.v1.Leases/"
-	// collectionLease protects nothing. containerd has no request for a collection but the deletion of a lease.
-	collectionLease = "holdfast-collect"
-)
+// collectionLease protects nothing. containerd has no request for a collection but the deletion of a lease.
+const collectionLease = "holdfast-collect"
 
 // noteRemovals is the interceptor that tells CollectGarbage of removed containers.
 func (h *Host) noteRemovals(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -29,30 +26,38 @@ func (h *Host) noteRemovals(ctx context.Context, method string, req, reply any, 
 	return err
 }
 
-// CollectGarbage returns once the layers of removed containers have left the disk. It does nothing if no container
-// was removed since its last success.
+// CollectGarbage returns once the layers of removed containers, and what interrupted pulls have retained, have left
+// the disk. It writes nothing if there is neither.
 //
 // containerd frees layers in the background. It overlooks a removal that happens during a collection, and that
 // layer then stays until the next change of its database.
-func (h *Host) CollectGarbage(ctx context.Context) error {
-	if !h.hasGarbage.Swap(false) {
-		return nil
-	}
-	if err := h.collect(ctx); err != nil {
-		h.hasGarbage.Store(true)
-		return fmt.Errorf("free the layers of removed containers: %w", err)
-	}
-	return nil
-}
-
-func (h *Host) collect(ctx context.Context) (err error) {
+func (h *Host) CollectGarbage(ctx context.Context) (err error) {
 	conn, err := h.connect()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	ctx, cancel := context.WithTimeout(inNamespace(ctx), h.hungLimit)
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
 	defer cancel()
+
+	store := contentStore{conn}
+	leases, err := store.pullLeases(ctx)
+	if err != nil {
+		return err
+	}
+	released, errRelease := h.pulls.release(ctx, store, leases...)
+	if !h.hasGarbage.Swap(false) && !released {
+		return nil
+	}
+	if err := collect(ctx, conn); err != nil {
+		h.hasGarbage.Store(true)
+		return fmt.Errorf("free unused layers: %w", err)
+	}
+	return errRelease
+}
+
+func collect(ctx context.Context, conn *grpc.ClientConn) error {
+	ctx = inNamespace(ctx)
 
 	// An interrupted call may have left the lease.
 	request := stringsMessage(collectionLease)

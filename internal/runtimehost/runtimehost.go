@@ -17,6 +17,7 @@
 // Run supervises containerd with package daemon until its context is done. For each containerd
 // process it probes health, reaps orphans and replaces hung shims, in goroutines that it waits for.
 // Other goroutines, which outlast each containerd, watch the host's network and repair the pod network.
+// Each pull has a goroutine that measures it, and ends with it.
 //
 // A damaged database of containerd is never replaced under running containers.
 //
@@ -165,6 +166,7 @@ type Host struct {
 	cfg   Config
 	ready chan struct{} // closed by Run
 	shims *shimWatcher
+	pulls pulls
 	// hasGarbage is set if a container was removed since the last collection that CollectGarbage has awaited.
 	hasGarbage atomic.Bool
 	// probeTimeout is how long a running containerd may take to respond to one request. At startup, a

@@ -20,7 +20,8 @@ const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
 // sandboxes of the default handler cheaper, by sharing shims and by using a small seccomp profile.
-// They also detect when a hung shim blocks the kubelet, note removals, and give each mirror its own credentials.
+// They also detect when a hung shim blocks the kubelet, note removals, make pulls resumable, and give each
+// mirror its own credentials.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
 		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
@@ -29,7 +30,7 @@ func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 		Existing: h.readySandboxes,
 		Outdated: h.cfg.shimIsOutdated,
 	})
-	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.noteRemovals, h.cfg.Registries.Interceptor(h.cfg.logFile())}
+	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.noteRemovals, h.trackPull, h.cfg.Registries.Interceptor(h.cfg.logFile())}
 }
 
 func (h *Host) readySandboxes(ctx context.Context) ([]*runtimeapi.PodSandbox, error) {

@@ -55,7 +55,7 @@ type Config struct {
 	// ImageConn is the connection to the image service. If nil, the runtime's connection is used.
 	ImageConn *grpc.ClientConn
 	// ImageTimeout bounds one pull. It is a last resort, since the runtime aborts pulls that make
-	// no progress. The default is 1 hour.
+	// no progress. The default is 1 hour, and a negative value means no limit.
 	ImageTimeout time.Duration
 }
 

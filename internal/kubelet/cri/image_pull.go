@@ -11,8 +11,11 @@ import (
 // Pull pulls an image and returns the runtime's reference to it. auth may be nil. sandbox is the
 // configuration of the pod that needs the image.
 func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthConfig, sandbox *runtimeapi.PodSandboxConfig) (imageRef string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.pullTimeout)
-	defer cancel()
+	if r.pullTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.pullTimeout)
+		defer cancel()
+	}
 	if auth.GetIdentityToken() != "" && auth.GetPassword() == "" {
 		// "docker login" stores a user name beside the token. Given a user name, containerd would ignore
 		// the token.

@@ -1,0 +1,235 @@
+package runtimehost
+
+import (
+	"context"
+	"errors"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// By itself, containerd gives each pull a lease that ends with the pull, and then collects the manifests and the
+// partial layers. With a lease from the caller they remain. The next pull then requests only the rest of each
+// layer, and no manifest, which is the request that Docker Hub counts. The lease also lists what its pull writes,
+// which is the only source of progress, because the CRI has none.
+
+// measurePeriod is how often a pull is measured. Most pulls only find that a tag has not moved, and end sooner.
+const measurePeriod = 2 * time.Second
+
+// A Download is a pull in progress.
+type Download struct {
+	// Image is the reference that was requested.
+	Image   string
+	Started time.Time
+	// Bytes includes what earlier attempts have received. Bytes and TotalBytes omit the layers that the node
+	// already had, and are 0 until the registry has sent the manifest.
+	Bytes, TotalBytes int64
+	// BytesPerSecond is 0 while no bytes arrive.
+	BytesPerSecond int64
+}
+
+// A pull is a call of PullImage in progress.
+type pull struct {
+	image, lease string
+	started      time.Time
+	progress     progress // guarded by pulls.mu
+}
+
+// pulls are the pulls in progress. The zero value is ready for use.
+type pulls struct {
+	// leases is held while a pull creates its lease, and while the leases of no pull are deleted.
+	leases sync.Mutex
+
+	mu     sync.Mutex // guards the field below
+	active []*pull
+}
+
+func (ps *pulls) add(p *pull) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.active = append(ps.active, p)
+}
+
+func (ps *pulls) remove(p *pull) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.active = slices.DeleteFunc(ps.active, func(other *pull) bool { return other == p })
+}
+
+// release deletes those of some leases that no pull uses, and reports whether there were any.
+func (ps *pulls) release(ctx context.Context, store contentStore, leases ...string) (released bool, err error) {
+	ps.leases.Lock()
+	defer ps.leases.Unlock()
+
+	ps.mu.Lock()
+	unused := slices.DeleteFunc(slices.Clone(leases), func(id string) bool {
+		return slices.ContainsFunc(ps.active, func(p *pull) bool { return p.lease == id })
+	})
+	ps.mu.Unlock()
+
+	var errs []error
+	for _, id := range unused {
+		errs = append(errs, store.deleteLease(ctx, id))
+	}
+	return len(unused) > 0, errors.Join(errs...)
+}
+
+// Downloads returns the pulls that have lasted for more than a moment, the oldest first. It never blocks.
+func (h *Host) Downloads() []Download {
+	h.pulls.mu.Lock()
+	defer h.pulls.mu.Unlock()
+
+	var downloads []Download
+	for _, p := range h.pulls.active {
+		if last, isMeasured := p.progress.last(); isMeasured {
+			downloads = append(downloads, Download{
+				Image: p.image, Started: p.started, Bytes: last.bytes, TotalBytes: p.progress.total, BytesPerSecond: p.progress.rate(time.Now()),
+			})
+		}
+	}
+	return downloads
+}
+
+// trackPull is the interceptor that makes a pull resumable, and measures it.
+func (h *Host) trackPull(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	request, ok := req.(*runtimeapi.PullImageRequest)
+	if !ok {
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+	own, err := h.connect() // calls on conn would count as the kubelet's
+	if err != nil {
+		return err
+	}
+	defer func() { _ = own.Close() }() // fails only if it is closed
+	store := contentStore{own}
+
+	p, err := h.beginPull(ctx, store, request.GetImage().GetImage())
+	if err != nil {
+		// The pull will most likely fail too, with an error that says more.
+		h.cfg.Log.Debug("cannot make a pull resumable", "image", request.GetImage().GetImage(), "err", err)
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+
+	measuring, stopMeasuring := context.WithCancel(ctx)
+	var work sync.WaitGroup
+	work.Go(func() { h.measurePull(measuring, store, p) })
+	err = invoke(metadata.AppendToOutgoingContext(ctx, "containerd-lease", p.lease), method, req, reply, conn, opts...)
+	stopMeasuring()
+	work.Wait()
+
+	if err := h.endPull(context.WithoutCancel(ctx), store, p, err); err != nil {
+		h.cfg.Log.Warn("cannot clean up after a pull", "image", p.image, "err", err)
+	}
+	return err
+}
+
+func (h *Host) beginPull(ctx context.Context, store contentStore, image string) (*pull, error) {
+	h.pulls.leases.Lock()
+	defer h.pulls.leases.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+	defer cancel()
+
+	now := time.Now()
+	lease, expires := pullLease(image, now)
+	if err := store.createLease(ctx, lease, expires); err != nil {
+		return nil, err
+	}
+	p := &pull{image: image, lease: lease, started: now}
+	h.pulls.add(p)
+	return p, nil
+}
+
+func (h *Host) measurePull(ctx context.Context, store contentStore, p *pull) {
+	for retry.Sleep(ctx, measurePeriod) {
+		bytes, total, err := store.measure(ctx, p.lease)
+		if err != nil {
+			h.cfg.Log.Debug("cannot measure a pull", "image", p.image, "err", err)
+			continue
+		}
+		h.pulls.mu.Lock()
+		p.progress.record(time.Now(), bytes, total)
+		h.pulls.mu.Unlock()
+	}
+}
+
+// failedCommit matches containerd's error for a blob that does not have its digest, as after a power cut.
+var failedCommit = regexp.MustCompile(`failed commit on ref "([^"]+)"`)
+
+// endPull retains what a failed pull has written, unless that would harm the next pull or the node.
+func (h *Host) endPull(ctx context.Context, store contentStore, p *pull, pullErr error) error {
+	h.pulls.remove(p)
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+	defer cancel()
+
+	if pullErr == nil || strings.Contains(pullErr.Error(), "no space left on device") {
+		yesterday, _ := pullLease(p.image, p.started.Add(-day))
+		_, err := h.pulls.release(ctx, store, p.lease, yesterday)
+		return err
+	}
+	if match := failedCommit.FindStringSubmatch(pullErr.Error()); match != nil {
+		return store.abortIngest(ctx, match[1])
+	}
+	return nil
+}
+
+const (
+	// rateWindow is the shortest time over which a rate is averaged.
+	rateWindow = 10 * time.Second
+	// stallTime is how long a download may not grow before its rate is 0. containerd writes each layer in
+	// steps of 1 MiB, so a slow download grows only now and then.
+	stallTime = 2 * time.Minute
+)
+
+// progress is the recent history of a download. The zero value has no sample.
+type progress struct {
+	total int64
+	// samples has an entry for each change of the bytes, the oldest first. Only the first is more than
+	// rateWindow older than the last.
+	samples []sample
+}
+
+type sample struct {
+	at    time.Time
+	bytes int64
+}
+
+func (p *progress) last() (sample, bool) {
+	if len(p.samples) == 0 {
+		return sample{}, false
+	}
+	return p.samples[len(p.samples)-1], true
+}
+
+func (p *progress) record(now time.Time, bytes, total int64) {
+	switch last, _ := p.last(); {
+	case len(p.samples) == 0, total != p.total, bytes < last.bytes:
+		// A blob that has joined the lease may come from an earlier attempt, so its bytes have not just arrived.
+		p.samples = []sample{{now, bytes}}
+	case bytes > last.bytes:
+		p.samples = append(p.samples, sample{now, bytes})
+	}
+	p.total = total
+
+	for len(p.samples) > 2 && p.samples[len(p.samples)-1].at.Sub(p.samples[1].at) >= rateWindow {
+		p.samples = p.samples[1:]
+	}
+}
+
+// rate returns the bytes per second since the first sample.
+func (p *progress) rate(now time.Time) int64 {
+	last, _ := p.last()
+	if len(p.samples) < 2 || now.Sub(last.at) > stallTime {
+		return 0
+	}
+	first := p.samples[0]
+	return int64(math.Ceil(float64(last.bytes-first.bytes) / now.Sub(first.at).Seconds()))
+}

@@ -1,0 +1,51 @@
+package runtimehost
+
+import (
+	"testing"
+	"time"
+)
+
+func TestRate(t *testing.T) {
+	const mi = 1 << 20
+	type step struct {
+		second       int
+		bytes, total int64
+	}
+	for name, test := range map[string]struct {
+		steps []step
+		now   int
+		want  int64
+	}{
+		"nothing has arrived":          {[]step{{2, 0, 0}, {4, 0, 0}}, 4, 0},
+		"steady":                       {[]step{{2, mi, 99 * mi}, {4, 3 * mi, 99 * mi}, {6, 5 * mi, 99 * mi}}, 6, mi},
+		"an earlier attempt's bytes":   {[]step{{2, 0, 0}, {4, 50 * mi, 99 * mi}}, 4, 0},
+		"resumed":                      {[]step{{2, 50 * mi, 99 * mi}, {4, 52 * mi, 99 * mi}}, 4, mi},
+		"only the last seconds count":  {[]step{{0, 0, 99 * mi}, {2, 80 * mi, 99 * mi}, {12, 90 * mi, 99 * mi}}, 12, mi},
+		"between steps on a slow line": {[]step{{0, 0, 99 * mi}, {32, mi, 99 * mi}, {64, mi, 99 * mi}}, 64, mi / 64},
+		"stalled":                      {[]step{{0, 0, 99 * mi}, {2, mi, 99 * mi}, {200, mi, 99 * mi}}, 200, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var p progress
+			for _, s := range test.steps {
+				p.record(time.Unix(int64(s.second), 0), s.bytes, s.total)
+			}
+			if got := p.rate(time.Unix(int64(test.now), 0)); got != test.want {
+				t.Errorf("got %d bytes per second, want %d", got, test.want)
+			}
+		})
+	}
+}
+
+func TestPullLeaseOutlastsADay(t *testing.T) {
+	evening := time.Date(2026, 1, 1, 23, 59, 0, 0, time.UTC)
+	id, expires := pullLease("app:1", evening)
+	if expires.Sub(evening) < day {
+		t.Errorf("the lease of %v expires at %v", evening, expires)
+	}
+	if morning, _ := pullLease("app:1", evening.Add(-20*time.Hour)); morning != id {
+		t.Errorf("got the leases %s and %s on one day", morning, id)
+	}
+	if other, _ := pullLease("app:2", evening); other == id {
+		t.Errorf("two images share the lease %s", id)
+	}
+}
