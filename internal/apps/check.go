@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -17,7 +18,7 @@ const (
 	// quietTime is how long a change may be blocked without a report, because another application or a
 	// controller may be about to provide what it lacks.
 	quietTime = 5 * time.Second
-	// The backoff of a failed pull or rendering, which matches the kubelet's backoff for an image.
+	// The backoff of a failed rendering. Package pullerror has that of a pull.
 	minFetchBackoff, maxFetchBackoff = 2 * time.Second, 5 * time.Minute
 )
 
@@ -50,9 +51,13 @@ type plan struct {
 	edit rollout.Edit
 	// rendered and pulled spare the next attempt the costly steps.
 	rendered, pulled bool
+	// outdated is set if the last attempt has found no problem, but has taken so long that it must be repeated.
+	outdated bool
 	// problems are why the last attempt has failed. fetchFailed is set if a costly step was the cause.
 	problems    []manifest.Problem
 	fetchFailed bool
+	// pullErr is set if that step was a pull.
+	pullErr error
 	// vacated is [datacheck.Findings.Vacated].
 	vacated bool
 	// immutable are the objects whose deletion is all that the plan waits for.
@@ -66,6 +71,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.immutable = nil
 	p.wait = nil
 	p.fetchFailed = false
+	p.pullErr = nil
 
 	if p.isFirst() && p.inherited {
 		p.problems = p.heldByUpgrade()
@@ -213,10 +219,11 @@ type check struct {
 	began  time.Time
 	passed bool
 	// cancel and result belong to the running attempt, and are nil between attempts.
-	cancel   context.CancelFunc
-	result   chan plan
-	failures int
-	retryAt  time.Time
+	cancel context.CancelFunc
+	result chan plan
+	// pullFailures counts the attempts that have failed at a pull, and failures the others.
+	failures, pullFailures int
+	retryAt                time.Time
 }
 
 func newCheck(p plan) *check { return &check{plan: p, began: time.Now()} }
@@ -273,15 +280,27 @@ func (k *check) fail(at manifest.Document, err error) {
 }
 
 func (k *check) conclude() {
-	k.passed = len(k.plan.problems) == 0
-	k.failures++
-	backoff := retry.Backoff(k.failures, minBackoff, maxBackoff)
-	if k.plan.fetchFailed {
+	k.passed = len(k.plan.problems) == 0 && !k.plan.outdated
+
+	var backoff time.Duration
+	switch {
+	case k.plan.outdated:
+		k.plan.outdated = false
+	case k.plan.pullErr != nil:
+		k.pullFailures++
+		backoff = pullerror.Backoff(k.pullFailures, k.plan.pullErr)
+	case k.plan.fetchFailed:
+		k.failures++
 		backoff = retry.JitteredBackoff(k.failures, minFetchBackoff, maxFetchBackoff)
+	default:
+		k.failures++
+		backoff = retry.Backoff(k.failures, minBackoff, maxBackoff)
 	}
 	k.retryAt = time.Now().Add(backoff)
 }
 
+// retryNow makes the check due. The backoff of its pulls continues afterwards, or else each edit of another
+// application would cost a dozen attempts of the registry's rate limit.
 func (k *check) retryNow() {
 	if k != nil {
 		k.failures = 0

@@ -98,6 +98,7 @@ type Controller struct {
 	wake    notify.Signal
 	calls   chan func(context.Context)
 	imports imports
+	awaited awaitedImages
 	running sync.WaitGroup
 
 	declarations atomic.Pointer[writers.Declarations]

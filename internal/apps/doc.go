@@ -21,6 +21,7 @@
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
+//	first.go        the checks of a first revision; downloads.go: which application waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request

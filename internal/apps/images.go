@@ -46,6 +46,7 @@ func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem
 		if digest != "" && slices.Contains(p.refresh, image.Container.Image) {
 			latest, err := c.resolveTag(ctx, p, image)
 			if err != nil {
+				p.pullErr = err
 				return imageProblem(image, err)
 			}
 			digest = p.unlessRejected(image, latest)
@@ -65,6 +66,7 @@ func (c *Controller) resolveTag(ctx context.Context, p *plan, image rollout.Imag
 	if p.dryRun {
 		return c.cfg.Pins.Peek(ctx, request)
 	}
+	defer c.awaited.add(p.application, request)()
 	return c.cfg.Pins.Latest(ctx, request)
 }
 
@@ -110,21 +112,23 @@ func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) 
 		}
 
 		request.Digest = p.to.Pins.Get(image)
-		digest, err := c.cfg.Pins.Resolve(ctx, request)
+		digest, err := c.resolve(ctx, p, request)
 		if err == nil && request.Digest == "" {
 			digest = p.unlessRejected(image, digest)
 		}
 		if err != nil && !p.exact && request.Digest != "" && request.Digest == p.from.Pins.Get(image) {
 			request.Digest = "" // the old image is gone, which must not hold an edit for ever
-			digest, err = c.cfg.Pins.Resolve(ctx, request)
+			digest, err = c.resolve(ctx, p, request)
 		}
 		if err != nil {
+			p.pullErr = err
 			return imageProblem(image, err)
 		}
 		if rollout.IsServer(image.Document.Key) {
 			p.setPins(p.to.Pins.With(image, digest))
 		}
 	}
+	c.prefetch(ctx, p, p.edit.HookImages())
 	p.to.Describe(p.edit.After)
 	p.pulled = true
 	return nil

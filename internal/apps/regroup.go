@@ -21,12 +21,14 @@ import (
 
 // setInput regroups the applications.
 func (c *Controller) setInput(in *input) {
+	before := c.sorted()
 	c.recallRemoved(in)
 	old := match(c.apps, in)
 	c.received = in
 	c.input = deferMoves(in, old)
 	c.apps = regroup(old, c.input)
 	c.rememberRemoved(old)
+	c.handOverFirstChecks(before)
 }
 
 // match returns the applications that have records, by their names in new input. An application that the

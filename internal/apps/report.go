@@ -123,8 +123,6 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
 		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf(`run "holdfast resume %s"`, shellword.Quote(a.name)))
-	case a.forward.isOverdue() && len(a.forward.problems()) == 0 && a.forward.change != revision.Retried:
-		warn("the change waits until its images have been pulled", "the applied revision keeps running meanwhile")
 	}
 
 	problems = append(problems, a.skippedChecks()...)
@@ -318,6 +316,9 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.Pending = view.Pending || a.obstacle(f) == ""
 	case state == revision.RolledBack:
 		view.Message = a.rolledBackProblem().Summary()
+	case state == revision.Checking && a.forward.isOverdue():
+		view.Message = "the change waits until its images have been pulled"
+		view.Pending = true
 	case state == revision.Checking, state == revision.OnTrial, state == revision.RollingBack:
 		view.Pending = true
 	}

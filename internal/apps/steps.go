@@ -53,6 +53,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		a.activity = following
 		a.observeSoon()
 	}
+	c.noteDownload(a)
 	c.wakeAt(a.observeAt)
 	c.wakeAt(a.forward.wakeAt())
 	c.wakeAt(a.back.wakeAt())
@@ -113,7 +114,7 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 
 	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
 	if a.Active == nil {
-		needsCheck = a.forward.plan.mayHarm(c.cfg.Cluster)
+		needsCheck = a.forward.plan.lacksImages() || a.forward.plan.mayHarm(c.cfg.Cluster)
 	}
 	if !needsCheck && !a.forward.plan.inherited {
 		a.forward.passed = true

@@ -26,6 +26,7 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 	var suspended error
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		p = planUpdate(a, opts)
+		p.application = a.name
 		suspended = a.checkRunning()
 		p.dryRun = opts.DryRun || suspended != nil
 		return nil

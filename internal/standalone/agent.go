@@ -96,6 +96,7 @@ func (a *agent) serve(ctx context.Context) error {
 			r.Ready = r.Ready && !r.Stopping
 			return r
 		},
+		Downloads:    a.downloads,
 		Store:        a.snapshot,
 		Disks:        a.serveDisks,
 		RestartPod:   a.restartPod,

@@ -90,7 +90,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	pins := newPinner(env, n.api, n.runtime, n.kubelet.Kubelet)
-	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet, pins, n.hostPorts); err != nil {
+	if n.sources, err = newSources(env, n.api, n.runtime, n.services, n.kubelet.Kubelet, pins, n.hostPorts); err != nil {
 		return nil, err
 	}
 	if err := n.sources.connectWriters(n.api); err != nil {

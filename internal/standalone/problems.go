@@ -95,6 +95,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			in.Reported = append(in.Reported, n.backupProblems(in.Claims, in.Volumes)...)
 		}
 	}
+	in.Downloads = r.Downloads
 	in.Pods = append(in.Pods, withCurrentStatus(n.kubelet.Pods(), n.kubelet.IsTerminating)...)
 	in.Exits = n.kubelet.Exits() // after the pods, so that it has each failure that their statuses show
 	// The rules name the first of a workload's pods, which should be the same pod in every evaluation.

@@ -43,6 +43,22 @@ func (r *privateRuntime) Interceptors() []grpc.UnaryClientInterceptor {
 	return append(r.Host.Interceptors(), r.awaitRestoredImages, r.imageGate.Intercept)
 }
 
+// downloads returns containerd's downloads, without their applications.
+func (r *privateRuntime) downloads() (all control.Downloads) {
+	for _, d := range r.Downloads() {
+		all = append(all, control.Download{Image: d.Image, Started: d.Started, Bytes: d.Bytes, TotalBytes: d.TotalBytes, BytesPerSecond: d.BytesPerSecond})
+	}
+	return all
+}
+
+// downloads serves the control socket's request of that name.
+func (a *agent) downloads() control.Downloads {
+	if n := a.node.Load(); n != nil {
+		return n.sources.apps.Downloads()
+	}
+	return nil
+}
+
 // newRuntime configures the private containerd. ports are the node's ports that pods may connect to.
 // The first must be the API's port.
 func newRuntime(env *environment, ports []int) (*privateRuntime, error) {

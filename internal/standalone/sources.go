@@ -70,7 +70,7 @@ type sources struct {
 	dirRead, urlRead chan bool
 }
 
-func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet, pins *pinning.Pinner, ports *portregistry.Registry) (*sources, error) {
+func newSources(env *environment, api *apiServer, runtime *privateRuntime, services *network.Services, k *kubelet.Kubelet, pins *pinning.Pinner, ports *portregistry.Registry) (*sources, error) {
 	rateLimitedClient, err := kubernetes.NewForConfig(api.AdminConfig())
 	if err != nil {
 		return nil, err
@@ -97,6 +97,9 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		return nil, err
 	}
 	cluster := s.newCluster(api)
+	if runtime != nil {
+		cluster.Downloads = runtime.downloads
+	}
 	check := inspect.DocumentCheck(func(d manifest.Document) []manifest.Problem {
 		return slices.Concat(k.CheckManifest(d), secrets.Check(d))
 	})

@@ -534,7 +534,10 @@ func TestGoodEditsAreNotRolledBack(t *testing.T) {
 	n.write("migrate.yaml", demoWorkload("Deployment", "migrate", recreate, demoImage, "serve", version, initContainer("sleep, "+longEnough.String())))
 	n.write("pull.yaml", demoWorkload("Deployment", "pull", recreate, slowImage, "serve", version, ""))
 	n.write("busy.yaml", demoWorkload("Deployment", "busy", "replicas: 3", demoImage, "burn, cpu", version+", resources: {limits: {cpu: 50m}}", ""))
-	n.waitForFileProblem(health.ManifestNotApplied, "pull.yaml", "waits until its images have been pulled")
+	n.eventually("the edit waits for its image", func() error {
+		out, _ := n.try("status", "pull") // The exit code is not of interest.
+		return containsAll(out, "Checking", "waits until its images have been pulled")
+	})
 	n.waitForApp("migrate", "Value:new")
 	if got := n.waitForApp("pull"); got != oldPull {
 		t.Errorf("the pod has not waited for the pull: got %s, want %s", got, oldPull)

@@ -33,6 +33,11 @@ func (h hook) precedesUpgrade() bool { return slices.Contains(h.Events, "pre-upg
 
 func (h hook) followsUpgrade() bool { return slices.Contains(h.Events, "post-upgrade") }
 
+// runsAt reports whether an installation or an upgrade runs the hook.
+func (h hook) runsAt(s step) bool {
+	return slices.Contains(h.Events, "pre-"+string(s)) || slices.Contains(h.Events, "post-"+string(s))
+}
+
 func (h hook) runsAtRemoval() bool {
 	return slices.Contains(h.Events, "pre-delete") || slices.Contains(h.Events, "post-delete")
 }

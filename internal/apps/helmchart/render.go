@@ -145,6 +145,9 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bo
 		if h.isTask() && (h.precedesUpgrade() || h.followsUpgrade()) {
 			edit.Hook = "the hook " + h.Name
 		}
+		if h.isTask() && h.runsAt(o.step) {
+			edit.HookTasks = append(edit.HookTasks, content{Manifest: h.Manifest}.documents(o.cfg.Parser, o.chart, nil)...)
+		}
 	}
 	return c, err
 }

@@ -42,6 +42,8 @@ type Edit struct {
 	Rendered sets.Set[manifest.Key]
 	// Hook names a hook with containers that the edit runs.
 	Hook string
+	// HookTasks are the Jobs and Pods of the hooks that the edit runs.
+	HookTasks []manifest.Document
 	// Opaque is set if the edit may create or delete objects that it does not list, as a hook can.
 	Opaque bool
 	// Timeout, if it is set, replaces the progress deadlines of the workloads.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -96,6 +98,46 @@ func (e Edit) Images() []Image {
 		}
 	}
 	return images
+}
+
+// HookImages returns the images of the hooks that the edit runs.
+func (e Edit) HookImages() []Image {
+	var images []Image
+	for _, d := range e.HookTasks {
+		images = append(images, ImagesOf(d)...)
+	}
+	return images
+}
+
+// ImagesToRun returns the images of those workloads among docs that would have a pod on the node.
+func (c *Cluster) ImagesToRun(ctx context.Context, docs []manifest.Document) ([]Image, error) {
+	nodes, err := c.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+
+	s := &Snapshot{nodes: nodes.Items}
+	var images []Image
+	for _, d := range docs {
+		if IsWorkload(d.Key) && s.wouldRun(d) {
+			images = append(images, ImagesOf(d)...)
+		}
+	}
+	return images, nil
+}
+
+// awaitsDownload reports whether a download delays a pod of a workload's present template.
+func (s *Snapshot) awaitsDownload(w *workload) bool {
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return isUnready(pod) && s.downloads.Delay(pod) })
+}
+
+// excuse stops the clocks of a member that waits for a download, and withdraws its failure, since the image
+// that it has lacked is on its way.
+func (t *Trial) excuse(m *Member, now time.Time) {
+	m.clocks.pause(now)
+	if t.Failure != nil && t.Failure.Object == m.Object {
+		t.Failure = nil
+	}
 }
 
 func (e effect) images() []Image {

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // A Cluster is the node on which edits are rolled out.
@@ -34,6 +35,8 @@ type Cluster struct {
 	Shortage func() *health.Problem
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.
 	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
+	// Downloads returns the images that the node is pulling. It is nil if the runtime does not report them.
+	Downloads func() control.Downloads
 	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
@@ -45,8 +48,9 @@ type Snapshot struct {
 	workloads map[health.Object]*workload
 
 	// The surroundings may explain why a workload is not ready.
-	nodes    []v1.Node
-	warnings []v1.Event
+	nodes     []v1.Node
+	warnings  []v1.Event
+	downloads control.Downloads
 }
 
 // Snapshot reads the workloads. Its number of requests does not depend on theirs.
@@ -57,6 +61,9 @@ func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
 	}
 
 	s := &Snapshot{now: time.Now(), pods: pods, workloads: map[health.Object]*workload{}}
+	if c.Downloads != nil {
+		s.downloads = c.Downloads()
+	}
 	for _, add := range []func(context.Context, *Snapshot) error{c.addDeployments, c.addSets, c.addJobs, c.addSurroundings} {
 		if err := add(ctx, s); err != nil {
 			return nil, fmt.Errorf("read the workloads: %w", err)

@@ -94,7 +94,9 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		if countReady(w.pods()) == 0 || (m.refusal != nil && countReady(w.previous) == 0) {
 			t.Seamless = false
 		}
-		if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
+		if s.awaitsDownload(w) {
+			t.excuse(m, s.now)
+		} else if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
 			m.clocks.pause(s.now)
 		} else if found := m.observe(w, s, t.Timeout); m.WasFailing {
 			inherited = cmp.Or(inherited, found)

@@ -19,7 +19,8 @@ const shortPage = 10
 type overview struct {
 	Applications table[applicationRow]
 	// Folded hides the tables of workloads and Services, which the applications summarize.
-	Folded bool
+	Folded    bool
+	Downloads control.Downloads
 
 	Problems         table[health.Problem]
 	Errors, Warnings int
@@ -48,6 +49,10 @@ type workloadRow struct {
 func (c *cluster) overview(ctx context.Context, p *page) any {
 	var o overview
 	objects := c.workloadObjects(p)
+	if status := c.standaloneStatus(ctx, p); status != nil {
+		objects.Downloads = status.Downloads
+		o.Downloads = status.Downloads
+	}
 	withSilenced, past := c.allProblems(ctx, p, objects)
 	problems, _ := health.SplitSilenced(withSilenced)
 	errors, warnings := health.Split(problems)

@@ -52,12 +52,15 @@ are still updated, and the exit code is 1.`,
 			var errs []error
 			skipped := false
 			for _, app := range apps {
-				if len(args) == 0 && appstatus.Suspended(app) {
+				isNew := app.Revision == 0 && app.State == appstatus.Checking // It is still downloading its first images.
+				if len(args) == 0 && (isNew || appstatus.Suspended(app)) {
 					fmt.Fprintf(notes, "Skipping %s, which is %s.\n", app.Name, app.State)
 					continue
 				}
 				done := announceIfSlow(cmd, "Waiting for the images of "+app.Name)
+				stop := followDownloads(cmd.Context(), client, func() []string { return []string{app.Name} }, cmd.ErrOrStderr(), func() {})
 				moved, err := client.UpdateApplication(cmd.Context(), app.Name, control.UpdateOptions{DryRun: dryRun, SkipRolledBack: len(args) == 0})
+				stop()
 				done()
 				if err != nil {
 					errs = append(errs, err)

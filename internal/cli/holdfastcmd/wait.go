@@ -24,6 +24,10 @@ back. Every edit that was written before the command counts. An application that
 you name must also run, and its pods must be ready. Without a name, stopped and
 paused applications are left out, and any invalid manifest is a failure.
 
+While an application waits for an image, the command prints the progress of the
+download. The default timeout does not run while bytes arrive; a --timeout that
+you set does.
+
 With --commit, the node first fetches its repository until the ref points to that
 commit. Without a name, only the repository's applications then count.
 
@@ -45,7 +49,7 @@ is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, a
 				return err
 			}
 
-			w := &waiter{node: client, names: names, commit: commit, progress: cmd.ErrOrStderr()}
+			w := &waiter{node: client, names: names, commit: commit, progress: cmd.ErrOrStderr(), fixedTimeout: cmd.Flags().Changed("timeout")}
 			result, err := w.wait(cmd.Context(), timeout)
 			if err != nil {
 				return err

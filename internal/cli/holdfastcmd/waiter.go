@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -28,6 +29,7 @@ const (
 // A waiter watches a node until the outcome of a change is known. It outlasts a restart of the agent.
 type waiter struct {
 	node interface {
+		downloadLister
 		Applications(context.Context) ([]control.Application, error)
 		WatchApplications(ctx context.Context, version string) (control.ApplicationList, error)
 		Report(context.Context) (*control.Report, error)
@@ -36,7 +38,11 @@ type waiter struct {
 	names    []string // empty for all applications
 	commit   string   // empty, or a prefix of a hash
 	progress io.Writer
+	// fixedTimeout is set if the timeout runs during downloads too. Otherwise it begins again while bytes arrive.
+	fixedTimeout bool
 
+	// awaited are the applications that the last poll has selected.
+	awaited  atomic.Pointer[[]control.Application]
 	accepted bool // the node has accepted commit
 	// known is the latest state of the applications. It is nil until the node has scanned its sources.
 	known *control.ApplicationList
@@ -58,11 +64,8 @@ type outcome struct {
 
 // wait returns a final outcome. A timeout of 0 means no limit.
 func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, error) {
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
+	ctx, stop := w.limit(ctx, timeout)
+	defer stop()
 
 	quietUntil := time.Now().Add(firstLogInterval)
 	pending, printed := "the node has not responded", ""
@@ -89,7 +92,7 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 		}
 		w.awaitChange(ctx, o)
 	}
-	if errors.Is(ctx.Err(), context.Canceled) {
+	if !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return outcome{}, ctx.Err()
 	}
 	return outcome{}, &exitError{exitTimeout, fmt.Errorf("no outcome after %s: %s", timeout, pending)}
@@ -142,6 +145,7 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	w.awaited.Store(&apps)
 	var pending []string
 	for _, app := range apps {
 		if app.Pending && !appstatus.Suspended(app) {

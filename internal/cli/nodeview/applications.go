@@ -95,6 +95,7 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 	printProblems(w, "Warnings:", d.Warnings, format, width, now)
 	printProblems(w, "Silenced:", d.Silenced, format, width, now)
 	return printSections(w, rowWidth, []section{
+		{len(d.Downloads) > 0, func(w io.Writer) error { return printDownloads(w, d.Downloads, format) }},
 		{len(d.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, d.Workloads) }},
 		{len(d.Services) > 0, func(w io.Writer) error { return printServices(w, d.Services) }},
 		{len(d.Pods) > 0, func(w io.Writer) error { return printPods(w, d.Pods, format, now) }},

@@ -39,6 +39,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	}
 	err := printSections(w, rowWidth, []section{
 		{len(r.Applications) > 0, func(w io.Writer) error { return printApplications(w, appstatus.Summarize(r), format, now) }},
+		{len(r.Downloads) > 0, func(w io.Writer) error { return printDownloads(w, r.Downloads, format) }},
 	})
 	if err != nil {
 		return err

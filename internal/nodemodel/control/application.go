@@ -20,7 +20,7 @@ type Application struct {
 	Name string `json:"name"`
 	// State is Good, Checking, Held, OnTrial, Failed, RollingBack, RolledBack, Paused or Stopped.
 	State string `json:"state"`
-	// Message is the cause of the states Held, Failed and RolledBack. It quotes no log.
+	// Message is the cause of the states Held, Failed and RolledBack, and of a long Checking. It quotes no log.
 	Message string `json:"message,omitempty"`
 	// Pending is set while the outcome of the latest change is not known.
 	Pending bool `json:"pending,omitempty"`

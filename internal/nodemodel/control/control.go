@@ -5,6 +5,7 @@
 // node.
 //
 //	GET  /report  a Report
+//	GET  /downloads the Downloads of a report
 //	GET  /store   a snapshot of the store
 //	POST /down    stops the pods and the node; streams one Progress per line
 //	POST /images  syncs the pods that use the images in the parameter ref
@@ -53,6 +54,7 @@ type Report struct {
 	Problems    []health.Problem `json:"faults"`
 
 	Applications []Application `json:"applications,omitempty"`
+	Downloads    Downloads     `json:"downloads,omitempty"`
 
 	Workloads []Workload `json:"workloads,omitempty"`
 	Services  []Service  `json:"services,omitempty"`

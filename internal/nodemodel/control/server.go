@@ -22,6 +22,9 @@ type ServerConfig struct {
 	// Report returns the node's current status. It is called concurrently.
 	Report func(context.Context) Report
 
+	// Downloads returns the images that are being pulled. It is called concurrently.
+	Downloads func() Downloads
+
 	// Store writes a snapshot of the API's store. It is called concurrently.
 	Store func(io.Writer) error
 
@@ -88,6 +91,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /report", s.report)
+	mux.HandleFunc("GET /downloads", s.downloads)
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
 	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)

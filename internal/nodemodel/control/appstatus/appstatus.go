@@ -18,6 +18,7 @@ type Details struct {
 	Workloads   []control.Workload     `json:"workloads"`
 	Services    []control.Service      `json:"services"`
 	Pods        []control.Pod          `json:"pods"`
+	Downloads   control.Downloads      `json:"downloads,omitempty"`
 	Backups     []control.VolumeBackup `json:"backups,omitempty"`
 	Problems    []health.Problem       `json:"faults"`
 	Warnings    []health.Problem       `json:"warnings,omitempty"`
@@ -40,6 +41,7 @@ func Of(r *control.Report, app control.Application) Details {
 		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[workloadRef(w)] }),
 		Services:    filter(r.Services, func(s control.Service) bool { return objects[serviceRef(s)] }),
 		Pods:        filter(r.Pods, func(p control.Pod) bool { return objects[p.Workload] }),
+		Downloads:   r.Downloads.For(app.Name),
 		Problems:    filter(r.Problems, concerns),
 		Warnings:    filter(r.Warnings, concerns),
 		Silenced:    filter(r.Silenced, concerns),

@@ -32,6 +32,7 @@ type Status struct {
 
 	Applications []control.Application `json:"applications,omitempty"`
 	Summaries    []appstatus.Summary   `json:"summaries,omitempty"`
+	Downloads    control.Downloads     `json:"downloads,omitempty"`
 }
 
 // New builds a Status, in which each problem has the manifest line that it refers to. read returns
@@ -66,6 +67,7 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 
 		Applications: r.Applications,
 		Summaries:    appstatus.Summarize(&r),
+		Downloads:    r.Downloads,
 	}
 }
 

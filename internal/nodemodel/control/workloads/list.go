@@ -19,6 +19,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // Objects are the API objects to summarize. The methods do not modify them.
@@ -38,6 +40,9 @@ type Objects struct {
 	EndpointSlices         []*discoveryv1.EndpointSlice
 	Ingresses              []*networkingv1.Ingress
 	IngressClasses         []*networkingv1.IngressClass
+
+	// Downloads are those of a standalone node. List does not set them.
+	Downloads control.Downloads
 }
 
 // List reads the objects of all namespaces. podFields is a field selector for the pods.

@@ -13,6 +13,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -45,7 +46,11 @@ type Workload struct {
 func (o *Objects) Workloads() []Workload {
 	all := []Workload{}
 	for _, d := range o.Deployments {
-		all = append(all, ofDeployment(d))
+		w := ofDeployment(d)
+		if w.Overdue != "" && o.awaitsDownload(w) {
+			w.Overdue = "" // The controller does not know that bytes arrive.
+		}
+		all = append(all, w)
 	}
 	for _, s := range o.StatefulSets {
 		all = append(all, ofStatefulSet(s))
@@ -90,6 +95,14 @@ func (o *Objects) Workloads() []Workload {
 		return cmp.Or(cmp.Compare(a.Object.Namespace, b.Object.Namespace), cmp.Compare(a.Object.Name, b.Object.Name))
 	})
 	return all
+}
+
+// awaitsDownload reports whether a download delays one of a workload's pods.
+func (o *Objects) awaitsDownload(w Workload) bool {
+	selector := labels.SelectorFromSet(w.PodLabels())
+	return slices.ContainsFunc(o.Pods, func(pod *v1.Pod) bool {
+		return pod.Namespace == w.Object.Namespace && selector.Matches(labels.Set(pod.Labels)) && o.Downloads.Delay(pod)
+	})
 }
 
 func newWorkload(kind string, meta *metav1.ObjectMeta, template *v1.PodTemplateSpec) Workload {

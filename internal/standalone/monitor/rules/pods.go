@@ -102,7 +102,12 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, failing se
 	}
 
 	own := e.containerProblems(pod)
-	if slices.ContainsFunc(own, health.Problem.IsError) {
+	downloading := e.Downloads.Delay(pod)
+	if downloading {
+		// A container's status names the failure of an earlier pull until the present one has ended.
+		own = slices.DeleteFunc(own, func(p health.Problem) bool { return p.Code == health.ImagePullFailed })
+	}
+	if downloading || slices.ContainsFunc(own, health.Problem.IsError) {
 		reported = slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool { return p.Code == health.PodSyncFailed })
 	}
 	all := slices.Concat(own, reported)
@@ -112,7 +117,7 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, failing se
 
 	nodeIsCause := failing.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
 	claimIsCause := failing.HasAny(workloads.ClaimsOf(pod)...)
-	if nodeIsCause || claimIsCause || isWorking(pod) {
+	if nodeIsCause || claimIsCause || downloading || isWorking(pod) {
 		return all
 	}
 	return append(all, e.unreadyPod(pod)...)

@@ -1,0 +1,55 @@
+package apps
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+func TestHeldEditSparesTheRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const allowance, otherEdits = 100, 2
+		k := newCheck(plan{problems: []manifest.Problem{{}}, fetchFailed: true, pullErr: errors.New("web:2: not found")})
+		attempts := 0
+		for end := time.Now().Add(6 * time.Hour); time.Now().Before(end); time.Sleep(time.Until(k.retryAt)) {
+			attempts++
+			k.conclude()
+			if attempts > 12 && attempts <= 12+otherEdits {
+				k.retryNow()
+			}
+		}
+		if attempts >= allowance/4 {
+			t.Errorf("got %d attempts in six hours", attempts)
+		}
+	})
+}
+
+func TestDownloadsNameTheirApplications(t *testing.T) {
+	const pinned = "@sha256:0123456789012345678901234567890123456789012345678901234567890123"
+	c := New(Config{Cluster: &rollout.Cluster{Downloads: func() control.Downloads {
+		return control.Downloads{{Image: "docker.io/library/web:latest"}, {Image: "web" + pinned}, {Image: "tool:1"}}
+	}}})
+	c.views.Store(&[]control.Application{
+		{Name: "new"},
+		{Name: "restored", Revision: 2, History: []control.Revision{{Number: 1, Images: []string{"tool:1"}}, {Number: 2, Images: []string{"web:latest" + pinned}}}},
+	})
+	defer c.awaited.add("new", pinning.Request{Container: v1.Container{Image: "web"}})()
+	c.awaited.add("new", pinning.Request{Container: v1.Container{Image: "tool:1"}})()
+
+	var got [][]string
+	for _, d := range c.Downloads() {
+		got = append(got, d.Applications)
+	}
+	if diff := cmp.Diff(got, [][]string{{"new"}, {"restored"}, nil}); diff != "" {
+		t.Errorf("got -, want +:\n%s", diff)
+	}
+}

@@ -1,0 +1,91 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/distribution/reference"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+)
+
+// A Download is an image that the node is pulling.
+type Download struct {
+	Image string `json:"image"`
+	// Applications are those that wait for the image.
+	Applications []string  `json:"applications,omitempty"`
+	Started      time.Time `json:"started"`
+	// Bytes includes what earlier attempts have received. Bytes and TotalBytes omit the layers that the node
+	// already had, and are 0 until the registry has sent the manifest.
+	Bytes      int64 `json:"bytes"`
+	TotalBytes int64 `json:"totalBytes"`
+	// BytesPerSecond is 0 while no bytes arrive.
+	BytesPerSecond int64 `json:"bytesPerSecond"`
+}
+
+// IsOf reports whether the download is that of a reference, however it is spelt. A digest overrides a tag.
+func (d Download) IsOf(image string) bool {
+	own, errOwn := reference.ParseDockerRef(d.Image)
+	other, errOther := reference.ParseDockerRef(image)
+	return errOwn == nil && errOther == nil && own.String() == other.String()
+}
+
+// Downloads are the downloads of a node, the oldest first.
+type Downloads []Download
+
+// For returns the downloads that one of the named applications waits for.
+func (ds Downloads) For(names ...string) Downloads {
+	var found Downloads
+	for _, d := range ds {
+		if slices.ContainsFunc(d.Applications, func(name string) bool { return slices.Contains(names, name) }) {
+			found = append(found, d)
+		}
+	}
+	return found
+}
+
+// Arriving reports whether bytes arrive for any of the downloads.
+func (ds Downloads) Arriving() bool {
+	return slices.ContainsFunc(ds, func(d Download) bool { return d.BytesPerSecond > 0 })
+}
+
+// Delay reports whether a pod waits for a download while bytes arrive. No deadline of the pod runs meanwhile.
+// The bytes may be those of another download, because images share layers and the network.
+func (ds Downloads) Delay(pod *v1.Pod) bool {
+	if !ds.Arriving() {
+		return false
+	}
+	pins := imagepin.Of(pod)
+	return slices.ContainsFunc(criconfig.Images(pod), func(image string) bool {
+		if pin := pins[image]; pin != "" {
+			image = imagepin.Reference(image, pin)
+		}
+		return slices.ContainsFunc(ds, func(d Download) bool { return d.IsOf(image) })
+	})
+}
+
+// Downloads returns the node's downloads. Unlike a report, it costs the node next to nothing.
+func (c *Client) Downloads(ctx context.Context) (Downloads, error) {
+	body, err := c.do(ctx, http.MethodGet, "/downloads")
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+
+	var downloads Downloads
+	if err := json.NewDecoder(body).Decode(&downloads); err != nil {
+		return nil, fmt.Errorf("read the node's downloads: %w", err)
+	}
+	return downloads, nil
+}
+
+func (s *Server) downloads(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(s.cfg.Downloads()) // fails only if the client has disconnected
+}
