@@ -1,25 +1,18 @@
 package e2e
 
 import (
-	"archive/tar"
 	"bytes"
 	"debug/elf"
-	"encoding/json"
-	"errors"
-	"io"
 	"net/http"
-	"net/http/httptest"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
-	imagev1 "github.com/google/go-containerregistry/pkg/v1"
-
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/fakes/imageregistry"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -130,32 +123,7 @@ func sharedLibraries(t *testing.T, program string) []string {
 }
 
 // pushes returns the requests that push an archive's image to a registry.
-func pushes(t *testing.T, repo, tag string, archive []byte) (reqs []*http.Request) {
+func pushes(t *testing.T, repo, tag string, archive []byte) []*http.Request {
 	t.Helper()
-	blobs := map[string][]byte{}
-	for tr := tar.NewReader(bytes.NewReader(archive)); ; {
-		h, err := tr.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if blobs[h.Name], err = io.ReadAll(tr); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, data := range blobs {
-		if strings.HasPrefix(name, "blobs/") {
-			reqs = append(reqs, httptest.NewRequest(http.MethodPost, "/v2/"+repo+"/blobs/uploads/?digest=sha256:"+path.Base(name), bytes.NewReader(data)))
-		}
-	}
-	var index imagev1.IndexManifest
-	if err := json.Unmarshal(blobs["index.json"], &index); err != nil {
-		t.Fatal(err)
-	}
-	m := index.Manifests[0]
-	req := httptest.NewRequest(http.MethodPut, "/v2/"+repo+"/manifests/"+tag, bytes.NewReader(blobs["blobs/sha256/"+m.Digest.Hex]))
-	req.Header.Set("Content-Type", string(m.MediaType))
-	return append(reqs, req)
+	return imageregistry.Uploads(t, repo, tag, archive)
 }

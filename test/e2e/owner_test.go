@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"encoding/json"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -12,8 +11,7 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/registry"
-
+	"github.com/holdfast-dev/holdfast/test/fakes/imageregistry"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -32,9 +30,11 @@ func TestOwnerBasics(t *testing.T) {
 type owner struct {
 	*node
 	host     *isolatedHost
-	registry http.Handler
-	apps     []*ownerApp
-	serial   int
+	registry *imageregistry.Registry
+	// registryAddress is the beginning of the names of its images.
+	registryAddress string
+	apps            []*ownerApp
+	serial          int
 }
 
 // An ownerStep is something that the owner does to the node, or to all applications. It updates their expected state.
@@ -60,13 +60,13 @@ func newOwner(t *testing.T, charts ...string) *owner {
 	host := newIsolatedHost(t)
 	apps := ownerApps(t, host.lan, t.TempDir()) // before the node, so that the directory outlives its pod
 	o := &owner{node: host.startNode(t), host: host, apps: apps, serial: 100}
-	address := o.startRegistry()
+	o.registryAddress = o.startRegistry()
 
 	for _, a := range apps {
 		if slices.Contains(charts, a.Name) {
 			a.chart = o.namedChart(a.Name, a.Name, a.manifest, "values: "+valuesPlaceholder)
 		}
-		a.Repository = address + "/" + a.Name
+		a.Repository = o.registryAddress + "/" + a.Name
 		a.build = o.publish(a)
 		o.writeValues(a, a.appValues)
 		if a.client != nil {
@@ -90,14 +90,15 @@ func (o *owner) next() string {
 	return strconv.Itoa(o.serial)
 }
 
-// startRegistry serves images on the host's loopback, from which a node pulls without any setting.
+// startRegistry serves images on the host's loopback, from which a node pulls without any setting. The
+// bandwidth and the number of pulls are limited.
 func (o *owner) startRegistry() (address string) {
 	o.t.Helper()
 	listener, err := testenv.ListenIn(o.t.Context(), string(o.host.host))
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	o.registry = registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))
+	o.registry = imageregistry.New()
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: o.registry}}
 	server.Start()
 	o.t.Cleanup(server.Close)
@@ -111,14 +112,7 @@ func (o *owner) publish(a *ownerApp) (build string) {
 	image := a.image
 	image.Refs = []string{a.Repository + ":" + a.Tag}
 	image.Env = append(slices.Clone(image.Env), "BUILD="+build)
-	for _, req := range pushes(o.t, a.Name, a.Tag, archiveOf(o.t, image)) {
-		resp := httptest.NewRecorder()
-		o.registry.ServeHTTP(resp, req)
-		if resp.Code != http.StatusCreated {
-			o.t.Fatalf("%s %s: %d %s", req.Method, req.URL, resp.Code, resp.Body)
-		}
-		a.digests[build] = resp.Header().Get("Docker-Content-Digest") // the manifest is pushed last
-	}
+	a.digests[build] = o.registry.Push(o.t, a.Name, a.Tag, archiveOf(o.t, image))
 	return build
 }
 

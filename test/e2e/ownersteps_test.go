@@ -87,6 +87,9 @@ func ownerSteps() []ownerStep {
 		{"second-replica", (*owner).addReplicas},
 		{"stop-start", (*owner).stopAndStart},
 
+		{"slow-download", (*owner).addLargeApplication},
+		{"rate-limit", (*owner).exceedRateLimit},
+
 		{"backup", (*owner).backUpVolumes},
 		{"restore-node", (*owner).copyOnRestoredNode},
 		{"restart-agent", (*owner).restartNodeAgent},
