@@ -60,8 +60,9 @@ type upstream struct {
 	cmd       *exec.Cmd // nil unless it runs
 }
 
-// newUpstream stops the agent of n, which must have no pods, and prepares an upstream kubelet.
-func newUpstream(t *testing.T, n *joined.Node) *upstream {
+// newUpstream stops the agent of n, which must have no pods, and prepares an upstream kubelet. Each edit
+// changes its configuration.
+func newUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletConfiguration)) *upstream {
 	t.Helper()
 	n.StopAgent()
 	dir, root, address := n.Instance.Path("upstream"), n.Instance.Path("kubelet"), n.Instance.Gateway().String()
@@ -86,6 +87,9 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 		cfg.CPUManagerPolicy, cfg.ReservedSystemCPUs = "static", n.Options.ReservedCPUs
 	}
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
+	for _, edit := range edits {
+		edit(&cfg)
+	}
 	data, err := json.Marshal(cfg)
 	testkit.Must(t, err)
 	testkit.Must(t, os.WriteFile(filepath.Join(dir, "config.json"), data, 0o600))
@@ -133,9 +137,9 @@ func (u *upstream) stop() {
 }
 
 // startUpstream replaces the agent of n by the upstream kubelet, and waits until the node is ready.
-func startUpstream(t *testing.T, n *joined.Node) *upstream {
+func startUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletConfiguration)) *upstream {
 	t.Helper()
-	u := newUpstream(t, n)
+	u := newUpstream(t, n, edits...)
 	u.start()
 	n.Eventually("the upstream kubelet is ready", func(ctx context.Context) (bool, error) {
 		node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
