@@ -130,3 +130,21 @@ func TestPortStaysWithItsHolder(t *testing.T) {
 	n.awaitServer("mapped", 81)
 	n.awaitServer("second", 82)
 }
+
+func TestApplicationsRotateTheirPorts(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	n.write("web.yaml", withHostPort("web", 81))
+	n.write("news.yaml", publishedApp("news", "news", 82))
+	n.write("wiki.yaml", withHostPort("wiki", 83))
+	n.awaitServer("web", 81)
+	n.awaitServer("news", 82)
+	n.awaitServer("wiki", 83)
+
+	n.write("web.yaml", withHostPort("web", 82))
+	n.write("news.yaml", publishedApp("news", "news", 83))
+	n.write("wiki.yaml", withHostPort("wiki", 81))
+	n.awaitServer("web", 82)
+	n.awaitServer("news", 83)
+	n.awaitServer("wiki", 81)
+}
