@@ -28,6 +28,6 @@
 //
 // [Pipeline.Run] runs one goroutine each for the event recorder, the pod watch, the node watch, the
 // scraper and, with sharding, the replica set. The scraper starts once the nodes are listed.
-// [Server.Run] adds one for the watch of the authentication ConfigMap and one for the HTTPS server.
+// [Server.Run] adds one each for the watch of the authentication ConfigMap, readiness and the HTTPS server.
 // Both stop their components in reverse order when the context is done, and wait for them.
 package metricsserver

@@ -3,10 +3,8 @@ package metricsserver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,9 +28,6 @@ import (
 
 // pathAnnotation overrides /metrics/resource for one node, as upstream.
 const pathAnnotation = "metrics.k8s.io/resource-metrics-path"
-
-// warmUpPeriods is how many scrape periods readiness waits for samples.
-const warmUpPeriods = 2
 
 // watchChecks is how often a watch checks for changes in each scrape period.
 const watchChecks = 3
@@ -79,7 +74,7 @@ type PipelineConfig struct {
 
 // A Pipeline collects the metrics of one cluster.
 type Pipeline struct {
-	// API serves authorized requests. Until there are samples, its lists are empty.
+	// API serves authorized requests. Until the first scrapes have ended, its lists are empty.
 	API *api.Handler
 	// StorageSeries exposes every pod and claim name, so it is not added to the Registry.
 	StorageSeries prometheus.Collector
@@ -95,7 +90,6 @@ type Pipeline struct {
 	scraper           *scrape.Scraper
 	peers             *replicas.Set // nil without sharding
 	events            *scrape.EventRecorder
-	warmUpOver        atomic.Bool // the initial wait for samples is over
 }
 
 // NewPipeline returns a Pipeline. It starts nothing and does not contact the API server.
@@ -181,11 +175,7 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	components.Add("events", p.events.Run)
 	components.Add("pods", p.pods.Run)
 	components.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
-	components.Add("scraper", func(ctx context.Context) error {
-		warmUp := time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warmUpOver.Store(true) })
-		defer warmUp.Stop()
-		return p.scraper.Run(ctx)
-	})
+	components.Add("scraper", p.scraper.Run)
 	if p.persistentHistory != nil {
 		components.Add("last sample", p.sampleAtStop)
 	}
@@ -228,18 +218,6 @@ func (p *Pipeline) Problems() []health.Problem {
 		Code: health.HistoryNotSaved, Severity: health.Warning, Object: health.Node(p.cfg.HistoryNode), Message: err.Error(),
 		Hint: "make the directory writable, or free disk space",
 	}}
-}
-
-// warmedUp makes a new replica unready until it has samples, but only for warmUpPeriods. An unready
-// server makes its APIService unavailable, which breaks discovery, namespace deletion and the
-// scrape status that would explain the problem.
-func (p *Pipeline) warmedUp() error {
-	if !p.warmUpOver.Load() && p.scraper.Ready() != nil {
-		// The scraper's own error names nodes, and probes are public.
-		return errors.New("no metrics to serve: waiting for two samples of each node, for two periods at most")
-	}
-	p.warmUpOver.Store(true)
-	return nil
 }
 
 func target(node *corev1.Node, selection inventory.Selection) store.Target {

@@ -36,8 +36,9 @@ type Config struct {
 
 // A Server is the metrics server as an aggregated API server.
 type Server struct {
-	cfg      Config
-	pipeline *Pipeline
+	cfg       Config
+	pipeline  *Pipeline
+	readiness *readiness
 	// reviewers are the clients for authentication and for authorization, in that order.
 	reviewers [2]apiclient.Client
 	// caWatch watches the cluster's ConfigMap of CAs. It is nil if the ConfigMap is not read.
@@ -69,6 +70,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	p := s.pipeline
+	s.readiness = &readiness{scraper: p.scraper, api: p.cluster, period: cfg.Resolution, log: cfg.Log}
 	// Upstream fails this check in all three probes. Here only readiness does, because a restart
 	// cannot fix an unavailable API server.
 	const metadataSync = "metadata-informer-sync"
@@ -81,7 +83,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		Healthy: []serving.Check{{Name: metadataSync}},
 		Live:    []serving.Check{{Name: "metric-collection-timely", Err: p.scraper.Live}, {Name: metadataSync}},
 		Ready: []serving.Check{
-			{Name: "metric-storage-ready", Err: p.warmedUp}, {Name: "metric-informer-sync", Err: s.synced}, {Name: metadataSync, Err: p.pods.Ready},
+			{Name: "metric-storage-ready", Err: s.readiness.Check}, {Name: "metric-informer-sync", Err: s.synced}, {Name: metadataSync, Err: p.pods.Ready},
 		},
 	})
 	if err != nil {
@@ -153,6 +155,7 @@ func (s *Server) Run(ctx context.Context) error {
 		components.Add("certificate authorities", s.caWatch.Run)
 	}
 	components.Add("pipeline", s.pipeline.Run)
+	components.Add("readiness", s.readiness.Run)
 	components.Add("server", s.https.Run)
 	return components.Run(ctx)
 }

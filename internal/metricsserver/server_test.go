@@ -121,6 +121,10 @@ func startAlone(t *testing.T, kubelets *kubeletsim.Authority, nodes, pods []meta
 	t.Helper()
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		items, out := map[string][]metav1.Object{"/api/v1/nodes": nodes, "/api/v1/pods": pods}[r.URL.Path], json.NewEncoder(w)
+		if r.URL.Path == probePath {
+			w.WriteHeader(http.StatusServiceUnavailable) // no other replica is ready
+			return
+		}
 		if r.URL.Query().Has("sendInitialEvents") {
 			w.WriteHeader(http.StatusUnprocessableEntity) // as a server without streaming lists
 			return
@@ -152,7 +156,7 @@ func TestReadyWithoutKubelets(t *testing.T) {
 	k := startKubelet(t, kubeletsim.NewAuthority(), "self-signed")
 	admin := startAlone(t, kubeletsim.NewAuthority(), []metav1.Object{k.Node()}, nil)
 	awaitText(t, page(admin, "/readyz"), "200 OK")
-	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), `"items":[]`)
+	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), "503", "node self-signed cannot be scraped (UnknownCA)")
 	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes/self-signed"), "404", "UnknownCA")
 }
 

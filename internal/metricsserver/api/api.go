@@ -168,6 +168,9 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	if err := h.awaitData(r.Context(), res, q); err != nil {
 		return err
 	}
+	if err := h.checkOutage(res, q); err != nil {
+		return err
+	}
 
 	q.handler = h
 	q.now = time.Now()
@@ -179,6 +182,23 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 		h.warnOfMissingStorage(w, res, q)
 	}
 	return res.serve(w, r, q)
+}
+
+// checkOutage returns the cause for a list of metrics.k8s.io while no node can be scraped. kubectl would
+// describe an empty list as "not available yet".
+func (h *Handler) checkOutage(res *resource, q *query) error {
+	if !q.list || q.extended() || res.name == v1alpha1.NodeScrapes {
+		return nil
+	}
+	node := h.cfg.Store.Outage()
+	if node == "" {
+		return nil
+	}
+	why := h.cfg.Store.WhyNoNode(node)
+	if res.namespaced {
+		why = h.cfg.Store.WhyNoPod(node, "", "")
+	}
+	return apierrors.NewServiceUnavailable("no node has metrics: " + why)
 }
 
 // awaitData waits for the data that a query needs, and that is collected only for its readers.

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
@@ -48,4 +51,32 @@ func TestIncompleteListHasAWarning(t *testing.T) {
 			t.Errorf("%s: got %d with the warning %q, want %q", path, w.Code, got, want)
 		}
 	}
+}
+
+func TestListExplainsOutage(t *testing.T) {
+	r := newRig(false)
+	set := func(node string, state v1alpha1.ScrapeState) {
+		r.Nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
+		failure := &v1alpha1.Failure{Reason: v1alpha1.UnknownCA, Message: "private", Remedy: "trust it"}
+		r.Store.Put(store.Record{Status: v1alpha1.ScrapeStatus{Name: node, State: state, Failure: failure}})
+	}
+	set("new", v1alpha1.Waiting)
+	r.get(t, v1+"/nodes", "")
+
+	set("old", v1alpha1.Failing)
+	for path, want := range map[string]string{
+		"/nodes":                "no node has metrics: node old cannot be scraped (UnknownCA): private; trust it",
+		"/namespaces/shop/pods": "no node has metrics: node old is not being scraped (UnknownCA); see `holdfast metrics status`",
+	} {
+		w := r.do(newRequest(t, http.MethodGet, v1+path, ""))
+		if got := decode[metav1.Status](t, w.Body.Bytes()).Message; w.Code != http.StatusServiceUnavailable || got != want {
+			t.Errorf("%s: got %d %q, want %q", path, w.Code, got, want)
+		}
+	}
+	for _, path := range []string{v1, v1 + "beta1/nodescrapes", extended + "/nodescrapes"} {
+		r.get(t, path, "")
+	}
+
+	r.addNode("healthy", nil, store.Usage{Window: time.Second}, nil, nil)
+	r.get(t, v1+"/nodes", "")
 }

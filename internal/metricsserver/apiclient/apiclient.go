@@ -69,5 +69,19 @@ func (c Client) Create(ctx context.Context, path string, object any) error {
 	return &apierrors.StatusError{ErrStatus: status}
 }
 
+// StatusCode returns the status code of the response to a GET of path.
+func (c Client) StatusCode(ctx context.Context, path string) (int, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL+path, nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := c.HTTP.Do(req)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode, nil
+}
+
 // CloseIdleConnections closes the connections that are not in use.
 func (c Client) CloseIdleConnections() { utilnet.CloseIdleConnectionsFor(c.HTTP.Transport) }

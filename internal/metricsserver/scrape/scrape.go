@@ -79,6 +79,7 @@ type Scraper struct {
 	metrics      *metrics
 	wake         notify.Signal
 	lastDispatch atomic.Pointer[time.Time]
+	firstSuccess atomic.Pointer[time.Time]
 	// These warnings concern the configuration, so they are throttled across all nodes.
 	insecureWarning, diskWarning throttle
 
@@ -302,6 +303,15 @@ func (s *Scraper) Live() error {
 		return fmt.Errorf("metric collection didn't finish on time: the scheduler last ran %s ago", time.Since(*last).Round(time.Second))
 	}
 	return nil
+}
+
+// FirstSuccess returns when this replica first scraped a node successfully, or the zero time. Samples that it
+// receives from other replicas do not count.
+func (s *Scraper) FirstSuccess() time.Time {
+	if first := s.firstSuccess.Load(); first != nil {
+		return *first
+	}
+	return time.Time{}
 }
 
 // Ready fails while no node has usage. During the first period it also waits for all responsive

@@ -479,3 +479,26 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 		ownerDelivers()
 	})
 }
+
+func TestReplicaWithoutNodesScrapesUntilItSucceeds(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.disowned.Store(true)
+		f.fail("a", v1alpha1.UnknownCA)
+		f.add("a")
+		scrapesWhileOwnerDelivers := func() int {
+			for range 5 {
+				f.store.Merge(store.Record{Status: v1alpha1.ScrapeStatus{Name: "a"}, Snapshot: &store.Snapshot{Received: time.Now()}, OwnerSampled: time.Now()})
+				wait(period)
+			}
+			return len(f.take("a"))
+		}
+		if got := scrapesWhileOwnerDelivers(); got == 0 || !f.FirstSuccess().IsZero() {
+			t.Errorf("with a wrong CA: %d scrapes, the first success at %v", got, f.FirstSuccess())
+		}
+
+		f.fail("a", "")
+		if got := scrapesWhileOwnerDelivers(); got != 1 || f.FirstSuccess().IsZero() {
+			t.Errorf("with the right CA: %d scrapes, the first success at %v", got, f.FirstSuccess())
+		}
+	})
+}

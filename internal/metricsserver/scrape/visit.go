@@ -92,10 +92,11 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 		return next
 	}
 	// If a node's owner cannot reach the node or this replica, its samples age, and this replica
-	// takes over.
+	// takes over. A replica that has never scraped a node delegates none: it may own no node, and its
+	// readiness depends on a successful scrape.
 	before, _ := v.cfg.Store.Record(v.name)
 	owned := v.cfg.Owns(v.name)
-	v.delegated = !owned && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
+	v.delegated = !owned && !v.FirstSuccess().IsZero() && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
 	if v.delegated || v.target.Skip != "" {
 		v.carriedState = carriedState{delegated: v.delegated}
 		v.cfg.Client.Disconnect(v.name)
@@ -172,6 +173,7 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 		return store.Record{Status: status}
 	}
 	v.failures = 0
+	v.firstSuccess.CompareAndSwap(nil, new(snapshot.Received))
 	nodes, containers := snapshot.Points()
 	status.State = v1alpha1.OK
 	status.Failures = 0

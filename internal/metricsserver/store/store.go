@@ -174,6 +174,21 @@ func (s *Store) Ready() error {
 	return fmt.Errorf("no metrics to serve: %s", s.WhyNoNode(example))
 }
 
+// Outage returns the first node by name whose scrapes fail, if no node has usage. Otherwise it returns "".
+func (s *Store) Outage() (node string) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for name, e := range s.nodes {
+		if _, ok := s.current(e.Record).Snapshot.NodeUsage(); ok {
+			return ""
+		}
+		if e.Status.State == v1alpha1.Failing && (node == "" || name < node) {
+			node = name
+		}
+	}
+	return node
+}
+
 // WhyNoNode explains why a node has no usage.
 func (s *Store) WhyNoNode(node string) string {
 	r, known := s.Record(node)
