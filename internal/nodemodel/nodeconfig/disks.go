@@ -38,6 +38,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		OtherNodes:        map[string]string{},
 		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.HasCautiousDefaults()),
 		WaitForHostDisks:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.RestartDefaults),
+		WaitForSubmounts:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.WriterDefaults),
 		EvictionThreshold: c.DiskEvictionThreshold(in),
 	}
 	if c.Disks.Confine {

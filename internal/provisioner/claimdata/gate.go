@@ -18,6 +18,7 @@
 // The operations are:
 //
 //	mountcheck.go  the kubelet mounts a volume
+//	submounts.go   a pod waits for the disks below its hostPath
 //	instant.go     volumes are read as of one instant: into a tar stream (read.go) or a repository (store.go)
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, and commit.go swaps them
@@ -78,6 +79,8 @@ type Config struct {
 	WaitForDisks bool
 	// WaitForHostDisks is WaitForDisks for a pod's own hostPath volumes.
 	WaitForHostDisks bool
+	// WaitForSubmounts is WaitForDisks for the disks that are mounted below a hostPath.
+	WaitForSubmounts bool
 	// EvictionThreshold is as in [ondemand.Config].
 	EvictionThreshold func(size int64) int64
 }

@@ -10,7 +10,8 @@ import (
 )
 
 // TrashesIn returns the trashes that a container would reach through a mount of the directory dir, as relative
-// paths. The caller hides them. While no replaced data is retained, TrashesIn does not touch dir.
+// paths. The caller hides them. While no replaced data is retained, TrashesIn does not touch dir. It never
+// touches another volume, whose filesystem may hang.
 //
 // A running container needs no such check: a trash is created only by a replacement of data that the container
 // would see too, which restarts it.
@@ -24,7 +25,11 @@ func (g *Gate) TrashesIn(dir string) (found []string) {
 	// The directory of a claim is a bind mount, whose path is in no entry.
 	candidates := []string{fstrash.Trash(dir).Dir()}
 	for _, e := range entries {
-		for _, trash := range mountedTrashes(e) {
+		trashes := trashesOf(e, e.Path)
+		if within(e.Path, "/dev") {
+			trashes = mountedTrashes(e) // It inspects e.Path.
+		}
+		for _, trash := range trashes {
 			candidates = append(candidates, trash.Dir())
 		}
 		if e.Pool != "" {

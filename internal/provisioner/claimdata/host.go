@@ -4,6 +4,8 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // Host describes the paths of this host. It touches no path on a file server, which might not respond.
@@ -27,6 +29,11 @@ func (Host) MountPoint(path string) (point string, isDisk bool) {
 	if m == nil {
 		return "/", true
 	}
+	return m.Mountpoint, storesData(m)
+}
+
+// storesData reports whether a filesystem stores data across a reboot.
+func storesData(m *mountinfo.Info) bool {
 	virtual := []string{"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "nsfs", "overlay", "squashfs", "cgroup", "cgroup2"}
-	return m.Mountpoint, !slices.Contains(virtual, m.FSType)
+	return !slices.Contains(virtual, m.FSType)
 }

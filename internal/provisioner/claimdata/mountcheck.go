@@ -21,7 +21,7 @@ import (
 type missingDisk struct {
 	*MissingDiskError
 	since time.Time
-	// resolved is the path of the volume without symlinks.
+	// resolved is the path of the volume or submount without symlinks.
 	resolved string
 	// point is the mount point that resolved was below at the time of the finding.
 	point string
@@ -115,16 +115,26 @@ func (g *Gate) CheckHostDisk(path string) error {
 // error only if the pod is to wait.
 func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	path := g.confine(v.Path)
-	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
-	if !isMissing {
+	missing, _ := errors.AsType[*MissingDiskError](g.checkDisk(path))
+	// A local PersistentVolume is mounted without its submounts.
+	showsSubmounts := v.pv == nil || v.pv.Spec.HostPath != nil
+	if missing == nil && showsSubmounts {
+		missing = g.checkSubmounts(path)
+		wait = g.cfg.WaitForSubmounts
+	}
+	if missing == nil {
 		g.setMissing(v.Claim, nil)
 		// Neither a full disk nor a damaged record may block a pod from its data.
 		_ = g.acceptDisk(path)
+		if showsSubmounts {
+			_ = g.acceptSubmounts(path)
+		}
 		g.noteBinding(v.Claim, path)
 		return nil
 	}
-	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path), waits: wait}
-	found.point, _ = mountPointOf(found.resolved) // checkDisk has just read the mount table
+
+	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(missing.Path), waits: wait}
+	found.point, _ = mountPointOf(found.resolved) // The check has just read the mount table.
 	g.setMissing(v.Claim, &found)
 	if wait {
 		return missing
@@ -214,7 +224,7 @@ func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
 
 // hasChanged reports whether a disk was mounted or a directory taken over since a finding.
 func (g *Gate) hasChanged(found missingDisk) bool {
-	recorded, err := g.readMount(found.Path)
+	recorded, err := readMountFile(g.mountFile(found.Mount))
 	if err != nil || recorded != found.Mount {
 		return true
 	}

@@ -31,6 +31,9 @@ type Mount struct {
 	// Filesystem is from [diskprobe.FilesystemName]. It is empty for a destination of backups, which
 	// may be any disk.
 	Filesystem string `json:"filesystem,omitempty"`
+	// Volume is set in the record of a submount. It is the directory of the hostPath volume that has the
+	// submount. Path is then the same as Point, and Filesystem is only the type.
+	Volume string `json:"volume,omitempty"`
 }
 
 // A MissingDiskError is returned for a directory that is not on the disk where it was last seen.
@@ -41,6 +44,9 @@ type MissingDiskError struct {
 }
 
 func (e *MissingDiskError) cause() string {
+	if e.Volume != "" {
+		return fmt.Sprintf("a part of %s is missing: no disk is mounted at %s", e.Volume, e.Point)
+	}
 	if e.Replaced {
 		return fmt.Sprintf("%s is empty, and is not on the disk that had its data (%s, mounted at %s)", e.Path, e.Filesystem, e.Point)
 	}
@@ -48,6 +54,9 @@ func (e *MissingDiskError) cause() string {
 }
 
 func (e *MissingDiskError) remedy() string {
+	if e.Volume != "" {
+		return fmt.Sprintf(`mount the disk, or accept the directory as it is with "holdfast disks takeover %s"`, shellword.Quote(e.Volume))
+	}
 	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim" (--application for a hostPath volume); `+
 		`or accept the directory as it is with "holdfast disks takeover %s"`,
 		shellword.Quote(e.Path))
@@ -144,7 +153,11 @@ func mountOf(path string) (*mountinfo.Info, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
-	var found *mountinfo.Info
+	return mountAbove(mounts, path), nil
+}
+
+// mountAbove is mountOf for a mount table that has been read.
+func mountAbove(mounts []*mountinfo.Info, path string) (found *mountinfo.Info) {
 	for _, m := range mounts {
 		// An automount point is there even while its disk is not.
 		if m.FSType == "autofs" || !within(path, m.Mountpoint) {
@@ -154,7 +167,7 @@ func mountOf(path string) (*mountinfo.Info, error) {
 			found = m
 		}
 	}
-	return found, nil
+	return found
 }
 
 // separateMount returns the mount point of a path without symlinks. It returns "" if the node's root
@@ -214,8 +227,8 @@ func (g *Gate) CheckDestination(dir string) error {
 }
 
 // acceptDirectory takes over a directory that is not a pool: it forgets the destinations of backups
-// above the directory, and updates the directory's own record. It reports whether it found any such
-// record.
+// above the directory, and updates the records of the directory and of its submounts. It reports
+// whether it found any such record.
 func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 	records, err := g.readMounts()
 	if err != nil {
@@ -231,6 +244,13 @@ func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 		}
 	}
 
+	if len(g.submountRecords(dir)) > 0 {
+		known = true
+		if err := g.acceptSubmounts(dir); err != nil {
+			return known, err
+		}
+	}
+
 	// The file is checked directly, so that a damaged record can be replaced.
 	if _, err := os.Lstat(g.mountFile(volumeMountKey(dir))); err != nil {
 		return known, nil //nolint:nilerr // there is no record
@@ -243,7 +263,7 @@ func (g *Gate) Mounts() ([]Mount, error) {
 	records, err := g.readMounts()
 	var volumeRecords []Mount
 	for _, m := range records {
-		if m.Filesystem != "" {
+		if m.Filesystem != "" && m.Volume == "" {
 			volumeRecords = append(volumeRecords, m)
 		}
 	}
@@ -275,11 +295,14 @@ func volumeMountKey(path string) Mount { return Mount{Path: path, Filesystem: "u
 // mountFile returns the file of a record. Each record has its own file, because the agent and a
 // command may write at the same time.
 func (g *Gate) mountFile(m Mount) string {
-	kind := "volume"
-	if m.Filesystem == "" {
+	kind, key := "volume", m.Path
+	switch {
+	case m.Volume != "":
+		kind, key = "submount", m.Volume+"\x00"+m.Path
+	case m.Filesystem == "":
 		kind = "destination"
 	}
-	sum := sha256.Sum256([]byte(m.Path))
+	sum := sha256.Sum256([]byte(key))
 	return filepath.Join(g.mountsDir(), fmt.Sprintf("%s-%x.json", kind, sum[:8]))
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -156,27 +158,58 @@ func (g *Gate) pathOf(v *Volume) string {
 	return g.confine(v.Path)
 }
 
+// maxSymlinks is the kernel's limit of the symlinks in a path.
+const maxSymlinks = 40
+
 // resolveIfLocal is realPath for a path that is only compared with the volume at hand. A server that
-// does not respond must not block the work on other volumes, so a remote path is left as it is.
+// does not respond must not block the work on other volumes, so the part of the path that is on a remote
+// filesystem is left as it is, even if a symlink leads there.
 func resolveIfLocal(path string) string {
-	if remoteMountOf(path) != "" {
+	if !filepath.IsAbs(path) {
 		return path
 	}
-	return realPath(path)
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	resolved, rest := "/", path
+	for links := 0; rest != ""; {
+		var name string
+		name, rest, _ = strings.Cut(rest, "/")
+		next := filepath.Join(resolved, name)
+		if isRemote(mountAbove(mounts, next)) {
+			return filepath.Join(next, rest)
+		}
+		target, err := os.Readlink(next)
+		if err != nil {
+			resolved = next // It is no symlink, or does not exist.
+			continue
+		}
+
+		if links++; links > maxSymlinks {
+			return path
+		}
+		if filepath.IsAbs(target) {
+			resolved = "/"
+		}
+		rest = target + "/" + rest
+	}
+	return resolved
 }
 
-// remoteMountOf returns the mount point above path if a server or a process provides that filesystem,
-// and otherwise "". It does not touch path.
+// remoteMountOf returns the mount point above path if that filesystem is remote, and otherwise "". It does
+// not touch path.
 func remoteMountOf(path string) string {
-	m, err := mountOf(path)
-	if err != nil || m == nil {
-		return ""
-	}
-	kind, _, _ := strings.Cut(m.FSType, ".") // a FUSE filesystem is fuse.NAME
-	if slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse"}, kind) {
+	if m, _ := mountOf(path); isRemote(m) { // Without a mount table, every path counts as local.
 		return m.Mountpoint
 	}
 	return ""
+}
+
+// isRemote reports whether a server or a process provides a filesystem. m may be nil.
+func isRemote(m *mountinfo.Info) bool {
+	if m == nil {
+		return false
+	}
+	kind, _, _ := strings.Cut(m.FSType, ".") // a FUSE filesystem is fuse.NAME
+	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse"}, kind)
 }
 
 // poolsNear returns the pools that may be on the same filesystem as dir. It touches none of them.

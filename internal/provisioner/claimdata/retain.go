@@ -157,8 +157,17 @@ func (g *Gate) retainInterrupted(v *Volume, top filesystem, old string) error {
 // reportRetained says where the former data of a volume is.
 func (p *Plan) reportRetained(c *Change) {
 	top := c.staged.filesystem
-	if dir := findRetained(c.entry, cmp.Or(top.dir, c.entry.Path)); dir != "" {
-		p.session.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
+	volumeDir := cmp.Or(top.dir, c.entry.Path)
+	dir := findRetained(c.entry, volumeDir)
+	if dir == "" {
+		return
+	}
+	s := p.session
+	s.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
+	if within(dir, volumeDir) {
+		s.progress.Step(fmt.Sprintf(`Warning: until that data expires, containers see an empty directory %s in the volume and cannot remove it, `+
+			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run "%s disks wipe %s"`,
+			treetar.TrashName, s.cfg.Command, c.entry.Name()))
 	}
 }
 

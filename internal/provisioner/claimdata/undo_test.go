@@ -304,3 +304,17 @@ func TestErasureOfAPoolsTrashIsAnnounced(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreWarnsOfTrashInsideVolume(t *testing.T) {
+	for dir, want := range map[string]bool{"disk": true, "disk/db": false} {
+		n := newTestNode(t)
+		smallDisk(t, n.path("disk"), "8m")
+		v := n.hostPath("db", dir, oldFiles())
+		testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
+		replaced, err := New(n.cfg).ListReplaced()
+		testkit.Must(t, err)
+		if got := strings.Contains(strings.Join(n.steps, "\n"), "disks wipe "+replaced[0].Name); got != want {
+			t.Errorf("%s: got the messages %q, want a warning: %t", dir, n.steps, want)
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package claimdata
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// TestStartTouchesOnlyOwnVolumes runs the checks of a container's start while a share hangs. The share has
+// replaced data, an interrupted restore and, through a symlink, a pool.
+func TestStartTouchesOnlyOwnVolumes(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	share, pool := n.path("share"), n.path("pool")
+	testkit.Must(t, os.Mkdir(share, 0o755))
+	fs := hangingfs.Mount(t, share)
+	testkit.Must(t, os.Symlink("share/pool", pool))
+	n.cfg.Classes["remote"] = dirpool.Class{HostDir: pool}
+	own := n.hostPath("web", "srv", oldFiles())
+
+	gate := New(n.cfg)
+	testkit.Must(t, gate.undoLog().Update(func(undolog.Entries) undolog.Entries {
+		return undolog.Entries{
+			{ID: 1, State: undolog.Replaced, Path: share + "/files", Top: share},
+			{ID: 2, State: undolog.Pending, Path: share + "/db", Pool: pool},
+		}
+	}))
+	fs.Hang()
+	defer fs.Answer()
+
+	done := make(chan error, 1)
+	go func() {
+		gate.TrashesIn(own.Path)
+		done <- errors.Join(gate.CheckHostDisk(own.Path), gate.CheckHostPath(own.Path), n.checkMount(gate, own))
+	}()
+	testkit.Eventually(t, "the checks return", func() error {
+		select {
+		case err := <-done:
+			testkit.Must(t, err)
+			return nil
+		default:
+			return errors.New("they are still running")
+		}
+	})
+}
+
+func TestResolveIfLocal(t *testing.T) {
+	dir := realPath(t.TempDir())
+	testkit.Must(t, os.MkdirAll(dir+"/a/b", 0o755))
+	for link, target := range map[string]string{"relative": "a/b", "absolute": dir + "/relative", "a/b/up": "../..", "loop": "loop"} {
+		testkit.Must(t, os.Symlink(target, dir+"/"+link))
+	}
+	for _, path := range []string{"", "/a/b", "/relative/new/file", "/absolute/up/a", "/loop/x"} {
+		if got, want := resolveIfLocal(dir+path), realPath(dir+path); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package claimdata
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func TestSubmounts(t *testing.T) {
+	var mounts []*mountinfo.Info
+	for point, fsType := range map[string]string{
+		"/":                               "ext4",
+		"/tank":                           "zfs",
+		"/tank/films":                     "zfs",
+		"/tank/films/.zfs/snapshot/daily": "zfs",
+		"/tank/nas":                       "nfs4",
+		"/tank/cache":                     "tmpfs",
+		"/tank/auto":                      "autofs",
+		"/tank/auto/usb":                  "vfat",
+		"/tank/node/pods/1/volume":        "ext4",
+		"/tanker":                         "xfs",
+	} {
+		mounts = append(mounts, &mountinfo.Info{Mountpoint: point, FSType: fsType})
+	}
+	want := map[string]string{"/tank/films": "zfs", "/tank/nas": "nfs4"}
+	if diff := cmp.Diff(submounts(mounts, "/tank", []string{"/tank/node"}), want); diff != "" {
+		t.Errorf("-got +want:\n%s", diff)
+	}
+	if got := submounts(mounts, "/", nil); len(got) > 0 {
+		t.Errorf("a mount of the host's root directory waits for %v", got)
+	}
+}
+
+func TestMissingSubmount(t *testing.T) {
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	disk := disktest.Loop(t, 16<<20).Path
+	disktest.Mkfs(t, "ext4", disk)
+	for name, test := range map[string]struct {
+		waits  bool
+		repair func(t *testing.T, gate *Gate, dir string)
+	}{
+		"it is mounted again": {true, func(t *testing.T, _ *Gate, dir string) { disktest.Mount(t, disk, dir+"/films", "ext4") }},
+		"a takeover":          {true, func(t *testing.T, gate *Gate, dir string) { testkit.Must(t, gate.Takeover(dir)) }},
+		"an upgraded node":    {false, func(t *testing.T, gate *Gate, dir string) { testkit.Must(t, gate.Takeover(dir)) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.cfg.WaitForSubmounts = test.waits
+			dir := n.path("media")
+			disktest.Mount(t, disk, dir+"/films", "ext4")
+			disktest.Mount(t, disk, dir+"/usb", "ext4")
+			testkit.Must(t, New(n.cfg).CheckHostDisk(dir))
+
+			disktest.Unmount(t, dir+"/usb")
+			testkit.Must(t, os.Remove(dir+"/usb"))
+			gate := New(n.cfg)
+			testkit.Must(t, gate.CheckHostDisk(dir))
+
+			disktest.Unmount(t, dir+"/films")
+			for range 2 {
+				if err := gate.CheckHostDisk(dir); isMissingDisk(err) != test.waits {
+					t.Errorf("got %v, want to wait: %t", err, test.waits)
+				}
+			}
+			got := gate.Problems(allUsed)
+			if len(got) != 1 || got[0].IsError() != test.waits || !strings.Contains(got[0].Message, dir+"/films") || !strings.Contains(got[0].Hint, "takeover "+dir+`"`) {
+				t.Errorf("got the problems %v", got)
+			}
+			if records, err := gate.Mounts(); err != nil || len(records) > 0 {
+				t.Errorf("a backup gets the records %v, %v", records, err)
+			}
+
+			test.repair(t, gate, dir)
+			if got := gate.Problems(allUsed); len(got) > 0 {
+				t.Errorf("after the repair: got %v", got)
+			}
+			testkit.Must(t, gate.CheckHostDisk(dir))
+		})
+	}
+}
