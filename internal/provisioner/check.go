@@ -16,13 +16,9 @@ import (
 
 // Check predicts what a provisioner with cfg would do with each existing PV of its node at the PV's
 // release, and returns warnings about the installation. It takes no locks and writes neither to
-// the API nor to any disk, so it can run beside another provisioner. cfg.ConfigDir is required.
+// the API nor to any disk, so it can run beside another provisioner. cfg.Settings is required.
 func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, warnings []string, err error) {
 	cfg = cfg.withDefaults()
-	s, warnings, err := settings.Load(cfg.ConfigDir)
-	if err != nil {
-		return nil, nil, err
-	}
 	cache := volumecache.New()
 	records := ledger.New(cfg.StateDir)
 	pvPopulator := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, Cache: cache, Log: cfg.Log})
@@ -37,7 +33,7 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 	discoverer.New(discoverer.Config{
 		Cache:     cache,
 		Inventory: disks,
-		Settings:  func() *settings.Settings { return s },
+		Settings:  func() *settings.Settings { return cfg.Settings },
 		Acquire:   records.Load,
 		Reserved:  ledger.Subdir,
 		Watch:     func([]string) {},

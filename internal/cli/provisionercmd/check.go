@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
 const checkTimeout = 5 * time.Minute
@@ -20,13 +21,17 @@ const checkTimeout = 5 * time.Minute
 // newCheck returns the check command, which shares o and some flags with its parent.
 func newCheck(name string, parent *cobra.Command, o *options) *cobra.Command {
 	var format cli.Format
+	var configMap string
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Show what will happen to each PersistentVolume of this node at its release",
 		Long: `Reads the configuration, the node's PersistentVolumes and their disks, and shows
 for each volume what this provisioner will do when its claim is deleted. It changes
-nothing and takes no lock: run it beside the upstream provisioner, with the same
-environment and mounts, before you switch.
+nothing and takes no lock: run it as root on each node before you switch from the
+upstream provisioner.
+
+The configuration is the ConfigMap of the provisioner's pod on this node, unless
+--configmap or --config-dir names another or the command runs in that pod.
 
   wiped     its data is destroyed
   retained  its data is kept
@@ -34,7 +39,7 @@ environment and mounts, before you switch.
   ignored   the provisioner does not manage it
 
 The exit status is 1 if any volume is blocked.`,
-		Example: "  MY_NODE_NAME=node-1 " + name + " check --kubeconfig admin.conf --config-dir ./config",
+		Example: "  MY_NODE_NAME=node-1 " + name + " check --kubeconfig admin.conf",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			o.NodeName = os.Getenv("MY_NODE_NAME")
@@ -48,6 +53,9 @@ The exit status is 1 if any volume is blocked.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), checkTimeout)
 			defer cancel()
+			if err := o.loadForCheck(ctx, cmd, configMap); err != nil {
+				return err
+			}
 			forecasts, warnings, err := provisioner.Check(ctx, o.Config)
 			if err != nil {
 				return err
@@ -62,8 +70,46 @@ The exit status is 1 if any volume is blocked.`,
 	for _, flag := range []string{"config-dir", "state-dir", "kubelet-pods-dir", "kubeconfig"} {
 		cmd.Flags().AddFlag(parent.Flags().Lookup(flag))
 	}
+	cmd.Flags().StringVar(&configMap, "configmap", "", "NAMESPACE/NAME of the provisioner's ConfigMap (default: that of its pod on this node)")
+	cmd.MarkFlagsMutuallyExclusive("configmap", "config-dir")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	return cmd
+}
+
+// loadForCheck sets o.Settings, with the discovery directories where this process sees them. configMap may be empty.
+func (o *options) loadForCheck(ctx context.Context, cmd *cobra.Command, configMap string) (err error) {
+	if configMap == "" && !cmd.Flags().Changed("config-dir") && !exists(o.ConfigDir) {
+		configMap, err = findConfigMap(ctx, o.Client.CoreV1(), o.NodeName)
+		if err != nil {
+			return err
+		}
+		cmd.PrintErrln("Using ConfigMap", configMap)
+	}
+
+	var warnings []string
+	if configMap != "" {
+		o.Settings, warnings, err = readConfigMap(ctx, o.Client.CoreV1(), configMap)
+	} else {
+		o.Settings, warnings, err = settings.Load(o.ConfigDir)
+	}
+	if err != nil {
+		return err
+	}
+	printWarnings(cmd, warnings)
+
+	// A mountDir is a path in the provisioner's container, so on the host only the hostDir applies.
+	for name, class := range o.Settings.StorageClassMap {
+		if configMap != "" || !exists(class.MountDir) {
+			class.MountDir = class.HostDir
+			o.Settings.StorageClassMap[name] = class
+		}
+	}
+	return nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 func printForecasts(w io.Writer, forecasts []lifecycle.Forecast, format cli.Format) error {

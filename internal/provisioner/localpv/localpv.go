@@ -299,6 +299,12 @@ func ClaimRef(claim *v1.PersistentVolumeClaim) *v1.ObjectReference {
 	}
 }
 
+// BoundClaim returns the claim of a bound PV as the object of an event.
+func BoundClaim(pv *v1.PersistentVolume) *v1.ObjectReference {
+	ref := pv.Spec.ClaimRef
+	return &v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID}
+}
+
 // Bound reports whether the volume controller has seen the claim of pv.
 func Bound(pv *v1.PersistentVolume) bool {
 	return ClaimUID(pv) != "" && pv.Status.Phase == v1.VolumeBound

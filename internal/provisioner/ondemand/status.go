@@ -34,11 +34,19 @@ func (p *Provisioner) reportFailure(s step, v *volume, err error) {
 	case s == expand:
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonResizeFailed, err.Error())
 	case s == markStale:
-		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonStale, err.Error())
+		p.warn(v, lifecycle.ReasonStale, err)
 	case s == report:
-		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonVanished, err.Error())
+		p.warn(v, lifecycle.ReasonVanished, err)
 	case v.pv != nil && reclaimable(v.pv):
-		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonFailedDelete, err.Error())
+		p.warn(v, lifecycle.ReasonFailedDelete, err)
+	}
+}
+
+// warn emits a warning on a volume's PV. It also goes to a bound claim, whose owner may not be allowed to read the PV.
+func (p *Provisioner) warn(v *volume, reason string, err error) {
+	p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, reason, err.Error())
+	if localpv.Bound(v.pv) {
+		p.cfg.Events.Eventf(localpv.BoundClaim(v.pv), corev1.EventTypeWarning, reason, "PersistentVolume %s: %v", v.pv.Name, err)
 	}
 }
 

@@ -47,22 +47,32 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 		s.Mode = localpv.Mode(f.PV)
 		s.Claim = localpv.ClaimName(f.PV)
 		if s.State == lifecycle.StateVanished {
-			s.Hint = "attach or mount its disk again"
+			s.Hint = vanishedHint(f.PV)
 		}
 	}
 	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
 }
 
-// concernsClaim reports whether the claim's owner needs to see the event.
-func (r report) concernsClaim() bool {
-	switch r.event {
-	case lifecycle.ReasonStale:
-		return localpv.Bound(r.pv)
-	case lifecycle.ReasonPreserved:
-		return r.State == lifecycle.StateBound
+// vanishedHint returns the remedy for a PV whose disk has vanished.
+func vanishedHint(pv *v1.PersistentVolume) string {
+	switch {
+	case localpv.Reclaimable(pv):
+		return "its claim is gone, so delete its PersistentVolume; the disk is still wiped if it returns"
+	case localpv.Released(pv):
+		return "its claim is gone; delete its PersistentVolume if the retained data is lost or no longer needed"
 	default:
-		return r.event == lifecycle.ReasonLost
+		return "attach or mount its disk again; if the disk is lost, delete the claim and then its PersistentVolume"
 	}
+}
+
+// wipeIsDue reports whether the volume's PV is released and waits for its wipe.
+func (r report) wipeIsDue() bool {
+	return r.pv != nil && localpv.Reclaimable(r.pv) && r.State != lifecycle.StateHeld
+}
+
+// diskIsMissing reports whether the path of the volume's PV leads to no disk or to another disk.
+func (r report) diskIsMissing() bool {
+	return r.pv != nil && slices.Contains([]string{lifecycle.ReasonVanished, lifecycle.ReasonReplaced, lifecycle.ReasonLost}, r.event)
 }
 
 // publish stores an outcome. It emits an event only when the outcome has changed.
@@ -88,19 +98,20 @@ func (r *Reconciler) publish(path string, out outcome) {
 	}
 
 	r.cfg.Metrics.StatusChanged(old.Status, out.Status)
+	r.cfg.Metrics.DiskMissing.Update(old.Status, out.Status, out.diskIsMissing())
+	r.cfg.Metrics.WipePending.Update(old.Status, out.Status, out.wipeIsDue())
 	switch {
-	case out.event == "", out.event == old.event && out.Reason == old.Reason:
+	case out.event == "", out.event == old.event && out.Reason == old.Reason && out.Hint == old.Hint:
 		// There is nothing new to emit.
 	case out.event == lifecycle.ReasonGrown:
 		r.cfg.Events.Normal(out.pv, path, out.event, out.Reason)
 	default:
 		r.cfg.Events.Warning(out.pv, path, out.event, out.Explain())
-		if out.concernsClaim() {
+		if out.pv != nil && localpv.Bound(out.pv) { // The claim's owner may not be allowed to read the PV.
 			r.cfg.Events.ClaimWarning(out.pv, out.event, out.Explain())
 		}
-		wipeIsDue := out.pv != nil && localpv.Reclaimable(out.pv) && out.State != lifecycle.StateHeld
 		isFailure := out.event != lifecycle.ReasonInUse && out.event != lifecycle.ReasonWithdrawn
-		if wipeIsDue && isFailure {
+		if out.wipeIsDue() && isFailure {
 			r.cfg.Metrics.DeleteFailed(out.record)
 		}
 	}

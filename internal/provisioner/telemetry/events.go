@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 // A Reporter reports on the volumes of one node, once in the log and once as an event. It is safe
@@ -38,18 +40,9 @@ func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string
 	r.event(pv, path, v1.EventTypeWarning, reason, message)
 }
 
-// ClaimWarning emits an event on the claim of pv, where the claim's owner can see it.
+// ClaimWarning emits an event on the claim of a bound PV, where the claim's owner can see it.
 func (r *Reporter) ClaimWarning(pv *v1.PersistentVolume, reason, message string) {
-	if ref := pv.Spec.ClaimRef; ref != nil {
-		claim := &v1.ObjectReference{
-			APIVersion: "v1",
-			Kind:       "PersistentVolumeClaim",
-			Namespace:  ref.Namespace,
-			Name:       ref.Name,
-			UID:        ref.UID,
-		}
-		r.recorder.Event(claim, v1.EventTypeWarning, reason, fmt.Sprintf("PersistentVolume %s %s", pv.Name, message))
-	}
+	r.recorder.Eventf(localpv.BoundClaim(pv), v1.EventTypeWarning, reason, "PersistentVolume %s: %s", pv.Name, strings.ToValidUTF8(message, "?"))
 }
 
 // NodeWarning reports a problem that is not specific to one volume.

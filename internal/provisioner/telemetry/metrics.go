@@ -27,6 +27,8 @@ type Metrics struct {
 	ConfigValid prometheus.Gauge
 	// PodsVisible is 0 while the kubelet's pods directory cannot be read, else 1.
 	PodsVisible prometheus.Gauge
+	// DiskMissing marks the PVs whose disk is gone or replaced, and WipePending those that wait for their wipe.
+	DiskMissing, WipePending Condition
 
 	capacity, volumes, volumeBytes                              *prometheus.GaugeVec
 	discovered, deleted, deleteFailed, requests, requestsFailed *prometheus.CounterVec
@@ -63,10 +65,26 @@ func New(to prometheus.Registerer) *Metrics {
 		PodsVisible: gauge("holdfast_provisioner_pods_visible", "Whether the provisioner can see which volumes the kubelet's pods use.").With(nil),
 		volumes:     gauge("holdfast_provisioner_volumes", "Entries of the discovery directories, and volumes that have vanished.", "class", "state"),
 		volumeBytes: gauge("holdfast_provisioner_volume_bytes", "Size of the entries of the discovery directories.", "class", "state"),
+
+		DiskMissing: Condition{gauge("holdfast_provisioner_disk_missing", "1 for a PV whose path leads to no disk or to another disk.", "class", "persistentvolume")},
+		WipePending: Condition{gauge("holdfast_provisioner_wipe_pending", "1 for a released PV until its disk is wiped.", "class", "persistentvolume")},
 	}
 	m.ConfigValid.Set(1)
 	m.PodsVisible.Set(1)
 	return m
+}
+
+// A Condition is a gauge that has a series only for the PVs that are in that condition.
+type Condition struct{ gauge *prometheus.GaugeVec }
+
+// Update records whether the condition holds for a volume whose status has changed.
+func (c Condition) Update(from, to lifecycle.Status, holds bool) {
+	if !holds || from.Class != to.Class || from.PV != to.PV {
+		c.gauge.DeleteLabelValues(from.Class, from.PV)
+	}
+	if holds {
+		c.gauge.WithLabelValues(to.Class, to.PV).Set(1)
+	}
 }
 
 // StatusChanged moves a volume between the gauges. A zero status means no volume.

@@ -13,6 +13,9 @@ import (
 	"syscall"
 	"testing"
 
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -87,4 +90,42 @@ func testCommand(t *testing.T, c *Cluster) {
 	run("", "1 of 1 volumes would not be wiped", "check", "--config-dir", t.TempDir(), "-o", "json")
 	testkit.Must(t, agent.Process.Signal(syscall.SIGTERM))
 	testkit.Must(t, agent.Wait())
+}
+
+// testCheckOnHost runs the migration check outside the provisioner's pod, where the mountDir does not exist.
+func testCheckOnHost(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.HostDir = n.Dir
+	disktest.Tmpfs(t, n.Path("a"))
+	n.upstreamPV("a", "64Mi")
+	classes := n.Class + ": {hostDir: " + n.Dir + ", mountDir: /only/in/the/pod}"
+	n.Set("storageClassMap", classes)
+	check := func(want string, args ...string) {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), "/proc/self/exe", append([]string{"check"}, args...)...)
+		cmd.Args[0], cmd.Env = asCommand, []string{"MY_NODE_NAME=" + n.Object.Name, "KUBECONFIG=" + c.Kubeconfig()}
+		if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), want) {
+			t.Errorf("%v: %v\n%s\nwant %q", args, err, out, want)
+		}
+	}
+	check("name the provisioner's ConfigMap with --configmap")
+
+	meta := metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: n.Class}
+	_, err := c.Client.CoreV1().ConfigMaps(meta.Namespace).Create(t.Context(),
+		&v1.ConfigMap{ObjectMeta: meta, Data: map[string]string{"storageClassMap": classes}}, metav1.CreateOptions{})
+	testkit.Must(t, err)
+	_, err = c.Client.CoreV1().Pods(meta.Namespace).Create(t.Context(), &v1.Pod{ObjectMeta: meta, Spec: v1.PodSpec{
+		NodeName:   n.Object.Name,
+		Containers: []v1.Container{{Name: "provisioner", Image: "none", VolumeMounts: []v1.VolumeMount{{Name: "config", MountPath: "/etc/provisioner/config/"}}}},
+		Volumes: []v1.Volume{{Name: "config", VolumeSource: v1.VolumeSource{
+			ConfigMap: &v1.ConfigMapVolumeSource{LocalObjectReference: v1.LocalObjectReference{Name: meta.Name}},
+		}}},
+	}}, metav1.CreateOptions{})
+	testkit.Must(t, err)
+
+	const wiped = "by the method remove, and offered again"
+	check(wiped)
+	check(wiped, "--configmap", "default/"+meta.Name)
+	check(wiped, "--config-dir", n.Config.ConfigDir)
+	check("want NAMESPACE/NAME", "--configmap", meta.Name)
 }

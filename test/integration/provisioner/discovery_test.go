@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -104,6 +105,30 @@ func testAtOnce(t *testing.T, c *Cluster) {
 	}
 	n.awaitCondition("device", "")
 	n.wantSame("device", bound)
+}
+
+func testDeadDisk(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.addDevice("disk")
+	n.Start()
+	pv := n.Bind("disk")
+	series := `{class="` + n.Class + `",persistentvolume="` + pv.Name + `"} 1`
+
+	testkit.Must(t, os.Remove(n.Path("disk")))
+	n.AwaitEvent(pv.Spec.ClaimRef.Name, "VolumeVanished", "attach or mount its disk again")
+	n.awaitMetric("holdfast_provisioner_disk_missing" + series)
+
+	n.Release(pv)
+	n.AwaitEvent(pv.Name, "VolumeVanished", "its claim is gone, so delete its PersistentVolume")
+	n.awaitMetric("holdfast_provisioner_wipe_pending" + series)
+
+	n.Delete(pv)
+	n.Await("the alerts end", func() bool {
+		count, err := testutil.GatherAndCount(n.Metrics, "holdfast_provisioner_disk_missing", "holdfast_provisioner_wipe_pending")
+		return err == nil && count == 0
+	})
+	n.addDevice("disk")
+	n.AwaitOffer("disk", pv)
 }
 
 func testStrays(t *testing.T, c *Cluster) {

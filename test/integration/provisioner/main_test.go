@@ -55,6 +55,8 @@ func TestProvisioner(t *testing.T) {
 	// It needs the cluster to itself, so the parallel tests start after it.
 	t.Run("the API server goes during a wipe", func(t *testing.T) { testOutage(t, c) })
 	runAll(t, c, map[string]func(*testing.T, *Cluster){
+		"a dead disk":                         testDeadDisk,
+		"the check reads the ConfigMap":       testCheckOnHost,
 		"two classes":                         testTwoClasses,
 		"without waiting for the period":      testAtOnce,
 		"stray entries":                       testStrays,

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -226,6 +227,8 @@ func testCheck(t *testing.T, c *Cluster) {
 	})
 	cfg := n.Config
 	cfg.Client, cfg.StateDir = kubernetes.NewForConfigOrDie(rest), t.TempDir()+"/state"
+	cfg.Settings, _, err = settings.Load(cfg.ConfigDir)
+	testkit.Must(t, err)
 	forecasts, warnings, err := provisioner.Check(t.Context(), cfg)
 	testkit.Must(t, err)
 	want := []struct{ outcome, why string }{
