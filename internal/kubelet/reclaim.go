@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
+	"github.com/holdfast-dev/holdfast/internal/linux/codelock"
 )
 
 // reclaimGroup prevents the node from running out of disk space, memory and process IDs.
@@ -54,6 +55,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 
 	machine := e.host()
 	machine.MemoryModel = e.MemoryModel
+	machine.Unswappable = resources.cgroups.UnswappableMemory
 
 	evictionConfig := eviction.Config{
 		Policy:            e.Eviction,
@@ -73,6 +75,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Images:            images.DeleteUnused,
 		Containers:        func(ctx context.Context) error { return removeDeadContainers(ctx, e, pods) },
 		ReleaseMemory:     debug.FreeOSMemory,
+		Kill:              resources.cgroups.Kill,
 		LargestChild:      child.Largest,
 		Changed:           e.nodeState.Trigger,
 		Node:              e.nodeInfo.Reference(),
@@ -80,12 +83,18 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Metrics:           e.Metrics,
 		Log:               e.logger("eviction"),
 	}
+	if executable, err := codelock.Find(); err != nil {
+		evictionConfig.Log.Warn("evictions may be slow while the host thrashes", "err", err)
+	} else {
+		evictionConfig.Code = executable
+	}
 	if analyzer.layers != nil {
 		evictionConfig.Layers = analyzer.layers
 	}
 	if e.WarnOfMemAvailable {
 		advisory := e.host()
 		advisory.MemoryModel = hoststats.KernelEstimate
+		advisory.Unswappable = machine.Unswappable
 		evictionConfig.Advisory = advisory
 	}
 	if evictionConfig.SingleNode {

@@ -4,6 +4,8 @@ import (
 	"path"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -18,7 +20,19 @@ const (
 // MemAvailable excludes the kernel's own memory and its reserves, which together can exceed an eviction threshold.
 // It also excludes swap and the cache of ZFS, so on a host that has them it can be low without any shortage.
 func (h *Host) availableMemory(meminfo map[string]int64) int64 {
-	return meminfo["MemAvailable"] + h.swappableMemory(meminfo) + shrinkableARC(h.readTrimmed("proc/spl/kstat/zfs/arcstats"))
+	available := meminfo["MemAvailable"] + h.swappableMemory(meminfo)
+	if arc := shrinkableARC(h.readTrimmed("proc/spl/kstat/zfs/arcstats")); arc > 0 && !h.hasContainerMeminfo() {
+		available += arc
+	}
+	return available
+}
+
+// hasContainerMeminfo reports whether a file is mounted over /proc/meminfo, as LXCFS does. The amounts are then
+// those of a container. The ARC is still the host's, and shrinking it frees nothing below the container's limit.
+func (h *Host) hasContainerMeminfo() bool {
+	var dir, file unix.Stat_t
+	proc := path.Join("/", h.root, "proc")
+	return unix.Stat(proc, &dir) == nil && unix.Stat(proc+"/meminfo", &file) == nil && dir.Dev != file.Dev
 }
 
 // swappableMemory returns how many bytes the kernel can free by swapping. SwapCached does not count: once no swap
@@ -35,7 +49,11 @@ func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 		free -= int64(float64(space) * cost)
 	}
 
-	return min(max(free, 0), meminfo["Active(anon)"]+meminfo["Inactive(anon)"])
+	anon := meminfo["Active(anon)"] + meminfo["Inactive(anon)"]
+	if h.Unswappable != nil {
+		anon -= h.Unswappable()
+	}
+	return max(min(free, anon), 0)
 }
 
 // freeZram returns the free bytes of each zram device in /proc/swaps, whose columns are the path, the type, the size

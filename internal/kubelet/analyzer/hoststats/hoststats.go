@@ -44,6 +44,9 @@ const (
 type Host struct {
 	// MemoryModel applies to the results of Free.
 	MemoryModel MemoryModel
+	// Unswappable, if not nil, returns the bytes of anonymous memory that may not be swapped out. Only
+	// [KernelEstimate] calls it, and only while swap is free.
+	Unswappable func() int64
 
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests

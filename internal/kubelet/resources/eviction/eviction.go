@@ -139,6 +139,10 @@ type Config struct {
 	ReleaseMemory func()
 	// ThrottleMemory stops the growth of a pod that is evicted at a hard memory threshold. Optional.
 	ThrottleMemory func(uid types.UID) error
+	// Code is locked, and Kill sends SIGKILL to the processes of an evicted pod and returns them, only while the
+	// host may be thrashing. Both are optional.
+	Code codeLock
+	Kill func(uid types.UID) (pids []int, err error)
 	// LargestChild is [child.Largest]. Optional.
 	LargestChild func() (child.Process, error)
 	// Changed is called after Conditions or Blocking changes. It must not block.
@@ -186,6 +190,7 @@ type Manager struct {
 	started    time.Time
 	releasedAt time.Time // the last call of ReleaseMemory
 
+	codeLocked    bool   // lockCode has been called
 	memoryFalling bool   // memory is expected to cross a threshold soon
 	lastGrower    grower // the last workload that was found to exhaust memory
 
@@ -220,11 +225,14 @@ func (m *Manager) Run(ctx context.Context) error {
 		sleep(ctx, m.cfg.Period, m.cfg.Known)
 	}
 	for ctx.Err() == nil {
-		if victims := m.round(ctx); len(victims) > 0 {
+		victims := m.round(ctx)
+		if len(victims) > 0 {
 			m.waitForCleanup(ctx, victims)
-			continue
 		}
-		m.awaitRound(ctx)
+		m.unlockCode()
+		if len(victims) == 0 {
+			m.awaitRound(ctx)
+		}
 	}
 	return nil
 }

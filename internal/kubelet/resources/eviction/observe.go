@@ -15,6 +15,9 @@ type mounts struct{ images, layers string }
 // observe reads every signal, omitting those that cannot be read.
 func (m *Manager) observe(ctx context.Context) (observations, layout) {
 	seen := m.observeMachine()
+	if m.cfg.Policy.mayThrash(seen) {
+		m.lockCode()
+	}
 	l := m.observeDisks(ctx, seen, time.Now())
 	return seen, l
 }

@@ -260,6 +260,7 @@ func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 	}
 	graceWithMargin := time.Duration(grace) * time.Second * 3 / 2
 
+	began := time.Now()
 	limit := time.NewTimer(graceWithMargin + m.cfg.CleanupTimeout)
 	defer limit.Stop()
 	poll := time.NewTicker(m.cfg.CleanupPollInterval)
@@ -277,7 +278,9 @@ func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 			if len(victims) == 0 {
 				return
 			}
-			m.evaluate(ctx)
+			if _, seen, _ := m.evaluate(ctx); m.cfg.Policy.mayThrash(seen) {
+				m.killOverdue(victims, time.Since(began))
+			}
 		}
 	}
 }

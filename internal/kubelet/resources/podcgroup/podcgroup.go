@@ -270,7 +270,7 @@ func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 		if !errors.Is(err, ErrBusy) {
 			return err
 		}
-		killed, errKill := m.kill(uid)
+		killed, errKill := m.Kill(uid)
 		if errKill != nil {
 			return errors.Join(err, errKill)
 		}
@@ -289,8 +289,8 @@ func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 // killPollInterval is how long to wait for killed processes to exit before retrying the removal.
 const killPollInterval = 10 * time.Millisecond
 
-// kill kills the processes in a pod's cgroups and returns their PIDs.
-func (m *Manager) kill(uid types.UID) ([]int, error) {
+// Kill kills the processes in a pod's cgroups and returns their PIDs.
+func (m *Manager) Kill(uid types.UID) ([]int, error) {
 	var found []int
 	for _, group := range m.layout.Load().candidates(uid) {
 		pids, err := m.tree.processes(group)

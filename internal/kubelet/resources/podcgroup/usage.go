@@ -96,6 +96,41 @@ func (t tree) swapUsage(group string) uint64 {
 	return withSwap - min(memory, withSwap)
 }
 
+// UnswappableMemory returns how many bytes of the pods' anonymous memory their swap limits keep in memory. It is 0
+// with cgroup v1, whose limit is on the sum of memory and swap.
+func (m *Manager) UnswappableMemory() int64 {
+	if !m.tree.unified {
+		return 0
+	}
+	return m.tree.unswappable(m.AllPods())
+}
+
+// unswappable is UnswappableMemory for a cgroup and its descendants. A cgroup that cannot be read counts as
+// swappable, since it has usually just been removed.
+func (t tree) unswappable(group string) int64 {
+	dir := filepath.Join(t.dirs[""], group)
+	var own int64
+	if limit, err := t.number("", group, "memory.swap.max"); err == nil { // "max" is no number
+		stat, _ := os.ReadFile(filepath.Join(dir, "memory.stat"))
+		active, _ := statValue(stat, "active_anon")
+		inactive, _ := statValue(stat, "inactive_anon")
+		if limit == 0 {
+			return int64(active + inactive)
+		}
+		headroom := limit - min(t.swapUsage(group), limit)
+		own = int64(active + inactive - min(headroom, active+inactive))
+	}
+
+	var below int64
+	children, _ := os.ReadDir(dir)
+	for _, child := range children {
+		if child.IsDir() {
+			below += t.unswappable(filepath.Join(group, child.Name()))
+		}
+	}
+	return max(own, below)
+}
+
 // ThrottleMemory makes the kernel delay a pod's allocations beyond its current usage, until its cgroup is removed.
 // It does nothing with cgroup v1, which cannot throttle, or if the pod has no cgroup.
 func (m *Manager) ThrottleMemory(uid types.UID) error {

@@ -133,3 +133,35 @@ func TestRealUsage(t *testing.T) {
 		t.Errorf("a working set of %d of %d, %v", memory, all, err)
 	}
 }
+
+func TestUnswappableMemory(t *testing.T) {
+	root := t.TempDir()
+	m, err := newManager(Config{Parent: "hf"}, tree{unified: true, dirs: map[string]string{"": root}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want int64
+	for _, group := range []struct {
+		path, limit, swapped string
+		anon                 int
+		adds                 int64
+	}{
+		{"poda", "max", "0", 1100, 0},
+		{"poda/no-limit", "max", "0", 1000, 0},
+		{"poda/no-swap", "0", "0", 100, 100},
+		{"burstable/podb/ample-swap", "500", "100", 300, 0},
+		{"burstable/podb/little-swap", "500", "400", 300, 200},
+		{"burstable/podb/over-limit", "500", "600", 30, 30},
+		{"podc", "0", "0", 70, 70},
+		{"podc/counted-in-its-pod", "0", "0", 70, 0},
+	} {
+		withUsage(t, filepath.Join(root, m.AllPods(), group.path), map[string]string{
+			"memory.swap.max": group.limit, "memory.swap.current": group.swapped,
+			"memory.stat": "anon 1\ninactive_anon 10\nactive_anon " + strconv.Itoa(group.anon-10),
+		})
+		want += group.adds
+		if got := m.UnswappableMemory(); got != want {
+			t.Fatalf("with %s: got %d, want %d", group.path, got, want)
+		}
+	}
+}
