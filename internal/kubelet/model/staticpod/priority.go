@@ -83,14 +83,14 @@ func PriorityWarning(pod *corev1.Pod, classes []*schedulingv1.PriorityClass) str
 	case name == "" && priority == nil:
 		return ""
 	case name == "":
-		return fmt.Sprintf("spec.priority %d applies only on this node: without spec.priorityClassName the API rejects the mirror pod", *priority)
+		return fmt.Sprintf("spec.priority %d applies only on this node: without spec.priorityClassName the mirror pod has the default priority", *priority)
 	case known && (priority == nil || *priority == value):
 		return ""
 	case known:
-		return fmt.Sprintf("spec.priority %d applies only on this node: class %s is %d and the API rejects the mirror pod; remove spec.priority", *priority, name, value)
+		return fmt.Sprintf("spec.priority %d applies only on this node: class %s is %d, which the mirror pod has; remove spec.priority", *priority, name, value)
 	case priority == nil:
 		return fmt.Sprintf("spec.priorityClassName %q has no value for a static pod, so its priority is 0; add the PriorityClass to the manifest directory, or set spec.priority", name)
 	default:
-		return fmt.Sprintf("spec.priority %d applies only on this node: the API rejects the mirror pod unless class %s has that value", *priority, name)
+		return fmt.Sprintf("spec.priority %d applies only on this node: the mirror pod has the value of class %s, which must exist in the API", *priority, name)
 	}
 }

@@ -32,7 +32,7 @@ func TestPriority(t *testing.T) {
 		{"a class and another value", "system-node-critical", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: class system-node-critical is 2000001000", nil},
 		{"a value without a class", "", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: without spec.priorityClassName", nil},
 		{"a class without a value", "mine", nil, nil, `spec.priorityClassName "mine" has no value`, nil},
-		{"a class of the user and a value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: the API rejects the mirror pod unless", nil},
+		{"a class of the user and a value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: the mirror pod has", nil},
 		{"a class that is known", "mine", nil, new(int32(50)), "", mine},
 		{"a class that is known, and its value", "mine", new(int32(50)), new(int32(50)), "", mine},
 		{"a class that is known, and another value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: class mine is 50", mine},

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -220,13 +221,14 @@ func (m *Manager) attempt(ctx context.Context, a *action, p *retryState) time.Du
 	p.notBefore = time.Now().Add(delay)
 	transient := errors.Is(err, errNoNode) || errors.Is(err, errOutdated) || errors.Is(err, errNoClass)
 	if !transient || p.failures > maxTransientFailures {
-		m.setProblem(a.name, err)
+		m.setProblem(a, err)
 		m.report(a, err)
 	}
 	return delay
 }
 
-func (m *Manager) setProblem(name string, err error) {
+func (m *Manager) setProblem(a *action, err error) {
+	name := a.name
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err == nil {
@@ -242,7 +244,24 @@ func (m *Manager) setProblem(name string, err error) {
 		Severity: health.Error,
 		Object:   health.ParseObject("Pod " + name),
 		Message:  "cannot sync mirror pod: " + err.Error(),
+		Hint:     remedy(a, err),
 		Since:    since,
+	}
+}
+
+// remedy returns the remedy for a failed action, or "" if the error has its own or needs none.
+func remedy(a *action, err error) string {
+	switch {
+	case a.create == nil, errors.Is(err, errNoNode):
+		return ""
+	case apierrors.IsNotFound(err):
+		return fmt.Sprintf("create the Namespace %s, or change the pod's metadata.namespace", a.create.Namespace)
+	case !apierrors.IsForbidden(err) && !apierrors.IsInvalid(err):
+		return ""
+	case strings.Contains(err.Error(), "no PriorityClass"):
+		return fmt.Sprintf("create the PriorityClass %s, or remove the pod's spec.priorityClassName", a.create.Spec.PriorityClassName)
+	default:
+		return "change the pod's manifest so that the API accepts it, or create the object that the message names; the pod runs meanwhile"
 	}
 }
 
@@ -268,7 +287,15 @@ func (m *Manager) create(ctx context.Context, pod *v1.Pod) error {
 		return fmt.Errorf("%w: %s: %w", errNoNode, m.cfg.Node, err)
 	}
 	pods := m.cfg.Pods(pod.Namespace)
-	_, err = pods.Create(ctx, staticpod.MirrorOf(pod, m.cfg.Node, uid), metav1.CreateOptions{})
+	mirror := staticpod.MirrorOf(pod, m.cfg.Node, uid)
+	_, err = pods.Create(ctx, mirror, metav1.CreateOptions{})
+	if apierrors.IsForbidden(err) && (mirror.Spec.Priority != nil || mirror.Spec.PreemptionPolicy != nil) {
+		// Admission rejects values that differ from those of the pod's class, and otherwise fills them in. The static pod
+		// retains its own.
+		mirror.Spec.Priority = nil
+		mirror.Spec.PreemptionPolicy = nil
+		_, err = pods.Create(ctx, mirror, metav1.CreateOptions{})
+	}
 	if err == nil {
 		m.cfg.Log.Info("created mirror pod", "pod", fullName(pod), "podUID", pod.UID)
 		return nil

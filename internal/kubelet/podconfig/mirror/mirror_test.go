@@ -116,6 +116,9 @@ func (f *fakeAPI) Create(_ context.Context, p *v1.Pod, _ metav1.CreateOptions) (
 	if f.fail != nil {
 		return nil, f.done("create", p.Name, f.fail)
 	}
+	if p.Spec.Priority != nil && p.Spec.PriorityClassName == "" {
+		return nil, f.done("create", p.Name, apierrors.NewForbidden(v1.Resource("pods"), p.Name, errors.New("priority")))
+	}
 	if f.pods[p.Name] != nil {
 		return nil, f.done("create", p.Name, apierrors.NewAlreadyExists(v1.Resource("pods"), p.Name))
 	}
@@ -347,4 +350,38 @@ func TestNameIsTaken(t *testing.T) {
 			t.Errorf("problems = %v", got)
 		}
 	})
+}
+
+func TestPriorityWithoutClass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		pod := static("web", "h1")
+		pod.Spec.Priority = new(int32(7))
+		w.Set([]*v1.Pod{pod}, nil, nil, true)
+		w.wantCalls(`create web pods "web" is forbidden: priority`, "create web <nil>")
+		if got := w.Problems(); len(got) > 0 || pod.Spec.Priority == nil {
+			t.Errorf("got the problems %v, and the static pod has the priority %v", got, pod.Spec.Priority)
+		}
+	})
+}
+
+func TestRejectionHasRemedy(t *testing.T) {
+	forbidden := func(why string) error { return apierrors.NewForbidden(v1.Resource("pods"), "web", errors.New(why)) }
+	for want, err := range map[string]error{
+		"create the Namespace default":  apierrors.NewNotFound(v1.Resource("namespaces"), "default"),
+		"create the PriorityClass mine": forbidden("no PriorityClass with name mine was found"),
+		"change the pod's manifest":     forbidden("violates PodSecurity"),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.fail(err)
+			pod := static("web", "h1")
+			pod.Spec.PriorityClassName = "mine"
+			w.Set([]*v1.Pod{pod}, nil, nil, true)
+			synctest.Wait()
+			if got := w.Problems(); len(got) != 1 || !strings.HasPrefix(got[0].Hint, want) {
+				t.Errorf("%v: got %v, want the remedy %q", err, got, want)
+			}
+		})
+	}
 }
