@@ -66,7 +66,7 @@ Without --kubeconfig it runs only static pods.`,
 	opts.checkpoint.addTo(cmd.PersistentFlags())
 	// cobra's own version flag is not used, because it needs text/template, which makes the linker retain
 	// every exported method of every type.
-	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail")
+	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail; with =holdfast, that of Holdfast")
 	cmd.Flags().Lookup("version").NoOptDefVal = "true"
 	cmd.AddCommand(newConfig(invocation+" config", opts))
 	return cmd
@@ -80,6 +80,8 @@ func handleVersion(cmd *cobra.Command, value string) (done bool, err error) {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
 	case errBool == nil:
 		return false, nil
+	case value == "holdfast":
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), version.Version)
 	case value == "raw":
 		v := utilversion.MustParse(version.Kubernetes)
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%#v\n", apiversion.Info{
@@ -94,7 +96,7 @@ func handleVersion(cmd *cobra.Command, value string) (done bool, err error) {
 		printWarnings(cmd, []string{"--version=" + value + " has no effect: the node reports " + version.Kubernetes})
 		return false, nil
 	default:
-		err = fmt.Errorf("--version: %q is unknown: use true, false or raw", value)
+		err = fmt.Errorf("--version: %q is unknown: use true, false, raw or holdfast", value)
 	}
 	return true, err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup"
+	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 // UpstreamName is the name of upstream's binary. holdfast runs this command when invoked by that
@@ -52,6 +53,7 @@ type options struct {
 	nodecleanup.Config
 	kubeconfig, endpoint string
 	logging              *goflags.Logging
+	printVersion         bool
 }
 
 func (o *options) addTo(f *pflag.FlagSet) {
@@ -68,10 +70,15 @@ func (o *options) addTo(f *pflag.FlagSet) {
 	f.BoolVar(&o.Elect, "leader-elect", true, "work in one replica at a time; without access to Leases, fail if this flag is given and warn if not")
 	f.StringVar(&o.LeaseName, "leader-elect-resource-name", "", "name of the Lease (default: derived from the storage classes)")
 	f.StringVar(&o.LeaseNamespace, "leader-elect-resource-namespace", "", "namespace of the Lease (default: that of the pod or of the kubeconfig)")
+	f.BoolVar(&o.printVersion, "version", false, "print the version and exit")
 	o.logging = goflags.AddLogging(f)
 }
 
 func (o *options) run(cmd *cobra.Command, _ []string) error {
+	if o.printVersion {
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), version.Version)
+		return err
+	}
 	if err := o.validate(); err != nil {
 		return err
 	}

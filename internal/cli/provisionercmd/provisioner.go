@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 type options struct {
@@ -67,9 +68,14 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 	f.Float32Var(&o.qps, "kube-api-qps", 100, "sustained requests per second to the API")
 	f.IntVar(&o.burst, "kube-api-burst", 500, "requests to the API in a burst")
 	cmd.PersistentFlags().StringVar(&o.control.Socket, "control-socket", "/run/holdfast-provisioner.sock", "socket for the status and wipe commands; empty for none")
+	printVersion := f.Bool("version", false, "print the version and exit")
 	logging := goflags.AddLogging(f)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *printVersion {
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), version.Version)
+			return err
+		}
 		o.NodeName = os.Getenv("MY_NODE_NAME")
 		o.Namespace = os.Getenv("MY_NAMESPACE")
 		o.JobImage = os.Getenv("JOB_CONTAINER_IMAGE")
