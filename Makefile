@@ -29,7 +29,8 @@ AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
-TAG         := dev
+# Each set of uncommitted changes gets its own tag, so that an upgrade to it replaces the pods.
+TAG         := $(VERSION)$(if $(filter %-dirty,$(VERSION)),.$(shell git diff HEAD | sha256sum | cut -c1-8))
 # systemd reads units from below /usr/local, but from below no other prefix.
 UNITDIR     ?= $(if $(filter /usr/local /usr/local/,$(PREFIX)),/usr/local)/lib/systemd/system
 # "make up" links the binary here unless PATH has a holdfast.
@@ -77,8 +78,15 @@ $(programs):
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
 
-images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images (REGISTRY=, TAG=)
-	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)'
+images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
+	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev'
+
+charts: ## package the Helm charts in bin/charts, with the version and the images of "make images" (REGISTRY=, TAG=)
+	@rm -rf $(BIN)/charts
+	@$(RELEASE) ./hack/charts '$(REGISTRY)' '$(TAG)' $(BIN)/charts
+
+push: images charts ## build the images and charts, and push them to your registry (REGISTRY=, TAG=, PLAIN_HTTP=1)
+	@HELM=$(BIN)/runtime/helm PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/images $(BIN)/charts
 
 # Other distributions have the build's dependencies under other names and paths.
 DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
@@ -124,7 +132,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 # What each layer of the full tier needs.
 LAYERS            := unit integration+lifetime+guest e2e
-needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops)
+needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.6.0)
 needs-lifetime    := build $(RELEASES)
 needs-guest       := build images $(NFPM)
 needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
@@ -299,7 +307,7 @@ $(BIN)/tools/v0.5.0:
 	@./hack/build-release $(@F) 484c324f $@
 
 $(BIN)/tools/v0.6.0:
-	@./hack/build-release $(@F) 5387235e $@
+	@./hack/build-release $(@F) 5387235e $@ holdfast-provisioner holdfast-metrics-server
 
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
@@ -310,6 +318,14 @@ $(BIN)/tools/first-release $(BIN)/tools/released:
 # Debian's build of Prometheus lacks Kubernetes discovery.
 $(BIN)/tools/prometheus:
 	@$(call from-conda,prometheus=2.34.0)
+
+# conda-forge's Prometheus lacks promtool, and installing Debian's would start its service.
+$(BIN)/tools/promtool:
+	@echo "Unpacking Debian's promtool for the tests (once)"
+	@rm -rf $@.new && mkdir -p $@.new && cd $@.new && \
+		package=$$(apt-cache show promtool >/dev/null 2>&1 && echo promtool || echo prometheus) && \
+		{ apt-get download -qq $$package || { apt-get update -qq && apt-get download -qq $$package; }; } && dpkg -x *.deb .
+	@mv $@.new/usr/bin/promtool $@ && rm -rf $@.new
 
 # Installing rsyslog would start its service.
 RSYSLOG_DEBS := rsyslog rsyslog-kubernetes libestr0 libfastjson4 liblognorm5
@@ -346,4 +362,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-skew test-soak faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-skew test-soak faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

@@ -6,12 +6,14 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -50,13 +52,16 @@ func main() {
 	out := flag.String("out", "bin/images/%s.tar", "path of an archive, with %s for the image's name")
 	arches := flag.String("arches", "", "architectures, separated by spaces; each has its binaries in BIN/linux-ARCH and its packages in BIN/linux-ARCH/sysroot (default: the host's)")
 	registry := flag.String("registry", "holdfast.local", "prefix of the image names")
-	tag := flag.String("tag", "dev", "tag of the images")
+	tags := flag.String("tag", "dev", "tags of the images, separated by spaces; an image of several architectures gets only the first")
 	packages := flag.Bool("packages", false, "only print the Debian packages that the images need")
 	only := flag.String("only", "", "name of the one image to build (default all)")
 	flag.Parse()
 	if *packages {
 		fmt.Println(strings.Join(nodePackages, " "))
 		return
+	}
+	if strings.TrimSpace(*tags) == "" {
+		exitOnError("-tag", errors.New("name at least one tag"))
 	}
 	var sources []source
 	for arch := range strings.FieldsSeq(*arches) {
@@ -71,13 +76,23 @@ func main() {
 		if *only != "" && *only != r.name {
 			continue
 		}
-		ref := *registry + "/" + r.name + ":" + *tag
-		exitOnError(r.name, r.build(context.Background(), sources, ref, archiveOf(r.name)))
-		fmt.Printf("Built %s as %s\n", archiveOf(r.name), ref)
+		refs := references(*registry+"/"+r.name, *tags)
+		exitOnError(r.name, r.build(context.Background(), sources, refs, archiveOf(r.name)))
+		fmt.Printf("Built %s as %s\n", archiveOf(r.name), refs[0])
 	}
 	if *only == "" || *only == "node" {
-		exitOnError("node", buildNode(context.Background(), os.Stdout, sources, *registry+"/node", *tag, archiveOf))
+		exitOnError("node", buildNode(context.Background(), os.Stdout, sources, references(*registry+"/node", *tags+" latest"), archiveOf))
 	}
+}
+
+// references returns a repository's image name for each distinct tag in a list that is separated by spaces.
+func references(repository, tags string) (refs []string) {
+	for tag := range strings.FieldsSeq(tags) {
+		if ref := repository + ":" + tag; !slices.Contains(refs, ref) {
+			refs = append(refs, ref)
+		}
+	}
+	return refs
 }
 
 func exitOnError(image string, err error) {
@@ -87,7 +102,7 @@ func exitOnError(image string, err error) {
 	}
 }
 
-func (r recipe) build(ctx context.Context, sources []source, ref, archive string) error {
+func (r recipe) build(ctx context.Context, sources []source, refs []string, archive string) error {
 	var images []ociimage.Image
 	for _, from := range sources {
 		files, err := r.files(ctx, from)
@@ -95,7 +110,7 @@ func (r recipe) build(ctx context.Context, sources []source, ref, archive string
 			return err
 		}
 		images = append(images, ociimage.Image{
-			Refs:       []string{ref},
+			Refs:       refs,
 			Arch:       from.arch,
 			Files:      files,
 			Entrypoint: []string{r.entrypoint},
@@ -103,7 +118,7 @@ func (r recipe) build(ctx context.Context, sources []source, ref, archive string
 			Env:        []string{searchPath},
 		})
 	}
-	return writeArchive(archive, ref, images)
+	return writeArchive(archive, refs[0], images)
 }
 
 func writeArchive(archive, ref string, images []ociimage.Image) error {

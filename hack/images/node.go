@@ -22,14 +22,14 @@ var nodePackages = slices.Concat(diskPackages, []string{"btrfs-progs", "ca-certi
 
 // buildNode writes the image of a whole node for each source. Docker loads only archives with one
 // architecture, so those of several have it in their name.
-func buildNode(ctx context.Context, out io.Writer, sources []source, repository, tag string, archiveOf func(name string) string) error {
+func buildNode(ctx context.Context, out io.Writer, sources []source, refs []string, archiveOf func(name string) string) error {
 	for _, from := range sources {
 		files, err := nodeFiles(ctx, from)
 		if err != nil {
 			return err
 		}
 		image := ociimage.Image{
-			Refs:       []string{repository + ":" + tag, repository + ":latest"},
+			Refs:       refs,
 			Arch:       from.arch,
 			Files:      files,
 			Entrypoint: []string{"/usr/bin/holdfast"},
@@ -45,7 +45,6 @@ func buildNode(ctx context.Context, out io.Writer, sources []source, repository,
 				Retries:     3,
 			},
 		}
-		image.Refs = slices.Compact(image.Refs)
 
 		archive := archiveOf("node")
 		if from.root != "/" {

@@ -107,3 +107,10 @@ serviceMonitor:
   namespace: ""
   additionalLabels: {}
   relabelings: []
+
+# Holdfast only. Alerts for a missing disk and a stuck wipe. It needs serviceMonitor.enabled.
+prometheusRule:
+  enabled: false
+  # How long a wipe may take. Raise it for large disks that are overwritten.
+  wipeDuration: 6h
+  additionalLabels: {}

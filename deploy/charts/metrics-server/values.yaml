@@ -141,3 +141,8 @@ serviceMonitor:
   additionalLabels: {}
   relabelings: []
   metricRelabelings: []
+# Holdfast only. Alerts for missing samples and failing scrapes, and with storageTokenSecret
+# for claims that are almost full. It needs serviceMonitor.enabled.
+prometheusRule:
+  enabled: false
+  additionalLabels: {}

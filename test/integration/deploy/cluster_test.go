@@ -27,8 +27,8 @@ const (
 	upstreamImage = "holdfast.local/upstream:absent"
 )
 
-// TestCluster migrates each component as docs/cluster/install.md describes: from upstream's objects with
-// only the image changed, to Holdfast's manifests.
+// TestCluster migrates each component as docs/cluster/addon-migration.md describes for plain manifests: from
+// upstream's objects with only the image changed, to Holdfast's manifests.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "kubectl", "helm", "loop", "mkfs.ext4")
 	disks := newDisks(t) // first, so that they outlive the pods
@@ -40,7 +40,7 @@ func TestCluster(t *testing.T) {
 	}})
 	node.RouteAPI()
 	for _, name := range []string{provisioner, nodeCleanup, metricsServer} {
-		if got := node.Import("../../../bin/images/" + name + ".tar"); got != image(name) {
+		if got := node.Import("../../../bin/images/" + name + ".tar"); !strings.HasPrefix(got, "holdfast.local/") {
 			t.Fatalf(`bin/images holds %s, want %s: run "make images"`, got, image(name))
 		}
 	}

@@ -196,6 +196,8 @@ func TestValues(t *testing.T) {
 		{chart: metricsServer, set: "addonResizer.enabled=true", wantErr: "set resources"},
 		{chart: metricsServer, set: "rbac.pspEnabled=true", wantErr: "removed PodSecurityPolicy"},
 		{chart: metricsServer, set: "serviceMonitor.enabled=true", wantErr: "needs metrics.enabled"},
+		{chart: metricsServer, set: "prometheusRule.enabled=true", wantErr: "needs serviceMonitor.enabled"},
+		{chart: disks, set: "prometheusRule.enabled=true", wantErr: "needs serviceMonitor.enabled"},
 	} {
 		t.Run(tc.set, func(t *testing.T) {
 			got, err := execute(t.Context(), nil, "", template+tc.chart, "--set="+tc.set)

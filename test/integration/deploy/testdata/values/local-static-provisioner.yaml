@@ -60,3 +60,7 @@ updateStrategy: {rollingUpdate: {maxUnavailable: 46%}}
 livenessProbe: {periodSeconds: 4004}
 readinessProbe: {httpGet: {path: /set-readiness, port: metrics}}
 startupProbe: {httpGet: {path: /set-startup, port: metrics}}
+prometheusRule:
+  enabled: true
+  wipeDuration: 48h
+  additionalLabels: {a: set-rule-label}

@@ -56,3 +56,6 @@ serviceMonitor:
   additionalLabels: {a: set-monitor-label}
   relabelings: [{targetLabel: set-relabeling}]
   metricRelabelings: [{targetLabel: set-metric-relabeling}]
+prometheusRule:
+  enabled: true
+  additionalLabels: {a: set-rule-label}
