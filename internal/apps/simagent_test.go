@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 	appsv1 "k8s.io/api/apps/v1"
@@ -47,10 +48,12 @@ func (w *world) startAgent() {
 	pins := pinning.New(pinning.Config{Enabled: true, Kubelet: simImages{w}, Pods: simCore{w: w}, Log: log})
 	g.Controller = New(Config{
 		Cluster: &rollout.Cluster{
-			Client:  simClient{w: w},
-			DryRun:  func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
-			LogTail: func(context.Context, health.Problem) string { return "" },
+			Client:        simClient{w: w},
+			PortConflicts: w.portConflicts,
+			DryRun:        func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
+			LogTail:       func(context.Context, health.Problem) string { return "" },
 		},
+		ImageVolumes:    w.imageVolumes,
 		Applier:         simApplier{g},
 		Pins:            pins,
 		Metadata:        simMetadata{w: w},
@@ -60,9 +63,10 @@ func (w *world) startAgent() {
 		Automatic:       w.automatic,
 		RestartOnChange: w.restartOnChange,
 		Log:             log,
-		Report: func(_ []manifest.Problem, problems []health.Problem) {
+		Report: func(held []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
 			g.problems = problems
+			w.noteTriggers(slices.Concat(held, problems))
 		},
 	})
 	g.store = simStore{g}
@@ -218,8 +222,11 @@ func (g *simAgent) reconcile() {
 				a.deployment = new(*obj)
 				a.deployment.UID = types.UID(a.name)
 				a.deployment.Generation = 1
-			} else if !bytes.Equal(w.applied[d.Key], d.Written) {
+			} else if !bytes.Equal(w.applied[d.Key], d.Written) || (*a.deployment.Spec.Replicas != *obj.Spec.Replicas && setsReplicas(d)) {
 				a.deployment.Spec.Template.Spec = obj.Spec.Template.Spec
+				if setsReplicas(d) {
+					a.deployment.Spec.Replicas = obj.Spec.Replicas
+				}
 				a.deployment.Generation++
 			}
 		}

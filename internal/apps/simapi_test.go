@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -15,6 +16,7 @@ import (
 	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
 	batchclient "k8s.io/client-go/kubernetes/typed/batch/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 	"k8s.io/client-go/metadata"
 )
 
@@ -65,7 +67,19 @@ type (
 	}
 	noDaemonSets struct{ appsclient.DaemonSetInterface }
 	noJobs       struct{ batchclient.JobInterface }
-	noCronJobs   struct{ batchclient.CronJobInterface }
+	noClaims     struct {
+		coreclient.PersistentVolumeClaimInterface
+	}
+	noVolumes struct {
+		coreclient.PersistentVolumeInterface
+	}
+	noStorage struct {
+		storageclient.StorageV1Interface
+	}
+	noClasses struct {
+		storageclient.StorageClassInterface
+	}
+	noCronJobs struct{ batchclient.CronJobInterface }
 )
 
 func (c simClient) CoreV1() coreclient.CoreV1Interface  { return simCore{w: c.w} }
@@ -89,6 +103,26 @@ func (noBatch) CronJobs(string) batchclient.CronJobInterface { return noCronJobs
 
 func (c simMetadata) Resource(schema.GroupVersionResource) metadata.Getter { return c }
 func (c simMetadata) Namespace(string) metadata.ResourceInterface          { return c }
+
+func (simClient) StorageV1() storageclient.StorageV1Interface           { return noStorage{} }
+func (noStorage) StorageClasses() storageclient.StorageClassInterface   { return noClasses{} }
+func (simCore) PersistentVolumes() coreclient.PersistentVolumeInterface { return noVolumes{} }
+
+func (simCore) PersistentVolumeClaims(string) coreclient.PersistentVolumeClaimInterface {
+	return noClaims{}
+}
+
+func (noClaims) List(context.Context, metav1.ListOptions) (*v1.PersistentVolumeClaimList, error) {
+	return &v1.PersistentVolumeClaimList{}, nil
+}
+
+func (noVolumes) List(context.Context, metav1.ListOptions) (*v1.PersistentVolumeList, error) {
+	return &v1.PersistentVolumeList{}, nil
+}
+
+func (noClasses) List(context.Context, metav1.ListOptions) (*storagev1.StorageClassList, error) {
+	return &storagev1.StorageClassList{}, nil
+}
 
 func (noNodes) List(context.Context, metav1.ListOptions) (*v1.NodeList, error) {
 	return &v1.NodeList{}, nil

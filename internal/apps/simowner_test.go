@@ -35,6 +35,14 @@ func events() []event {
 		{"files are absent", 2, (*simApp).removeFilesBriefly},
 		{"typo takes effect late", 1, (*simApp).mistypeUnnoticed},
 
+		{"switch to the other copy", 1, edit(func(f *files) { f.volume = map[bool]string{true: copied, false: original}[f.volume == original] })},
+		{"mistyped directory", 1, edit(func(f *files) { f.volume = missing })},
+		{"volume becomes an emptyDir", 1, edit(func(f *files) { f.volume = temporary })},
+		{"mistyped mountPath", 2, edit(func(f *files) { f.mountPath = "/date" })},
+		{"no replica for a while", 2, (*simApp).returnFromZero},
+		{"port of the other application", 1, (*simApp).takePort},
+		{"ports are swapped", 1, (*simApp).swapPorts},
+
 		{"good build", 2, func(a *simApp) { a.publish(false) }},
 		{"broken build", 1, func(a *simApp) { a.publish(true) }},
 		{"update to a new build", 4, func(a *simApp) { a.publish(a.w.chance(2)); a.run("update") }},
@@ -236,6 +244,9 @@ func (a *simApp) repair() {
 	a.logf("the owner repairs it")
 	if a.newest().broken {
 		a.publish(false)
+	}
+	if a.w.portsEdited {
+		a.ownPort += 10 // the other application may have the former port, and is repaired separately
 	}
 	a.invalid = false
 	a.edit((*files).correct)

@@ -24,6 +24,8 @@ type ledger struct {
 	wasFailing, migrated bool
 	// rolledBack is the digest that the last rollback has given up.
 	rolledBack string
+	// leftData is set once an edit has given the application an empty store in a way that is not held.
+	leftData bool
 }
 
 func (a *simApp) digestOf(r *revision.Revision) string {
@@ -39,6 +41,7 @@ func argsOf(r *revision.Revision) []string {
 func (a *simApp) onStart(p *simPod) {
 	args := p.Spec.Containers[0].Args
 	a.logf("pod %s starts %v, build %d, MODE=%s", p.Name, args, slices.Index(a.images, p.image)+1, a.config.Data["MODE"])
+	a.checkStartsWithData(p)
 	if a.stateful && a.proved != nil && a.record.Active.Number != a.proved.Number {
 		isActive := slices.Equal(args, argsOf(a.record.Active)) && p.image.digest == a.digestOf(a.record.Active)
 		isProved := slices.Equal(args, argsOf(a.proved)) && p.image.digest == a.digestOf(a.proved)
@@ -70,6 +73,7 @@ func (a *simApp) onSave(r *revision.Record) {
 		a.checkFailure()
 	}
 	if moved {
+		a.checkLeftBehind(r.Active)
 		a.appliedAt = time.Now()
 	}
 	if r.Trial == nil {
@@ -154,9 +158,10 @@ func (a *simApp) checkProgress() {
 		return
 	}
 	a.require(a.state() != revision.Checking && r.Phase != revision.RollingBack, "checks and rollbacks end")
+	a.checkHoldHasCause()
 	if r.Fallback == nil || r.IsRestarting() || r.Trial.FailedBefore() {
 		return
 	}
 	mayReturn := a.policy == rollout.Always || (a.policy == rollout.IfSafe && a.w.automatic && !a.stateful)
-	a.require(r.Phase != revision.Failed || !mayReturn, "rule 5: a failed revision stays only for a reason")
+	a.require(r.Phase != revision.Failed || !mayReturn || a.lacksPort(r.Fallback), "rule 5: a failed revision stays only for a reason")
 }

@@ -1,10 +1,12 @@
 package apps
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -16,6 +18,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -40,6 +43,7 @@ func defaultHistories() uint64 {
 //
 //	simowner_test.go   the events of a history, and the repair that must end it well
 //	simrules_test.go   the rules that each step must obey
+//	simdata_test.go    the same for volumes and ports
 //	simagent_test.go   the agent, which can be killed before any write, with its applier and store
 //	simnode_test.go    pods, images and the registry; simapi_test.go: the API
 //
@@ -47,15 +51,27 @@ func defaultHistories() uint64 {
 func TestSimulation(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, so collections would be frequent
 	seed := testkit.Seed(t)
-	s := &simulation{parser: apikinds.NewParser(), dir: t.TempDir(), parsed: map[string][]manifest.Document{}}
+	s := &simulation{parser: apikinds.NewParser(), dir: t.TempDir(), parsed: map[string][]manifest.Document{}, triggered: map[string]int{}}
 	for _, e := range events() {
 		s.events = append(s.events, slices.Repeat([]event{e}, e.weight)...)
 	}
 
+	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
+		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
+	}
+
+	ran := 0
 	for history := range *histories {
 		t.Run(strconv.FormatUint(history, 10), func(t *testing.T) {
+			ran++
 			synctest.Test(t, func(t *testing.T) { s.newWorld(t, rand.New(rand.NewPCG(seed, history))).run() })
 		})
+	}
+	t.Logf("histories by what they have triggered: %v", s.triggered)
+	for _, text := range triggers() {
+		if ran >= 100 && s.triggered[text] == 0 {
+			t.Errorf("no history has triggered %q", text)
+		}
 	}
 }
 
@@ -76,6 +92,8 @@ type simulation struct {
 	parsed map[string][]manifest.Document
 	dir    string
 	events []event
+	// triggered counts the histories in which a problem had one of the [triggers].
+	triggered map[string]int
 }
 
 // A world is the node of one history.
@@ -91,7 +109,9 @@ type world struct {
 	apps         []*simApp
 	applied      map[manifest.Key][]byte
 	registryDown bool
+	portsEdited  bool
 	trace        []string
+	triggers     sets.Set[string]
 }
 
 // A simApp is an application of a ConfigMap and a Deployment, which have its name.
@@ -100,7 +120,10 @@ type simApp struct {
 	name, tag string
 	// A stateful application has a volume, the strategy Recreate and no probe. Any other is the opposite.
 	stateful bool
-	policy   rollout.Policy
+	// declaresVolume is set if its images have a VOLUME at dataPath.
+	declaresVolume bool
+	policy         rollout.Policy
+	ownPort        int
 
 	files, previousFiles files
 	invalid, absent      bool
@@ -121,24 +144,39 @@ type simApp struct {
 type files struct {
 	version, retry           int
 	command, mode, tagSuffix string
+	// volume and mountPath concern only a stateful application.
+	volume, mountPath string
+	// replicas is that field with a comma, or "".
+	replicas string
+	// port is that of the host, or 0 for the application's own.
+	port int
 }
 
+// Each application has files in the directories original and copied.
+const original, copied, missing, temporary = "original", "copied", "missing", "emptyDir"
+
+const dataPath = "/data"
+
 func (f *files) correct() {
-	*f = files{version: f.version, retry: f.retry, command: right, mode: right}
+	volume := original
+	if f.volume == copied {
+		volume = copied
+	}
+	*f = files{version: f.version, retry: f.retry, command: right, mode: right, volume: volume, mountPath: dataPath, replicas: f.replicas}
 }
 
 func (s *simulation) newWorld(t *testing.T, random *rand.Rand) *world {
-	w := &world{simulation: s, t: t, rand: random, applied: map[manifest.Key][]byte{}}
+	w := &world{simulation: s, t: t, rand: random, applied: map[manifest.Key][]byte{}, triggers: sets.New[string]()}
 	w.automatic = !w.chance(6)
 	w.restartOnChange = w.chance(2)
 	w.logf("restartOnChange %t", w.restartOnChange)
-	for _, name := range []string{"shop", "wiki"} {
-		a := &simApp{w: w, name: name, tag: name + oneOf(w, ":latest", ":stable"), stateful: w.chance(2)}
+	for i, name := range []string{"shop", "wiki"} {
+		a := &simApp{w: w, name: name, tag: name + oneOf(w, ":latest", ":stable"), stateful: w.chance(2), declaresVolume: w.chance(2), ownPort: 80 + i}
 		a.policy = oneOf(w, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.Always, rollout.Never)
 		a.files.correct()
 		a.previousFiles = a.files
 		a.publish(false)
-		a.logf("image %s, stateful %t, policy %q, automatic %t", a.tag, a.stateful, a.policy, w.automatic)
+		a.logf("image %s, stateful %t, VOLUME %t, policy %q, automatic %t", a.tag, a.stateful, a.declaresVolume, a.policy, w.automatic)
 		w.apps = append(w.apps, a)
 	}
 	return w
@@ -168,6 +206,9 @@ func (w *world) run() {
 	w.registryDown = false
 	for _, a := range w.apps {
 		a.repair()
+	}
+	for text := range w.triggers {
+		w.triggered[text]++
 	}
 }
 
@@ -261,15 +302,25 @@ func (a *simApp) documents() []manifest.Document {
 
 	strategy, container, volume := "RollingUpdate", "readinessProbe: {tcpSocket: {port: 80}}", ""
 	if a.stateful {
-		strategy, container, volume = "Recreate", "volumeMounts: [{name: data, mountPath: /data}]", "{name: data, hostPath: {path: /srv/"+a.name+"}}"
+		strategy, container, volume = "Recreate", "volumeMounts: [{name: data, mountPath: "+a.files.mountPath+"}]", "{name: data, emptyDir: {}}"
+		if a.files.volume != temporary {
+			volume = "{name: data, hostPath: {path: " + a.dir(a.files.volume) + "}}"
+		}
 	}
-	deployment := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {strategy: {type: %[2]s},
+	deployment := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {strategy: {type: %[2]s}, %[8]s
   selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: {volumes: [%[3]s],
-  containers: [{name: main, image: %[4]q, args: [%[5]s, v%[6]d], envFrom: [{configMapRef: {name: %[1]s}}], %[7]s}]}}}}`,
-		a.name, strategy, volume, a.tag+a.files.tagSuffix, a.files.command, a.files.version, container)
+  containers: [{name: main, image: %[4]q, args: [%[5]s, v%[6]d], envFrom: [{configMapRef: {name: %[1]s}}], %[7]s,
+  ports: [{containerPort: 80, hostPort: %[9]d}]}]}}}}`,
+		a.name, strategy, volume, a.tag+a.files.tagSuffix, a.files.command, a.files.version, container, a.files.replicas, a.port())
 
 	return slices.Concat(a.parse("config.yaml", config), a.parse("deployment.yaml", deployment))
 }
+
+func (a *simApp) dir(volume string) string { return filepath.Join(a.w.dir, a.name, volume) }
+
+func (a *simApp) port() int { return cmp.Or(a.files.port, a.ownPort) }
+
+func (a *simApp) other() *simApp { return a.w.apps[1-slices.Index(a.w.apps, a)] }
 
 func (a *simApp) parse(file, text string) []manifest.Document {
 	if a.w.parsed[text] == nil {

@@ -1,0 +1,158 @@
+package apps
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// Parts of the messages of holds and of the warning.
+const (
+	onEmptyDir, onTemporary, withoutVolume = "on the empty hostPath", "on the temporary volume", "declares as a VOLUME"
+	portInUse, leftBehind                  = "is already used by", "no longer has"
+)
+
+// triggers returns what some history must cause, or else the rules below would check nothing.
+func triggers() []string {
+	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind}
+}
+
+func (w *world) noteTriggers(problems []health.Problem) {
+	for _, p := range problems {
+		for _, text := range triggers() {
+			if strings.Contains(p.Message, text) {
+				w.triggers.Insert(text)
+			}
+		}
+	}
+}
+
+// imageVolumes knows an image only by its digest, as on a restored node.
+func (w *world) imageVolumes(_ context.Context, ref string) ([]string, error) {
+	defer w.lock()()
+	for _, a := range w.apps {
+		if image := a.image(ref); image != nil && image.local && a.declaresVolume {
+			return []string{dataPath}, nil
+		}
+	}
+	return nil, nil
+}
+
+// portConflicts gives each port to the application whose saved revision requests it.
+func (w *world) portConflicts(_ context.Context, requests []hostport.Request) (conflicts []hostport.Conflict, _ error) {
+	defer w.lock()()
+	for _, r := range requests {
+		if other := w.app(r.Owner.Name).other(); other.record != nil {
+			for _, held := range new(rollout.Cluster).PortRequests(other.record.Active.Documents) {
+				if held.Overlaps(r.Port) {
+					conflicts = append(conflicts, hostport.Conflict{Request: r, Holder: held.Owner})
+				}
+			}
+		}
+	}
+	return conflicts, nil
+}
+
+// returnFromZero sets the replicas to 0 in the files, and then back. A revision without pods is good untested, so the
+// owner changes nothing else meanwhile.
+func (a *simApp) returnFromZero() {
+	w := a.w
+	w.pass(15 * time.Second)
+	source := revision.Revision{Documents: a.documents()}
+	isAtRest := a.state() == revision.Good && a.serving() != nil && a.record.Active.Digest() == source.Digest()
+	if !isAtRest || a.files.mode == wrong || a.newest().broken || w.registryDown || a.other().port() == a.port() {
+		return
+	}
+
+	a.edit(func(f *files) { f.replicas = "replicas: 0," })
+	w.pass(20 * time.Second)
+	a.require(len(a.pods) == 0, "an edit to no replica is applied")
+	a.edit(func(f *files) { f.replicas = "replicas: 1," })
+	a.previousFiles = a.files
+	w.pass(80 * time.Second)
+	a.require(a.serving() != nil, "what ran before runs again after a return from no replica")
+}
+
+func (a *simApp) takePort() {
+	a.w.portsEdited = true
+	a.edit(func(f *files) { f.port = a.other().port() })
+}
+
+// lacksPort reports whether the other application has the port of a revision.
+func (a *simApp) lacksPort(r *revision.Revision) bool {
+	portOf := func(r *revision.Revision) []int32 { return rollout.HostPortsOf(r.Documents[len(r.Documents)-1]) }
+	return slices.Equal(portOf(r), portOf(a.other().record.Active))
+}
+
+// swapPorts edits both applications in one commit.
+func (a *simApp) swapPorts() {
+	a.w.portsEdited = true
+	other := a.other()
+	own, others := a.port(), other.port()
+	other.files.port = own
+	a.edit(func(f *files) { f.port = others })
+}
+
+// A simMount is the host directory of a pod, or "", and its path in the container.
+type simMount struct{ dir, path string }
+
+func mountOf(spec *v1.PodSpec) (m simMount) {
+	for _, v := range spec.Volumes {
+		m.path = spec.Containers[0].VolumeMounts[0].MountPath
+		if v.HostPath != nil {
+			m.dir = v.HostPath.Path
+		}
+	}
+	return m
+}
+
+func (a *simApp) hasFiles(m simMount) bool {
+	return m.dir == a.dir(original) || m.dir == a.dir(copied)
+}
+
+// checkStartsWithData checks that no hold was missed. An edit that also moves the mount is applied with a warning,
+// and so is what follows from it.
+func (a *simApp) checkStartsWithData(p *simPod) {
+	if m := mountOf(&p.Spec); a.stateful && !a.leftData {
+		a.require(a.hasFiles(m) || m.path != dataPath, "no program starts on an empty store where it had data")
+		a.require(!a.declaresVolume || m.path == dataPath, "no program starts without a volume at its VOLUME")
+	}
+}
+
+// checkLeftBehind checks a revision that has become active.
+func (a *simApp) checkLeftBehind(r *revision.Revision) {
+	if !a.stateful {
+		a.require(len(r.LeftBehind) == 0, "an application without data leaves none behind")
+		return
+	}
+	pod, _ := r.Documents[len(r.Documents)-1].Pod()
+	m := mountOf(&pod.Spec)
+	isNamed := slices.ContainsFunc(r.LeftBehind, func(l datacheck.LeftBehind) bool {
+		return l.Path == dataPath && strings.HasSuffix(string(l.Data), a.dir(original))
+	})
+	a.require(isNamed != (m == simMount{a.dir(original), dataPath}), "a warning names the data exactly while it is not at its path")
+
+	a.leftData = a.leftData || (m.path != dataPath && !a.hasFiles(m) && !a.declaresVolume)
+}
+
+// checkHoldHasCause checks an application that has been left alone for longPause.
+func (a *simApp) checkHoldHasCause() {
+	for _, view := range a.w.agent.Applications() {
+		isHeldFor := func(text string) bool {
+			return view.Name == a.name && view.State == string(revision.Held) && strings.Contains(view.Message, text)
+		}
+		a.require(!isHeldFor(onEmptyDir) || a.files.volume == missing, "only an empty directory is held as empty")
+		a.require(!isHeldFor(onTemporary) || a.files.volume == temporary, "only an emptyDir is held as temporary")
+		a.require(!isHeldFor(withoutVolume) || (a.declaresVolume && a.files.mountPath != dataPath), "only a VOLUME needs its mount")
+		a.require(!isHeldFor(portInUse) || a.lacksPort(&revision.Revision{Documents: a.documents()}), "only a port that is in use holds an edit")
+	}
+}
