@@ -107,3 +107,25 @@ func TestHeldEditDownloads(t *testing.T) {
 	speedUp()
 	n.waitForApp("web", "Value:two")
 }
+
+// TestHookImageIsDownloadedFirst installs a chart whose hook has a large image, for which Helm's timeout would not wait.
+func TestHookImageIsDownloadedFirst(t *testing.T) {
+	t.Parallel()
+	images := imageregistry.New()
+	server := httptest.NewServer(images)
+	t.Cleanup(server.Close)
+	large := server.Listener.Addr().String() + "/large:1"
+	images.Push(t, "large", "1", largeArchive(t, large))
+	speedUp := images.SlowDown("large")
+	defer speedUp()
+
+	n := startNode(t)
+	hook := fmt.Sprintf(`---
+{apiVersion: batch/v1, kind: Job, metadata: {name: setup, annotations: {helm.sh/hook: pre-install}},
+  spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: %q, args: [echo]}]}}}}
+`, large)
+	n.write("shop.yaml", n.namedChart("shop", "shop", "---\n"+shortestDeployment("shop", demoImage, "one")+hook, ""))
+	n.awaitDownload("shop")
+	speedUp()
+	n.waitForApp("shop")
+}
