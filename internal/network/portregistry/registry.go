@@ -50,6 +50,9 @@ type Registry struct {
 
 	mu    sync.Mutex // guards the fields below
 	holds []Hold     // replaced, never modified
+	// afterProcess are the requests of Services that have met a process before they were applied. The proxy sees
+	// such a Service only once the process has gone, and the Service must still borrow the port.
+	afterProcess []hostport.Request
 	// reservations is nil until Reserve has been called.
 	reservations *[]hostport.Reservation
 	subscribers  []notify.Signal
@@ -112,7 +115,14 @@ func (r *Registry) snapshot() []Hold {
 func (r *Registry) Update(decide func([]Hold) []Hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.setLocked(decide(slices.Clone(r.holds)))
+	holds := decide(slices.Clone(r.holds))
+	for i, h := range holds {
+		holds[i].Borrowed = h.Borrowed || slices.ContainsFunc(r.afterProcess, h.Concerns)
+	}
+	r.afterProcess = slices.DeleteFunc(r.afterProcess, func(request hostport.Request) bool {
+		return slices.ContainsFunc(holds, func(h Hold) bool { return h.Concerns(request) })
+	})
+	r.setLocked(holds)
 }
 
 func (r *Registry) setLocked(holds []Hold) {
@@ -158,7 +168,20 @@ func (r *Registry) Conflicts(ctx context.Context, requests []hostport.Request) (
 	if err != nil {
 		return nil, err
 	}
+	r.noteListeners(listeners)
 	return append(conflicts(holds, requests), listeners...), nil
+}
+
+// noteListeners remembers the Services whose edits wait for a process.
+func (r *Registry) noteListeners(listeners []hostport.Conflict) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range listeners {
+		isKnown := slices.ContainsFunc(r.afterProcess, Hold{Request: c.Request}.Concerns)
+		if _, isHolder := find(r.holds, c.Request); c.IsService() && !isHolder && !isKnown {
+			r.afterProcess = append(r.afterProcess, c.Request)
+		}
+	}
 }
 
 // Admit grants a pod all of its host ports, or returns a [hostport.Conflict] and grants none. It returns at once

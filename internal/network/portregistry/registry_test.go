@@ -194,3 +194,23 @@ func TestHoldsOutlastTheProcessAndTheAPI(t *testing.T) {
 		t.Errorf("the holder's pod needs the API: %v", got)
 	}
 }
+
+func TestServiceOfAHeldEditBorrowsThePort(t *testing.T) {
+	listener, err := net.Listen("tcp4", "127.0.0.1:0")
+	testkit.Must(t, err)
+	address := netip.MustParseAddrPort(listener.Addr().String())
+	request := hostport.Request{
+		Port:  hostport.Port{Protocol: v1.ProtocolTCP, Number: int32(address.Port()), Addr: address.Addr()},
+		Owner: health.Object{Kind: "Service", Namespace: "ns", Name: "web"},
+	}
+	r, _ := newRegistry(filepath.Join(t.TempDir(), "ports.json"))
+	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 {
+		t.Fatalf("got %v, %v, want a conflict with the listener", found, err)
+	}
+
+	testkit.Must(t, listener.Close())
+	r.Update(func([]Hold) []Hold { return []Hold{{Request: request}} })
+	if holds := r.snapshot(); !holds[0].Borrowed {
+		t.Errorf("got %+v, want a borrowed port", holds)
+	}
+}
