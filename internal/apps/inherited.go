@@ -85,9 +85,10 @@ func (p plan) heldByUpgrade() []manifest.Problem {
 	if !p.isFirst() && !removesKey && formerlyChecked(p.edit.Before).Equal(formerlyChecked(p.edit.After)) {
 		return nil
 	}
-	return []manifest.Problem{p.to.Documents[0].Problem(manifest.ReasonNotApplied, "",
+	at := max(slices.IndexFunc(p.to.Documents, func(d manifest.Document) bool { return rollout.IsWorkload(d.Key) }), 0)
+	return []manifest.Problem{p.to.Documents[at].Problem(manifest.ReasonNotApplied, "",
 		"the change was pending when Holdfast was upgraded, and the earlier release may have held it to protect data or a port",
-		"if you still want it, change the files again, or give the annotation "+rollout.RetryAnnotation+" a new value")}
+		"if you still want it, give the annotation "+rollout.RetryAnnotation+" a new value, or make any other edit")}
 }
 
 // formerlyChecked describes the ports of documents, their data mounts, and the replicas that have those.

@@ -74,7 +74,7 @@ type loss struct {
 
 // Check checks an edit. It finds no VOLUME in an image that has not been pulled.
 func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
-	moves := movesOf(e.Edit)
+	moves := movesBetween(e.lastStarted(), containersOf(e.After...))
 	if len(moves) == 0 && len(e.LeftBehind) == 0 {
 		return Findings{LeftBehind: e.removedKeys()}, nil
 	}
@@ -120,10 +120,27 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 	return found, nil
 }
 
+// lastStarted returns the containers of Before. A workload without replicas has the data that it had when it last
+// ran, because the edits in between are held only once it is to start again.
+func (e Edit) lastStarted() []container {
+	containers := containersOf(e.Before...)
+	for _, c := range containers {
+		for i, m := range c.mounts {
+			at := slices.IndexFunc(e.LeftBehind, func(l LeftBehind) bool { return l.Workload == c.id.workload && l.Path == m.Path && l.Data != "" })
+			if at >= 0 && isScaledToZero(c.doc) && c.id.replica == 0 && !m.PerPod {
+				c.mounts[i].Location = e.LeftBehind[at].Data
+			}
+		}
+	}
+	return containers
+}
+
 // hadData reports whether a move concerns any data, given the present contents. An empty directory does not prove
 // the contrary: Redis writes its first file when it stops, and the owner may have moved the files already.
 func (e Edit) hadData(m move, old contents, s *rollout.Snapshot) bool {
 	switch {
+	case s.WaitsForData(m.from.id.workload):
+		return false // it is a copy, and the data is its original's
 	case m.isInner:
 		return old == filledDir || old == nonDir
 	case e.HasFailed && !s.HasReadyPod(m.from.id.workload):
@@ -176,6 +193,12 @@ func isScaledToZero(d manifest.Document) bool {
 // startsWithout reports whether a possible loss is certain.
 func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared bool) bool {
 	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
+	// The program certainly looks at a VOLUME, even if that is now only a part of the store.
+	isPart := isDeclared && now.Location != "" && now.Path != l.path && !now.PerPod && !old.PerPod
+	if isPart && (old.Path == l.path || s.inspect(ctx, l.from.dataAt(l.path)) == filledDir) {
+		old.Location, now.Location = l.from.dataAt(l.path), l.to.dataAt(l.path)
+	}
+
 	switch {
 	case !isStore(now):
 		return isDeclared && !e.Restores
@@ -235,7 +258,7 @@ func (s *stores) describe(ctx context.Context, e Edit, losses []loss) []manifest
 	var problems []manifest.Problem
 	for _, l := range losses {
 		data, now := l.from.dataAt(l.path), l.to.mountAt(l.path)
-		effect := fmt.Sprintf("would start on the empty %s at %s", now.Location, l.path)
+		effect := fmt.Sprintf("would start on the empty %s at %s", l.to.dataAt(l.path), l.path)
 		remedy := "undo or correct the edit"
 		switch {
 		case !isStore(now):

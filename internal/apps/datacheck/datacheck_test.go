@@ -72,6 +72,8 @@ func TestCheck(t *testing.T) {
 
 		"away from a VOLUME":       {before: db("/data=claim:old"), after: runs("db", "db:2", "/date=claim:old"), want: "held: no volume at /data, which its image declares"},
 		"away from above a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/gp=claim:old"), want: "held: no volume at /pg/data"},
+		"to above a VOLUME":        {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), want: "held: empty claim default/old/data at /pg/data"},
+		"the same with its files":  {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), prepare: "mkdir old/data; mv old/table old/data", want: "warned"},
 		"a ConfigMap at a VOLUME":  {before: db("/data=claim:old"), after: db("/data=config"), want: "held"},
 		"to a VOLUME":              {before: db("/date=claim:old"), after: db("/data=claim:old"), want: "warned"},
 		"a VOLUME by its digest":   {before: onClaim, after: app(), edit: pinned("sha256:2"), want: "held"},
@@ -287,5 +289,20 @@ func TestRenamesData(t *testing.T) {
 		if got := RenamesData(rollout.Edit{Before: parse(t, before), After: parse(t, tc.after)}); got != tc.want {
 			t.Errorf("%s: got %t, want %t", name, got, tc.want)
 		}
+	}
+}
+
+func TestMoveWithoutReplicasIsHeldAtTheStart(t *testing.T) {
+	onNew := runs("app", "app", "/data=host:new")
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	parked := Edit{LeftBehind: n.check(Edit{}, scaled(0, onNew)).LeftBehind}
+	n.applied = n.parse(scaled(0, onNew))
+
+	if got := n.outcome(n.check(parked, onNew)); !strings.HasPrefix(got, "held") {
+		t.Errorf("before the copy: got %q, want it held", got)
+	}
+	n.shell("cp -a old new")
+	if got := n.outcome(n.check(parked, onNew)); !strings.HasPrefix(got, "warned") {
+		t.Errorf("after the copy: got %q, want a warning", got)
 	}
 }

@@ -108,10 +108,9 @@ type move struct {
 
 func (m move) data() poddata.Location { return m.from.dataAt(m.path) }
 
-// movesOf returns the moves of an edit. It compares claims by name, although two may have the same directory. A Job
+// movesBetween returns the moves of an edit. It compares claims by name, although two may have the same directory. A Job
 // runs once, so it has no data to lose.
-func movesOf(e rollout.Edit) []move {
-	before, after := containersOf(e.Before...), containersOf(e.After...)
+func movesBetween(before, after []container) []move {
 	byID := map[containerID][]container{}
 	for _, c := range after {
 		byID[c.id] = []container{c}
@@ -164,7 +163,7 @@ type Switch struct{ From, To poddata.Location }
 // Switches returns the switches of an edit.
 func Switches(e rollout.Edit) []Switch {
 	var switches []Switch
-	for _, m := range movesOf(e) {
+	for _, m := range movesBetween(containersOf(e.Before...), containersOf(e.After...)) {
 		for _, to := range m.to {
 			s := Switch{From: m.data(), To: to.dataAt(m.path)}
 			if s.To != "" && to.hasSameImage(m.from) && !isMounted(e.Before, s.To) && !isMounted(e.After, s.From) {

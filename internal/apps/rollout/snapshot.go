@@ -96,6 +96,16 @@ func (s *Snapshot) HasReadyPod(key manifest.Key) bool {
 	return w != nil && countReady(w.pods()) > 0
 }
 
+// WaitsForData reports whether a workload has pods, and all of them wait for data that another workload writes.
+func (s *Snapshot) WaitsForData(key manifest.Key) bool {
+	w := s.workloads[ObjectOf(key)]
+	if w == nil {
+		return false
+	}
+	active := slices.DeleteFunc(w.pods(), func(pod *v1.Pod) bool { return !isActive(pod) })
+	return len(active) > 0 && !slices.ContainsFunc(active, func(pod *v1.Pod) bool { return waitForData(pod) == "" })
+}
+
 func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
 	w.created = obj.GetCreationTimestamp().Time
 	w.object = obj
