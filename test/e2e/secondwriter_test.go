@@ -79,10 +79,10 @@ func TestRolloutsWithOneWriter(t *testing.T) {
 	}
 }
 
-// TestCopyWaits checks that the original keeps its place, and that the annotation ends the wait.
+// TestCopyWaits checks that the original keeps its place, and that each remedy ends the wait.
 func TestCopyWaits(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir, own := t.TempDir(), t.TempDir()
 	n := newIsolatedHost(t).startNode(t)
 	n.importBusybox()
 	n.write("original.yaml", lockingDatabase("original", dir, ""))
@@ -102,8 +102,12 @@ func TestCopyWaits(t *testing.T) {
 	}
 	n.wantNoOverlap(dir)
 
+	// The remedy is no move of the copy's data, because it has none.
+	n.write("copy.yaml", lockingDatabase("copy", own, ""))
+	n.awaitWriters("copy", 1, own)
+
 	n.write("copy.yaml", annotated(lockingDatabase("copy", dir, ""), sharesData))
-	n.awaitWriters("copy", 1)
+	n.awaitWriters("copy", 1, dir)
 	n.awaitEnd(health.DataInUse, "copy")
 }
 

@@ -234,15 +234,17 @@ func TestReplacedPodIsAwaitedWithoutTheRule(t *testing.T) {
 	n.want(n.pod("db-3"), waits)
 }
 
-// warnings returns the warnings about the pods that have started.
+// warnings returns the warnings about the node.
 func (n *node) warnings() []health.Problem {
 	live, err := workloads.List(n.Context(), n.client, "")
 	testkit.Must(n, err)
 	var pods []*v1.Pod
 	for _, pod := range n.pods {
+		pod.Pod.Status.Phase = v1.PodRunning // as after a restore, even if it waits
 		if pod.Started {
-			pods = append(pods, pod.Pod)
+			pod.Pod.Status.ContainerStatuses = []v1.ContainerStatus{{State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}}
 		}
+		pods = append(pods, pod.Pod)
 	}
 	warnings, err := n.arbiter.Warnings(n.Context(), "node", live, pods)
 	testkit.Must(n, err)
@@ -255,6 +257,7 @@ func TestWarnings(t *testing.T) {
 		want    int
 	}{
 		"replicas made through the API": {func(n *node) { n.create(database("db", twice)); n.run("db-0"); n.run("db-1") }, 1},
+		"a replica that waits":          {func(n *node) { n.write(database("db", twice)); n.run("db-0"); n.pod("db-1") }, 0},
 		"replicas that share":           {func(n *node) { n.write(database("db", twice, sharing)); n.run("db-0"); n.run("db-1") }, 0},
 		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)); n.run("db-0"); n.run("db-1") }, 0},
 		"the owner's rolling update":    {func(n *node) { n.write(database("db", rolling)) }, 1},

@@ -169,7 +169,7 @@ func hashOf(template *v1.PodTemplateSpec) string {
 // pod adds the pod WORKLOAD-SUFFIX with the present template of its workload.
 func (n *node) pod(name string) *succession.Writer {
 	owner, suffix, _ := strings.Cut(name, "-")
-	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name)}, Status: v1.PodStatus{Phase: v1.PodRunning}}
+	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name)}}
 	ownedBy := func(obj metav1.Object, kind string) []metav1.OwnerReference {
 		return []metav1.OwnerReference{*metav1.NewControllerRef(obj, appsv1.SchemeGroupVersion.WithKind(kind))}
 	}

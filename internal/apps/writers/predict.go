@@ -36,7 +36,8 @@ func Predict(docs []manifest.Document) []health.Problem {
 				fmt.Sprintf("only one replica would run, because all would write %s, and %s", c.data, danger), replicaHint))
 		} else {
 			warnings = append(warnings, d.Warning(health.DataInUse, "",
-				fmt.Sprintf("it and %s would run the same program on %s, so only one of them would start: %s", c.first, c.data, danger), copyHint(c.key, c.first)))
+				fmt.Sprintf("it and %s would run the same program on %s, so only one of them would start: %s", c.first, c.data, danger),
+				"give the newer of the two a volume of its own, or remove one; or, "+poddata.SharingRemedy))
 		}
 	}
 

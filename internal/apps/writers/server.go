@@ -30,7 +30,7 @@ func copyHint(second, first workload.Key) string {
 func (d decision) untilOtherWorkloadYields(first workload.Key, p poddata.Program) *succession.Wait {
 	return &succession.Wait{
 		Lasting: true, Severity: health.Error,
-		Message: fmt.Sprintf("a pod waits, because %s runs the same program on %s, and %s", first, p.Data, danger),
+		Message: fmt.Sprintf("a pod waits, because %s uses %s with the same program, and %s", first, p.Data, danger),
 		Hint:    copyHint(d.Workload, first),
 	}
 }
@@ -78,8 +78,13 @@ func (d decision) awaitPod(ctx context.Context, other succession.Writer) (*succe
 	if isRemoved, err := d.isRemoved(ctx, other, d.Data); isRemoved || err != nil {
 		return untilStopped(other, same[0].Data, ""), err
 	}
-	d.yield(other.Workload, same)
-	return d.untilOtherWorkloadYields(other.Workload, same[0]), nil
+	wait := d.untilOtherWorkloadYields(other.Workload, same[0])
+	if theirs.ofApplication {
+		d.yield(other.Workload, same)
+	} else { // it has started without waiting, so it may well be the copy
+		wait.Hint = fmt.Sprintf("delete %s, which is in no file, or give one of the two a volume of its own; or, %s", other.Workload, poddata.SharingRemedy)
+	}
+	return wait, nil
 }
 
 // awaitHandover is for data that one of two workloads no longer writes, although it has a pod with that data.

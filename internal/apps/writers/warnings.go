@@ -46,7 +46,9 @@ func (q query) runningWarnings(ctx context.Context, pods []*v1.Pod) ([]health.Pr
 	var servers []succession.Writer
 	var programs [][]poddata.Program
 	for _, pod := range pods {
-		if pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.Status.Phase == v1.PodRunning && pod.DeletionTimestamp == nil {
+		// After a restore, a pod that waits may still have the phase Running.
+		runs := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
+		if runs && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.DeletionTimestamp == nil {
 			w := succession.WriterOf(pod)
 			servers = append(servers, w)
 			programs = append(programs, w.Programs())
