@@ -7,13 +7,13 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -21,7 +21,8 @@ import (
 
 // A pod without a readiness probe is ready even if its program keeps crashing under a supervisor, such as s6. So
 // a workload that has accepted connections before an edit is not ready for the trial until it accepts one again.
-// Any of its ports will do, because the edit may have moved a port or turned a feature off.
+// Any port of the same container will do, because the edit may have moved a port or turned a feature off. The port
+// of a sidecar, such as an exporter, says nothing about the program beside it.
 
 // connectTimeout bounds the connections of one observation. On the node's own bridge, only a firewall delays one.
 const connectTimeout = time.Second
@@ -32,7 +33,7 @@ type target struct {
 	// port is as written. number is 0 if the pod has no port of that name.
 	port   intstr.IntOrString
 	number int32
-	// container declares the port, or else is the pod's first.
+	// container declares the port. It is "" if none does.
 	container string
 }
 
@@ -65,7 +66,7 @@ func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
 }
 
 func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
-	t := target{pod: pod, port: port, number: port.IntVal, container: pod.Spec.Containers[0].Name}
+	t := target{pod: pod, port: port, number: port.IntVal}
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if port == intstr.FromString(p.Name) || port == intstr.FromInt32(p.ContainerPort) {
@@ -77,23 +78,39 @@ func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
 	return t
 }
 
-// refusal returns the symptom of a workload none of whose targets accepts connections.
+// refusal returns the symptom of a target that should accept connections, and does not.
 func (t target) refusal() *symptom {
-	message := fmt.Sprintf("container %s runs, but no longer accepts connections on TCP port %d", t.container, t.number)
+	container := cmp.Or(t.container, t.pod.Spec.Containers[0].Name)
+	message := fmt.Sprintf("container %s runs, but no longer accepts connections on TCP port %d", container, t.number)
 	if t.number == 0 {
 		message = fmt.Sprintf("its pods have no port named %q, which their Service needs", t.port.StrVal)
 	}
-	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: t.container}}
+	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: container}}
 }
 
 // A probe is the result of connecting to the targets of a workload.
 type probe struct {
-	targets  []target
-	accepted atomic.Bool
+	targets []target
+
+	mu sync.Mutex // guards the field below until all connections have ended
+	// accepting has the container of each target that has accepted a connection.
+	accepting sets.Set[string]
+}
+
+// refused returns a target that had to accept a connection, or nil. listeners are the containers that did before.
+func (p *probe) refused(listeners []string) *target {
+	for i, t := range p.targets {
+		isSilent := slices.Contains(listeners, t.container) && !p.accepting.HasAny(t.container, "")
+		if isSilent || p.accepting.Len() == 0 {
+			return &p.targets[i]
+		}
+	}
+	return nil
 }
 
 // probe connects to the targets of each member. podsOf chooses the pods of a workload.
-func (c *Cluster) probe(ctx context.Context, members []*Member, s *Snapshot, podsOf func(*workload) []*v1.Pod) (map[*Member]*probe, error) {
+func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf func(*workload) []*v1.Pod) (map[*Member]*probe, error) {
+	members := trial.serverMembers()
 	if c.Accepts == nil || len(members) == 0 {
 		return nil, nil
 	}
@@ -102,18 +119,24 @@ func (c *Cluster) probe(ctx context.Context, members []*Member, s *Snapshot, pod
 		return nil, fmt.Errorf("list Services: %w", err)
 	}
 
+	remaining := slices.DeleteFunc(services.Items, func(s v1.Service) bool {
+		return slices.Contains(trial.RemovedServices, health.Object{Kind: kindService, Namespace: s.Namespace, Name: s.Name})
+	})
+
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var connections sync.WaitGroup
 	defer connections.Wait()
 	probes := map[*Member]*probe{}
 	for _, m := range members {
-		p := &probe{targets: targetsOf(podsOf(cmp.Or(s.workloads[m.Object], &workload{})), services.Items)}
+		p := &probe{targets: targetsOf(podsOf(cmp.Or(s.workloads[m.Object], &workload{})), remaining), accepting: sets.New[string]()}
 		probes[m] = p
-		for _, address := range addressesOf(p.targets) {
+		for address, container := range addressesOf(p.targets) {
 			connections.Go(func() {
 				if c.Accepts(ctx, address) {
-					p.accepted.Store(true)
+					p.mu.Lock()
+					defer p.mu.Unlock()
+					p.accepting.Insert(container)
 				}
 			})
 		}
@@ -121,38 +144,55 @@ func (c *Cluster) probe(ctx context.Context, members []*Member, s *Snapshot, pod
 	return probes, nil
 }
 
-func addressesOf(targets []target) []netip.AddrPort {
-	var addresses []netip.AddrPort
+// addressesOf returns the container of each address of some targets.
+func addressesOf(targets []target) map[netip.AddrPort]string {
+	addresses := map[netip.AddrPort]string{}
 	for _, t := range targets {
 		for _, ip := range t.pod.Status.PodIPs {
 			if addr, err := netip.ParseAddr(ip.IP); err == nil && t.number != 0 {
-				addresses = append(addresses, netip.AddrPortFrom(addr, uint16(t.number)))
+				addresses[netip.AddrPortFrom(addr, uint16(t.number))] = t.container
 			}
 		}
 	}
-	slices.SortFunc(addresses, netip.AddrPort.Compare)
-	return slices.Compact(addresses)
+	return addresses
+}
+
+// removedServices returns the Services that an edit, or an earlier edit of the same trial, has removed. previous may be nil.
+func removedServices(e Edit, previous *Trial) []health.Object {
+	var removed []health.Object
+	if previous != nil {
+		removed = slices.DeleteFunc(slices.Clone(previous.RemovedServices), func(o health.Object) bool {
+			return slices.ContainsFunc(e.After, func(d manifest.Document) bool { return ObjectOf(d.Key) == o })
+		})
+	}
+	for _, d := range e.Removed() {
+		if d.Key.Kind == kindService {
+			removed = append(removed, ObjectOf(d.Key))
+		}
+	}
+	return removed
 }
 
 // noteListeners records which servers accept connections before an edit, or did so at the last good revision.
 func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapshot) error {
-	probes, err := c.probe(ctx, t.serverMembers(), s, (*workload).pods)
+	probes, err := c.probe(ctx, t, s, (*workload).pods)
 	for m, p := range probes {
 		// A new workload may have the name of one that was removed.
 		existed := slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return ObjectOf(d.Key) == m.Object })
-		m.Listened = m.Listened || p.accepted.Load() || (existed && slices.Contains(e.Listening, m.Object))
+		m.Listened = m.Listened || p.accepting.Len() > 0 || (existed && slices.Contains(e.Listening, m.Object))
+		m.Listeners = sets.List(p.accepting.Insert(m.Listeners...).Delete(""))
 	}
 	return err
 }
 
 // observeListeners finds the servers whose ready pods no longer accept connections.
 func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) error {
-	probes, err := c.probe(ctx, t.serverMembers(), s, (*workload).onTrial)
+	probes, err := c.probe(ctx, t, s, (*workload).onTrial)
 	for m, p := range probes {
-		m.accepts = p.accepted.Load()
+		m.accepts = p.accepting.Len() > 0
 		m.refusal = nil
-		if m.Listened && !m.accepts && len(p.targets) > 0 {
-			m.refusal = p.targets[0].refusal()
+		if refused := p.refused(m.Listeners); m.Listened && refused != nil {
+			m.refusal = refused.refusal()
 		}
 	}
 	return err

@@ -21,7 +21,7 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 	const oldIP, newIP = "10.0.0.1", "10.0.0.2"
 	pod := func(name, ip, portName string) *v1.Pod {
 		p := podIn("ready", name, epoch)
-		p.Spec.Containers = []v1.Container{{Name: "sidecar"}, {Name: "c", Ports: []v1.ContainerPort{{Name: portName, ContainerPort: 80}}}}
+		p.Spec.Containers = []v1.Container{{Name: "sidecar", Ports: []v1.ContainerPort{{ContainerPort: 9100}}}, {Name: "c", Ports: []v1.ContainerPort{{Name: portName, ContainerPort: 80}}}}
 		p.Status.PodIPs = []v1.PodIP{{IP: ip}}
 		return p
 	}
@@ -29,6 +29,7 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		Selector: map[string]string{"app": "web"},
 		Ports:    []v1.ServicePort{{Protocol: v1.ProtocolTCP, TargetPort: intstr.FromString("http")}, {Protocol: v1.ProtocolTCP, TargetPort: intstr.FromInt32(81)}},
 	}}
+	service.Spec.Ports = append(service.Spec.Ports, v1.ServicePort{Protocol: v1.ProtocolTCP, TargetPort: intstr.FromInt32(9100)})
 	const refuses = "no progress for 10m0s: container c runs, but no longer accepts connections on TCP port 80: the log of c"
 
 	for name, tc := range map[string]struct {
@@ -36,16 +37,19 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		opensIn   time.Duration // when the new pod's ports open
 		recorded  []health.Object
 		portName  string
+		removed   []string // from the files
 		want      string
 		listening bool
 	}{
-		"it listens again":       {open: []string{oldIP + ":80", newIP + ":80"}, portName: "http", listening: true},
-		"on another port":        {open: []string{oldIP + ":80", newIP + ":81"}, portName: "http", listening: true},
-		"after a slow migration": {open: []string{oldIP + ":80", newIP + ":80"}, opensIn: 9 * time.Minute, portName: "http", listening: true},
-		"it never listened":      {portName: "http"},
-		"it no longer listens":   {open: []string{oldIP + ":80"}, portName: "http", want: refuses},
-		"the old pod was down":   {recorded: []health.Object{webObject}, portName: "http", want: refuses},
-		"its port is renamed":    {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
+		"it listens again":          {open: []string{oldIP + ":80", newIP + ":80"}, portName: "http", listening: true},
+		"on another port":           {open: []string{oldIP + ":80", newIP + ":81"}, portName: "http", listening: true},
+		"after a slow migration":    {open: []string{oldIP + ":80", newIP + ":80"}, opensIn: 9 * time.Minute, portName: "http", listening: true},
+		"it never listened":         {portName: "http"},
+		"it no longer listens":      {open: []string{oldIP + ":80"}, portName: "http", want: refuses},
+		"only its exporter listens": {open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "http", want: refuses, listening: true},
+		"its Service is removed":    {open: []string{oldIP + ":80"}, portName: "http", removed: []string{"{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}"}},
+		"the old pod was down":      {recorded: []health.Object{webObject}, portName: "http", want: refuses},
+		"its port is renamed":       {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := epoch
@@ -56,7 +60,7 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 					return slices.Contains(tc.open, address.String()) && (address.Addr().String() == oldIP || now.Sub(epoch) >= tc.opensIn)
 				},
 			}
-			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", "")), Listening: tc.recorded}
+			edit := Edit{Before: parse(t, append(tc.removed, web("web:1", "", ""))...), After: parse(t, web("web:2", "", "")), Listening: tc.recorded}
 			trial, err := c.Begin(t.Context(), edit, nil, snapshotOf(1, pod("old", oldIP, "http"), now))
 			testkit.Must(t, err)
 			trial = restarted(t, trial)

@@ -27,6 +27,8 @@ type Trial struct {
 	NoWait bool `json:"noWait,omitempty"`
 	// Ports are the ports of the host that the edits have added to Services.
 	Ports []hostport.Request `json:"ports,omitempty"`
+	// RemovedServices remain in the API until the trial has succeeded, but their ports need not be served.
+	RemovedServices []health.Object `json:"removedServices,omitempty"`
 	// Ran says what has run that may have changed data. It is never cleared.
 	Ran string `json:"ran,omitempty"`
 	// Seamless is set while the edits have cost no downtime, and put no data at risk.
@@ -63,6 +65,8 @@ type Member struct {
 	WasFailing bool `json:"wasFailing,omitempty"`
 	// Listened is set if the workload accepted connections before the edit, and must therefore do so again.
 	Listened bool `json:"listened,omitempty"`
+	// Listeners are the containers that did so on a port that they declare.
+	Listeners []string `json:"listeners,omitempty"`
 	// Config is set if the edit has changed a ConfigMap or Secret that the pods use.
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
@@ -105,6 +109,7 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, previous *Trial, s *Snapsho
 	if err := c.noteListeners(ctx, t, e, s); err != nil {
 		return nil, err
 	}
+	t.RemovedServices = removedServices(e, previous)
 	return t, nil
 }
 
@@ -191,7 +196,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Listeners: m.Listeners, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 
