@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
@@ -58,6 +59,9 @@ type plan struct {
 	fetchFailed bool
 	// pullErr is set if that step was a pull.
 	pullErr error
+	// movesNoData tells the Controller, during a pull, that the active revision may run meanwhile. It is the one
+	// field that the copies of a plan share, and is nil outside a check.
+	movesNoData *atomic.Bool
 	// vacated is [datacheck.Findings.Vacated].
 	vacated bool
 	// immutable are the objects whose deletion is all that the plan waits for.
@@ -109,6 +113,9 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 
 	if !p.pulled {
+		if p.movesNoData != nil {
+			p.movesNoData.Store(!p.vacated && slices.Equal(p.to.LeftBehind, p.from.LeftBehind))
+		}
 		began := time.Now()
 		if problem := c.pull(ctx, &p, findings.Images); problem != nil {
 			return p.withFetchProblem(problem)
@@ -218,6 +225,8 @@ type check struct {
 
 	began  time.Time
 	passed bool
+	// isDownloading is set once an attempt that moves no data has waited for a download, which may take hours.
+	isDownloading bool
 	// cancel and result belong to the running attempt, and are nil between attempts.
 	cancel context.CancelFunc
 	result chan plan
@@ -226,7 +235,10 @@ type check struct {
 	retryAt                time.Time
 }
 
-func newCheck(p plan) *check { return &check{plan: p, began: time.Now()} }
+func newCheck(p plan) *check {
+	p.movesNoData = new(atomic.Bool)
+	return &check{plan: p, began: time.Now()}
+}
 
 func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -322,8 +334,10 @@ func (k *check) wakeAt() time.Time {
 	}
 }
 
-// isUndecided reports whether a check exists, and has found no problem so far.
-func (k *check) isUndecided() bool { return k != nil && len(k.plan.problems) == 0 }
+// isUndecided reports whether a check exists, has found no problem so far, and is about to end.
+func (k *check) isUndecided() bool {
+	return k != nil && len(k.plan.problems) == 0 && (!k.isDownloading || k.result == nil)
+}
 
 func (k *check) isOverdue() bool { return k != nil && time.Since(k.began) >= quietTime }
 

@@ -103,3 +103,16 @@ func (c *Controller) noteDownload(a *application) {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
 	}
 }
+
+// releaseDuringDownload lets the active revision start, or restart, while the pending change only waits for its images.
+func (c *Controller) releaseDuringDownload(a *application) {
+	k := a.forward
+	isAwaited := a.Active != nil && (a.activity == confirming || (a.request != nil && !a.request.admitted))
+	if !isAwaited || k.state() != revision.CheckRunning {
+		return
+	}
+	k.isDownloading = k.plan.movesNoData.Load() && len(c.Downloads().For(a.name)) > 0
+	if !k.isDownloading {
+		c.wakeAt(time.Now().Add(rollout.PollInterval))
+	}
+}

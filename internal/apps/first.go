@@ -15,7 +15,8 @@ import (
 // only if its pods could not get their host ports.
 //
 // Its images are downloaded before it is applied, like those of an edit. A failed pull does not hold it, though: the
-// application may itself provide the registry, the pull secret, or a webhook that renames the image.
+// application may itself provide the registry, the pull secret, or a webhook that renames the image. If other
+// applications need its objects, it is applied at once, and its pods download the images.
 
 // firstRenderTimeout limits the rendering that only finds the images of a first revision. A stalled chart
 // repository would otherwise delay the installation, which is what reports it.
@@ -34,6 +35,25 @@ func (p plan) lacksImages() bool {
 	return !p.pulled && !rollout.SkipsPreflight(p.to.Documents) && slices.ContainsFunc(p.to.Documents, mayHavePods)
 }
 
+// isNeededByOthers reports whether the files of another application use a namespace or an object that those of a define.
+func (c *Controller) isNeededByOthers(a *application) bool {
+	isOwn := func(key manifest.Key) bool { return c.input.owners[key] == a.name }
+	for _, other := range c.input.applications {
+		if other.Name == a.name {
+			continue
+		}
+		for key := range rollout.NeedsOf(other.Documents) {
+			if isOwn(key) {
+				return true
+			}
+		}
+		if slices.ContainsFunc(other.Documents, func(d manifest.Document) bool { return isOwn(manifest.Key{Kind: "Namespace", Name: d.Key.Namespace}) }) {
+			return true
+		}
+	}
+	return false
+}
+
 // handOverFirstChecks continues the running checks of the first revisions that new input leaves unchanged, and
 // cancels the others. before are the applications of the earlier input; regroup has replaced those without a record.
 func (c *Controller) handOverFirstChecks(before []*application) {
@@ -42,7 +62,8 @@ func (c *Controller) handOverFirstChecks(before []*application) {
 			continue
 		}
 		a := c.apps[old.name]
-		if a != nil && a.Active == nil && slices.EqualFunc(old.source.Documents, a.source.Documents, manifest.Document.Equal) {
+		isUnchanged := a != nil && a.Active == nil && slices.EqualFunc(old.source.Documents, a.source.Documents, manifest.Document.Equal)
+		if isUnchanged && !c.isNeededByOthers(a) {
 			a.forward = old.forward
 		} else {
 			old.dropChecks()

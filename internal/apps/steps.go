@@ -29,6 +29,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 
 	c.reviewLeftBehind(ctx, a)
 	a.reviewRequest()
+	c.releaseDuringDownload(a)
 	for {
 		facts := c.facts(a)
 		if a.dropStaleChecks(facts) {
@@ -53,6 +54,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		a.activity = following
 		a.observeSoon()
 	}
+	c.releaseDuringDownload(a) // for a check that has just begun
 	c.noteDownload(a)
 	c.wakeAt(a.observeAt)
 	c.wakeAt(a.forward.wakeAt())
@@ -127,7 +129,7 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 // planChange returns the unchecked plan of a change.
 func (c *Controller) planChange(a *application, change revision.Change) (plan, error) {
 	if a.Active == nil {
-		return plan{to: *a.desired}, nil
+		return plan{to: *a.desired, pulled: c.isNeededByOthers(a)}, nil
 	}
 
 	switch change {

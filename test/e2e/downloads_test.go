@@ -104,8 +104,22 @@ func TestHeldEditDownloads(t *testing.T) {
 
 	images.Push(t, "large", "1", largeArchive(t, large))
 	n.awaitDownload("web")
+
+	t.Log("The applied revision starts and restarts meanwhile.")
+	n.holdfast("stop", "web")
+	n.holdfast("start", "web")
+	n.waitForApp("web", "Value:one")
+	n.holdfast("restart", "web")
+
+	t.Log("A first revision withholds no object that another application needs.")
+	n.write("photos.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: media}}\n---\n"+shortestDeployment("photos", large, "one"))
+	n.awaitDownload("photos")
+	n.write("notes.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: notes, namespace: media}}")
+	n.awaitOutput("kubectl get configmap -n media", "notes")
+
 	speedUp()
 	n.waitForApp("web", "Value:two")
+	n.waitForApp("photos")
 }
 
 // TestHookImageIsDownloadedFirst installs a chart whose hook has a large image, for which Helm's timeout would not wait.
