@@ -85,7 +85,10 @@ charts: ## package the Helm charts in bin/charts, with the version and the image
 	@rm -rf $(BIN)/charts
 	@$(RELEASE) ./hack/charts '$(REGISTRY)' '$(TAG)' $(BIN)/charts
 
-push: images charts ## build the images and charts, and push them to your registry (REGISTRY=, TAG=, PLAIN_HTTP=1)
+push: $(addons) runtime charts ## build the images and charts of the add-ons, and push them to your registry (REGISTRY=, TAG=, PLAIN_HTTP=1)
+	@for image in local-volume-provisioner local-volume-node-cleanup metrics-server; do \
+		CGO_ENABLED=0 $(GO) run ./hack/images -only $$image -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev' || exit; \
+	done
 	@HELM=$(BIN)/runtime/helm PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/images $(BIN)/charts
 
 # Other distributions have the build's dependencies under other names and paths.

@@ -96,6 +96,7 @@ livenessProbe:
   periodSeconds: 60
   timeoutSeconds: 5
   failureThreshold: 3
+# Default: the port of the liveness probe must be open, so a rollout stops at a pod that cannot start.
 readinessProbe: {}
 startupProbe: {}
 

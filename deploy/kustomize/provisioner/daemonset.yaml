@@ -33,6 +33,8 @@ spec:
             initialDelaySeconds: 10
             periodSeconds: 60
             timeoutSeconds: 5
+          readinessProbe:
+            tcpSocket: {port: metrics}
           volumeMounts:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
