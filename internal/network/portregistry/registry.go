@@ -22,6 +22,8 @@ import (
 const (
 	// apiTimeout bounds the API requests of one decision. Without a response, a port stays with its holder.
 	apiTimeout = 2 * time.Second
+	// restartTime is how long an edit waits for a process that has stopped listening on its port.
+	restartTime = time.Minute
 	// stateVersion is the format of Config.File.
 	stateVersion = 1
 )
@@ -50,9 +52,9 @@ type Registry struct {
 
 	mu    sync.Mutex // guards the fields below
 	holds []Hold     // replaced, never modified
-	// afterProcess are the requests of Services that have met a process before they were applied. The proxy sees
-	// such a Service only once the process has gone, and the Service must still borrow the port.
-	afterProcess []hostport.Request
+	// sightings are of Services that have met a process before they were applied. The proxy sees such a Service
+	// only once the process has gone, and the Service must still borrow the port.
+	sightings []sighting
 	// reservations is nil until Reserve has been called.
 	reservations *[]hostport.Reservation
 	subscribers  []notify.Signal
@@ -117,10 +119,10 @@ func (r *Registry) Update(decide func([]Hold) []Hold) {
 	defer r.mu.Unlock()
 	holds := decide(slices.Clone(r.holds))
 	for i, h := range holds {
-		holds[i].Borrowed = h.Borrowed || slices.ContainsFunc(r.afterProcess, h.Concerns)
+		holds[i].Borrowed = h.Borrowed || slices.ContainsFunc(r.sightings, func(s sighting) bool { return h.Concerns(s.Request) })
 	}
-	r.afterProcess = slices.DeleteFunc(r.afterProcess, func(request hostport.Request) bool {
-		return slices.ContainsFunc(holds, func(h Hold) bool { return h.Concerns(request) })
+	r.sightings = slices.DeleteFunc(r.sightings, func(s sighting) bool {
+		return slices.ContainsFunc(holds, func(h Hold) bool { return h.Concerns(s.Request) })
 	})
 	r.setLocked(holds)
 }
@@ -168,20 +170,39 @@ func (r *Registry) Conflicts(ctx context.Context, requests []hostport.Request) (
 	if err != nil {
 		return nil, err
 	}
-	r.noteListeners(listeners)
-	return append(conflicts(holds, requests), listeners...), nil
+	return slices.Concat(conflicts(holds, requests), listeners, r.noteListeners(requests, listeners)), nil
 }
 
-// noteListeners remembers the Services whose edits wait for a process.
-func (r *Registry) noteListeners(listeners []hostport.Conflict) {
+// A sighting is the last time that the edit of a Service met a process on its port.
+type sighting struct {
+	hostport.Conflict
+	at time.Time
+}
+
+// noteListeners remembers the Services whose edits wait for a process. It returns the conflicts of requests with
+// the processes that have just stopped listening, and may only be restarting.
+func (r *Registry) noteListeners(requests []hostport.Request, listeners []hostport.Conflict) (recent []hostport.Conflict) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, c := range listeners {
-		isKnown := slices.ContainsFunc(r.afterProcess, Hold{Request: c.Request}.Concerns)
-		if _, isHolder := find(r.holds, c.Request); c.IsService() && !isHolder && !isKnown {
-			r.afterProcess = append(r.afterProcess, c.Request)
+	for _, request := range requests {
+		if _, isHolder := find(r.holds, request); isHolder || !request.IsService() {
+			continue
+		}
+		own := Hold{Request: request}
+		last := slices.IndexFunc(r.sightings, func(s sighting) bool { return own.Concerns(s.Request) })
+		now := slices.IndexFunc(listeners, func(c hostport.Conflict) bool { return own.Concerns(c.Request) })
+		switch {
+		case now >= 0 && last >= 0:
+			r.sightings[last] = sighting{listeners[now], time.Now()}
+		case now >= 0:
+			r.sightings = append(r.sightings, sighting{listeners[now], time.Now()})
+		case last >= 0 && time.Since(r.sightings[last].at) < restartTime:
+			conflict := r.sightings[last].Conflict
+			conflict.Process += ", or was less than a minute ago"
+			recent = append(recent, conflict)
 		}
 	}
+	return recent
 }
 
 // Admit grants a pod all of its host ports, or returns a [hostport.Conflict] and grants none. It returns at once

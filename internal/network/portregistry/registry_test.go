@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
@@ -209,6 +210,15 @@ func TestServiceOfAHeldEditBorrowsThePort(t *testing.T) {
 	}
 
 	testkit.Must(t, listener.Close())
+	r.sightings[0].at = time.Now().Add(time.Hour)
+	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 {
+		t.Errorf("during a restart: got %v, %v, want a conflict", found, err)
+	}
+	r.sightings[0].at = time.Now().Add(-restartTime)
+	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 0 {
+		t.Errorf("later: got %v, %v, want no conflict", found, err)
+	}
+
 	r.Update(func([]Hold) []Hold { return []Hold{{Request: request}} })
 	if holds := r.snapshot(); !holds[0].Borrowed {
 		t.Errorf("got %+v, want a borrowed port", holds)
