@@ -97,5 +97,5 @@ func (a *application) leftBehindProblems() []health.Problem {
 	at := a.placeOf(rollout.ObjectOf(a.Active.LeftBehind[0].Workload))
 	return []health.Problem{at.Warning(health.DataLeftBehind, "", "since an edit, "+strings.Join(facts, "; "),
 		"if that is a mistake, save what the pods have written since, and undo the edit; "+
-			"otherwise this warning ends after a week, or when the old claim or directory is deleted")}
+			"otherwise nothing is needed, and this warning ends within a week")}
 }

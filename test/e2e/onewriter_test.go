@@ -107,8 +107,9 @@ func TestOneWriterInAChart(t *testing.T) {
 }
 
 func testOneWriterInAChart(t *testing.T, method string) {
+	const hostPort = 8080
 	dir := t.TempDir()
-	n := startNode(t)
+	n := newIsolatedHost(t).startNode(t)
 	n.importBusybox()
 	write := func(name, spec string) {
 		n.write("db.yaml", n.inlineChart("db", lockingDatabase(name, dir, spec), method))
@@ -126,6 +127,14 @@ func testOneWriterInAChart(t *testing.T, method string) {
 	}
 
 	n.handOver(dir, "renamed", func() { write("renamed", "") })
+
+	// A rolling update could not schedule its new pod beside the old one.
+	ports := fmt.Sprintf(", ports: [{containerPort: 80, hostPort: %d}]", hostPort)
+	for revision := range 2 {
+		doc := inRevision(lockingDatabase("renamed", dir, "strategy: {type: RollingUpdate}"), revision)
+		n.write("db.yaml", n.inlineChart("db", strings.Replace(doc, mountsData, mountsData+ports, 1), method))
+		n.waitForApp("renamed", fmt.Sprint("revision-", revision))
+	}
 }
 
 func TestHostDirectoryWaitsForItsDisk(t *testing.T) {

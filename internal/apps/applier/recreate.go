@@ -72,7 +72,7 @@ func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recre
 	if err != nil {
 		return false, false, err
 	}
-	recreates = poddata.DefaultsToRecreate(written)
+	recreates = poddata.RecreatesInChart(written)
 	if !recreates && !d.Edited {
 		return false, false, nil
 	}

@@ -205,6 +205,8 @@ func TestRollout(t *testing.T) {
 		"the same with two replicas":  {[][]string{rolling, twice}, []outcome{starts, isReplica}, true},
 		"two replicas":                {[][]string{twice}, []outcome{waits}, true},
 		"two replicas that share":     {[][]string{twice, sharing}, []outcome{starts, starts}, false},
+		"one replica on NFS":          {[][]string{onNFS}, []outcome{waits}, true},
+		"two replicas on NFS":         {[][]string{onNFS, twice}, []outcome{starts, starts}, false},
 		"a StatefulSet":               {[][]string{twice, asStatefulSet}, []outcome{isReplica}, true},
 		"a StatefulSet with OnDelete": {[][]string{twice, asStatefulSet, withSpec("updateStrategy: {type: OnDelete}")}, []outcome{isReplica}, false},
 	} {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 )
 
 func copyHint(second, first workload.Key) string {
-	return fmt.Sprintf("give %s a volume of its own; if it replaces %s, remove %[2]s; or, %s", second.Name, first.Name, poddata.SharingRemedy)
+	return fmt.Sprintf("give %s a volume of its own, or mount the volume with readOnly; if it replaces %s, remove %[2]s; or, %s", second.Name, first.Name, poddata.SharingRemedy)
 }
 
 // untilOtherWorkloadYields returns the wait of a copy, which leaves its workload without a pod.
@@ -149,15 +151,19 @@ func (d decision) awaitReplica(ctx context.Context, own description, other succe
 		return nil, nil // it is terminating; see awaitRemoval
 	}
 	theirs := other.Programs()
-	programs, err := d.exclusive(ctx, d.Directories, slices.DeleteFunc(d.Programs(), func(p poddata.Program) bool {
+	programs := slices.DeleteFunc(d.Programs(), func(p poddata.Program) bool {
 		return !slices.ContainsFunc(theirs, func(o poddata.Program) bool { return d.Directories.Overlap(p.Data, o.Data) })
-	}))
-	if len(programs) == 0 || other.Terminating {
+	})
+	// With one replica, a volume for many writers is only the kind that was at hand, and declares nothing.
+	isReplicated, err := d.isReplicated(ctx, own)
+	if isReplicated {
+		programs, err = d.exclusive(ctx, d.Directories, programs)
+	}
+	if len(programs) == 0 || other.Terminating || err != nil {
 		return nil, err
 	}
 
 	data := programs[0].Data
-	isReplicated := serverOf(own.object).replicas > 1
 	if hasSameTemplate(d.Pod, other.Pod) {
 		switch {
 		case !other.Started:
@@ -180,6 +186,20 @@ func (d decision) awaitReplica(ctx context.Context, own description, other succe
 		return nil, nil
 	}
 	return untilStopped(other, data, "the workload replaces its pods only when you delete them"), d.evict(ctx, own, other.Pod)
+}
+
+// isReplicated reports whether a server has several replicas, or an autoscaler.
+func (d decision) isReplicated(ctx context.Context, own description) (bool, error) {
+	if serverOf(own.object).replicas > 1 {
+		return true, nil
+	}
+	list, err := d.cfg.Client.AutoscalingV2().HorizontalPodAutoscalers(d.Workload.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return false, fmt.Errorf("list autoscalers: %w", err)
+	}
+	return slices.ContainsFunc(list.Items, func(a autoscalingv2.HorizontalPodAutoscaler) bool {
+		return a.Spec.MaxReplicas > 1 && workloads.TargetOf(&a) == health.Object(d.Workload)
+	}), nil
 }
 
 // awaitNewerReplica is for an outdated pod. It leaves the data to a present pod, even if that has yet to start.

@@ -19,8 +19,12 @@ func RunsAlone(d *appsv1.Deployment) bool {
 
 // usesHostPorts is true for every pod on the host's network, which need not declare its ports.
 func usesHostPorts(spec *corev1.PodSpec) bool {
-	return spec.HostNetwork || slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
+	return spec.HostNetwork || declaresHostPorts(spec)
+}
+
+func declaresHostPorts(spec *corev1.PodSpec) bool {
+	return slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
+		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 || spec.HostNetwork })
 	})
 }
 
@@ -32,6 +36,16 @@ func DefaultsToRecreate(written []byte) bool {
 		return false
 	}
 	return d.Spec.Strategy == appsv1.DeploymentStrategy{} && RunsAlone(&d)
+}
+
+// RecreatesInChart is [DefaultsToRecreate] for an object of a chart, whose strategy the owner may be unable to
+// change. It also overrides a rolling update whose new pod could never be scheduled beside the old pod's host port.
+func RecreatesInChart(written []byte) bool {
+	var d appsv1.Deployment
+	if json.Unmarshal(written, &d) != nil || !RunsAlone(&d) {
+		return false
+	}
+	return DefaultsToRecreate(written) || (d.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType && declaresHostPorts(&d.Spec.Template.Spec))
 }
 
 // MinReadySeconds is the default for a Deployment that [DefaultsToMinReady].
