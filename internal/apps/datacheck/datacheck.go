@@ -120,14 +120,18 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 	return found, nil
 }
 
-// lastStarted returns the containers of Before. A workload without replicas has the data that it had when it last
-// ran, because the edits in between are held only once it is to start again.
+// lastStarted returns the containers of Before. Where the edit leaves the mount of a workload without replicas as it
+// is, the workload has the data with which it last ran, because a move in between is held only at the next start.
 func (e Edit) lastStarted() []container {
-	containers := containersOf(e.Before...)
+	containers, after := containersOf(e.Before...), containersOf(e.After...)
 	for _, c := range containers {
+		if !isScaledToZero(c.doc) || c.id.replica > 0 {
+			continue
+		}
 		for i, m := range c.mounts {
 			at := slices.IndexFunc(e.LeftBehind, func(l LeftBehind) bool { return l.Workload == c.id.workload && l.Path == m.Path && l.Data != "" })
-			if at >= 0 && isScaledToZero(c.doc) && c.id.replica == 0 && !m.PerPod {
+			isUnchanged := slices.ContainsFunc(after, func(next container) bool { return next.id == c.id && next.dataAt(m.Path) == m.Location })
+			if at >= 0 && isUnchanged {
 				c.mounts[i].Location = e.LeftBehind[at].Data
 			}
 		}
