@@ -89,6 +89,7 @@ updateStrategy:
   type: RollingUpdate
   rollingUpdate:
     maxUnavailable: 1
+# For another handler, also set "tcpSocket: null".
 livenessProbe:
   tcpSocket:
     port: metrics
@@ -96,7 +97,7 @@ livenessProbe:
   periodSeconds: 60
   timeoutSeconds: 5
   failureThreshold: 3
-# Default: the port of the liveness probe must be open, so a rollout stops at a pod that cannot start.
+# Without a handler, the metrics port must be open, so a rollout stops at a pod that cannot start.
 readinessProbe: {}
 startupProbe: {}
 

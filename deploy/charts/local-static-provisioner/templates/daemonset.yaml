@@ -67,12 +67,13 @@ spec:
           ports:
             - {name: metrics, containerPort: 8080}
           securityContext: {{- toYaml $securityContext | nindent 12 }}
-          {{- include "provisioner.fields" (pick .Values "imagePullPolicy" "resources" "livenessProbe" "readinessProbe" "startupProbe") | nindent 10 }}
-          {{- /* Not a default in values.yaml, because Helm would merge it into a probe of another type. */}}
-          {{- if and (not .Values.readinessProbe) (.Values.livenessProbe | default dict).tcpSocket }}
-          readinessProbe:
-            tcpSocket: {{- toYaml .Values.livenessProbe.tcpSocket | nindent 14 }}
+          {{- include "provisioner.fields" (pick .Values "imagePullPolicy" "resources" "livenessProbe" "startupProbe") | nindent 10 }}
+          {{- /* The default is not in values.yaml, because Helm would merge it into a probe of another type. */}}
+          {{- $readiness := deepCopy (.Values.readinessProbe | default dict) }}
+          {{- if not (pick $readiness "exec" "grpc" "httpGet" "tcpSocket") }}
+          {{- $_ := set $readiness "tcpSocket" (dict "port" "metrics") }}
           {{- end }}
+          readinessProbe: {{- toYaml $readiness | nindent 12 }}
           volumeMounts:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
