@@ -90,11 +90,11 @@ func locate(namespace string, v *corev1.Volume, subPath string) (_ Location, rea
 	case v.NFS != nil:
 		return nfsExport(v.NFS).Join(subPath), v.NFS.ReadOnly
 	case v.CSI != nil: // only its driver knows whether it outlives the pod, as an SMB share does
-		name := csiPrefix + v.CSI.Driver
+		words := []string{csiPrefix + v.CSI.Driver}
 		for _, key := range slices.Sorted(maps.Keys(v.CSI.VolumeAttributes)) {
-			name += " " + key + "=" + v.CSI.VolumeAttributes[key]
+			words = append(words, key+"="+v.CSI.VolumeAttributes[key])
 		}
-		return Location(name).Join(subPath), ptr.Deref(v.CSI.ReadOnly, false)
+		return Location(strings.Join(words, " ")).Join(subPath), ptr.Deref(v.CSI.ReadOnly, false)
 	default:
 		return "", v.EmptyDir == nil && v.Ephemeral == nil
 	}

@@ -129,7 +129,7 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 
 // conflict returns a conflict whose message is the candidate's port, followed by predicate.
 func (b *binder) conflict(c candidate, predicate string) conflict {
-	message := c.frontend.String() + " " + predicate
+	message := c.String() + " " + predicate
 	if b.network.isIPv6() {
 		message = "IPv6: " + message
 	}

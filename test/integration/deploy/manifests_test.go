@@ -178,6 +178,8 @@ func TestValues(t *testing.T) {
 		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d", want: "MY_POD_UID"},
 		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=Image", want: "mountPropagation: Bidirectional"},
 		{chart: disks, set: "privileged=false,directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=Image", wantErr: "needs privileged"},
+		{chart: disks, set: class + "volumeMode=block", wantErr: "must be one of 'Filesystem', 'Block'"},
+		{chart: disks, set: "livenessProbe=null", want: "port: metrics"},
 		{chart: disks, set: "enableWindows=true", wantErr: "Linux only"},
 		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
 		{chart: disks, set: "classes[0].name=a", wantErr: "class a needs a hostDir"},
