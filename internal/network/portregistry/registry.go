@@ -52,8 +52,8 @@ type Registry struct {
 
 	mu    sync.Mutex // guards the fields below
 	holds []Hold     // replaced, never modified
-	// sightings are of Services that have met a process before they were applied. The proxy sees such a Service
-	// only once the process has gone, and the Service must still borrow the port.
+	// sightings last until their requests are granted. The proxy sees the Service of a held edit only once the
+	// process has gone, and the Service must still borrow the port.
 	sightings []sighting
 	// reservations is nil until Reserve has been called.
 	reservations *[]hostport.Reservation
@@ -119,7 +119,8 @@ func (r *Registry) Update(decide func([]Hold) []Hold) {
 	defer r.mu.Unlock()
 	holds := decide(slices.Clone(r.holds))
 	for i, h := range holds {
-		holds[i].Borrowed = h.Borrowed || slices.ContainsFunc(r.sightings, func(s sighting) bool { return h.Concerns(s.Request) })
+		isAfterProcess := slices.ContainsFunc(r.sightings, func(s sighting) bool { return h.Concerns(s.Request) })
+		holds[i].Borrowed = h.Borrowed || (isAfterProcess && h.IsService())
 	}
 	r.sightings = slices.DeleteFunc(r.sightings, func(s sighting) bool {
 		return slices.ContainsFunc(holds, func(h Hold) bool { return h.Concerns(s.Request) })
@@ -173,19 +174,19 @@ func (r *Registry) Conflicts(ctx context.Context, requests []hostport.Request) (
 	return slices.Concat(conflicts(holds, requests), listeners, r.noteListeners(requests, listeners)), nil
 }
 
-// A sighting is the last time that the edit of a Service met a process on its port.
+// A sighting is the last time that an edit met a process on its port.
 type sighting struct {
 	hostport.Conflict
 	at time.Time
 }
 
-// noteListeners remembers the Services whose edits wait for a process. It returns the conflicts of requests with
+// noteListeners remembers the edits that wait for a process. It returns the conflicts of requests with
 // the processes that have just stopped listening, and may only be restarting.
 func (r *Registry) noteListeners(requests []hostport.Request, listeners []hostport.Conflict) (recent []hostport.Conflict) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, request := range requests {
-		if _, isHolder := find(r.holds, request); isHolder || !request.IsService() {
+		if _, isHolder := find(r.holds, request); isHolder {
 			continue
 		}
 		own := Hold{Request: request}
