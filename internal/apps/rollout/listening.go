@@ -21,8 +21,8 @@ import (
 
 // A pod without a readiness probe is ready even if its program keeps crashing under a supervisor, such as s6. So
 // a workload that has accepted connections before an edit is not ready for the trial until it accepts one again.
-// Any port of the same container will do, because the edit may have moved a port or turned a feature off. The port
-// of a sidecar, such as an exporter, says nothing about the program beside it.
+// Each port that was open and that a Service still leads to must be open again, because an exporter or an SSH
+// server says nothing about the program beside it.
 
 // connectTimeout bounds the connections of one observation. On the node's own bridge, only a firewall delays one.
 const connectTimeout = time.Second
@@ -33,7 +33,7 @@ type target struct {
 	// port is as written. number is 0 if the pod has no port of that name.
 	port   intstr.IntOrString
 	number int32
-	// container declares the port. It is "" if none does.
+	// container declares the port, or else is the pod's first.
 	container string
 }
 
@@ -66,7 +66,7 @@ func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
 }
 
 func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
-	t := target{pod: pod, port: port, number: port.IntVal}
+	t := target{pod: pod, port: port, number: port.IntVal, container: pod.Spec.Containers[0].Name}
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if port == intstr.FromString(p.Name) || port == intstr.FromInt32(p.ContainerPort) {
@@ -80,12 +80,11 @@ func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
 
 // refusal returns the symptom of a target that should accept connections, and does not.
 func (t target) refusal() *symptom {
-	container := cmp.Or(t.container, t.pod.Spec.Containers[0].Name)
-	message := fmt.Sprintf("container %s runs, but no longer accepts connections on TCP port %d", container, t.number)
+	message := fmt.Sprintf("container %s runs, but no longer accepts connections on TCP port %d", t.container, t.number)
 	if t.number == 0 {
 		message = fmt.Sprintf("its pods have no port named %q, which their Service needs", t.port.StrVal)
 	}
-	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: container}}
+	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: t.container}}
 }
 
 // A probe is the result of connecting to the targets of a workload.
@@ -93,14 +92,14 @@ type probe struct {
 	targets []target
 
 	mu sync.Mutex // guards the field below until all connections have ended
-	// accepting has the container of each target that has accepted a connection.
-	accepting sets.Set[string]
+	// accepting has the ports that have accepted a connection.
+	accepting sets.Set[int32]
 }
 
-// refused returns a target that had to accept a connection, or nil. listeners are the containers that did before.
-func (p *probe) refused(listeners []string) *target {
+// refused returns a target that had to accept a connection, or nil. open are the ports that did before.
+func (p *probe) refused(open []int32) *target {
 	for i, t := range p.targets {
-		isSilent := slices.Contains(listeners, t.container) && !p.accepting.HasAny(t.container, "")
+		isSilent := slices.Contains(open, t.number) && !p.accepting.Has(t.number)
 		if isSilent || p.accepting.Len() == 0 {
 			return &p.targets[i]
 		}
@@ -129,14 +128,14 @@ func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf f
 	defer connections.Wait()
 	probes := map[*Member]*probe{}
 	for _, m := range members {
-		p := &probe{targets: targetsOf(podsOf(cmp.Or(s.workloads[m.Object], &workload{})), remaining), accepting: sets.New[string]()}
+		p := &probe{targets: targetsOf(podsOf(cmp.Or(s.workloads[m.Object], &workload{})), remaining), accepting: sets.New[int32]()}
 		probes[m] = p
-		for address, container := range addressesOf(p.targets) {
+		for address := range addressesOf(p.targets) {
 			connections.Go(func() {
 				if c.Accepts(ctx, address) {
 					p.mu.Lock()
 					defer p.mu.Unlock()
-					p.accepting.Insert(container)
+					p.accepting.Insert(int32(address.Port()))
 				}
 			})
 		}
@@ -144,13 +143,12 @@ func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf f
 	return probes, nil
 }
 
-// addressesOf returns the container of each address of some targets.
-func addressesOf(targets []target) map[netip.AddrPort]string {
-	addresses := map[netip.AddrPort]string{}
+func addressesOf(targets []target) sets.Set[netip.AddrPort] {
+	addresses := sets.New[netip.AddrPort]()
 	for _, t := range targets {
 		for _, ip := range t.pod.Status.PodIPs {
 			if addr, err := netip.ParseAddr(ip.IP); err == nil && t.number != 0 {
-				addresses[netip.AddrPortFrom(addr, uint16(t.number))] = t.container
+				addresses.Insert(netip.AddrPortFrom(addr, uint16(t.number)))
 			}
 		}
 	}
@@ -180,7 +178,7 @@ func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapsh
 		// A new workload may have the name of one that was removed.
 		existed := slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return ObjectOf(d.Key) == m.Object })
 		m.Listened = m.Listened || p.accepting.Len() > 0 || (existed && slices.Contains(e.Listening, m.Object))
-		m.Listeners = sets.List(p.accepting.Insert(m.Listeners...).Delete(""))
+		m.OpenPorts = sets.List(p.accepting.Insert(m.OpenPorts...))
 	}
 	return err
 }
@@ -191,7 +189,7 @@ func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) e
 	for m, p := range probes {
 		m.accepts = p.accepting.Len() > 0
 		m.refusal = nil
-		if refused := p.refused(m.Listeners); m.Listened && refused != nil {
+		if refused := p.refused(m.OpenPorts); m.Listened && refused != nil {
 			m.refusal = refused.refusal()
 		}
 	}

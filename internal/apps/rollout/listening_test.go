@@ -42,7 +42,8 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		listening bool
 	}{
 		"it listens again":          {open: []string{oldIP + ":80", newIP + ":80"}, portName: "http", listening: true},
-		"on another port":           {open: []string{oldIP + ":80", newIP + ":81"}, portName: "http", listening: true},
+		"only a second port":        {open: []string{oldIP + ":80", oldIP + ":81", newIP + ":81"}, portName: "http", want: refuses, listening: true},
+		"after an outage, any port": {open: []string{newIP + ":81"}, recorded: []health.Object{webObject}, portName: "http", listening: true},
 		"after a slow migration":    {open: []string{oldIP + ":80", newIP + ":80"}, opensIn: 9 * time.Minute, portName: "http", listening: true},
 		"it never listened":         {portName: "http"},
 		"it no longer listens":      {open: []string{oldIP + ":80"}, portName: "http", want: refuses},
