@@ -179,6 +179,7 @@ func TestValues(t *testing.T) {
 		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=Image", want: "mountPropagation: Bidirectional"},
 		{chart: disks, set: "privileged=false,directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=Image", wantErr: "needs privileged"},
 		{chart: disks, set: class + "volumeMode=block", wantErr: "must be one of 'Filesystem', 'Block'"},
+		{chart: disks, set: class + "cleanTimeout=2days", wantErr: "/classes/0/cleanTimeout"},
 		{chart: disks, set: "livenessProbe=null", want: "port: metrics"},
 		{chart: disks, set: "enableWindows=true", wantErr: "Linux only"},
 		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
