@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -21,8 +22,8 @@ import (
 
 // A pod without a readiness probe is ready even if its program keeps crashing under a supervisor, such as s6. So
 // a workload that has accepted connections before an edit is not ready for the trial until it accepts one again.
-// Each port that was open and that a Service still leads to must be open again, because an exporter or an SSH
-// server says nothing about the program beside it.
+// Each port of a Service or of the host that was served must be served again, because an exporter or an SSH server
+// says nothing about the program beside it. The edit may remove that port, or the container behind it.
 
 // connectTimeout bounds the connections of one observation. On the node's own bridge, only a firewall delays one.
 const connectTimeout = time.Second
@@ -30,6 +31,8 @@ const connectTimeout = time.Second
 // A target is a TCP port of a pod to which a Service or a hostPort leads.
 type target struct {
 	pod *v1.Pod
+	// frontend is what clients connect to: SERVICE:PORT, or :PORT for a hostPort.
+	frontend string
 	// port is as written. number is 0 if the pod has no port of that name.
 	port   intstr.IntOrString
 	number int32
@@ -50,14 +53,14 @@ func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
 			}
 			for _, p := range s.Spec.Ports {
 				if p.Protocol == v1.ProtocolTCP {
-					targets = append(targets, newTarget(pod, p.TargetPort))
+					targets = append(targets, newTarget(pod, fmt.Sprint(s.Name, ":", p.Port), p.TargetPort))
 				}
 			}
 		}
 		for _, c := range pod.Spec.Containers {
 			for _, p := range c.Ports {
 				if p.HostPort != 0 && p.Protocol == v1.ProtocolTCP {
-					targets = append(targets, newTarget(pod, intstr.FromInt32(p.ContainerPort)))
+					targets = append(targets, newTarget(pod, fmt.Sprint(":", p.HostPort), intstr.FromInt32(p.ContainerPort)))
 				}
 			}
 		}
@@ -65,8 +68,8 @@ func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
 	return targets
 }
 
-func newTarget(pod *v1.Pod, port intstr.IntOrString) target {
-	t := target{pod: pod, port: port, number: port.IntVal, container: pod.Spec.Containers[0].Name}
+func newTarget(pod *v1.Pod, frontend string, port intstr.IntOrString) target {
+	t := target{pod: pod, frontend: frontend, port: port, number: port.IntVal, container: pod.Spec.Containers[0].Name}
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if port == intstr.FromString(p.Name) || port == intstr.FromInt32(p.ContainerPort) {
@@ -96,10 +99,11 @@ type probe struct {
 	accepting sets.Set[int32]
 }
 
-// refused returns a target that had to accept a connection, or nil. open are the ports that did before.
-func (p *probe) refused(open []int32) *target {
+// refused returns a target that had to accept a connection, or nil. served is [Member.Frontends].
+func (p *probe) refused(served map[string]string) *target {
 	for i, t := range p.targets {
-		isSilent := slices.Contains(open, t.number) && !p.accepting.Has(t.number)
+		remains := func(c v1.Container) bool { return c.Name == served[t.frontend] }
+		isSilent := !p.accepting.Has(t.number) && slices.ContainsFunc(slices.Concat(t.pod.Spec.Containers, t.pod.Spec.InitContainers), remains)
 		if isSilent || p.accepting.Len() == 0 {
 			return &p.targets[i]
 		}
@@ -178,7 +182,14 @@ func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapsh
 		// A new workload may have the name of one that was removed.
 		existed := slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return ObjectOf(d.Key) == m.Object })
 		m.Listened = m.Listened || p.accepting.Len() > 0 || (existed && slices.Contains(e.Listening, m.Object))
-		m.OpenPorts = sets.List(p.accepting.Insert(m.OpenPorts...))
+		served := map[string]string{} // the previous trial shares the member's map
+		for _, target := range p.targets {
+			if p.accepting.Has(target.number) {
+				served[target.frontend] = target.container
+			}
+		}
+		maps.Copy(served, m.Frontends)
+		m.Frontends = served
 	}
 	return err
 }
@@ -189,7 +200,7 @@ func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) e
 	for m, p := range probes {
 		m.accepts = p.accepting.Len() > 0
 		m.refusal = nil
-		if refused := p.refused(m.OpenPorts); m.Listened && refused != nil {
+		if refused := p.refused(m.Frontends); m.Listened && refused != nil {
 			m.refusal = refused.refusal()
 		}
 	}

@@ -27,9 +27,9 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 	}
 	service := &v1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: v1.ServiceSpec{
 		Selector: map[string]string{"app": "web"},
-		Ports:    []v1.ServicePort{{Protocol: v1.ProtocolTCP, TargetPort: intstr.FromString("http")}, {Protocol: v1.ProtocolTCP, TargetPort: intstr.FromInt32(81)}},
+		Ports:    []v1.ServicePort{{Protocol: v1.ProtocolTCP, Port: 1, TargetPort: intstr.FromString("http")}, {Protocol: v1.ProtocolTCP, Port: 2, TargetPort: intstr.FromInt32(81)}},
 	}}
-	service.Spec.Ports = append(service.Spec.Ports, v1.ServicePort{Protocol: v1.ProtocolTCP, TargetPort: intstr.FromInt32(9100)})
+	service.Spec.Ports = append(service.Spec.Ports, v1.ServicePort{Protocol: v1.ProtocolTCP, Port: 3, TargetPort: intstr.FromInt32(9100)})
 	const refuses = "no progress for 10m0s: container c runs, but no longer accepts connections on TCP port 80: the log of c"
 
 	for name, tc := range map[string]struct {
@@ -37,7 +37,8 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		opensIn   time.Duration // when the new pod's ports open
 		recorded  []health.Object
 		portName  string
-		removed   []string // from the files
+		removed   []string          // from the files
+		change    func(*v1.PodSpec) // of the new pod
 		want      string
 		listening bool
 	}{
@@ -49,8 +50,16 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		"it no longer listens":      {open: []string{oldIP + ":80"}, portName: "http", want: refuses},
 		"only its exporter listens": {open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "http", want: refuses, listening: true},
 		"its Service is removed":    {open: []string{oldIP + ":80"}, portName: "http", removed: []string{"{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}"}},
-		"the old pod was down":      {recorded: []health.Object{webObject}, portName: "http", want: refuses},
-		"its port is renamed":       {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
+		"it crashes on a new port": {
+			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "http", listening: true,
+			change: func(spec *v1.PodSpec) { spec.Containers[1].Ports[0].ContainerPort = 8080 }, want: strings.Replace(refuses, "80", "8080", 1),
+		},
+		"its exporter is removed": {
+			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":80"}, portName: "http", listening: true,
+			change: func(spec *v1.PodSpec) { spec.Containers = spec.Containers[1:] },
+		},
+		"the old pod was down": {recorded: []health.Object{webObject}, portName: "http", want: refuses},
+		"its port is renamed":  {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := epoch
@@ -67,7 +76,11 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 			trial = restarted(t, trial)
 
 			for verdict := Pending; verdict == Pending; now = now.Add(SlowPollInterval) {
-				verdict, err = c.Observe(t.Context(), trial, snapshotOf(2, pod("new", newIP, tc.portName), now), Progress{})
+				next := pod("new", newIP, tc.portName)
+				if tc.change != nil {
+					tc.change(&next.Spec)
+				}
+				verdict, err = c.Observe(t.Context(), trial, snapshotOf(2, next, now), Progress{})
 				testkit.Must(t, err)
 			}
 			got := ""

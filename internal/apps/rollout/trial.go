@@ -65,8 +65,8 @@ type Member struct {
 	WasFailing bool `json:"wasFailing,omitempty"`
 	// Listened is set if the workload accepted connections before the edit, and must therefore do so again.
 	Listened bool `json:"listened,omitempty"`
-	// OpenPorts are the ports that did so.
-	OpenPorts []int32 `json:"openPorts,omitempty"`
+	// Frontends has the container behind each port of a Service or of the host that did so.
+	Frontends map[string]string `json:"frontends,omitempty"`
 	// Config is set if the edit has changed a ConfigMap or Secret that the pods use.
 	Config bool `json:"config,omitempty"`
 	// Data describes the volume that a new container could change, if there is one.
@@ -196,7 +196,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, OpenPorts: m.OpenPorts, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Frontends: m.Frontends, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
 	}
 }
 
