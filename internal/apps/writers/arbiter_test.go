@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -95,6 +96,18 @@ func TestEarlierWorkloadKeepsItsPlace(t *testing.T) {
 	n.want(back, waits)
 	n.stop("copy")
 	n.want(back, starts)
+}
+
+func TestDeletedWorkloadHasNoPlace(t *testing.T) {
+	n := newNode(t)
+	d := n.create(database("db"))
+	old := n.run("db-0")
+	d.Meta().SetDeletionTimestamp(new(metav1.Now()))
+	n.put(d.Object)
+	old.Terminating = true
+
+	n.install(database("renamed"))
+	n.want(n.pod("renamed-0"), waits)
 }
 
 func TestRemovedCopyDoesNotStart(t *testing.T) {

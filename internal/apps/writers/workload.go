@@ -124,7 +124,7 @@ func (w description) desired() server {
 	switch {
 	case w.declaration.Object != nil:
 		return serverOf(w.declaration.Object)
-	case w.pruned:
+	case w.pruned, w.object == nil, metaOf(w.object).GetDeletionTimestamp() != nil:
 		return server{}
 	default:
 		return serverOf(w.object)
