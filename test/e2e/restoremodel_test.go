@@ -75,10 +75,10 @@ func TestRestoreModel(t *testing.T) {
 	at := m.areas
 	m.node = newIsolatedHost(t).startNode(t, repo.settings(""))
 	m.mutate()
-	m.write("photos.yaml", dataClaim("db", "a/thumbs")+dataApp("photos", "db=db", "library="+at["library"]+",live",
-		"index="+at["index"]+",consistent", "originals="+at["originals"]+",live,ro"))
-	m.write("browser.yaml", dataClaim("settings", "")+dataApp("browser", "settings=settings", "library="+at["library"]+",exclude",
-		"site="+at["site"]+",consistent", "films="+at["films"]+",exclude"))
+	m.write("photos.yaml", dataClaim("db", "a/thumbs")+annotated(dataApp("photos", "db=db", "library="+at["library"]+",live",
+		"index="+at["index"]+",consistent", "originals="+at["originals"]+",live,ro"), sharesData))
+	m.write("browser.yaml", dataClaim("settings", "")+annotated(dataApp("browser", "settings=settings", "library="+at["library"]+",exclude",
+		"site="+at["site"]+",consistent", "films="+at["films"]+",exclude"), sharesData))
 	m.write("frame.yaml", dataApp("frame", "data="+at["album"]+",ro"))
 	m.write("slides.yaml", strings.Replace(dataApp("slides", "data="+at["library"]+",ro"), "readOnly:", "subPath: album, readOnly:", 1))
 	at["db"] = m.disk("default/db", lifecycle.StateBound).Path

@@ -72,7 +72,10 @@ func TestEditsAreChecked(t *testing.T) {
 	const greeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
 	const next = "127.0.0.1:9/demo:2"
 	n := newIsolatedHost(t).startNode(t)
-	web := func(image string) string { return demoWorkload("Deployment", "web", recreate, image, "serve", "", "") }
+	web := func(image string, port int) string {
+		env := fmt.Sprintf("env: [{name: PORT, value: '%d'}]", port)
+		return demoWorkload("Deployment", "web", recreate, image, "serve", env, "") + serviceFor("web", "web", port)
+	}
 	db := func(image string) string { return demoWorkload("StatefulSet", "db", "", image, "serve", "", "") }
 	label := func(app string) string {
 		return strings.ReplaceAll(demoWorkload("Deployment", "label", "", demoImage, "serve", "", ""), "app: label", "app: "+app) + serviceFor("label", app, 8080)
@@ -83,7 +86,7 @@ func TestEditsAreChecked(t *testing.T) {
 	shop := func(image string) {
 		n.write("shop/kustomization.yaml", "{resources: [shop.yaml], images: [{name: holdfast.local/demo, newName: '"+image+"'}]}\n")
 	}
-	n.write("web.yaml", web(demoImage)+serviceFor("web", "web", 8080))
+	n.write("web.yaml", web(demoImage, 8080))
 	n.write("db.yaml", db(demoImage))
 	n.write("label.yaml", label("label"))
 	n.write("key.yaml", key("greeting"))
@@ -108,7 +111,7 @@ func TestEditsAreChecked(t *testing.T) {
 		t.Errorf("diff: %v", err)
 	}
 
-	n.write("web.yaml", web(next)+serviceFor("web", "web", 8081)+configMap("added", "a: b"))
+	n.write("web.yaml", web(next, 8081)+configMap("added", "a: b"))
 	n.write("db.yaml", db(absentImage))
 	n.write("label.yaml", label("renamed"))
 	n.write("key.yaml", key("greting"))

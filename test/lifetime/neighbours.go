@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // A neighbour is an application, in the namespace of that name, that takes more than a small host has.
@@ -184,9 +185,11 @@ func hungShares(*model) []string {
 }
 
 func sharedLibrary(*model) []string {
+	players := neighbourDeployment("player", 3, neighbourPod("sleep, 1h", "hostPath: {path: "+neighbourDir+"}"))
+	players = strings.Replace(players, "template: {metadata: {", `template: {metadata: {annotations: {holdfast.dev/shares-data: "true"}, `, 1)
 	return []string{
 		"cd " + neighbourDir + "; seq 200000 | xargs touch",
-		writeFile(neighbourFile, neighbourDeployment("player", 3, neighbourPod("sleep, 1h", "hostPath: {path: "+neighbourDir+"}"))),
+		writeFile(neighbourFile, players),
 		until(`[ $(kubectl get --raw /api/v1/nodes/box/proxy/stats/summary | grep -oE '"inodesUsed": ?200001' | wc -l) = 3 ]`),
 	}
 }
