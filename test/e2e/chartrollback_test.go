@@ -124,9 +124,7 @@ func TestChartRollback(t *testing.T) {
 	n.eventually("no problem is left", n.hasErrors())
 }
 
-func TestResumeAppliesChart(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
+func testResumeAppliesChart(_ *testing.T, n *node) {
 	for name, serverSide := range map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`} {
 		n.write(name+".yaml", n.inlineChart(name, configMap(name, "k: chart"), serverSide))
 		n.awaitState(name, "Good", "")

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"fmt"
-	"regexp"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -68,21 +67,4 @@ spec:
 	if s := n.pod("within").Status; s.Phase != v1.PodRunning {
 		t.Errorf("the pod within its limit is %s: %s", s.Phase, s.Message)
 	}
-}
-
-// TestOOMKillIsCounted checks that the count outlives the container's cgroup.
-func TestOOMKillIsCounted(t *testing.T) {
-	t.Parallel()
-	n := newNode(t)
-	n.up()
-	n.kubectlIn(`{apiVersion: v1, kind: Pod, metadata: {name: oom}, spec: {restartPolicy: Never, containers: [
-  {name: main, image: "holdfast.local/demo:latest", imagePullPolicy: IfNotPresent, args: [burn, memory, 100Mi], resources: {limits: {memory: 30Mi}}}]}}`, "create", "-f", "-")
-	series := regexp.MustCompile(`(?m)^container_oom_events_total\{container="main",.*pod="oom"\} 1$`)
-	n.eventually("the OOM kill has a series", func() error {
-		data, err := n.raw("/metrics/cadvisor")
-		if err == nil && !series.Match(data) {
-			err = fmt.Errorf("no match for %s", series)
-		}
-		return err
-	})
 }

@@ -27,6 +27,7 @@ func TestPodEdgeCases(t *testing.T) {
 		"subPath of a read-only claim":   testReadOnlyClaimSubPath,
 		"an edit with a written UID":     testWrittenUID,
 		"a finished container's removal": testFinishedRemoved,
+		"the PodResources API":           testPodResources,
 		"an agent restart":               testAgentWasDown,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,11 +13,8 @@ import (
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 )
 
-// TestPodResources lists the node's pods through the PodResources API, as a monitoring agent does.
-func TestPodResources(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	n.importBusybox()
+// testPodResources lists the node's pods through the PodResources API, as a monitoring agent does.
+func testPodResources(t *testing.T, n *node) {
 	n.busyboxPod("listed", "sleep 1000", "", "")
 	n.running("listed")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

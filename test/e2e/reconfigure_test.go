@@ -8,10 +8,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// TestEditedConfigRuns changes nothing but a ConfigMap, in a file and in a chart.
-func TestEditedConfigRuns(t *testing.T) {
+// TestChangedConfigMaps changes what running pods have read. Each subtest has applications of its own.
+func TestChangedConfigMaps(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
+	n.subtest("restart-on-change", func(t *testing.T) { testRestartOnChange(t, n) })
+	n.subtest("a shared ConfigMap", func(t *testing.T) { testRollbackOfSharedObject(t, n) })
+	n.subtest("a file and a chart", func(t *testing.T) { testEditedConfigRuns(t, n) })
+}
+
+// testEditedConfigRuns changes nothing but a ConfigMap, in a file and in a chart.
+func testEditedConfigRuns(t *testing.T, n *node) {
 	write := func(port string) {
 		app := func(name string) string {
 			return configMap(name, "PORT: '"+port+"'") + demoWorkload("Deployment", name, "", demoImage, "serve", "envFrom: [{configMapRef: {name: "+name+"}}]", "")

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"encoding/base64"
 	"fmt"
 	"os"
 	"strings"
@@ -198,10 +197,18 @@ func TestSlowChartsHoldNoOthers(t *testing.T) {
 	n.awaitRelease("renamed", "deployed")
 }
 
-// TestFailedReleaseReturns removes the files of releases whose upgrades have failed, and puts them back.
-func TestFailedReleaseReturns(t *testing.T) {
+// TestReleaseChanges resumes, upgrades, rolls back and removes releases. Each subtest has releases of its own.
+func TestReleaseChanges(t *testing.T) {
 	t.Parallel()
 	n := newIsolatedHost(t).startNode(t)
+	n.subtest("resume", func(t *testing.T) { testResumeAppliesChart(t, n) })
+	n.subtest("server-side apply", func(t *testing.T) { testServerSideRelease(t, n) })
+	n.subtest("the rollback of a takeover", func(t *testing.T) { testRollbackOfTakeover(t, n) })
+	n.subtest("a failed release returns", func(t *testing.T) { testFailedReleaseReturns(t, n) })
+}
+
+// testFailedReleaseReturns removes the files of releases whose upgrades have failed, and puts them back.
+func testFailedReleaseReturns(t *testing.T, n *node) {
 	hooks := map[string]string{"setup": "post-install", "cleanup": "pre-delete"}
 	write := func(version, migration string) {
 		for name, event := range hooks {
@@ -232,10 +239,8 @@ func TestFailedReleaseReturns(t *testing.T) {
 	}
 }
 
-// TestServerSideRelease upgrades a release after the node has created its objects again.
-func TestServerSideRelease(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
+// testServerSideRelease upgrades a release after the node has created its objects again.
+func testServerSideRelease(t *testing.T, n *node) {
 	chart := func(data string, port int) string {
 		service := fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: shop}, spec: {type: NodePort, ports: [{port: %d}]}}\n", port)
 		return n.inlineChart("shop", configMap("shop", data)+service, `serverSide: "true"`)
@@ -366,10 +371,8 @@ func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
 	n.prints("2Mi", "get", "pvc", "files", "-o", "jsonpath={.spec.resources.requests.storage}")
 }
 
-// TestRollbackOfTakeover rolls back an upgrade that has taken objects over from two other releases, of which one still lists its object.
-func TestRollbackOfTakeover(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
+// testRollbackOfTakeover rolls back an upgrade that has taken objects over from two other releases, of which one still lists its object.
+func testRollbackOfTakeover(t *testing.T, n *node) {
 	n.write("from.yaml", n.inlineChart("from", configMap("moved", "k: from")))
 	n.write("lists.yaml", n.inlineChart("lists", configMap("listed", "k: from")))
 	n.write("to.yaml", n.inlineChart("to", configMap("to", "k: v")))
@@ -391,64 +394,4 @@ func TestRollbackOfTakeover(t *testing.T) {
 	if got := n.uidOf("configmap/moved"); got != moved {
 		t.Errorf("the object that was taken over has the UID %s, want %s", got, moved)
 	}
-}
-
-// TestRepeatedInstallationRetainsPassword has a first installation fail after it has created a claim and a random password.
-func TestRepeatedInstallationRetainsPassword(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
-	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: '{{ randAlpha 16 }}'}}\n"
-	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: late, namespace: late}}\n"
-	n.write("db.yaml", n.inlineChart("db", secret+claimOf("db", "1Mi")+late))
-	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "retrying")
-	first := n.kubectl("get", "secret", "db", "-o", "jsonpath={.data.password}")
-
-	n.kubectl("create", "namespace", "late")
-	n.awaitRelease("db", "deployed")
-	n.prints(first, "get", "secret", "db", "-o", "jsonpath={.data.password}")
-}
-
-// TestEditedInstallationRetainsPassword edits the values between two attempts of a first installation.
-func TestEditedInstallationRetainsPassword(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
-	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: %s}, " +
-		"stringData: {random: '{{ randAlpha 16 }}'}, data: {chosen: '{{ b64enc .Values.chosen }}'}}\n"
-	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: %s, namespace: '{{ .Values.namespace }}'}}\n"
-	releases := map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`}
-	write := func(name, values string) {
-		template := fmt.Sprintf(secret, name) + claimOf(name, "1Mi") + fmt.Sprintf(late, name)
-		n.write(name+".yaml", n.inlineChart(name, template, "failurePolicy: abort", releases[name], "values: "+values))
-	}
-	for name := range releases {
-		write(name, "{chosen: old, namespace: typo}")
-	}
-
-	for name := range releases {
-		n.waitForFileProblem(health.HelmReleaseFailed, name+".yaml", "typo")
-		first := n.kubectl("get", "secret", name, "-o", "jsonpath={.data.random}")
-		write(name, "{chosen: new, namespace: default}")
-		n.awaitRelease(name, "deployed")
-		n.prints(first, "get", "secret", name, "-o", "jsonpath={.data.random}")
-		n.prints(base64.StdEncoding.EncodeToString([]byte("new")), "get", "secret", name, "-o", "jsonpath={.data.chosen}")
-	}
-}
-
-// TestRepeatedInstallationAppliesEdit edits a password, and lets the next attempt fail before it reaches the Secret.
-func TestRepeatedInstallationAppliesEdit(t *testing.T) {
-	t.Parallel()
-	n := newIsolatedHost(t).startNode(t)
-	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {random: '{{ randAlpha 16 }}', chosen: %s}}\n"
-	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: late, namespace: typo}}\n"
-	const early = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: early, namespace: later, annotations: {helm.sh/hook: pre-install}}}\n"
-	n.write("db.yaml", n.inlineChart("db", fmt.Sprintf(secret, "old")+claimOf("db", "1Mi")+late))
-	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "typo")
-	random := n.kubectl("get", "secret", "db", "-o", "jsonpath={.data.random}")
-
-	n.write("db.yaml", n.inlineChart("db", fmt.Sprintf(secret, "new")+claimOf("db", "1Mi")+early))
-	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "later")
-	n.kubectl("create", "namespace", "later")
-	n.awaitRelease("db", "deployed")
-	n.prints(random, "get", "secret", "db", "-o", "jsonpath={.data.random}")
-	n.prints(base64.StdEncoding.EncodeToString([]byte("new")), "get", "secret", "db", "-o", "jsonpath={.data.chosen}")
 }

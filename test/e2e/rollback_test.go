@@ -458,11 +458,9 @@ func TestRollbackOnAnUpgradedNode(t *testing.T) {
 	}, "v0.3.0")
 }
 
-// TestRestartOnChange changes a ConfigMap in a file, and a Secret with kubectl.
-func TestRestartOnChange(t *testing.T) {
-	t.Parallel()
+// testRestartOnChange changes a ConfigMap in a file, and a Secret with kubectl.
+func testRestartOnChange(t *testing.T, n *node) {
 	const env = "envFrom: [{configMapRef: {name: settings}}, {secretRef: {name: login}}]"
-	n := startNode(t)
 	n.kubectl("create", "secret", "generic", "login", "--from-literal=PASSWORD=first")
 	n.write("settings.yaml", configMap("settings", "GREETING: hello"))
 	n.write("web.yaml", annotated(demoWorkload("Deployment", "web", recreate, demoImage, "serve", env, ""), `holdfast.dev/restart-on-change: "true"`))
@@ -560,9 +558,7 @@ func TestGoodEditsAreNotRolledBack(t *testing.T) {
 }
 
 // One change breaks both a workload and a ConfigMap that it shares with another application.
-func TestRollbackOfSharedObject(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
+func testRollbackOfSharedObject(t *testing.T, n *node) {
 	write := func(command, container string) {
 		const uses = "envFrom: [{configMapRef: {name: shared}}], "
 		user := demoWorkload("Deployment", "user", "strategy: {type: Recreate}", demoImage, "serve", uses+container, "")

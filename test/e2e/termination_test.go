@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -154,4 +155,13 @@ func TestDeaths(t *testing.T) {
 			t.Errorf("pod %s is %s, want %s", name, pod.Status.Phase, phase)
 		}
 	}
+
+	series := regexp.MustCompile(`(?m)^container_oom_events_total\{container="main",.*pod="oom"\} 1$`)
+	n.eventually("the count of OOM kills outlives the cgroup", func() error {
+		data, err := n.raw("/metrics/cadvisor")
+		if err == nil && !series.Match(data) {
+			err = fmt.Errorf("no match for %s", series)
+		}
+		return err
+	})
 }
