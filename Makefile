@@ -182,7 +182,7 @@ lifetime: $(needs-lifetime) ## an operator's steps and accidents in random order
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
 
-long: $(needs-integration) $(needs-guest) ## the request budgets, and every memory leak in a guest (root)
+long: $(needs-integration) $(needs-guest) $(needs-e2e) ## long loads and waits, further releases and variants, and every memory leak in a guest: hours (root)
 	@./test/runner/run long
 
 silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check that a healthy, busy node sends no notification for an hour (root)

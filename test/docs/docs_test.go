@@ -171,6 +171,23 @@ func TestCompatTable(t *testing.T) {
 	}
 }
 
+// A test that soak-only.txt misnames stays in the full tier, and one with an unknown layer runs nowhere.
+func TestSoakOnlyList(t *testing.T) {
+	index := testIndex{}
+	for i, line := range strings.Split(read(t, "test/runner/soak-only.txt"), "\n") {
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		where := "test/runner/soak-only.txt:" + strconv.Itoa(i+1)
+		columns := strings.Split(line, " ")
+		if len(columns) != 3 || !slices.Contains([]string{"long", "ageing", "silence"}, columns[2]) {
+			t.Errorf("%s: got %q, want a package, a test, and long, ageing or silence", where, line)
+			continue
+		}
+		index.check(t, where, columns[0], strings.ReplaceAll(columns[1], "_", " "))
+	}
+}
+
 // A testIndex caches the tests of packages, by directory.
 type testIndex map[string]packageTests
 

@@ -25,7 +25,7 @@ func TestOwner(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "nft")
 	steps := ownerPlan(t)
-	for layout, charts := range map[string][]string{"files": nil, "charts": {"db", "cache", "queue", "site"}} {
+	for layout, charts := range map[string][]string{"mixed": {"db", "site"}, "files": nil, "charts": {"db", "cache", "queue", "site"}} {
 		t.Run(layout, func(t *testing.T) {
 			t.Parallel()
 			o := newOwner(t, charts...)
