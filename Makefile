@@ -20,9 +20,9 @@ LDFLAGS      = -s -w -X github.com/holdfast-dev/holdfast/internal/version.Versio
 export GOFLAGS := $(shell ./hack/goflags)
 GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
-# Third-party programs that the tests run: in the smoke set, and in the full tier.
-SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
-PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
+# Third-party programs that the tests run: those of a cluster, and all.
+CLUSTER     := $(addprefix $(BIN)/tools/,kubectl controlplane)
+PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
 RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
@@ -52,7 +52,7 @@ up: deps $(BIN)/holdfast runtime ## install what is missing, build, and start a 
 	@command -v holdfast >/dev/null || ln -sfv $(abspath $(BIN))/holdfast $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector)
+test: $(if $(AS_ROOT),deps-smoke $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector)
 	@./test/runner/run $(if $(filter-out 0,$(RACE)),unit,plain) smoke
 
 deps: ## install the packages that a build and a node need
@@ -154,7 +154,10 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: $(needs-integration) ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
+test-cluster: deps-smoke build $(CLUSTER) ## the kubelet and the provisioner against a real control plane, in short (root)
+	@./test/runner/run cluster
+
+test-skew: build $(CLUSTER) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
 e2e: $(needs-e2e) ## black box: the binary, a real containerd, kubectl (root)
@@ -366,4 +369,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-skew test-soak faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

@@ -31,7 +31,7 @@ jobs:
           go-version-file: runtime/go.mod
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
-      - name: Lint, verify and make test
+      - name: Lint, verify and test
         run: sudo -E env "PATH=$PATH" .ci/run
       - name: Hand the caches back for saving
         if: always()

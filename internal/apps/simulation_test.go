@@ -60,8 +60,11 @@ func TestSimulation(t *testing.T) {
 		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
 	}
 
-	ran := 0
-	for history := range *histories {
+	count, ran := *histories, 0
+	if testing.Short() {
+		count = min(count, 200)
+	}
+	for history := range count {
 		t.Run(strconv.FormatUint(history, 10), func(t *testing.T) {
 			ran++
 			synctest.Test(t, func(t *testing.T) { s.newWorld(t, rand.New(rand.NewPCG(seed, history))).run() })

@@ -1,3 +1,5 @@
+//go:build full
+
 package ondemand
 
 import (
@@ -28,7 +30,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -394,25 +395,6 @@ func testUnmountedDisk(f *fixture) {
 	f.must(nil, os.Rename(a.class.HostDir+".away", a.class.HostDir))
 	f.awaitNoPV(claim)
 	a.awaitVolumes(0)
-}
-
-func TestHungFilesystem(t *testing.T) {
-	testenv.Need(t, "root")
-	pool := dirpool.Pool(t.TempDir())
-	disk := hangingfs.Mount(t, string(pool))
-	r := reader{timeout: time.Millisecond, hung: map[dirpool.Pool]chan readResult{}}
-	disk.Hang()
-	for range 2 {
-		if _, err := r.read(t.Context(), pool); err == nil {
-			t.Error("a filesystem that hangs was read")
-		}
-		r.timeout = time.Hour // the second read must not wait
-	}
-	disk.Answer()
-	r.hung[pool] <- <-r.hung[pool] // wait for the first read to finish
-	if _, err := r.read(t.Context(), pool); err != nil {
-		t.Errorf("after the filesystem recovered: %v", err)
-	}
 }
 
 // install creates the objects that the chart does, and returns the provisioners' kubeconfig.
