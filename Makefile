@@ -218,7 +218,7 @@ controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control p
 fuzz: ## every fuzz target for 30 s
 	@./test/runner/run fuzz
 
-bench: deps-bench build $(BIN)/tools/controlplane $(BIN)/tools/crun ## measure, and write the tables in the docs: hours (root; PART=docs: two)
+bench: deps-bench build $(BIN)/tools/controlplane ## run the benchmarks, and write the tables in the docs: hours (root; PART=docs: only those tables)
 	@./bench/run $(PART)
 
 fmt: $(LINT) ## format the code

@@ -23,7 +23,7 @@ import (
 
 var (
 	program  = flag.String("holdfast", "../../bin/holdfast", "the binary to measure")
-	pageFile = flag.String("page", "", "the page to write the table to; default: only print it")
+	pageFile = flag.String("page", "", "the page to write the table of the small files to; default: only print it")
 	dataMiB  = flag.Int("mib", 2048, "the size of the largest data set, in MiB")
 	rounds   = flag.Int("rounds", 5, "how often each command is timed")
 )
@@ -64,9 +64,6 @@ func BenchmarkBackup(b *testing.B) {
 			set.files, set.size>>10, median(ours), median(theirs), median(ours)/median(theirs), ourSize>>20, theirSize>>20, memory>>20)
 	}
 	fmt.Print(text.String())
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "backup", text.String()))
-	}
 }
 
 // run runs a shell command, and returns its duration and peak resident memory in bytes.

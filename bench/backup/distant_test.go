@@ -102,7 +102,4 @@ func BenchmarkDistant(b *testing.B) {
 	compare("restore", "restore --latest --claim data", "restore latest --target "+dir+"/plain && sync -f "+dir)
 
 	fmt.Print(text.String())
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "distant-backup", text.String()))
-	}
 }

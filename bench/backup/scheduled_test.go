@@ -75,9 +75,6 @@ func BenchmarkScheduled(b *testing.B) {
 		"| %.1f s | %.1f s | %.2f | %.1f s |\n", restore.Seconds(), plain.Seconds(), restore.Seconds()/plain.Seconds(), start.Seconds())
 
 	fmt.Print(text.String())
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "scheduled-backup", text.String()))
-	}
 }
 
 // startWithClaim starts a node in dir/root with settings for its backups, and a pod with a claim. It returns the

@@ -22,7 +22,10 @@ var smallFiles = flag.Int("files", 100_000, "the number of files in the claim of
 // BenchmarkSmallFiles compares the CPU time of Holdfast and plain restic for a claim with many small files.
 func BenchmarkSmallFiles(b *testing.B) {
 	testenv.Need(b, "root")
-	head, err := page.Head("small-files-backup", fmt.Sprintf("%d random files of 1 KiB; local repositories; single", *smallFiles))
+	table, err := page.Begin(b.Context(), page.Config{
+		File: *pageFile, Part: "small-files-backup", VersionCommand: []string{*program, "version"},
+		Method: fmt.Sprintf("%d random files of 1 KiB; one run.", *smallFiles),
+	})
 	testkit.Must(b, err)
 	dir := b.TempDir()
 	testkit.Must(b, os.WriteFile(dir+"/password", []byte("bench"), 0o600))
@@ -46,7 +49,7 @@ func BenchmarkSmallFiles(b *testing.B) {
 	}
 
 	var text strings.Builder
-	text.WriteString(head + "| run | Holdfast's CPU | restic's CPU | ratio | Holdfast's largest process | restic's memory |\n|---|--:|--:|--:|--:|--:|\n")
+	text.WriteString("| run | Holdfast's CPU | restic's CPU | ratio | Holdfast's largest process | restic's memory |\n|---|--:|--:|--:|--:|--:|\n")
 	compare := func(name string) {
 		plainCPU, plainMemory := usageOf(b, restic+" backup "+data)
 		ownCPU, ownMemory := usageOf(b, holdfast+" backup --now")
@@ -61,10 +64,7 @@ func BenchmarkSmallFiles(b *testing.B) {
 	opening, _ := usageOf(b, restic+" cat --no-lock config")
 	fmt.Fprintf(&text, "\nEach start of restic took %.2f s of CPU to derive the repository's key.\n", opening.Seconds())
 
-	fmt.Print(text.String())
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "small-files-backup", text.String()))
-	}
+	testkit.Must(b, table.Finish(text.String()))
 }
 
 // usageOf runs a command. It returns the CPU time of all its processes, and the peak resident bytes of the largest.

@@ -21,7 +21,6 @@ import (
 var (
 	bin      = flag.String("bin", "../../bin", "the directory with holdfast and images/node.tar")
 	examples = flag.String("examples", "../../examples", "the directory with hello.yaml")
-	pageFile = flag.String("page", "", "the page to write the table to; default: only print it")
 	rounds   = flag.Int("rounds", 5, "how often each start is timed")
 )
 
@@ -56,9 +55,6 @@ func BenchmarkFirstResponse(b *testing.B) {
 	text := head + "| to the first response | `podman run` | `holdfast up` on the host | ratio | Podman's own share |\n|---|--:|--:|--:|--:|\n" +
 		fmt.Sprintf("| a new node | %.2f s | %.2f s | %.2f | %.2f s |\n", median(inContainer), median(onHost), median(inContainer)/median(onHost), median(engineOnly))
 	fmt.Print(text)
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "container", text))
-	}
 }
 
 // untilResponse returns the seconds from the call of start until a port of this host responds.

@@ -20,7 +20,6 @@ import (
 
 var (
 	program = flag.String("program", "../../bin/holdfast", "the holdfast binary")
-	out     = flag.String("page", "", "the `file` whose section is replaced; if empty, only print the results")
 	window  = flag.Duration("window", time.Minute, "how long CPU is measured with a page open")
 )
 
@@ -39,12 +38,7 @@ func BenchmarkDashboard(b *testing.B) {
 	for _, size := range [][2]int{{1, 110}, {1000, 30000}} {
 		b.Run(fmt.Sprint(size[1]), func(b *testing.B) { table.WriteString(measure(b, size[0], size[1])) })
 	}
-	fmt.Print(table.String())
-	if *out != "" {
-		if err := page.Replace(*out, "dashboard", head+table.String()); err != nil {
-			b.Fatal(err)
-		}
-	}
+	fmt.Print(head + table.String())
 }
 
 // measure returns one row. Each paint is the first of its view, so no response is cached for it.

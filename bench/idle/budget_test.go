@@ -12,6 +12,10 @@ import (
 
 // TestIdleBudget bounds the wake-ups and flushes of a node with a few pods, while an operator renews its
 // Lease. Other load on the host adds preemptions, which are not counted.
+//
+// The libraries' timers have no settings, and so set a floor for the wake-ups. The embedded etcd checks
+// for lagging watchers ten times a second and for expired keys twice a second, and each work queue wakes
+// every 10 s. Each tick wakes several threads.
 func TestIdleBudget(t *testing.T) {
 	const (
 		maxWakeups = 280 // a second; about 190 were measured
@@ -36,7 +40,7 @@ func TestIdleBudget(t *testing.T) {
 	}
 
 	for range attempts {
-		used, err := n.measure(t.Context(), period)
+		used, err := n.measure(t.Context(), period, period)
 		if err != nil {
 			t.Fatal(err)
 		}

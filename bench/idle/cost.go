@@ -161,8 +161,9 @@ func (n *idleNode) emptyJournals(ctx context.Context) error {
 	return nil
 }
 
-// measure observes the node for a period, and then checks that it still works.
-func (n *idleNode) measure(ctx context.Context, period time.Duration) (cost, error) {
+// measure observes the node for a period, and then checks that it still works. It measures the CPU and
+// the wake-ups only during the first cpuPeriod.
+func (n *idleNode) measure(ctx context.Context, cpuPeriod, period time.Duration) (cost, error) {
 	if err := n.emptyJournals(ctx); err != nil {
 		return cost{}, err
 	}
@@ -175,10 +176,11 @@ func (n *idleNode) measure(ctx context.Context, period time.Duration) (cost, err
 			return cost{}, err
 		}
 	}
-	if !retry.Sleep(ctx, period-time.Since(before.at)) {
-		return cost{}, ctx.Err()
+	early, err := n.readAt(ctx, before.at.Add(cpuPeriod))
+	if err != nil {
+		return cost{}, err
 	}
-	after, err := n.read()
+	after, err := n.readAt(ctx, before.at.Add(period))
 	if err != nil {
 		return cost{}, err
 	}
@@ -188,7 +190,15 @@ func (n *idleNode) measure(ctx context.Context, period time.Duration) (cost, err
 	if err := n.peerErr.Load(); err != nil {
 		return cost{}, *err
 	}
-	used := after.since(before)
+	used := after.since(before).withCPUOf(early.since(before))
 	used.idleCase = n.idleCase
 	return used, nil
+}
+
+// readAt waits until a time, and then reads the node's counters.
+func (n *idleNode) readAt(ctx context.Context, at time.Time) (counters, error) {
+	if !retry.Sleep(ctx, time.Until(at)) {
+		return counters{}, ctx.Err()
+	}
+	return n.read()
 }

@@ -18,8 +18,7 @@ type quantity int
 
 const (
 	cpuSeconds   quantity = iota // of all processes but the pods', including those that have exited
-	wakeupCount                  // voluntary context switches
-	switchCount                  // wake-ups and preemptions
+	wakeupCount                  // voluntary context switches; preemptions depend on the host's other load
 	writtenBytes                 // at the block device of the root directory
 	flushCount
 	logWrittenBytes // at the block device of the pods' logs
@@ -39,32 +38,41 @@ type counters struct {
 // A cost is what a node has used in a period.
 type cost struct {
 	idleCase
-	period time.Duration
-	counts counts
-	memory float64 // at the end
+	periods [numQuantities]time.Duration // over which each count was taken
+	counts  counts
+	memory  float64 // at the end
 }
 
 // since returns the cost between two readings. A thread that has exited in between is not counted.
 func (c counters) since(before counters) cost {
-	used := cost{period: c.at.Sub(before.at), memory: c.memory}
-	for source, now := range c.sources {
-		for q := range numQuantities {
+	used := cost{memory: c.memory}
+	for q := range numQuantities {
+		used.periods[q] = c.at.Sub(before.at)
+		for source, now := range c.sources {
 			used.counts[q] += now[q] - before.sources[source][q]
 		}
 	}
 	return used
 }
 
-func (c cost) perSecond(q quantity) float64 { return c.counts[q] / c.period.Seconds() }
+// withCPUOf returns the cost with the CPU time and the wake-ups of another period.
+func (c cost) withCPUOf(other cost) cost {
+	for _, q := range []quantity{cpuSeconds, wakeupCount} {
+		c.counts[q], c.periods[q] = other.counts[q], other.periods[q]
+	}
+	return c
+}
+
+func (c cost) perSecond(q quantity) float64 { return c.counts[q] / c.periods[q].Seconds() }
 
 // fillHour extends a period in which the hourly work ran once to an hour, at the rates of a node
 // without that work.
 func (c cost) fillHour(without cost) cost {
-	rest := time.Hour - c.period
 	for q := range numQuantities {
+		rest := time.Hour - c.periods[q]
 		c.counts[q] += without.perSecond(q) * rest.Seconds()
+		c.periods[q] = time.Hour
 	}
-	c.period = time.Hour
 	return c
 }
 
@@ -103,8 +111,7 @@ func (c *counters) addProcesses(proc string) {
 		threads, _ := filepath.Glob(dir + "/task/*") // likewise
 		for _, dir := range threads {
 			if name, thread := readStatus(dir); name != "" {
-				wakeups := thread["voluntary_ctxt_switches"]
-				c.sources[dir] = counts{wakeupCount: wakeups, switchCount: wakeups + thread["nonvoluntary_ctxt_switches"]}
+				c.sources[dir] = counts{wakeupCount: thread["voluntary_ctxt_switches"]}
 			}
 		}
 	}

@@ -40,15 +40,19 @@ func TestParseBlockStat(t *testing.T) {
 func TestTable(t *testing.T) {
 	before := counters{at: time.Unix(0, 0), sources: map[string]counts{
 		"host":  {cpuSeconds: 60, writtenBytes: 1 << 30, flushCount: 500},
-		"stays": {wakeupCount: 100, switchCount: 100},
-		"exits": {wakeupCount: 900, switchCount: 900},
+		"stays": {wakeupCount: 100},
+		"exits": {wakeupCount: 900},
+	}}
+	early := counters{at: time.Unix(240, 0), sources: map[string]counts{
+		"host":  {cpuSeconds: 61.2, writtenBytes: 1 << 30, flushCount: 500},
+		"stays": {wakeupCount: 340},
+		"new":   {wakeupCount: 240},
 	}}
 	after := counters{at: time.Unix(1800, 0), memory: 120 << 20, sources: map[string]counts{
-		"host":  {cpuSeconds: 69, writtenBytes: 1<<30 + 1<<17, flushCount: 504, logWrittenBytes: 1 << 20, logFlushCount: 10},
-		"stays": {wakeupCount: 1900, switchCount: 3700},
-		"new":   {wakeupCount: 1800, switchCount: 1800},
+		"host":  {cpuSeconds: 99, writtenBytes: 1<<30 + 1<<17, flushCount: 504, logWrittenBytes: 1 << 20, logFlushCount: 10},
+		"stays": {wakeupCount: 9000},
 	}}
-	used := after.since(before)
+	used := after.since(before).withCPUOf(early.since(before))
 	used.idleCase = idleCase{pods: manyPods}
 
 	const want = `| | 0 pods | 30 pods |
@@ -57,7 +61,6 @@ func TestTable(t *testing.T) {
 | anonymous memory | – | 120 MiB |
 | CPU, of one core | – | 0.50 % |
 | wake-ups a second | – | 2 |
-| the same with preemptions | – | 3 |
 | the node's writes in a day | – | 6.0 MiB |
 | the node's flushes in an hour | – | 8 |
 | pod logs: writes in a day | – | 48.0 MiB |
@@ -70,14 +73,24 @@ func TestTable(t *testing.T) {
 
 func TestHourlyWorkCountsOnceAnHour(t *testing.T) {
 	for _, period := range []time.Duration{5 * time.Minute, 30 * time.Minute, 2 * time.Hour} {
-		// Both nodes write 1 MiB an hour, and the hourly work writes 2 MiB.
-		steady := period.Hours() * (1 << 20)
-		r := results{costs: []cost{
-			{idleCase: idleCase{pods: manyPods, inUse: true}, period: period, counts: counts{writtenBytes: steady}},
-			{idleCase: inUseCase(), period: period, counts: counts{writtenBytes: steady + 2<<20}},
-		}}
-		if got, want := r.headlines(), "writes 72 MiB a day"; !strings.Contains(got, want) {
+		// Both nodes use 1 % of a core and write 1 MiB an hour. The hourly work takes 18 s of CPU and writes 2 MiB.
+		const cpuPeriod = 4 * time.Minute
+		steady := cost{
+			idleCase: idleCase{pods: manyPods, inUse: true},
+			periods:  [numQuantities]time.Duration{cpuSeconds: cpuPeriod, writtenBytes: period},
+			counts:   counts{cpuSeconds: cpuPeriod.Seconds() / 100, writtenBytes: period.Hours() * (1 << 20)},
+		}
+		hourly := steady
+		hourly.idleCase = inUseCase()
+		hourly.counts[cpuSeconds] += 18
+		hourly.counts[writtenBytes] += 2 << 20
+
+		r := results{costs: []cost{steady, hourly}}
+		if got, want := r.headlines(), "1.5 % of one core, and writes 72 MiB a day"; !strings.Contains(got, want) {
 			t.Errorf("a period of %v: no %q in:\n%s", period, want, got)
+		}
+		if got, want := r.table(), "| | 0 pods | 30 pods | 30 pods in use |\n"; !strings.HasPrefix(got, want) {
+			t.Errorf("the table does not start with %q:\n%s", want, got)
 		}
 	}
 }

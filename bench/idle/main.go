@@ -4,6 +4,10 @@
 // Each case is a node on an isolated host, and all run side by side. They do not disturb each other,
 // because only CPU time and counters are read. The memory limits are searched while the other nodes
 // settle, since a node that thrashes does slow the others down.
+//
+// CPU time is stable within minutes, but depends on the host's other load. Writes do not depend on that
+// load, but recur only every half hour. So the CPU is measured only at the start of the idle period, and
+// the host must be quiet only until then.
 package main
 
 import (
@@ -32,6 +36,7 @@ type options struct {
 	bin          string
 	docs         bool
 	settle, idle time.Duration
+	cpuPeriod    time.Duration
 	files        int
 	inUse        bool
 	limits       limitRange
@@ -41,7 +46,7 @@ type options struct {
 type results struct {
 	costs  []cost
 	limits []limit
-	// busy is the mean number of the host's cores that were busy during the idle period.
+	// busy is the mean number of the host's cores that were busy while the CPU was measured.
 	busy float64
 }
 
@@ -60,20 +65,29 @@ func run(ctx context.Context) error {
 	flag.BoolVar(&o.docs, "docs", false, "write the tables into README.md and docs/performance.md")
 	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
-	flag.IntVar(&o.files, "files", 100_000, "number of files in one container; 0 skips that node")
+	flag.DurationVar(&o.cpuPeriod, "cpu-period", 4*time.Minute, "for how much of the idle period the CPU is measured; an idle Go process collects garbage every two minutes")
+	flag.IntVar(&o.files, "files", 0, "also measure a node with this many files in one container")
 	flag.BoolVar(&o.inUse, "in-use", true, "also measure a node in use, which takes two nodes")
 	flag.IntVar(&o.limits.low, "limit-low", 96, "a memory limit in MiB that is known to be too small")
 	flag.IntVar(&o.limits.high, "limit-high", 592, "the largest memory limit to try, in MiB; 0 skips the search")
 	flag.IntVar(&o.limits.step, "limit-step", 16, "precision of the search, in MiB")
 	flag.Parse()
-	if o.limits.step < 1 {
-		return errors.New("-limit-step must be at least 1")
+	if o.limits.step < 1 || o.cpuPeriod <= 0 {
+		return errors.New("-limit-step and -cpu-period must be positive")
 	}
+	o.cpuPeriod = min(o.cpuPeriod, o.idle)
 	var err error
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return err
 	}
-	head, err := page.Head("idle", fmt.Sprintf("A period of %.0f minutes, after %.0f of rest. Single", o.idle.Minutes(), o.settle.Minutes()))
+	cfg := page.Config{
+		Part: "idle", VersionCommand: []string{o.bin, "version"},
+		Method: fmt.Sprintf("After %.0f minutes of rest, CPU and wake-ups over %.0f minutes, and writes over %.0f.", o.settle.Minutes(), o.cpuPeriod.Minutes(), o.idle.Minutes()),
+	}
+	if o.docs {
+		cfg.File = "docs/performance.md"
+	}
+	table, err := page.Begin(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -82,15 +96,11 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	text := head + r.table()
+	text := r.table()
 	if len(r.costs) > 0 {
-		text += fmt.Sprintf("\nDuring the period the whole host, with these nodes, used %.2f cores.\n", r.busy)
+		text += fmt.Sprintf("\nWhile the CPU was measured, the whole host with these nodes used %.2f cores.\n", r.busy)
 	}
-	fmt.Fprint(os.Stdout, text)
-	if !o.docs {
-		return nil
-	}
-	if err := page.Replace("docs/performance.md", "idle", text); err != nil {
+	if err := table.Finish(text); err != nil || !o.docs {
 		return err
 	}
 	return page.Replace("README.md", "idle", r.headlines())
@@ -125,21 +135,21 @@ func measure(ctx context.Context, o options) (r results, err error) {
 		return r, ctx.Err()
 	}
 
-	say("idle until %s", time.Now().Add(o.idle).Format(time.TimeOnly))
-	began := time.Now()
-	before, errBefore := procfs.HostCPU()
+	say("idle until %s; the host must stay quiet until %s", time.Now().Add(o.idle).Format(time.TimeOnly), time.Now().Add(o.cpuPeriod).Format(time.TimeOnly))
 	r.costs = make([]cost, len(nodes))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
 		group.Go(func() (err error) {
-			r.costs[i], err = n.measure(ctx, o.idle)
+			r.costs[i], err = n.measure(ctx, o.cpuPeriod, o.idle)
 			return err
 		})
 	}
+	group.Go(func() (err error) {
+		r.busy, err = procfs.BusyCores(ctx, procfs.HostCPU, o.cpuPeriod)
+		return err
+	})
 	err = group.Wait()
-	after, errAfter := procfs.HostCPU()
-	r.busy = (after - before).Seconds() / time.Since(began).Seconds()
-	return r, errors.Join(err, errBefore, errAfter)
+	return r, err
 }
 
 func (o options) cases() []idleCase {

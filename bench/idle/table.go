@@ -57,20 +57,31 @@ func (r results) limitRow() row {
 	}}
 }
 
+// withPodsOnly omits the empty node from a row, because bench/node measures that value beside its peers.
+func withPodsOnly(r row) row {
+	return row{r.label, func(c idleCase) string {
+		if c.pods == 0 {
+			return ""
+		}
+		return r.cell(c)
+	}}
+}
+
 // table returns all results.
 func (r results) table() string {
 	cases := []idleCase{{}, {pods: manyPods}}
 	for _, c := range r.costs {
-		if !slices.Contains(cases, c.idleCase) {
+		// The node in use without hourly work only completes the hour of the other.
+		auxiliary := c.inUse && !c.hourly
+		if !auxiliary && !slices.Contains(cases, c.idleCase) {
 			cases = append(cases, c.idleCase)
 		}
 	}
 	return format(cases,
 		r.limitRow(),
-		r.costRow("anonymous memory", "%.0f MiB", func(c cost) float64 { return c.memory / (1 << 20) }),
-		r.rateRow("CPU, of one core", "%.2f %%", cpuSeconds, percent),
+		withPodsOnly(r.costRow("anonymous memory", "%.0f MiB", func(c cost) float64 { return c.memory / (1 << 20) })),
+		withPodsOnly(r.rateRow("CPU, of one core", "%.2f %%", cpuSeconds, percent)),
 		r.rateRow("wake-ups a second", "%.0f", wakeupCount, 1),
-		r.rateRow("the same with preemptions", "%.0f", switchCount, 1),
 		r.rateRow("the node's writes in a day", "%.1f MiB", writtenBytes, mibPerDay),
 		r.rateRow("the node's flushes in an hour", "%.0f", flushCount, perHour),
 		r.rateRow("pod logs: writes in a day", "%.1f MiB", logWrittenBytes, mibPerDay),
@@ -82,7 +93,7 @@ func (r results) table() string {
 func (r results) headlines() string {
 	var b strings.Builder
 	if c, ok := r.cost(inUseCase()); ok {
-		b.WriteString("A [node in use](docs/performance.md#a-node-in-use) has 30 pods, git, a chart, an operator, and an hourly Job and backup.\n")
+		b.WriteString("A [node in use](docs/performance.md#idle-node) has 30 pods, git, a chart, an operator, and an hourly Job and backup.\n")
 		fmt.Fprintf(&b, "That node uses **%.0f MiB of anonymous memory and %.1f %% of one core, and writes %.0f MiB a day**, without its two daily snapshots.\n",
 			c.memory/(1<<20), percent*c.perSecond(cpuSeconds), mibPerDay*c.perSecond(writtenBytes))
 		fmt.Fprintf(&b, "The pods' logs add %.0f MiB a day at the block device.\n", mibPerDay*c.perSecond(logWrittenBytes))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -193,12 +194,17 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced,
 			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)
 	}
+	return b.String()
+}
+
+// validateCosts returns an error if a server did not do the work whose cost was measured.
+func validateCosts(nodes int, all []*scenario) error {
 	if slices.ContainsFunc(all, func(s *scenario) bool { return s.connections > float64(nodes)/100 }) {
-		b.WriteString("\n**Invalid:** scrapes timed out and reconnected, so the host was too busy for the simulated kubelets.\n")
+		return errors.New("scrapes timed out and reconnected, so the host was too busy for the simulated kubelets")
 	}
 	// Up to a fifth of the pods is too new to be served.
 	if slices.ContainsFunc(all, func(s *scenario) bool { return s.correct < nodes*podsPerNode*len(simulatedPod(0, 0, 0).Containers)*3/4 }) {
-		b.WriteString("\n**Invalid:** a server lacked the usage of more than a quarter of the containers.\n")
+		return errors.New("a server lacked the usage of more than a quarter of the containers")
 	}
-	return b.String()
+	return nil
 }

@@ -27,7 +27,7 @@ import (
 type options struct {
 	holdfast, upstream, page string
 	baseline, profile        string
-	cases                    []string // nil means all
+	cases                    []string
 	requests                 bool
 	sizes                    []int
 	resolution, load         time.Duration
@@ -36,12 +36,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "Holdfast's `binary`")
+	flag.StringVar(&o.holdfast, "holdfast", "bin/holdfast-metrics-server", "Holdfast's `binary`")
 	flag.StringVar(&o.upstream, "upstream", "bin/bench/upstream/metrics-server", "upstream's `binary`")
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
 	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
-	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 1m, as theirs, and 15s, as their manifests; 10s with -requests)")
-	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 4; 2 with -requests)")
+	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 15s, as in their manifests; 10s with -requests)")
+	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 8; 2 with -requests)")
 	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "with -requests, how long each request is repeated")
 	flag.IntVar(&o.runs, "runs", 3, "with -requests, how often each server is started and measured at each size")
 	flag.Func("nodes", "cluster `sizes`, ascending (default 1000; 100,1000,5000 with -requests)", func(list string) error {
@@ -57,7 +57,7 @@ func main() {
 	})
 	flag.StringVar(&o.baseline, "baseline", "", "an earlier `binary` of Holdfast's, which adds the case baseline")
 	flag.StringVar(&o.profile, "profile", "", "after measuring the case default, write a CPU profile of it to this `file`")
-	flag.Func("cases", "the `cases` of collecting (default upstream,default,metadata,reader,gitops,filter,compact)", func(list string) error {
+	flag.Func("cases", "the `cases` of collecting (default upstream,default,reader,compact; also metadata, gitops and filter)", func(list string) error {
 		o.cases = strings.Split(list, ",")
 		return nil
 	})
@@ -74,44 +74,50 @@ func run(o *options) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	part, measure := "metrics", runCosts
-	if o.requests {
-		part, measure = "metrics-requests", runRequests
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if !o.requests {
+		return runCosts(ctx, o, log)
 	}
-	text, err := measure(ctx, o, slog.New(slog.NewTextHandler(os.Stderr, nil)))
-	if err != nil {
-		return err
+	if o.page != "" {
+		return errors.New("the results of -requests are only printed: omit -page")
 	}
+	text, err := runRequests(ctx, o, log)
 	fmt.Print(text)
-	if o.page == "" {
-		return nil
-	}
-	return page.Replace(o.page, part, text)
+	return err
 }
 
-func runCosts(ctx context.Context, o *options, log *slog.Logger) (string, error) {
-	resolutions := []time.Duration{time.Minute, 15 * time.Second}
-	if o.resolution != 0 {
-		resolutions = []time.Duration{o.resolution}
-	}
-	o.rounds = cmp.Or(o.rounds, 4)
+func runCosts(ctx context.Context, o *options, log *slog.Logger) error {
+	o.resolution, o.rounds = cmp.Or(o.resolution, 15*time.Second), cmp.Or(o.rounds, 8)
 	if o.sizes == nil {
 		o.sizes = []int{1000}
 	}
-	text, err := page.Head("metrics", fmt.Sprintf("Means of %d", o.rounds))
-	if err != nil {
-		return "", err
-	}
-	for _, nodes := range o.sizes {
-		for _, o.resolution = range resolutions {
-			all, err := measureCosts(ctx, o, nodes, log.With("count", nodes))
-			if err != nil {
-				return "", fmt.Errorf("%d nodes: %w", nodes, err)
-			}
-			text += costTable(nodes, o.resolution, all) + "\n"
+	if o.cases == nil {
+		// The cases run at once, and more simulated clusters would overload a small host.
+		o.cases = []string{"upstream", "default", "reader", "compact"}
+		if o.baseline != "" {
+			o.cases = append(o.cases, "baseline")
 		}
 	}
-	return text, nil
+	table, err := page.Begin(ctx, page.Config{
+		File: o.page, Part: "metrics", VersionCommand: []string{o.holdfast, "--version"}, Method: fmt.Sprintf("Means of %d rounds.", o.rounds),
+	})
+	if err != nil {
+		return err
+	}
+
+	var text strings.Builder
+	for _, nodes := range o.sizes {
+		all, err := measureCosts(ctx, o, nodes, log.With("count", nodes))
+		if err != nil {
+			return fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		text.WriteString(costTable(nodes, o.resolution, all) + "\n")
+		if err := validateCosts(nodes, all); err != nil {
+			fmt.Print(text.String())
+			return fmt.Errorf("the results for %d nodes are invalid: %w", nodes, err)
+		}
+	}
+	return table.Finish(text.String())
 }
 
 func runRequests(ctx context.Context, o *options, log *slog.Logger) (string, error) {

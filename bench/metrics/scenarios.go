@@ -19,9 +19,6 @@ func scenarios(o *options) ([]*scenario, error) {
 	if o.baseline != "" {
 		all = append(all, &scenario{name: "baseline", program: o.baseline})
 	}
-	if o.cases == nil {
-		return all, nil
-	}
 
 	for _, name := range o.cases {
 		if !slices.ContainsFunc(all, func(s *scenario) bool { return s.name == name }) {

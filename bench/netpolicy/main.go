@@ -22,7 +22,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 )
@@ -37,15 +36,14 @@ const (
 
 func main() {
 	changes := flag.Int("changes", 50, "changes of each kind to measure for each size")
-	file := flag.String("page", "", "Markdown file to put the table into")
 	flag.Parse()
-	if err := run(context.Background(), max(*changes, 1), *file); err != nil {
+	if err := run(context.Background(), max(*changes, 1)); err != nil {
 		fmt.Fprintln(os.Stderr, "netpolicy:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, changes int, file string) error {
+func run(ctx context.Context, changes int) error {
 	if os.Getenv(isolated) == "" {
 		cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), isolated+"=1"), os.Stdout, os.Stderr
@@ -65,10 +63,7 @@ func run(ctx context.Context, changes int, file string) error {
 		fmt.Fprintf(&table, "| %d | %s | %s |\n", size, percentiles(policies), percentiles(labels))
 	}
 	fmt.Print(table.String())
-	if file == "" {
-		return nil
-	}
-	return page.Replace(file, "netpolicy", table.String())
+	return nil
 }
 
 func percentiles(took []time.Duration) string {

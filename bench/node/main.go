@@ -25,6 +25,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
@@ -42,15 +43,15 @@ func run(ctx context.Context) error {
 		return work(ctx, encoded)
 	}
 
-	j := job{Method: method{Sizes: sizes{0, 10, 30, 50, 110, 250}, IdleAt: sizes{0, 50, 110}}}
+	j := job{Method: method{Sizes: sizes{0, 10, defaultMaxPods}, IdleAt: sizes{0, defaultMaxPods}}}
 	flag.StringVar(&j.Holdfast, "bin", "bin/holdfast", "the `binary` to measure, with its runtime directory beside it")
 	flag.StringVar(&j.Upstream, "upstream", "bin/bench/upstream", "the `directory` that build.sh has filled")
-	flag.StringVar(&j.Crun, "crun", "bin/tools/crun", "the crun `binary` with which Holdfast's bursts are repeated; empty skips that measurement")
+	flag.StringVar(&j.Crun, "crun", "", "also time Holdfast's bursts with this crun `binary`, such as bin/tools/crun")
 	flag.Var(&j.Method.Sizes, "sizes", "ascending pod `counts` at which memory is measured")
-	flag.Var(&j.Method.IdleAt, "idle-at", "those of the `counts` at which idle CPU and disk writes are measured too")
+	flag.Var(&j.Method.IdleAt, "idle-at", "those of the `counts` at which idle CPU is measured too")
 	flag.IntVar(&j.Method.Starts, "starts", 3, "number of cold starts")
-	flag.IntVar(&j.Method.CRDs, "crds", 40, "number of large CustomResourceDefinitions; 0 skips that measurement")
-	flag.IntVar(&j.Method.Rollouts, "rollouts", 30, "number of rollouts that age a node; 0 skips that measurement")
+	flag.IntVar(&j.Method.CRDs, "crds", 0, "also measure a node with this many large CustomResourceDefinitions")
+	flag.IntVar(&j.Method.Rollouts, "rollouts", 0, "also measure a node after this many rollouts")
 	// By then both contenders have finished their background work, and have had a periodic garbage collection.
 	flag.DurationVar(&j.Method.Rest, "rest", 3*time.Minute, "delay between the last definition or rollout and its measurement")
 	flag.DurationVar(&j.Method.Settle, "settle", 15*time.Second, "delay between the last pod's start and a measurement")
@@ -62,6 +63,12 @@ func run(ctx context.Context) error {
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return fmt.Errorf("%q is not a flag (-help lists them)", flag.Arg(0))
+	}
+
+	if *docs && *input == "" {
+		if err := page.RequireQuiet(ctx); err != nil {
+			return err
+		}
 	}
 
 	var r *results
@@ -133,6 +140,9 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 // the result, not an error.
 func (r *result) measure(ctx context.Context, j job) error {
 	j.Contender = r.Name
+	if r.Name == "podman" {
+		j.Method.Idle = min(j.Method.Idle, podmanIdle)
+	}
 	phases := append(slices.Repeat([]phase{phaseStart}, j.Method.Starts), phaseGrow)
 	if j.Method.CRDs > 0 {
 		phases = append(phases, phaseCRDs)
@@ -174,7 +184,7 @@ func (j job) version(ctx context.Context, name string) (string, error) {
 	}[name]
 	out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output()
 	if err != nil {
-		return "", fmt.Errorf("%s: %w (`make bench` builds and installs the contenders)", strings.Join(command, " "), err)
+		return "", fmt.Errorf("%s: %w (`make deps-bench` and `bench/run build-docs` provide the contenders)", strings.Join(command, " "), err)
 	}
 	line, _, _ := strings.Cut(string(out), "\n")
 	return strings.Join(strings.Fields(line), " "), nil

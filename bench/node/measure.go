@@ -239,7 +239,8 @@ func foreignCPU() (time.Duration, error) {
 	return host - self.CPU, errors.Join(errHost, errSelf)
 }
 
-// sample lets the node settle, and reads its usage.
+// sample lets the node settle, and reads its usage. It does not count disk writes, which so soon after a
+// start would be those that the start has deferred. bench/idle measures the lasting writes.
 func (m *meter) sample(ctx context.Context, pods int) (sample, error) {
 	read := func(delay time.Duration) (map[string]usage, error) {
 		if !retry.Sleep(ctx, delay) {
@@ -270,7 +271,7 @@ func (m *meter) sample(ctx context.Context, pods int) (sample, error) {
 func components(processes []procfs.Process, self int) map[string]usage {
 	groups := map[string]usage{}
 	for _, p := range processes {
-		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.CPU + p.ChildCPU, p.Written}
+		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.CPU + p.ChildCPU}
 		if p.PID == 1 || p.PID == self {
 			name, u = "exited", usage{CPU: p.ChildCPU}
 		}
@@ -297,12 +298,12 @@ func component(process string) string {
 	}
 }
 
-// since returns the memory of after, with the CPU time and the writes since before.
+// since returns the memory of after, with the CPU time since before.
 func since(before, after map[string]usage) map[string]usage {
 	delta := map[string]usage{}
 	for name, u := range before {
 		// The counters of a group that has exited have moved to its parent.
-		delta[name] = usage{CPU: -u.CPU, Written: -u.Written}
+		delta[name] = usage{CPU: -u.CPU}
 	}
 	for name, u := range after {
 		if delta[name] = delta[name].plus(u); delta[name] == (usage{}) {

@@ -21,7 +21,7 @@ func example() *results {
 			workload: {Processes: pods, Memory: 1 << 40, CPU: time.Hour},
 		}}
 	}
-	u := usage{Processes: 1, Memory: 50 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
+	u := usage{Processes: 1, Memory: 50 << 20, CPU: 300 * time.Millisecond}
 	return &results{
 		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3, CRDs: 40, Rollouts: 30},
 		Contenders: []result{{
@@ -55,7 +55,6 @@ func TestTables(t *testing.T) {
 		"| each further pod, 110 → 250 | 1.0 MiB | – |",
 		"| anonymous memory, 10 pods after 30 rollouts | 70 MiB | – |",
 		"| idle CPU, 0 pods | 1.0 % | 0 % |",
-		"| idle disk writes, 0 pods | 20 KiB/min | 0 KiB/min |",
 		"| anonymous memory, 40 CRDs | 90 MiB | – |",
 		"| anonymous memory after `kubectl apply`, 40 CRDs | 100 MiB | – |",
 		"| CPU of `kubectl apply`, 40 CRDs | 0.20 s | – |",
@@ -70,7 +69,7 @@ func TestTables(t *testing.T) {
 			t.Errorf("no line %q in:\n%s", want, got)
 		}
 	}
-	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods"} {
+	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods", "crun"} {
 		if strings.Contains(got, unwanted) {
 			t.Errorf("%q is in:\n%s", unwanted, got)
 		}
@@ -80,9 +79,32 @@ func TestTables(t *testing.T) {
 // A sample without an idle period must not show up as an idle CPU of 0 or NaN.
 func TestHeadlinesOmitWhatWasNotMeasured(t *testing.T) {
 	r := example()
-	r.Contenders[0].Samples[1].Pods = 50
-	if got, want := r.headlines(), "| idle CPU, 50 pods | – | – |\n"; !strings.Contains(got, want) {
+	r.Method.IdleAt = sizes{0, 10}
+	if got, want := r.headlines(), "| idle CPU, 10 pods | – | – |\n"; !strings.Contains(got, want) {
 		t.Errorf("no line %q in:\n%s", want, got)
+	}
+}
+
+// The README's sentence must hold for every row below it, not only for the best.
+func TestHeadlinesGiveTheRangeOfTheTable(t *testing.T) {
+	at := func(pods int, memory int64, cpu time.Duration) sample {
+		return sample{pods, time.Minute, map[string]usage{agent: {Memory: memory << 20, CPU: cpu}}}
+	}
+	r := &results{
+		Method: method{Sizes: sizes{0, 10, 110}, IdleAt: sizes{110}},
+		Contenders: []result{
+			{Name: "holdfast", Samples: []sample{at(0, 78, 0), at(10, 108, 0), at(110, 200, time.Second)}},
+			{Name: "upstream", Samples: []sample{at(0, 336, 0), at(10, 400, 0), at(110, 1000, 25*time.Second)}},
+		},
+	}
+	const want = "**20 to 27 % of the memory** of upstream's components, and **4 % of their idle CPU**"
+	if got := r.headlines(); !strings.Contains(got, want) {
+		t.Errorf("no %q in:\n%s", want, got)
+	}
+
+	r.Contenders[1].Samples = r.Contenders[1].Samples[1:]
+	if got := r.headlines(); strings.Contains(got, "of the memory") {
+		t.Errorf("a claim without all of upstream's results:\n%s", got)
 	}
 }
 

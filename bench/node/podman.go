@@ -7,11 +7,15 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 )
+
+// podmanIdle is the idle period of Podman, which has no periodic work to wait for.
+const podmanIdle = 10 * time.Second
 
 // podman is `podman kube play` as the distribution configures it. It has no daemon.
 type podman struct{}

@@ -72,7 +72,7 @@ type burst struct {
 // A sample is the usage of a contender that runs a number of pods.
 type sample struct {
 	Pods       int              `json:"pods"`
-	Idle       time.Duration    `json:"idle,omitempty"` // the period of CPU and Written; 0 if they were not measured
+	Idle       time.Duration    `json:"idle,omitempty"` // the period of CPU; 0 if CPU was not measured
 	Components map[string]usage `json:"components"`
 }
 
@@ -81,11 +81,10 @@ type usage struct {
 	Processes int           `json:"processes"`
 	Memory    int64         `json:"memory"`        // anonymous memory and page tables
 	CPU       time.Duration `json:"cpu,omitempty"` // including reaped children
-	Written   int64         `json:"written,omitempty"`
 }
 
 func (u usage) plus(v usage) usage {
-	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.CPU + v.CPU, u.Written + v.Written}
+	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.CPU + v.CPU}
 }
 
 // total is the usage of the contender, which excludes the workload.
@@ -106,6 +105,15 @@ func (r *result) at(pods int) (sample, bool) {
 		return sample{}, false
 	}
 	return r.Samples[i], true
+}
+
+// contender returns the result with a name, or nil.
+func (r *results) contender(name string) *result {
+	i := slices.IndexFunc(r.Contenders, func(c result) bool { return c.Name == name })
+	if i < 0 {
+		return nil
+	}
+	return &r.Contenders[i]
 }
 
 func (r *results) save(file string) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -20,8 +21,7 @@ const chartFile = "docs/images/memory.svg"
 func (r *results) writeDocs() error {
 	return errors.Join(
 		page.Replace("README.md", "node", r.headlines()),
-		page.Replace("docs/performance.md", "node", r.comparison()+"\n"+r.Contenders[0].breakdown(false)),
-		page.Replace("bench/results.md", "node", r.processes()),
+		page.Replace("docs/performance.md", "node", r.comparison()),
 		os.WriteFile(chartFile, []byte(r.chart()), 0o644),
 	)
 }
@@ -32,28 +32,19 @@ type row struct {
 	value       func(*result) (value float64, measured bool)
 }
 
-func sampleRow(label, unit string, pods int, value func(sample) float64) row {
-	return row{fmt.Sprintf("%s, %d pods", label, pods), unit, func(r *result) (float64, bool) {
-		s, ok := r.at(pods)
-		return value(s), ok
-	}}
-}
-
 func memoryRow(pods int) row {
-	return sampleRow("anonymous memory", "MiB", pods, func(s sample) float64 { return mib(s.total().Memory) })
-}
-
-// idleRow is a rate over a sample's idle period.
-func idleRow(label, unit string, pods int, rate func(usage, time.Duration) float64) row {
-	return row{fmt.Sprintf("idle %s, %d pods", label, pods), unit, func(r *result) (float64, bool) {
-		s, _ := r.at(pods)
-		return rate(s.total(), s.Idle), s.Idle > 0
+	return row{fmt.Sprintf("anonymous memory, %d pods", pods), "MiB", func(r *result) (float64, bool) {
+		s, ok := r.at(pods)
+		return mib(s.total().Memory), ok
 	}}
 }
 
-func cpuRow(pods int) row { return idleRow("CPU", "%", pods, cpuPercent) }
-
-func writesRow(pods int) row { return idleRow("disk writes", "KiB/min", pods, kibPerMinute) }
+func cpuRow(pods int) row {
+	return row{fmt.Sprintf("idle CPU, %d pods", pods), "%", func(r *result) (float64, bool) {
+		s, _ := r.at(pods)
+		return cpuPercent(s.total(), s.Idle), s.Idle > 0
+	}}
+}
 
 func growthRow(from, to int) row {
 	return row{fmt.Sprintf("each further pod, %d → %d", from, to), "MiB", func(r *result) (float64, bool) {
@@ -111,15 +102,19 @@ func burstCPURow(label string, bursts func(*result) []burst) row {
 
 func startCPURow() row { return burstCPURow("host CPU per pod started", defaultBursts) }
 
+// sampleRows returns the rows of the memory and of the idle CPU at each size.
+func (m method) sampleRows() (memory, cpu []row) {
+	for _, pods := range m.Sizes {
+		memory = append(memory, memoryRow(pods))
+		if slices.Contains(m.IdleAt, pods) {
+			cpu = append(cpu, cpuRow(pods))
+		}
+	}
+	return memory, cpu
+}
+
 // rows returns everything that a method measures.
 func (m method) rows() []row {
-	idle := slices.DeleteFunc(slices.Clone(m.Sizes), func(pods int) bool { return !slices.Contains(m.IdleAt, pods) })
-	each := func(counts sizes, newRow func(int) row) (rows []row) {
-		for _, pods := range counts {
-			rows = append(rows, newRow(pods))
-		}
-		return rows
-	}
 	// The first pods also start what all pods share, so growth is counted from the first size above 0.
 	var growth []row
 	if i := slices.IndexFunc(m.Sizes, func(pods int) bool { return pods > 0 }); i >= 0 {
@@ -130,13 +125,12 @@ func (m method) rows() []row {
 			}
 		}
 	}
-	memory := slices.Concat(each(m.Sizes, memoryRow), growth, agedRows(m.Rollouts))
-	return slices.Concat(memory, each(idle, cpuRow), each(idle, writesRow), crdRows(m.CRDs), []row{
+	memory, cpu := m.sampleRows()
+	return slices.Concat(memory, growth, agedRows(m.Rollouts), cpu, crdRows(m.CRDs), []row{
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
 		burstTimeRow(),
 		startCPURow(),
-		burstCPURow("the same with crun", crunBursts),
 	})
 }
 
@@ -147,12 +141,14 @@ func (r *results) comparison() string {
 	for _, c := range r.Contenders {
 		versions = append(versions, c.Version)
 	}
-	host, m := r.Machine, r.Method
-	fmt.Fprintf(&b, "%s, %d cores, %.0f GiB; Linux %s, cgroup %s; load before the run %s. %s.\n",
-		host.CPU, host.Cores, mib(host.Memory)/1024, host.Kernel, host.Cgroup, host.Load, strings.Join(versions, "; "))
-	fmt.Fprintf(&b, "%.0f s of settling, idle periods of %.0f s, median of %d cold starts. Repeat with `bench/run node`.\n\n",
-		m.Settle.Seconds(), m.Idle.Seconds(), m.Starts)
-	b.WriteString(r.table(m.rows(), true))
+	m := r.Method
+	b.WriteString(page.Caption("node", strings.Join(versions, "; "), r.Machine,
+		fmt.Sprintf("%.0f s of settling, idle periods of %.0f s, median of %d cold starts.", m.Settle.Seconds(), m.Idle.Seconds(), m.Starts)))
+	rows := m.rows()
+	if slices.ContainsFunc(r.Contenders, func(c result) bool { return len(c.CrunBursts) > 0 }) {
+		rows = append(rows, burstCPURow("the same with crun", crunBursts))
+	}
+	b.WriteString(r.table(rows, true))
 	for _, c := range r.Contenders {
 		for _, failure := range c.Failures {
 			line, _, _ := strings.Cut(failure, "\n")
@@ -162,10 +158,42 @@ func (r *results) comparison() string {
 	return b.String()
 }
 
-// headlines returns the README's chart and table.
+// headlines returns the README's sentence, chart and table.
 func (r *results) headlines() string {
-	rows := []row{memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow(), startCPURow()}
-	return fmt.Sprintf("![Memory of the node by number of pods](%s)\n\n%s", chartFile, r.table(rows, false))
+	memory, cpu := r.Method.sampleRows()
+	var b strings.Builder
+	memoryShare, hasMemory := r.shareOfUpstream(memory)
+	cpuShare, hasCPU := r.shareOfUpstream(cpu)
+	if hasMemory && hasCPU {
+		fmt.Fprintf(&b, "For the same pods, Holdfast needs **%s of the memory** of upstream's components, and **%s of their idle CPU**.\n\n", memoryShare, cpuShare)
+	}
+	fmt.Fprintf(&b, "![Memory of the node by number of pods](%s)\n\n", chartFile)
+	b.WriteString(r.table(slices.Concat(memory, cpu, []row{responseRow(), burstTimeRow(), startCPURow()}), false))
+	fmt.Fprintf(&b, "\nMeasured with %s on %d cores.\n", r.Contenders[0].Version, r.Machine.Cores)
+	return b.String()
+}
+
+// shareOfUpstream returns the range of Holdfast's values in percent of upstream's, such as "20 to 27 %".
+// It returns false unless both have a value in every row.
+func (r *results) shareOfUpstream(rows []row) (string, bool) {
+	holdfast, upstream := r.contender("holdfast"), r.contender("upstream")
+	if holdfast == nil || upstream == nil || len(rows) == 0 {
+		return "", false
+	}
+	var percents []float64
+	for _, row := range rows {
+		own, hasOwn := row.value(holdfast)
+		peer, hasPeer := row.value(upstream)
+		if !hasOwn || !hasPeer {
+			return "", false
+		}
+		percents = append(percents, math.Round(100*own/peer))
+	}
+	low, high := slices.Min(percents), slices.Max(percents)
+	if low == high {
+		return fmt.Sprintf("%.0f %%", low), true
+	}
+	return fmt.Sprintf("%.0f to %.0f %%", low, high), true
 }
 
 // table has a column for each contender. With ratios, a peer's cell also holds the first
@@ -203,14 +231,14 @@ func (r *results) table(rows []row, ratios bool) string {
 func (r *results) processes() string {
 	var tables []string
 	for _, c := range r.Contenders {
-		tables = append(tables, c.breakdown(true))
+		tables = append(tables, c.breakdown())
 	}
 	return strings.Join(tables, "\n")
 }
 
 // breakdown returns a table of the memory of a contender's components, largest first, and
-// optionally of their idle CPU.
-func (r *result) breakdown(withCPU bool) string {
+// of their idle CPU.
+func (r *result) breakdown() string {
 	peak := map[string]int64{}
 	for _, s := range r.Samples {
 		for name, u := range s.Components {
@@ -222,11 +250,7 @@ func (r *result) breakdown(withCPU bool) string {
 	names := slices.SortedFunc(maps.Keys(peak), func(a, b string) int { return cmp.Or(cmp.Compare(peak[b], peak[a]), cmp.Compare(a, b)) })
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "| %s: anonymous memory in MiB", titles[r.Name])
-	if withCPU {
-		b.WriteString(" (idle CPU)")
-	}
-	b.WriteString(" |")
+	fmt.Fprintf(&b, "| %s: anonymous memory in MiB (idle CPU) |", titles[r.Name])
 	for _, s := range r.Samples {
 		fmt.Fprintf(&b, " %d pods |", s.Pods)
 	}
@@ -236,7 +260,7 @@ func (r *result) breakdown(withCPU bool) string {
 		for _, s := range r.Samples {
 			u := s.Components[name]
 			b.WriteString(" " + number(mib(u.Memory)))
-			if withCPU && s.Idle > 0 {
+			if s.Idle > 0 {
 				fmt.Fprintf(&b, " (%s %%)", number(cpuPercent(u, s.Idle)))
 			}
 			b.WriteString(" |")
@@ -263,7 +287,3 @@ func number(v float64) string {
 func mib(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
 func cpuPercent(u usage, over time.Duration) float64 { return 100 * u.CPU.Seconds() / over.Seconds() }
-
-func kibPerMinute(u usage, over time.Duration) float64 {
-	return float64(u.Written) / (1 << 10) / over.Minutes()
-}

@@ -7,9 +7,8 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
-// Head returns the first paragraph of a section: the hardware, the statistic, such as "Median of
-// 5", and the command that repeats the run. Call it before the run, because it reads the load
-// average.
+// Head returns the first paragraph of results that are only printed: the hardware, the load, the
+// statistic, such as "Median of 5", and the command that repeats the run. Call it before the run.
 func Head(part, taken string) (string, error) {
 	m, err := procfs.ReadMachine(runtime.NumCPU())
 	if err != nil {

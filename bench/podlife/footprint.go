@@ -9,22 +9,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// Sizes are the pod counts at which the agent is measured: an empty node and a full one.
-var Sizes = [...]int{0, 110}
-
 const (
+	// fullSize is the number of pods with which the idle agent is measured.
+	fullSize = 110
 	// settle is the delay between the last pod running and the start of the measurement.
 	settle = 20 * time.Second
 	// idle is how long the idle agent is observed.
 	idle = time.Minute
-	// restarts is how often the agent is restarted, with restartSize pods, between the two Sizes.
+	// restarts is how often the agent is restarted, with restartSize pods.
 	restarts, restartSize = 5, 50
 )
 
 // A Footprint is an agent's resource usage while idle.
 type Footprint struct {
-	Idle    [len(Sizes)]procfs.Usage // at the end of the minute; CPU: during it
-	Restart Series                   // agent start → a previously bound pod is running
+	Idle    procfs.Usage // at the end of the minute; CPU: during it
+	Restart Series       // agent start → a previously bound pod is running
 }
 
 // MeasureFootprint fills a node step by step. stop stops its agent, and start starts it and returns
@@ -44,9 +43,6 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 		_, err := n.start(ctx, w, more)
 		return err
 	}
-	if f.Idle[0], err = idleMinute(ctx, n.Agent); err != nil {
-		return nil, err
-	}
 	if err := grow(restartSize); err != nil {
 		return nil, err
 	}
@@ -61,10 +57,10 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 		}
 		f.Restart = append(f.Restart, took)
 	}
-	if err := grow(Sizes[1]); err != nil {
+	if err := grow(fullSize); err != nil {
 		return nil, err
 	}
-	if f.Idle[1], err = idleMinute(ctx, n.Agent); err != nil {
+	if f.Idle, err = idleMinute(ctx, n.Agent); err != nil {
 		return nil, err
 	}
 	_, err = n.remove(ctx, w, pods)
@@ -105,22 +101,14 @@ func idleMinute(ctx context.Context, agent int) (u procfs.Usage, err error) {
 	}
 	u, err = procfs.ReadUsage(agent)
 	u.CPU -= before.CPU
-	u.Written -= before.Written
 	return u, err
 }
 
 // FootprintTable formats the results as Markdown: Holdfast's alone, or next to upstream's.
 func FootprintTable(ours, upstream *Footprint) string {
 	t := newTable(ours, upstream)
-	for i, size := range Sizes {
-		t.mib(fmt.Sprintf("resident memory, %d pods", size), func(f *Footprint) int64 { return f.Idle[i].RSS })
-	}
-	for i, size := range Sizes {
-		t.mib(fmt.Sprintf("anonymous memory, %d pods", size), func(f *Footprint) int64 { return f.Idle[i].Anon })
-	}
-	for i, size := range Sizes {
-		t.ms(fmt.Sprintf("CPU per idle minute, %d pods", size), func(f *Footprint) time.Duration { return f.Idle[i].CPU })
-	}
+	t.mib(fmt.Sprintf("anonymous memory, %d pods", fullSize), func(f *Footprint) int64 { return f.Idle.Anon })
+	t.ms(fmt.Sprintf("CPU per idle minute, %d pods", fullSize), func(f *Footprint) time.Duration { return f.Idle.CPU })
 	t.ms(fmt.Sprintf("restart with %d pods → a pending pod runs, median of %d", restartSize, restarts),
 		func(f *Footprint) time.Duration { return f.Restart.Quantile(0.5) })
 	return t.String()

@@ -20,7 +20,7 @@ import (
 var (
 	upstream = flag.String("upstream", "", "the upstream kubelet binary; if empty, only Holdfast is measured")
 	holdfast = flag.String("holdfast", "", "the holdfast-kubelet binary, for the footprint")
-	out      = flag.String("page", "", "Markdown file to put the table into; empty: none")
+	out      = flag.String("page", "", "the page to write the footprint to; default: only print it")
 )
 
 func TestMain(m *testing.M) { joined.Main(m) }
@@ -47,18 +47,16 @@ func measure(b *testing.B) {
 		pid := startUpstream(b, peer, *upstream).cmd.Process.Pid
 		theirs = life(b, peer, "upstream", pid, peer.Instance.Path("upstream", "root", "pods"))
 	}
-	text := head + podlife.Table(ours, theirs)
-	fmt.Fprint(os.Stdout, text)
-	if *out != "" {
-		check(b, page.Replace(*out, "podlife", text))
-	}
+	fmt.Fprint(os.Stdout, head+podlife.Table(ours, theirs))
 }
 
 // BenchmarkFootprint measures bin/holdfast-kubelet and then the upstream kubelet with the same
 // configuration, each on its own node and containerd.
 func BenchmarkFootprint(b *testing.B) {
 	for range b.N {
-		head, err := page.Head("footprint", "Single")
+		table, err := page.Begin(b.Context(), page.Config{
+			File: *out, Part: "footprint", VersionCommand: []string{*holdfast, "--version=holdfast"}, Method: "One run.",
+		})
 		check(b, err)
 		n := joined.Start(b, joined.Config{Name: "ours"})
 		awaitAccount(b, n)
@@ -72,11 +70,7 @@ func BenchmarkFootprint(b *testing.B) {
 			peer.StopAgent()
 			theirs = footprint(b, peer, "upstream", startUpstream(b, peer, *upstream))
 		}
-		text := head + podlife.FootprintTable(ours, theirs)
-		fmt.Fprint(os.Stdout, text)
-		if *out != "" {
-			check(b, page.Replace(*out, "footprint", text))
-		}
+		check(b, table.Finish(podlife.FootprintTable(ours, theirs)))
 	}
 }
 

@@ -1,6 +1,7 @@
 package procfs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // tick is the unit of times in /proc (USER_HZ).
@@ -80,6 +83,23 @@ func HostCPU() (time.Duration, error) {
 		return 0, err
 	}
 	return busyTime(string(stat))
+}
+
+// BusyCores returns the mean number of busy cores during the next period, by a clock such as HostCPU.
+func BusyCores(ctx context.Context, hostCPU func() (time.Duration, error), period time.Duration) (float64, error) {
+	began := time.Now()
+	before, err := hostCPU()
+	if err != nil {
+		return 0, err
+	}
+	if !retry.Sleep(ctx, period) {
+		return 0, ctx.Err()
+	}
+	after, err := hostCPU()
+	if err != nil {
+		return 0, err
+	}
+	return (after - before).Seconds() / time.Since(began).Seconds(), nil
 }
 
 // busyTime returns the sum of user, nice, system, irq and softirq in the text of /proc/stat.

@@ -15,10 +15,9 @@ import (
 
 // Usage is the resource usage of a process. Sizes are in bytes.
 type Usage struct {
-	Anon    int64         `json:"rssAnon"`
-	RSS     int64         `json:"rss"`
-	CPU     time.Duration `json:"cpu"`
-	Written int64         `json:"written"` // to disks
+	Anon int64         `json:"rssAnon"`
+	RSS  int64         `json:"rss"`
+	CPU  time.Duration `json:"cpu"`
 }
 
 // ReadUsage reads the Usage of one process.
@@ -32,18 +31,11 @@ func ReadUsage(pid int) (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
-	io, err := os.ReadFile(filepath.Join(dir, "io"))
-	if err != nil {
-		return Usage{}, err
-	}
 	var u Usage
 	if u.Anon, err = kibField(string(status), "RssAnon:"); err != nil {
 		return Usage{}, err
 	}
 	if u.RSS, err = kibField(string(status), "VmRSS:"); err != nil {
-		return Usage{}, err
-	}
-	if u.Written, err = numberField(string(io), "write_bytes:"); err != nil {
 		return Usage{}, err
 	}
 	u.CPU, err = cpuTime(threads)

@@ -19,7 +19,7 @@ import (
 
 var (
 	program  = flag.String("program", "", "the holdfast-provisioner to measure")
-	pageFile = flag.String("page", "", "the page to write the results into; default: only print them")
+	pageFile = flag.String("page", "", "the page to write the provisioner's table into; default: only print them")
 	mounts   = flag.Int("mounts", 100, "how many new mounts are timed on each node")
 	claims   = flag.Int("claims", 10, "how many deleted claims are timed")
 	foreign  = flag.Int("foreign", 10000, "how many PVs other nodes have")
@@ -36,7 +36,10 @@ func TestMain(m *testing.M) {
 
 func BenchmarkProvisioner(b *testing.B) {
 	testenv.Need(b, "root", *program)
-	head, err := page.Head("provisioner", fmt.Sprintf("One start, %v idle, claims in %d and mounts in %d", *idle, *claims, *mounts))
+	table, err := page.Begin(b.Context(), page.Config{
+		File: *pageFile, Part: "provisioner", VersionCommand: []string{*program, "--version"},
+		Method: fmt.Sprintf("One start, %.0f s idle, %d claims, and %d mounts at each size.", idle.Seconds(), *claims, *mounts),
+	})
 	testkit.Must(b, err)
 	c := controlplane.Start(b, controlplane.Config{})
 
@@ -77,7 +80,7 @@ func BenchmarkProvisioner(b *testing.B) {
 	}
 
 	among := fmt.Sprintf(", %d foreign PVs", *foreign)
-	text := head + row("", columns...) + "|---|" + strings.Repeat("--:|", len(sizes)) + "\n" +
+	text := row("", columns...) + "|---|" + strings.Repeat("--:|", len(sizes)) + "\n" +
 		row("start → all PVs", starts...) +
 		row("start → all PVs"+among, fmt.Sprintf("%.2f s", lateStart.Seconds())) +
 		row("mount → PV visible, p50 / p99", offers...) +
@@ -85,10 +88,7 @@ func BenchmarkProvisioner(b *testing.B) {
 		row("claim deleted → PV available, p50 / max", spread(turnarounds, 1)) +
 		row("CPU per idle minute"+among, cpu...) +
 		row("resident memory"+among, memory...)
-	fmt.Print(text)
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "provisioner", text))
-	}
+	testkit.Must(b, table.Finish(text))
 }
 
 // row formats a table row. Sizes without a cell are left empty.

@@ -79,9 +79,6 @@ func BenchmarkWipe(b *testing.B) {
 		fmt.Fprintf(&text, "| %s | %s | %s |\n", wiper.name, median(times[w][0]), median(times[w][1]))
 	}
 	fmt.Print(text.String())
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "wipe", text.String()))
-	}
 }
 
 // fill durably overwrites a device with data.

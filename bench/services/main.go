@@ -25,7 +25,6 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
@@ -40,15 +39,14 @@ var network = serviceproxy.Network{
 
 func main() {
 	changes := flag.Int("changes", 100, "endpoint changes to measure for each number of Services")
-	file := flag.String("page", "", "Markdown file to put the table into")
 	flag.Parse()
-	if err := run(context.Background(), max(*changes, 1), *file); err != nil {
+	if err := run(context.Background(), max(*changes, 1)); err != nil {
 		fmt.Fprintln(os.Stderr, "services:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, changes int, file string) error {
+func run(ctx context.Context, changes int) error {
 	if os.Getenv(isolated) == "" {
 		cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), isolated+"=1"), os.Stdout, os.Stderr
@@ -71,10 +69,7 @@ func run(ctx context.Context, changes int, file string) error {
 		fmt.Fprintf(&table, "| %d | %d ms | %d ms | %d ms |\n", services, first.Milliseconds(), took[len(took)/2].Milliseconds(), took[len(took)*95/100].Milliseconds())
 	}
 	fmt.Print(table.String())
-	if file == "" {
-		return nil
-	}
-	return page.Replace(file, "services", table.String())
+	return nil
 }
 
 // measure returns the time until all rules exist, and that of each change.

@@ -2,8 +2,7 @@
 // pod runs. bench/node measures cold starts and resource usage.
 //
 // It runs the built binary in a temporary directory on free ports, uses only the API, the control
-// socket and /proc, and removes the node when it is done. It prints a table and writes it between
-// two markers of a Markdown file.
+// socket and /proc, and removes the node when it is done. It prints a table.
 package main
 
 import (
@@ -17,7 +16,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 )
 
@@ -31,7 +29,6 @@ func main() {
 // options are the command's flags.
 type options struct {
 	bin    string
-	out    string
 	json   string
 	starts int
 	pods   int
@@ -52,7 +49,6 @@ func run(ctx context.Context) error {
 	defer stop()
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure")
-	flag.StringVar(&o.out, "out", "bench/results.md", "Markdown file to put the table into; empty: none")
 	flag.StringVar(&o.json, "json", "", "file to write every single number to, as JSON")
 	flag.IntVar(&o.starts, "starts", 5, "how many restarts of each kind")
 	flag.IntVar(&o.pods, "pods", 20, "how many pods to start, one at a time")
@@ -79,7 +75,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 		fmt.Fprint(os.Stdout, d.table())
-		return writePage(o.out, "events", d.table())
+		return nil
 	}
 	if o.updates > 0 {
 		took, err := updates(ctx, o)
@@ -87,7 +83,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 		fmt.Fprint(os.Stdout, updatesTable(took))
-		return writePage(o.out, "updates", updatesTable(took))
+		return nil
 	}
 	if o.deployments > 0 {
 		table, err := deployments(ctx, o)
@@ -95,7 +91,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 		fmt.Fprint(os.Stdout, table)
-		return writePage(o.out, "deployments", table)
+		return nil
 	}
 	if o.baseline != "" {
 		table, err := startCosts(ctx, o)
@@ -103,7 +99,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 		fmt.Fprint(os.Stdout, table)
-		return writePage(o.out, "start-cost", table)
+		return nil
 	}
 	if o.life {
 		l, err := life(ctx, o)
@@ -127,15 +123,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
-	return writePage(o.out, "up", r.markdown())
-}
-
-// writePage writes text into a section of a Markdown file, if one is given.
-func writePage(file, part, text string) error {
-	if file == "" {
-		return nil
-	}
-	return page.Replace(file, part, text)
+	return nil
 }
 
 // say prints a progress message for the user.

@@ -14,10 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-var (
-	upstreamDir = flag.String("upstream", "", "the directory with upstream's kubelet and metrics-server")
-	pageFile    = flag.String("page", "", "the page to write the results into; default: only print them")
-)
+var upstreamDir = flag.String("upstream", "", "the directory with upstream's kubelet and metrics-server")
 
 // A measurement is the usage of each program in each situation.
 type measurement map[situation]map[string]apimeter.Usage
@@ -39,11 +36,7 @@ func BenchmarkRequests(b *testing.B) {
 		return
 	}
 
-	text := head + table(ours, theirs)
-	fmt.Println(text)
-	if *pageFile != "" {
-		testkit.Must(b, page.Replace(*pageFile, "requests", text))
-	}
+	fmt.Println(head + table(ours, theirs))
 }
 
 func measure(c *cluster) measurement {
@@ -72,6 +65,7 @@ func table(ours, theirs measurement) string {
 	return text.String()
 }
 
+// cell returns the requests, in parentheses the reads that need etcd, and the received bytes.
 func cell(u apimeter.Usage) string {
 	return fmt.Sprintf("%d (%d), %d kB", u.Requests, u.Uncached, u.Bytes/1000)
 }

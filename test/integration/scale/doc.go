@@ -2,5 +2,5 @@
 // real control plane. It runs the programs in bin/, each behind a proxy of package apimeter. The kubelets use
 // the fake runtime, and the metrics server scrapes no node.
 //
-// "bench/run requests" compares them with upstream's programs, and writes docs/cluster/large-clusters.md.
+// "bench/run requests" compares them with upstream's programs.
 package scale
