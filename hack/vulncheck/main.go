@@ -1,5 +1,5 @@
 // Command vulncheck runs govulncheck on the programs of a release. It fails if one of them calls vulnerable
-// code, unless the notice has no fix and accepted.yaml gives a reason to accept it.
+// code, unless accepted.yaml gives a reason to accept the notice.
 package main
 
 import (
@@ -39,7 +39,7 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	var accepted map[string]string
+	var accepted map[string]review
 	if err := yaml.UnmarshalStrict(acceptedYAML, &accepted); err != nil {
 		return fmt.Errorf("accepted.yaml: %w", err)
 	}
@@ -59,6 +59,14 @@ func run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// A review is an entry of accepted.yaml.
+type review struct {
+	// Reason says why the notice does not affect Holdfast.
+	Reason string `json:"reason"`
+	// FixedIn is the fixed version that the reviewer knew of, if any. Another one needs a new review.
+	FixedIn string `json:"fixedIn"`
+}
+
 // A finding is govulncheck's report of a vulnerable module, package or function.
 type finding struct {
 	OSV          string `json:"osv"`
@@ -68,7 +76,7 @@ type finding struct {
 }
 
 // evaluate returns an error for each notice in govulncheck's report that blocks a release.
-func evaluate(report io.Reader, accepted map[string]string) error {
+func evaluate(report io.Reader, accepted map[string]review) error {
 	var errs []error
 	seen := map[string]bool{}
 	for decoder := json.NewDecoder(report); decoder.More(); {
@@ -82,10 +90,12 @@ func evaluate(report io.Reader, accepted map[string]string) error {
 		}
 		seen[f.OSV] = true
 
-		switch {
+		switch r := accepted[f.OSV]; {
+		case r.Reason != "" && r.FixedIn == f.FixedVersion:
+			continue
 		case f.FixedVersion != "":
 			errs = append(errs, fmt.Errorf("%s: update %s to %s", f.OSV, f.Trace[0].Module, f.FixedVersion))
-		case accepted[f.OSV] == "":
+		default:
 			errs = append(errs, fmt.Errorf("%s: %s has no fix; if the notice is harmless, give the reason in hack/vulncheck/accepted.yaml", f.OSV, f.Trace[0].Module))
 		}
 	}
