@@ -17,6 +17,18 @@ import (
 // tar or bin. Every binary differs from that of another version, so an upgrade replaces them all.
 func Package(t *testing.T, version, format string) string {
 	t.Helper()
+	return pack(t, stampedBinaries(t, version), runtime.GOARCH, version, format, "FAST=1")
+}
+
+// CompressedPackage is like Package, but compresses the files as a release does. For a deb, that takes minutes.
+func CompressedPackage(t *testing.T, version, format string) string {
+	t.Helper()
+	return pack(t, stampedBinaries(t, version), runtime.GOARCH, version, format, "FAST=")
+}
+
+// stampedBinaries returns a copy of bin/ whose binaries end with the version.
+func stampedBinaries(t *testing.T, version string) string {
+	t.Helper()
 	testenv.Need(t, "nfpm")
 	runtimeDir := testenv.RuntimeDir(t)
 	root := Checkout(t)
@@ -49,7 +61,7 @@ func Package(t *testing.T, version, format string) string {
 			t.Fatalf("%v (run \"make build\")", err)
 		}
 	}
-	return pack(t, bin, runtime.GOARCH, version, format)
+	return bin
 }
 
 // ForeignPackage is like Package for the binaries of another architecture, in bin/linux-ARCH.
@@ -60,15 +72,16 @@ func ForeignPackage(t *testing.T, arch, version, format string) string {
 	if _, err := os.Stat(filepath.Join(bin, "runtime")); err != nil {
 		t.Fatalf("%v (run \"make build-linux-%s\")", err, arch)
 	}
-	return pack(t, bin, arch, version, format)
+	return pack(t, bin, arch, version, format, "FAST=1")
 }
 
-func pack(t *testing.T, bin, arch, version, format string) string {
+// pack runs hack/package. speed is its assignment of FAST.
+func pack(t *testing.T, bin, arch, version, format, speed string) string {
 	t.Helper()
 	out := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "hack/package", bin, arch, out, format)
 	cmd.Dir = Checkout(t)
-	cmd.Env = append(os.Environ(), "VERSION=v"+version, "SOURCE_DATE_EPOCH=1700000000", "FAST=1", "HOLDFAST=bin/holdfast")
+	cmd.Env = append(os.Environ(), "VERSION=v"+version, "SOURCE_DATE_EPOCH=1700000000", speed, "HOLDFAST=bin/holdfast")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("hack/package: %v\n%s", err, output)
 	}

@@ -27,11 +27,13 @@ dpkg-deb --build "$2" "repository/$2.deb"
 cd repository
 { cat "../$2/DEBIAN/control"; printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$2.deb" "$(stat -c %s "$2.deb")" "$(sha256sum "$2.deb")"; } >>Packages`
 
-// TestApt installs the deb as the documentation does, on a host that lacks its dependencies.
+// TestApt installs the deb as the documentation does, on a host that lacks its dependencies. It is the only test
+// whose deb is compressed like that of a release.
 func TestApt(t *testing.T) {
-	testenv.Need(t, "apt-get", "dpkg")
+	testenv.Need(t, "apt-get", "dpkg", "ar", "xz")
+	deb, dir := release.CompressedPackage(t, "1.0.0", "deb"), t.TempDir()
 	h := newHost(t)
-	deb, dir := release.Package(t, "1.0.0", "deb"), t.TempDir()
+	h.sh(`ar t "$1" | grep -x data.tar.xz`, deb)
 	const (
 		apt       = `APT_CONFIG="$1/apt.conf" LC_ALL=C apt-get --yes `
 		install   = `cd "${2%/*}"; ` + apt + `install "./${2##*/}"`
