@@ -90,6 +90,20 @@ func pod(mounts string) []hostvolume.Volume {
 	return hostvolume.Of(annotations, spec)
 }
 
+func TestLogCollectorsNeedNoBackup(t *testing.T) {
+	for path, want := range map[string]GapKind{
+		"/var/log": NoData, "/var/log/pods": NoData, "/var/log/flb-storage": NoData, "/var/lib": NoData, "/etc/machine-id": NoData,
+		"/var/lib/docker": NoData, "/var/lib/docker/containers": NoData, "/node/logs/pods": NoData, "/node/containerd": NoData,
+		"/var/lib/filebeat-data": NoData, "/var/lib/otelcol": NoData, "/var/lib/vector": NoData,
+		"/var/lib/docker/volumes/db": Unannotated, "/var/lib/loki": Unannotated,
+	} {
+		gaps := Survey(Node{HostVolumes: pod(path), RootDir: "/node", Host: fakeHost{}}).Gaps
+		if len(gaps) != 1 || gaps[0].Kind != want {
+			t.Errorf("%s: got %v, want the kind %s", path, gaps, want)
+		}
+	}
+}
+
 func TestSurvey(t *testing.T) {
 	for name, test := range map[string]struct{ pod, other, want string }{
 		"read-only":                {pod: "/a=live:ro /b:ro", want: "/a[]"},
