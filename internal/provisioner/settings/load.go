@@ -91,10 +91,11 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 			target := reflect.ValueOf(s).Elem().FieldByIndex(field.Index)
 			err = yaml.Unmarshal(text, target.Addr().Interface())
 		}
+		root := value{key, tree, field.Type}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", key, err))
+			errs = append(errs, root.explain(err))
 		}
-		warnings = append(warnings, unknownKeys(key, tree, field.Type)...)
+		warnings = append(warnings, root.unknownKeys()...)
 	}
 
 	if len(errs) > 0 {
@@ -121,33 +122,4 @@ func lookup(t reflect.Type, key string) (_ reflect.StructField, warning string) 
 		known = append(known, name)
 	}
 	return reflect.StructField{}, fmt.Sprintf("unknown key %q has no effect; the keys are %s", key, strings.Join(known, ", "))
-}
-
-// unknownKeys returns a warning for each key in tree for which t has no field.
-func unknownKeys(path string, tree any, t reflect.Type) (warnings []string) {
-	list, _ := tree.([]any)
-	object, _ := tree.(map[string]any)
-	keys := slices.Sorted(maps.Keys(object))
-	switch t.Kind() {
-	case reflect.Pointer:
-		return unknownKeys(path, tree, t.Elem())
-	case reflect.Slice:
-		for i, item := range list {
-			warnings = append(warnings, unknownKeys(fmt.Sprintf("%s[%d]", path, i), item, t.Elem())...)
-		}
-	case reflect.Map:
-		for _, key := range keys {
-			warnings = append(warnings, unknownKeys(path+"."+key, object[key], t.Elem())...)
-		}
-	case reflect.Struct:
-		for _, key := range keys {
-			if field, warning := lookup(t, key); warning != "" {
-				warnings = append(warnings, path+": "+warning)
-			} else {
-				warnings = append(warnings, unknownKeys(path+"."+key, object[key], field.Type)...)
-			}
-		}
-	default: // a scalar
-	}
-	return warnings
 }

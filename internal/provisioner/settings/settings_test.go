@@ -48,8 +48,8 @@ func TestUnknownKeys(t *testing.T) {
 		warnings[i], _, _ = strings.Cut(warnings[i], " has no effect")
 	}
 	want := []string{
-		`storageClassMap.fast.blockCleaner: unknown key "pases"`,
 		`storageClassMap.fast: unknown key "fsTyp"`,
+		`storageClassMap.fast.blockCleaner: unknown key "pases"`,
 		`storageClassMap.fast.selector[0]: unknown key "matchLabels"`,
 		`unknown key "useJobsForCleaning"`,
 	}
@@ -77,6 +77,33 @@ func TestInvalid(t *testing.T) {
 	} {
 		if _, _, err := Parse(data); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: got %v, want %q", data, err, want)
+		}
+	}
+}
+
+func TestErrorsNameClassAndKey(t *testing.T) {
+	directoryWith := func(fields string) map[string]string {
+		return map[string]string{"directoryClassMap": "scratch: {hostDir: /srv, " + fields + "}"}
+	}
+	for _, test := range []struct {
+		data map[string]string
+		want string
+	}{
+		{classWith("cleanTimeout: 2days"), `storageClassMap.fast.cleanTimeout: want a duration, such as 90s, 5m or 48h, got "2days"`},
+		{classWith("deviceSelector: {minSize: 5GB}"), `storageClassMap.fast.deviceSelector.minSize: want a size, such as 100Gi, got "5GB"`},
+		{classWith("deviceSelector: {rotational: maybe}"), `storageClassMap.fast.deviceSelector.rotational: want true or false, got "maybe"`},
+		{classWith("blockCleaner: {method: zero, passes: two}"), `storageClassMap.fast.blockCleaner.passes: want a whole number, got "two"`},
+		{classWith("fsType: 4, allow: systemDisk"), `storageClassMap.fast.allow: want a list, got "systemDisk"`},
+		{classWith("selector: [zone]"), `storageClassMap.fast.selector[0]: want a map, got "zone"`},
+		{map[string]string{"storageClassMap": "fast: /mnt"}, `storageClassMap.fast: want a map, got "/mnt"`},
+		{
+			directoryWith("capacity: big, trashPeriod: 0"),
+			`directoryClassMap.scratch.capacity: want a size, such as 100Gi, got "big"` + "\n" +
+				"directoryClassMap.scratch.trashPeriod: want a duration, such as 90s, 5m or 48h, got 0",
+		},
+	} {
+		if _, _, err := Parse(test.data); err == nil || err.Error() != test.want {
+			t.Errorf("%v: got %v, want %s", test.data, err, test.want)
 		}
 	}
 }
