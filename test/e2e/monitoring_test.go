@@ -10,9 +10,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -69,6 +73,46 @@ func TestPrometheus(t *testing.T) {
 	// Prometheus drops duplicate and out-of-order samples without failing the scrape.
 	if body, err := get("/api/v1/query?query=" + url.QueryEscape(`{__name__=~"prometheus_target_scrapes_sample_.*"} > 0`)); err != nil || strings.Contains(body, `"value"`) {
 		t.Errorf("samples were dropped: %s, %v", body, err)
+	}
+}
+
+// TestNodeExporterValues checks that the example for kube-prometheus-stack hides each mount of a node from
+// node-exporter, and none of the host's disks.
+func TestNodeExporterValues(t *testing.T) {
+	if !inPrivateVar(t) {
+		return
+	}
+	flag := regexp.MustCompile(`--collector.filesystem.mount-points-exclude=(\S+)`).FindStringSubmatch(read(t, monitoringExamples+"/kube-prometheus-stack.yaml"))
+	excluded := regexp.MustCompile(flag[1])
+	for _, disk := range []string{"/", "/boot", "/mnt/disks/ssd1", "/var/log", instance.DefaultRoot} {
+		if excluded.MatchString(disk) {
+			t.Errorf("a disk at %s is excluded", disk)
+		}
+	}
+
+	host := newIsolatedHost(t)
+	before, err := mountinfo.GetMounts(nil)
+	testkit.Must(t, err)
+	n := host.startNode(t, "standardPaths: true")
+	n.kubectlIn(claimAndPod("db", "16Mi", ""), "apply", "-f", "-")
+	n.running("db")
+	after, err := mountinfo.GetMounts(nil)
+	testkit.Must(t, err)
+
+	var checked []string
+	for _, m := range after {
+		isOld := slices.ContainsFunc(before, func(old *mountinfo.Info) bool { return old.ID == m.ID })
+		if isOld || m.FSType == "nsfs" { // node-exporter excludes that type by default
+			continue
+		}
+		point := strings.Replace(m.Mountpoint, n.root, instance.DefaultRoot, 1)
+		checked = append(checked, point)
+		if !excluded.MatchString(point) {
+			t.Errorf("node-exporter would report the node's mount %s", point)
+		}
+	}
+	if !slices.Contains(checked, "/var/log/pods") {
+		t.Errorf("the mounts of the node were not found: %q", checked)
 	}
 }
 
