@@ -8,10 +8,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 func main() {
-	cmd := provisionercmd.New("holdfast-provisioner")
+	name := "holdfast-provisioner"
+	if os.Args[0] == lifecycle.ImageProgram {
+		name = lifecycle.ImageProgram
+	}
+	cmd := provisionercmd.New(name)
 	cmd.SilenceUsage = true
 	cmd.SilenceErrors = true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.LocalFlags()))

@@ -19,6 +19,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		SingleNode:        p.cfg.SingleNode,
 		PodName:           p.cfg.PodName,
 		PodUID:            p.cfg.PodUID,
+		Command:           p.cfg.Command,
 		PodsDir:           p.cfg.PodsDir,
 		Pools:             dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode},
 		EvictionThreshold: p.cfg.EvictionThreshold,

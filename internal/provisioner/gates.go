@@ -13,7 +13,7 @@ import (
 )
 
 func (p *Provisioner) node() lifecycle.Node {
-	return lifecycle.Node{Standalone: p.cfg.SingleNode, ID: p.cfg.NodeID, New: p.cfg.NewNode}
+	return lifecycle.Node{Standalone: p.cfg.SingleNode, ID: p.cfg.NodeID, New: p.cfg.NewNode, Command: p.cfg.Command}
 }
 
 // CheckMount returns an error if pv contradicts the records, so that no pod may use it. A standalone

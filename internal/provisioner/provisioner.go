@@ -65,6 +65,8 @@ type Config struct {
 	Namespace, JobImage string
 	// PodName and PodUID identify the provisioner's own pod, if it is known; see [ondemand.Config].
 	PodName, PodUID string
+	// Command is optional; see [lifecycle.Node].
+	Command string
 	// SingleNode indicates that the cluster has no other node; see [ondemand.Config].
 	SingleNode bool
 	// NodeID, RootDir and NewNode describe a standalone node; see [dirpool.Node].

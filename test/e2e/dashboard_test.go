@@ -96,7 +96,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		open("storage")
 		disktest.Mkfs(t, "ext4", device)
 		disktest.Link(t, device, link)
-		tab.Shows(t, link, "foreign data")
+		tab.Shows(t, link, "has data")
 		n.wipe(n.disk(link, lifecycle.StateHeld).Name, "yes", true, "is wiped")
 		tab.Shows(t, "offered", "Wiped", "verified", "Available")
 		n.write("db.yaml", claimAndPod("db", "16Mi", "storageClassName: ssd"))

@@ -206,7 +206,7 @@ func phaseState(phase string) state {
 
 func diskOfEntry(e lifecycle.Status) *disk {
 	d := &disk{
-		Path: e.Path, Bytes: e.Bytes, State: state{neutral, string(e.State)}, LastWipe: e.LastWipe,
+		Path: e.Path, Bytes: e.Bytes, State: state{neutral, e.State.String()}, LastWipe: e.LastWipe,
 		Reason: cmp.Or(e.Progress, e.Warning, e.Reason), Progress: progressBar(e.Progress),
 	}
 	switch {

@@ -27,8 +27,8 @@ func newCheck(name string, parent *cobra.Command, o *options) *cobra.Command {
 		Short: "Show what will happen to each PersistentVolume of this node at its release",
 		Long: `Reads the configuration, the node's PersistentVolumes and their disks, and shows
 for each volume what this provisioner will do when its claim is deleted. It changes
-nothing and takes no lock: run it as root on each node before you switch from the
-upstream provisioner.
+nothing and takes no lock. Before you switch from the upstream provisioner, run it
+as root on the host of each node.
 
 The configuration is the ConfigMap of the provisioner's pod on this node, unless
 --configmap or --config-dir names another or the command runs in that pod.

@@ -47,16 +47,16 @@ func sampleDisks() []DiskRow {
 }
 
 func TestJoin(t *testing.T) {
-	const want = `NAME            SIZE    STATE          CLASS   CLAIM    USED   WHY
-sda             1.0Gi   system         -       -        -      -
-sdb             1.0Gi   cleaning       ssd     -        -      zero 40%
-sdc             0       bound          -       ns/sdd   -      PersistentVolume sdd is not the provisioner's
-sdc1            1.0Gi   in use         -       -        -      it shares its storage with /by-id/c
-sdd             1.0Gi   foreign data   -       -        -      -
-/mnt/two        0       vanished       ssd     -        -      -
-pvc-1           0       foreign data   dir     -        -      -
-pvc-2           0       in use         dir     -        -      PersistentVolume old uses it
-/v/pvc-2/data   0       bound          -       ns/old   -      PersistentVolume old is not the provisioner's
+	const want = `NAME            SIZE    STATE      CLASS   CLAIM    USED   WHY
+sda             1.0Gi   system     -       -        -      -
+sdb             1.0Gi   cleaning   ssd     -        -      zero 40%
+sdc             0       bound      -       ns/sdd   -      PersistentVolume sdd is not the provisioner's
+sdc1            1.0Gi   in use     -       -        -      it shares its storage with /by-id/c
+sdd             1.0Gi   has data   -       -        -      -
+/mnt/two        0       vanished   ssd     -        -      -
+pvc-1           0       has data   dir     -        -      -
+pvc-2           0       in use     dir     -        -      PersistentVolume old uses it
+/v/pvc-2/data   0       bound      -       ns/old   -      PersistentVolume old is not the provisioner's
 `
 	var got strings.Builder
 	if err := printDisks(&got, sampleDisks(), cli.Table, time.Time{}); err != nil {
@@ -64,6 +64,16 @@ pvc-2           0       in use         dir     -        -      PersistentVolume 
 	}
 	if diff := cmp.Diff(got.String(), want); diff != "" {
 		t.Errorf("-got +want:\n%s", diff)
+	}
+}
+
+func TestJSONHasTheReleasedStateNames(t *testing.T) {
+	var got strings.Builder
+	if err := printDisks(&got, sampleDisks(), cli.JSON, time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(got.String(), `"state": "foreign data"`) {
+		t.Errorf("got:\n%s", &got)
 	}
 }
 

@@ -51,19 +51,20 @@ func NewDisks(open func() (*instance.Instance, error), gate GateOpener) *cobra.C
 		Long: `Shows the host's disks and partitions, the entries of discovery directories,
 and directory volumes. Without a running node it shows the disks alone.
 
-  system        contains the operating system
-  in use        mounted, or part of something else
-  foreign data  contains data but has no PersistentVolume; "holdfast disks wipe" erases it
-  free          blank; for a class's directory, its free space
-  offered       has a PersistentVolume that waits for a claim
-  bound         belongs to a claim
-  released      still contains the data of a deleted claim
-  trash         is a deleted directory volume, which "holdfast disks undelete" brings back,
-                or data that a restore has replaced, which "holdfast restore --undo" brings back
-  cleaning      is being wiped or deleted
-  failed        needs attention
-  vanished      was a volume, but its disk or directory is missing
-  ignored       is in a discovery directory, but is neither a disk nor a mount point`,
+  system    contains the operating system
+  in use    mounted, or part of something else
+  has data  contains data that no claim uses. The data stays until you erase it with
+            "holdfast disks wipe". In JSON and metrics, this state is "foreign data"
+  free      blank; for a class's directory, its free space
+  offered   has a PersistentVolume that waits for a claim
+  bound     belongs to a claim
+  released  still contains the data of a deleted claim
+  trash     is a deleted directory volume, which "holdfast disks undelete" brings back,
+            or data that a restore has replaced, which "holdfast restore --undo" brings back
+  cleaning  is being wiped or deleted
+  failed    needs attention
+  vanished  was a volume, but its disk or directory is missing
+  ignored   is in a discovery directory, but is neither a disk nor a mount point`,
 		Example: "  holdfast disks\n  holdfast disks -o wide   # with volumes, paths and last wipes\n  holdfast disks -o json\n" +
 			"  holdfast disks --selector '{minSize: 500Gi, rotational: false}'",
 		Args: cli.NoCommand,
@@ -81,7 +82,9 @@ and directory volumes. Without a running node it shows the disks alone.
 			if err != nil {
 				return err
 			}
-			measureUsage(cmd.Context(), rows)
+			for _, path := range measureUsage(cmd.Context(), rows) {
+				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Note: the usage of %q is unknown, because it did not respond within %s\n", path, pathTimeout)
+			}
 			return printDisks(cmd.OutOrStdout(), rows, format, time.Now())
 		},
 	}
@@ -96,7 +99,7 @@ func newDisksWipe(h *host) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wipe NAME",
 		Short: "Destroy the data on a disk or in a directory that no claim uses",
-		Long: `Destroys what "holdfast disks" shows as foreign data or trash, after confirmation. NAME is
+		Long: `Destroys what "holdfast disks" shows as "has data" or "trash", after confirmation. NAME is
 a name or a path from that table, or the [NAMESPACE/]NAME of the claim that had the data.
 A disk or directory that is mounted, part of the system, or used by a claim is rejected.
 
@@ -179,7 +182,7 @@ func (h *host) rows(ctx context.Context) ([]DiskRow, error) {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
 	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return h.inventory.Inspect(ctx, path).Identity })
-	return h.withReplaced(rows, in), ctx.Err()
+	return h.withReplaced(ctx, rows, in), ctx.Err()
 }
 
 func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {

@@ -24,11 +24,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
+
+const defaultSocket = "/run/holdfast-provisioner.sock"
 
 type options struct {
 	provisioner.Config
@@ -42,6 +46,7 @@ type options struct {
 // be passed through [goflags.Normalize].
 func New(name string) *cobra.Command {
 	o := &options{}
+	inPod := lifecycle.CommandInPod("", "")
 	cmd := &cobra.Command{
 		Use:   name[strings.LastIndex(name, " ")+1:],
 		Short: "Offer this node's disks as PersistentVolumes, and wipe them after use",
@@ -51,9 +56,14 @@ sig-storage-local-static-provisioner, and takes over its configuration and volum
 
 MY_NODE_NAME names the node and is required. Cleanup Jobs run JOB_CONTAINER_IMAGE
 in MY_NAMESPACE. The capacity of directory classes is owned by the pod MY_POD_NAME
-with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
-		Example: fmt.Sprintf(`  MY_NODE_NAME=node-1 %[1]s --kubeconfig admin.conf --config-dir ./config
-  %[1]s status   # every entry, and why it is not offered`, name),
+with MY_POD_UID, if both are set. The commands in events name that pod too. Long
+flags may be written with one dash.
+
+The commands status, wipe, undelete and takeover connect to the running provisioner.
+In a cluster, run them in the provisioner's pod on the node that has the disk. The
+program's name there is /local-provisioner.`,
+		Example: "  MY_NODE_NAME=node-1 " + name + " --kubeconfig admin.conf --config-dir ./config\n" +
+			"  " + inPod + " status   # every entry, and why it is not offered",
 		Args: cli.NoCommand,
 	}
 	f := cmd.Flags()
@@ -67,7 +77,7 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: KUBECONFIG, or else the pod's service account)")
 	f.Float32Var(&o.qps, "kube-api-qps", 100, "sustained requests per second to the API")
 	f.IntVar(&o.burst, "kube-api-burst", 500, "requests to the API in a burst")
-	cmd.PersistentFlags().StringVar(&o.control.Socket, "control-socket", "/run/holdfast-provisioner.sock", "socket for the status and wipe commands; empty for none")
+	cmd.PersistentFlags().StringVar(&o.control.Socket, "control-socket", defaultSocket, "socket for the status and wipe commands; empty for none")
 	printVersion := f.Bool("version", false, "print the version and exit")
 	logging := goflags.AddLogging(f)
 
@@ -81,6 +91,7 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 		o.JobImage = os.Getenv("JOB_CONTAINER_IMAGE")
 		o.PodName = os.Getenv("MY_POD_NAME")
 		o.PodUID = os.Getenv("MY_POD_UID")
+		o.Command = o.commandLine(name)
 		if err := o.validate(); err != nil {
 			return err
 		}
@@ -88,8 +99,19 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 		defer stop()
 		return o.run(ctx, logging.Logger(cmd.ErrOrStderr()))
 	}
-	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control), newUndelete(name, &o.control), newTakeover(name, &o.control), newCheck(name, cmd, o))
+	cmd.AddCommand(newStatus(inPod, &o.control), newWipe(inPod, &o.control), newUndelete(inPod, &o.control), newTakeover(inPod, &o.control), newCheck(name, cmd, o))
 	return cmd
+}
+
+// commandLine returns the words with which an operator sends a command to this process, which was invoked as name.
+func (o *options) commandLine(name string) string {
+	if name == lifecycle.ImageProgram {
+		name = lifecycle.CommandInPod(o.Namespace, o.PodName)
+	}
+	if o.control.Socket != defaultSocket {
+		name += " --control-socket=" + shellword.Quote(o.control.Socket)
+	}
+	return name
 }
 
 func (o *options) validate() error {

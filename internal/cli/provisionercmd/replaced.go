@@ -1,6 +1,7 @@
 package provisionercmd
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -16,17 +17,32 @@ import (
 
 // withReplaced adds the data that restores have replaced, and that no pool has. An error becomes a row, because
 // the table is needed most when files of the node are damaged.
-func (h *host) withReplaced(rows []DiskRow, in *instance.Instance) []DiskRow {
-	var list []claimdata.Replaced
-	gate, err := h.openGate(in)
-	if err == nil {
-		list, err = gate.ListReplaced()
-	}
+func (h *host) withReplaced(ctx context.Context, rows []DiskRow, in *instance.Instance) []DiskRow {
+	list, err := h.listReplaced(ctx, in)
 	if err != nil {
 		status := lifecycle.Status{State: lifecycle.StateFailed, Reason: "cannot list the data that restores have replaced: " + err.Error()}
 		return append(rows, DiskRow{Name: "trash", Status: status})
 	}
 	return append(rows, replacedRows(list, rows, in.Command(), time.Now())...)
+}
+
+func (h *host) listReplaced(ctx context.Context, in *instance.Instance) ([]claimdata.Replaced, error) {
+	type result struct {
+		list []claimdata.Replaced
+		err  error
+	}
+	r, responded := awaitFilesystem(ctx, func() result {
+		gate, err := h.openGate(in)
+		if err != nil {
+			return result{err: err}
+		}
+		list, err := gate.ListReplaced()
+		return result{list, err}
+	})
+	if !responded {
+		return nil, fmt.Errorf("a filesystem with such data did not respond within %s", pathTimeout)
+	}
+	return r.list, r.err
 }
 
 // replacedRows describes replaced data. others are the other rows, and command runs holdfast for the node.

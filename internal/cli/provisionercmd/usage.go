@@ -2,6 +2,7 @@ package provisionercmd
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,13 +14,32 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// measureTimeout limits the time spent on counting files, so that the table appears promptly.
-const measureTimeout = 1500 * time.Millisecond
+const (
+	// measureTimeout limits the time spent on counting files, so that the table appears promptly.
+	measureTimeout = 1500 * time.Millisecond
+	// pathTimeout limits the wait for a filesystem that does not respond, such as the share of a dead server.
+	pathTimeout = 5 * time.Second
+)
+
+// awaitFilesystem returns the result of read, or false if read has not returned within pathTimeout. A system call
+// on a hung filesystem cannot be cancelled, so the goroutine then remains until the command exits.
+func awaitFilesystem[T any](ctx context.Context, read func() T) (result T, responded bool) {
+	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
+	defer cancel()
+	done := make(chan T, 1)
+	go func() { done <- read() }()
+	select {
+	case result = <-done:
+		return result, true
+	case <-ctx.Done():
+		return result, false
+	}
+}
 
 // measureUsage sets Used for the volumes whose usage the provisioner does not know. A device has a
-// known usage only while it is mounted.
-func measureUsage(ctx context.Context, rows []DiskRow) {
-	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+// known usage only while it is mounted. It returns the paths of the volumes that did not respond, sorted.
+func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
+	counting, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	mountPoints := map[uint64]string{}
 	mounts, _ := diskprobe.Mounts() // without them, devices show no usage
@@ -27,24 +47,41 @@ func measureUsage(ctx context.Context, rows []DiskRow) {
 		mountPoints[unix.Mkdev(uint32(m.Major), uint32(m.Minor))] = m.Mountpoint
 	}
 
+	var mu sync.Mutex // guards unresponsive
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	for i := range rows {
-		switch r := &rows[i]; {
-		case r.Used > 0 || !r.hasData():
+	for i, row := range rows {
+		if row.Used > 0 || !row.hasData() {
 			continue
-		case r.Identity.Kind == diskprobe.Block:
-			r.Used = filesystemUsage(mountPoints[r.Identity.Device])
-		case r.Identity.Kind == diskprobe.Filesystem && r.Identity.Root == "/":
-			r.Used = filesystemUsage(r.Path)
-		default:
-			wg.Go(func() {
-				usage, _ := diskusage.Measure(ctx, r.Path, diskusage.Options{Workers: 2}) // after an error it is a lower bound
-				r.Used = int64(usage.Bytes)
-				r.UsedAtLeast = ctx.Err() != nil
-			})
 		}
+		wg.Go(func() {
+			measured, responded := awaitFilesystem(ctx, func() DiskRow { return row.withUsage(counting, mountPoints) })
+			if responded {
+				rows[i] = measured
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			unresponsive = append(unresponsive, row.Path)
+		})
 	}
+	wg.Wait()
+	slices.Sort(unresponsive)
+	return unresponsive
+}
+
+// withUsage returns r with its usage. mountPoints has the mount point of each device.
+func (r DiskRow) withUsage(ctx context.Context, mountPoints map[uint64]string) DiskRow {
+	switch {
+	case r.Identity.Kind == diskprobe.Block:
+		r.Used = filesystemUsage(mountPoints[r.Identity.Device])
+	case r.Identity.Kind == diskprobe.Filesystem && r.Identity.Root == "/":
+		r.Used = filesystemUsage(r.Path)
+	default:
+		usage, _ := diskusage.Measure(ctx, r.Path, diskusage.Options{Workers: 2}) // after an error it is a lower bound
+		r.Used = int64(usage.Bytes)
+		r.UsedAtLeast = ctx.Err() != nil
+	}
+	return r
 }
 
 // hasData reports whether a row is replaced data, or a volume of the provisioner that is present and was used.

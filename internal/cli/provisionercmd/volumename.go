@@ -43,7 +43,7 @@ func findDisk(rows []DiskRow, name string) (DiskRow, error) {
 	// A claim may have a volume in use and others in the trash, and a guess could erase the wrong one.
 	var choices []string
 	for _, r := range found {
-		choices = append(choices, fmt.Sprintf("%q (%s)", r.Path, cmp.Or(r.Reason, string(r.State))))
+		choices = append(choices, fmt.Sprintf("%q (%s)", r.Path, cmp.Or(r.Reason, r.State.String())))
 	}
 	return DiskRow{}, fmt.Errorf("%q names several volumes, %s: name it by its path", name, strings.Join(choices, " and "))
 }

@@ -185,6 +185,6 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 
 // newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.
 func newDiskRemedy(v *Volume) string {
-	return fmt.Sprintf(`delete the claim and that PersistentVolume, run "holdfast disks wipe %s" if "holdfast disks" lists the new disk `+
-		`as foreign data, and then run "holdfast restore --claim %s BACKUP"`, shellword.Quote(v.Path), v.Claim)
+	return fmt.Sprintf(`delete the claim and that PersistentVolume, run "holdfast disks wipe %s" if "holdfast disks" says that the new disk `+
+		`has data, and then run "holdfast restore --claim %s BACKUP"`, shellword.Quote(v.Path), v.Claim)
 }

@@ -141,7 +141,8 @@ func (c Client) do(ctx context.Context, method, target string) ([]byte, error) {
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("reach the provisioner (run this as root where it runs, such as with kubectl exec): %w", err)
+		return nil, fmt.Errorf(`reach the provisioner (in a cluster, run the command in the provisioner's pod on the node: "%s COMMAND"): %w`,
+			lifecycle.CommandInPod("", ""), err)
 	}
 	defer resp.Body.Close()
 

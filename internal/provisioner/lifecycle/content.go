@@ -36,10 +36,13 @@ func byContent(f Facts) Step {
 // only if the data may be a claim's.
 func held(f Facts, why string) Step {
 	step := rest(StateHeld, ReasonNotOffered, "%s", why)
+	if !f.Node.Standalone {
+		step.Hint = f.Node.wipeHint(f.Path) // The reader of an event is not on the node.
+	}
 	if r := f.Record; r.dirty() || f.Lookalike != "" {
 		step.Code = health.VolumeHeld
 		if r.Recoverable() {
-			step.Hint = f.Node.HeldHint(r.Tenant())
+			step.Hint = f.Node.HeldHint(r.Tenant(), f.Path)
 		}
 	}
 	return step

@@ -226,7 +226,7 @@ func factsOf(words string) Facts {
 }
 
 func TestDecide(t *testing.T) {
-	const held = "rest foreign data VolumeNotOffered"
+	const held = "rest has data VolumeNotOffered"
 	for facts, want := range map[string]string{
 		"":                     "create offered",
 		"Wipe":                 "clean cleaning",
@@ -282,7 +282,7 @@ func TestDecide(t *testing.T) {
 		"released pod-dir":    "rest released VolumeInUse",
 		"released unchecked":  "rest released",
 		"released pool":       "rest failed VolumeFailedDelete",
-		"released was-shared": "rest foreign data VolumePreserved",
+		"released was-shared": "rest has data VolumePreserved",
 		"wiping pod":          "rest in use VolumeInUse",
 
 		"clean written":         held,
@@ -322,7 +322,7 @@ func TestDecide(t *testing.T) {
 		"bound offered pods-visible just-bound ext4 pod-dir": "rest bound",
 		"bound offered pods-visible ext4":                    "rest bound",
 		"bound offered just-bound ext4":                      "rest bound",
-		"released offered pods-visible mounted":              "rest foreign data VolumePreserved Retain",
+		"released offered pods-visible mounted":              "rest has data VolumePreserved Retain",
 		"released offered pods-visible mounted requested":    "clean cleaning",
 
 		"available offered class-retains":          "rest offered  Retain",

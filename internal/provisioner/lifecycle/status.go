@@ -30,6 +30,15 @@ const (
 	StateTrash    State = "trash" // a deleted directory volume that can be undeleted
 )
 
+// String returns the name of a state in tables and messages. JSON and metrics have its value, which for
+// StateHeld would mislead a reader, because the data is usually the owner's.
+func (s State) String() string {
+	if s == StateHeld {
+		return "has data"
+	}
+	return string(s)
+}
+
 // Reasons of events. The first four are upstream's.
 const (
 	ReasonDelete            = "VolumeDelete"

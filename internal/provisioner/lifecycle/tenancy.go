@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
@@ -34,6 +36,29 @@ type Node struct {
 	ID string
 	// New indicates that the node never ran Holdfast 0.2.0, whose PVs have no [localpv.AnnNodeID].
 	New bool
+	// Command is the command line that runs a command of this provisioner in a cluster. It may be empty.
+	Command string
+}
+
+// ImageProgram is the provisioner's path in its container image.
+const ImageProgram = "/local-provisioner"
+
+// CommandInPod returns the command line that runs the provisioner in its pod. If the pod is not known, it has a
+// placeholder for the name.
+func CommandInPod(namespace, pod string) string {
+	target := cmp.Or(pod, "POD")
+	if namespace != "" {
+		target = "-n " + namespace + " " + target
+	}
+	return "kubectl exec -it " + target + " -- " + ImageProgram
+}
+
+// VolumeCommand returns the words with which the operator's commands for volumes begin.
+func (n Node) VolumeCommand() string {
+	if n.Standalone {
+		return "holdfast disks"
+	}
+	return cmp.Or(n.Command, CommandInPod("", ""))
 }
 
 // Foreign reports whether pv was created by another standalone node.
@@ -75,22 +100,31 @@ func (n Node) Entitles(claim *v1.PersistentVolumeClaim, t Tenant) bool {
 // RecoveryHint says how a claim gets the data of t.
 func (n Node) RecoveryHint(t Tenant) string {
 	if n.Standalone && t.Owns() {
-		return fmt.Sprintf("to get the data back, create the claim %s again; a wipe erases it", t.Claim)
+		return fmt.Sprintf("to get the data back, create the claim %s again", t.Claim)
 	}
-	return fmt.Sprintf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s; a wipe erases it", t.Claim, AnnRecover, t.Volume)
+	return fmt.Sprintf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s", t.Claim, AnnRecover, t.Volume)
 }
 
 // replaceClaim says what to do about a bound claim, which cannot change its volume.
 const replaceClaim = "if the claim exists with another volume, first delete it and its pods, which erases that volume unless its reclaim policy is Retain"
 
-// HeldHint is the remedy for the data of t while it has no PV. Another claim of the same name may have
+// HeldHint is the remedy for the data of t, which is at path and has no PV. Another claim of the same name may have
 // been bound since.
-func (n Node) HeldHint(t Tenant) string {
+func (n Node) HeldHint(t Tenant, path string) string {
 	if n.Standalone && t.Owns() {
-		return fmt.Sprintf("to get the data back, create the claim %s again (%s); or create another claim in its namespace with the annotation %s=%s; a wipe erases the data",
-			t.Claim, replaceClaim, AnnRecover, t.Volume)
+		return fmt.Sprintf("to get the data back, create the claim %s again (%s); or create another claim in its namespace with the annotation %s=%s; or, %s",
+			t.Claim, replaceClaim, AnnRecover, t.Volume, n.wipeHint(path))
 	}
-	return fmt.Sprintf("to get the data of claim %s back, %s; a wipe erases the data", t.Claim, annotatedClaim(t))
+	return fmt.Sprintf("to get the data of claim %s back, %s; or, %s", t.Claim, annotatedClaim(t), n.wipeHint(path))
+}
+
+// wipeHint says how to erase the volume at path. On a standalone node it has no command, because a command in a
+// remedy of "holdfast status" must be safe to run without a decision.
+func (n Node) wipeHint(path string) string {
+	if n.Standalone {
+		return "if you no longer need the data, wipe the volume"
+	}
+	return fmt.Sprintf(`to erase the data, run "%s wipe %s"`, n.VolumeCommand(), shellword.Quote(path))
 }
 
 // RetainedHint says how a claim gets the data of t, which pv retains after its release.
@@ -225,7 +259,7 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 // OldNodeNameError returns the error for a volume whose PV was created under an earlier name of the node.
 func OldNodeNameError(pv *v1.PersistentVolume) error {
 	return fmt.Errorf("its PersistentVolume %s was created for another node name, and may have a claim's data; "+
-		`recreate the PersistentVolume for this node: see "Renamed nodes" in the provisioner's manual`, pv.Name)
+		`recreate the PersistentVolume for this node: see "Renamed nodes" in docs/reference/provisioner.md`, pv.Name)
 }
 
 // isNewerThan reports whether pv, the record's own PV, is in a state that the record has already

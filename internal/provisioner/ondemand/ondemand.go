@@ -57,6 +57,8 @@ type Config struct {
 	// PodName and PodUID identify the pod in Namespace that runs this provisioner. It owns the
 	// CSIStorageCapacity objects, so that they are deleted with it. Default: the Node owns them.
 	PodName, PodUID string
+	// Command is optional; see [lifecycle.Node].
+	Command string
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use.
 	PodsDir string
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
@@ -121,7 +123,7 @@ type request struct {
 // New returns a Provisioner without classes.
 func New(cfg Config) (*Provisioner, error) {
 	changed := notify.NewSignal()
-	tenancy := lifecycle.Node{Standalone: cfg.SingleNode, ID: cfg.Pools.ID, New: cfg.Pools.New}
+	tenancy := lifecycle.Node{Standalone: cfg.SingleNode, ID: cfg.Pools.ID, New: cfg.Pools.New, Command: cfg.Command}
 	cfg.Pools.ID = cmp.Or(cfg.Pools.ID, cfg.NodeName)
 	p := &Provisioner{
 		cfg:        cfg,

@@ -35,7 +35,7 @@ import (
 )
 
 // TestCluster runs provisioners against the real API server, volume controller and
-// scheduler, with no more permissions than docs/cluster/provisioner.md lists.
+// scheduler, with no more permissions than the chart grants.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "controlplane")
 	cp := controlplane.Start(t, controlplane.Config{})

@@ -99,7 +99,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
 		status.Owner = v.dir.Claim
 		status.Code = health.VolumeHeld
-		status.Hint = node.HeldHint(tenant(v.dirName, v.dir.Record))
+		status.Hint = node.HeldHint(tenant(v.dirName, v.dir.Record), status.Path)
 	case status.State == lifecycle.StateReleased && v.dir != nil && retained(v.pv):
 		status.Hint = node.RetainedHint(v.pv, tenant(v.dirName, v.dir.Record)) + "; to delete the data, set the reclaim policy to Delete"
 	case status.State == lifecycle.StateBound && v.dir != nil && v.dir.Limit != "" && !v.dir.Enforced:
@@ -122,7 +122,7 @@ func (v *volume) isDamaged(s step, err error) bool {
 // that gives the claim its newest data comes first.
 func (v *volume) vanishedHint(node lifecycle.Node) string {
 	unbind := node.UnbindHint(v.pv)
-	undelete := fmt.Sprintf(`run "%s undelete %s"`, commandPrefix(node), v.name)
+	undelete := fmt.Sprintf(`run "%s undelete %s"`, node.VolumeCommand(), v.name)
 	if v.successor != "" {
 		unbind += ": the claim then gets its newer data, volume " + v.successor
 	}
@@ -176,14 +176,6 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	}
 }
 
-// commandPrefix returns the words with which the operator's commands for volumes begin.
-func commandPrefix(node lifecycle.Node) string {
-	if node.Standalone {
-		return "holdfast disks"
-	}
-	return "holdfast provisioner"
-}
-
 func describeLimit(dir *dirpool.Volume) string {
 	if !dir.Enforced {
 		return "no quota enforces its size"
@@ -203,7 +195,7 @@ func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 			State:  lifecycle.StateFailed,
 			Reason: held.Cause,
 			Code:   health.PoolHeld,
-			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, commandPrefix(node)+" takeover"),
+			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, node.VolumeCommand()+" takeover"),
 		}
 	}
 	if p.err != nil {

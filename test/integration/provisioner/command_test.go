@@ -79,7 +79,8 @@ func testCommand(t *testing.T, c *Cluster) {
 		t.Errorf("the socket: %v, %v", info, err)
 	}
 
-	run("", "foreign data", "status", "-o", "wide")
+	run("", "has data", "status", "-o", "wide")
+	run("", `"foreign data"`, "status", "-o", "json")
 	run("y\n", "nothing was wiped", "wipe", n.HostPath("a"))
 	wantSecret(t, n.Path("a"), true)
 	run("yes\n", `" is wiped`, "wipe", n.HostPath("a"))

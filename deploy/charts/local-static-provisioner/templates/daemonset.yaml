@@ -54,9 +54,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: JOB_CONTAINER_IMAGE
               value: {{ $image | quote }}
-            {{- if .Values.directoryClasses }}
             - name: MY_POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- if .Values.directoryClasses }}
             - name: MY_POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             {{- end }}
