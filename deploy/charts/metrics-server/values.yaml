@@ -1,5 +1,5 @@
 # The names and defaults are those of upstream's chart, metrics-server, except where
-# a comment says otherwise. docs/cluster/metrics-server.md explains the flags.
+# a comment says otherwise. docs/reference/metrics-server.md explains the flags.
 
 # "make images" builds this image.
 image:
@@ -16,6 +16,11 @@ defaultArgs:
   - --kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname
   - --kubelet-use-node-status-port
   - --metric-resolution=15s
+
+# Holdfast only. For kubelets with self-signed certificates: the name of your
+# PersistentVolumeClaim, in which the server stores the key that each kubelet presents
+# first. Pods on different nodes need a claim with ReadWriteMany.
+kubeletPinClaim: ""
 
 # Holdfast only. Retains the last hour of usage, for peaks, sparklines and the time
 # until a volume is full. Each replica needs 1 to 3 KB more a container.

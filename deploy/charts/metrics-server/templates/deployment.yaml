@@ -6,6 +6,14 @@
 {{- $secret := include "metrics.tlsSecret" . }}
 {{- $peerPort := int .Values.peerPort }}
 {{- if eq $peerPort (int .Values.containerPort) }}{{ $peerPort = add1 $peerPort }}{{ end }}
+{{- $podSecurityContext := deepCopy (.Values.podSecurityContext | default dict) }}
+{{- if .Values.kubeletPinClaim }}
+{{- if has "--kubelet-insecure-tls" (concat (.Values.defaultArgs | default list) (.Values.args | default list)) }}
+{{- fail "kubeletPinClaim: pins verify the kubelets, so remove --kubelet-insecure-tls from args" }}
+{{- end }}
+{{- /* The server does not run as root, and a new volume belongs to root. */}}
+{{- if not (hasKey $podSecurityContext "fsGroup") }}{{ $_ := set $podSecurityContext "fsGroup" 1000 }}{{ end }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -28,7 +36,7 @@ spec:
     spec:
       serviceAccountName: {{ include "metrics.serviceAccount" . }}
       nodeSelector: {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toYaml | nindent 8 }}
-      {{- include "metrics.fields" (dict "hostNetwork" .Values.hostNetwork.enabled "securityContext" .Values.podSecurityContext) | nindent 6 }}
+      {{- include "metrics.fields" (dict "hostNetwork" .Values.hostNetwork.enabled "securityContext" $podSecurityContext) | nindent 6 }}
       {{- include "metrics.fields" (pick .Values "priorityClassName" "schedulerName" "affinity" "tolerations" "topologySpreadConstraints" "dnsConfig" "imagePullSecrets") | nindent 6 }}
       containers:
         - name: metrics-server
@@ -48,6 +56,9 @@ spec:
             - --peer-lease={{ include "metrics.namespace" . }}/{{ $name }}
             - --peer-address=$(POD_IP)
             - --peer-port={{ $peerPort }}
+            {{- end }}
+            {{- if .Values.kubeletPinClaim }}
+            - --kubelet-pin-dir=/var/lib/kubelet-pins
             {{- end }}
             {{- if (.Values.history).enabled }}
             - --history
@@ -71,6 +82,9 @@ spec:
             {{- if $secret }}
             - {name: certs, mountPath: /etc/metrics-server/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.kubeletPinClaim }}
+            - {name: kubelet-pins, mountPath: /var/lib/kubelet-pins}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: tmp
@@ -79,5 +93,10 @@ spec:
         - name: certs
           secret:
             secretName: {{ . }}
+        {{- end }}
+        {{- with .Values.kubeletPinClaim }}
+        - name: kubelet-pins
+          persistentVolumeClaim:
+            claimName: {{ quote . }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
