@@ -180,6 +180,8 @@ func TestValues(t *testing.T) {
 		{chart: disks, set: "privileged=false,directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=Image", wantErr: "needs privileged"},
 		{chart: disks, set: class + "volumeMode=block", wantErr: "must be one of 'Filesystem', 'Block'"},
 		{chart: disks, set: class + "cleanTimeout=2days", wantErr: "/classes/0/cleanTimeout"},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].quota=image", wantErr: "/directoryClasses/0/quota"},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].trashPeriod=0", wantErr: "/directoryClasses/0/trashPeriod"},
 		{chart: disks, set: "livenessProbe=null", want: "port: metrics"},
 		{chart: disks, set: "enableWindows=true", wantErr: "Linux only"},
 		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
@@ -190,6 +192,10 @@ func TestValues(t *testing.T) {
 		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},
 		{chart: metricsServer, set: "addonResizer.enabled=false,rbac.pspEnabled=false", want: "insecureSkipTLSVerify: true"},
 		{chart: metricsServer, set: "containerPort=10251,replicas=2", want: "--peer-port=10252"},
+		{chart: metricsServer, set: "kubeletPinClaim=pins", want: "fsGroup: 1000"},
+		{chart: metricsServer, set: "kubeletPinClaim=pins,podSecurityContext.fsGroup=7", want: "fsGroup: 7"},
+		{chart: metricsServer, set: "kubeletPinClaim=pins,podSecurityContext=null,securityContext=null", want: "claimName: \"pins\""},
+		{chart: metricsServer, set: "kubeletPinClaim=pins,args={--kubelet-insecure-tls}", wantErr: "remove --kubelet-insecure-tls"},
 		{chart: metricsServer, set: "apiService.caBundle=PEM", want: "caBundle: UEVN"},
 		{chart: metricsServer, set: "tls.type=helm,tls.helm.lookup=false", want: "tls.key: "},
 		{chart: metricsServer, set: "tls.type=cert-manager", want: "selfSigned: {}"},
@@ -263,18 +269,20 @@ func permissions(t *testing.T, manifest string) sets.Set[string] {
 	return granted
 }
 
-// TestRBAC checks that the roles are upstream's plus exactly the table in docs/cluster/install.md, and that
+// TestRBAC checks that the roles are upstream's plus exactly the table in docs/reference/addons.md, and that
 // base and chart agree.
 func TestRBAC(t *testing.T) {
 	testenv.Need(t, "helm", "kubectl")
-	page, err := os.ReadFile("../../../docs/cluster/install.md")
+	page, err := os.ReadFile("../../../docs/reference/addons.md")
 	testkit.Must(t, err)
 	for _, s := range systems {
 		t.Run(s.base, func(t *testing.T) {
 			want := permissions(t, testdata(t, "upstream/"+s.base+".yaml", "${DISKS}", "/mnt"))
-			for _, row := range regexp.MustCompile(`(?m)^\| `+s.base+" \\| `(\\S+)` \\| ([a-z, ]+) \\|").FindAllStringSubmatch(string(page), -1) {
-				for verb := range strings.SplitSeq(row[2], ", ") {
-					want.Insert(row[1] + " " + verb)
+			for _, row := range regexp.MustCompile(`(?m)^\| `+s.base+" \\| `([^|]+)` \\| ([a-z, ]+) \\|").FindAllStringSubmatch(string(page), -1) {
+				for resource := range strings.SplitSeq(row[1], "`, `") {
+					for verb := range strings.SplitSeq(row[2], ", ") {
+						want.Insert(resource + " " + verb)
+					}
 				}
 			}
 			if diff := cmp.Diff(want, permissions(t, render(t, s.everything()+" --set=rbac.extraRules=null"))); diff != "" {

@@ -102,6 +102,31 @@ func TestOperator(t *testing.T) {
 		}
 	})
 
+	step("pin the kubelets' keys", func() {
+		pins := t.TempDir()
+		o.createVolume(localVolume("pins", "", o.Name, pins, "operator"), v1.VolumeAvailable)
+		o.shell(o.commands("metrics-server.md", "Self-signed kubelets"))
+		pin, err := os.ReadFile(filepath.Join(pins, o.Name))
+		testkit.Must(t, err)
+		o.want(string(pin), `"key": ?"sha256:`)
+	})
+
+	step("wipe a disk that has data", func() {
+		d.mount(t, "mounts/used")
+		testkit.WriteFile(t, d.path("mounts/used/file"), "old")
+		const status = "kubectl exec daemonset/local-static-provisioner -- /local-provisioner status"
+		o.prints(status, `mounts/used .* has data`)
+		command := regexp.MustCompile(`run "(.*mounts/used)"`).FindStringSubmatch(o.run(status))
+		if command == nil {
+			t.Fatalf("no command in:\n%s", o.run(status))
+		}
+		o.want(o.shell("echo yes | "+command[1]), "is wiped")
+		o.prints(status, `mounts/used .* offered`)
+		testkit.Must(t, unix.Unmount(d.path("mounts/used"), unix.MNT_DETACH))
+		testkit.Must(t, os.Remove(d.path("mounts/used")))
+		o.gone(volumesPath + o.upstreamVolume(d, "mounts/used").Name)
+	})
+
 	step("replace a disk", func() {
 		testkit.Must(t, unix.Unmount(d.path("mounts/old"), unix.MNT_DETACH))
 		o.prints("kubectl events --for=pvc/data-db-0", "VolumeVanished")

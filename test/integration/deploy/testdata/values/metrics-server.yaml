@@ -11,7 +11,8 @@ tolerations: [{key: set-toleration, operator: Exists}]
 resources: {limits: {memory: 321Mi}}
 securityContext: {runAsGroup: 4001}
 image: {repository: set-image, tag: set-tag, pullPolicy: Never}
-args: [--kubelet-insecure-tls]
+args: [--kubelet-request-timeout=9s]
+kubeletPinClaim: set-pin-claim
 defaultArgs: [--metric-resolution=41s]
 replicas: 4002
 history: {enabled: true}
