@@ -222,6 +222,7 @@ metadata: {name: app%d}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Mi}}}
 `
 
+// Without the annotation, only one replica of a Deployment with a claim would start.
 const appManifest = `---
 apiVersion: v1
 kind: Service
@@ -230,7 +231,7 @@ spec: {selector: {app: app%[1]d}, ports: [{port: 8080}]}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: app%[1]d}
+metadata: {name: app%[1]d, annotations: {holdfast.dev/shares-data: "true"}}
 spec:
   replicas: %[2]d
   selector: {matchLabels: {app: app%[1]d}}
