@@ -170,7 +170,7 @@ func TestAdmit(t *testing.T) {
 			pod: func(p *v1.Pod) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "net/core/somaxconn", Value: "1"}}}
 			},
-			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
+			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "net.core.somaxconn" not allowlisted: add it to the kubelet's setting allowedUnsafeSysctls`},
 		},
 		"sysctl that the node allows": {
 			pod: func(p *v1.Pod) {

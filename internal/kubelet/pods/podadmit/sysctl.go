@@ -46,7 +46,7 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 		namespace, _, _ := sysctl.GetNamespace(name)
 		switch {
 		case !listed(safe, name) && !listed(n.UnsafeSysctls, name):
-			why = "not allowlisted"
+			why = "not allowlisted: add it to the kubelet's setting allowedUnsafeSysctls"
 		case sharedWithHost[namespace]:
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)
 		}
