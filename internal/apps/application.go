@@ -68,7 +68,8 @@ const (
 	following
 	// stopping leaves the objects alone while a command deletes the workloads.
 	stopping
-	// reviving creates the workloads of a paused application again after a stop, and then leads to confirming.
+	// reviving creates the workloads of a paused application again after a stop, apart from
+	// [revision.Record.StoppedWorkloads], and then leads to confirming.
 	reviving
 )
 

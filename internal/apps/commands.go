@@ -75,7 +75,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 	var p plan
 	var others []manifest.Document
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
-		good, err := a.Target(number, c.facts(a))
+		good, err := a.Target(name, number, c.facts(a))
 		if err == nil {
 			good, err = good.Parsed(c.cfg.Parser)
 		}

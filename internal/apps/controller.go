@@ -38,6 +38,9 @@ import (
 // The backoff of rounds and checks that must be repeated.
 const minBackoff, maxBackoff = 250 * time.Millisecond, 10 * time.Second
 
+// storeFile is the name of the file with the records, in Config.StateDir.
+const storeFile = "applications.json"
+
 // objectApplier keeps the API at the desired documents. [applier.Applier] describes the methods.
 type objectApplier interface {
 	Update(applier.Desired)
@@ -163,7 +166,7 @@ func New(cfg Config) *Controller {
 		wake:    notify.NewSignal(),
 		calls:   make(chan func(context.Context)),
 		apps:    map[string]*application{},
-		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, "applications.json")},
+		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
 	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}

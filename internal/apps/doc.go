@@ -25,7 +25,7 @@
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
-//	commands.go     the owner's commands, with suspend.go, update.go and restart.go
+//	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
 //

@@ -3,7 +3,10 @@ package apps
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -11,7 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -24,9 +29,18 @@ type Prediction struct {
 	Blocked []manifest.Key
 }
 
+// SavedRecords returns the records that a Controller has saved in its [Config.StateDir], by application.
+func SavedRecords(stateDir string, parser *manifest.Parser) (map[string]*revision.Record, error) {
+	records, err := (&revision.Store{Path: filepath.Join(stateDir, storeFile)}).Load(parser)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return records, err
+}
+
 // Predict runs the checks that the node would run if desired replaced applied. It changes nothing, pulls no
 // image and renders no chart. others are applied documents that stay as they are.
-func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, others []manifest.Document) ([]Prediction, error) {
+func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
 	all := slices.Concat(desired, others)
 	in := newInput(manifestdir.Set{Documents: all}, true)
 	released := cluster.ReleasedPorts(rollout.Edit{Before: applied, After: desired})
@@ -53,7 +67,7 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 			predictions = append(predictions, rejected...)
 		}
 
-		problems, err := predictHold(ctx, cluster, app.Name, edit)
+		problems, err := predictHold(ctx, cluster, dataEdit(app, records[app.Name], edit))
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
@@ -72,17 +86,33 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 	return predictions, nil
 }
 
+// dataEdit adds to an edit what the node knows from the application's record, which may be nil.
+func dataEdit(app grouping.Application, record *revision.Record, edit rollout.Edit) datacheck.Edit {
+	e := datacheck.Edit{Edit: edit, Application: app.Name}
+	if record == nil {
+		return e
+	}
+	// The digests of charts need the node's Secrets, so only the documents are compared.
+	e.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
+		return record.WasGood(&revision.Revision{Documents: app.Documents, Charts: r.Charts})
+	})
+	e.HasFailed = record.Phase == revision.Failed
+	e.NeverWorked = e.HasFailed && record.Fallback == nil
+	e.LeftBehind = record.Active.LeftBehind
+	return e
+}
+
 // predictHold returns why the node would hold an edit, apart from its ports.
-func predictHold(ctx context.Context, cluster *rollout.Cluster, application string, edit rollout.Edit) ([]manifest.Problem, error) {
+func predictHold(ctx context.Context, cluster *rollout.Cluster, edit datacheck.Edit) ([]manifest.Problem, error) {
 	if len(edit.Before) == 0 {
 		return nil, nil
 	}
-	findings, err := cluster.Check(ctx, edit)
+	findings, err := cluster.Check(ctx, edit.Edit)
 	if err != nil {
 		return nil, err
 	}
 	checker := datacheck.Checker{Cluster: cluster}
-	data, err := checker.Check(ctx, datacheck.Edit{Edit: edit, Application: application})
+	data, err := checker.Check(ctx, edit)
 	return slices.Concat(data.Problems, findings.All()), err
 }
 

@@ -53,7 +53,7 @@ func desiredObjects(apps []*application, in *input) applier.Desired {
 			desired.Documents = append(desired.Documents, d)
 			active[d.Key] = d
 			// What kubectl has changed in the other objects of a paused application stays.
-			if a.isFrozen() || (a.activity == reviving && !rollout.IsWorkload(d.Key)) {
+			if a.isFrozen() || (a.activity == reviving && !a.revives(d.Key)) {
 				desired.Frozen.Insert(d.Key)
 			}
 		}
@@ -134,6 +134,7 @@ func desiredReleases(apps []*application) map[string]helmchart.Goal {
 				Adopted:   a.Active.Adopted,
 				Rejected:  a.Rejected(release),
 				Frozen:    a.isFrozen() || immutable,
+				Stopped:   a.StoppedWorkloads,
 				Immutable: immutable,
 				Watched:   a.Fallback != nil,
 			}

@@ -77,6 +77,9 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		for _, d := range a.documents() {
 			if owner := apps[in.owners[d.Key]]; owner != nil && owner != a {
 				owner.receive(d, a)
+				if isRunner := rollout.IsWorkload(d.Key) || helmchart.IsChart(d); isRunner && left[name] != nil {
+					owner.Merge(name, a.Record, time.Now())
+				}
 			}
 		}
 	}

@@ -242,3 +242,25 @@ func TestRollbackNamesChangedSharedObject(t *testing.T) {
 		t.Errorf("got %q, want the owner of the ConfigMap", got)
 	}
 }
+
+func TestRollbackAfterMerge(t *testing.T) {
+	const merged = "infra/a=Deployment/caddy@v2 infra/b=Deployment/dns@v2"
+	for edited, want := range map[string]string{"caddy dns": "the last change was one of application dns", "dns caddy": ""} {
+		c := running(t, "caddy=Deployment/caddy@v1 dns=Deployment/dns@v1")
+		for i, name := range strings.Fields(edited) {
+			follow(c, inputOf(t, "caddy=Deployment/caddy@v2 dns=Deployment/dns@v2"), name)
+			c.apps[name].Active.Time = time.Unix(int64(i), 0)
+			c.apps[name].Accept()
+		}
+		follow(c, inputOf(t, merged))
+
+		infra := c.apps["infra"]
+		if merges := infra.view(c.facts(infra)).Merges; len(merges) != 1 || merges[0].Application != "dns" {
+			t.Errorf("got the merges %v, want that of dns", merges)
+		}
+		_, err := infra.Target("infra", 0, c.facts(infra))
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("after edits of %s: got %v, want %q", edited, err, want)
+		}
+	}
+}

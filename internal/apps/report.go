@@ -121,6 +121,8 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	switch {
 	case f.Invalid && edited:
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
+	case a.Mode == revision.Paused && a.Change(f) == revision.Edited && len(a.StoppedWorkloads) > 0:
+		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), fmt.Sprintf(`run "holdfast start %s"`, shellword.Quote(a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
 		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf(`run "holdfast resume %s"`, shellword.Quote(a.name)))
 	}
@@ -220,7 +222,7 @@ func (a *application) rolledBackProblem() health.Problem {
 
 // failureProblem returns an error for a failure, which is nil for a rollback that the owner has requested.
 func (a *application) failureProblem(code health.Code, what string, f *rollout.Failure) health.Problem {
-	f = cmp.Or(f, &rollout.Failure{Message: `requested with "holdfast rollback"`})
+	f = cmp.Or(f, &rollout.Failure{Message: "you have requested that"})
 	at := a.placeOf(f.Object)
 	p := at.Problem("", "", what+": "+f.Message, "")
 	p.Code = code
@@ -331,6 +333,12 @@ func (a *application) view(f revision.Facts) control.Application {
 			entry.Commit = a.Active.Commit
 		}
 		view.History = append(view.History, entry)
+	}
+	for _, m := range a.Merges {
+		view.Merges = append(view.Merges, control.Merge{Application: m.Application, Time: m.Time})
+	}
+	if state == revision.Paused {
+		view.StoppedWorkloads, view.StoppedServices = a.stoppedObjects()
 	}
 	view.Outdated = a.outdatedConfig()
 	describeObjects(&view, a.objects)

@@ -28,7 +28,7 @@ func TestPlaceOfARequestedRollback(t *testing.T) {
 
 			problems := a.rolloutProblems(c.facts(a))
 			got := appstatus.Of(&control.Report{Problems: problems}, a.view(c.facts(a))).Problems
-			want := tc.want + `: the edit was rolled back: requested with "holdfast rollback"`
+			want := tc.want + `: the edit was rolled back: you have requested that`
 			if len(got) != 1 || got[0].Summary() != want {
 				t.Errorf("got %v, want %s", got, want)
 			}

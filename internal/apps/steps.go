@@ -45,7 +45,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	}
 
 	if a.activity == reviving {
-		return c.revive(a, snapshot)
+		return c.revive(ctx, a, snapshot)
 	}
 	if a.isSuspended() {
 		return nil

@@ -19,6 +19,8 @@ var errStartedAgain = errors.New("another command has started it again")
 
 // A stopAttempt deletes the workloads of an application in the background.
 type stopAttempt struct {
+	// only is the one workload to delete, or zero for all.
+	only   manifest.Key
 	cancel context.CancelCauseFunc
 	// ended is closed once err is set.
 	ended chan struct{}
@@ -29,15 +31,23 @@ type stopAttempt struct {
 // kind, and would erase the claims of some StatefulSets. The stop goes on if ctx ends. If a deletion fails, the
 // application is paused. After a crash it is as it was before.
 func (c *Controller) Stop(ctx context.Context, name string) error {
+	return c.stop(ctx, name, func(*application) (manifest.Key, error) { return manifest.Key{}, nil })
+}
+
+// stop is Stop for the workload that choose returns, or for all if that is zero.
+func (c *Controller) stop(ctx context.Context, name string, choose func(*application) (manifest.Key, error)) error {
 	var attempt *stopAttempt
 	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
-		if a.stop == nil {
-			if err := c.beginStop(ctx, a); err != nil {
-				return err
-			}
+		only, err := choose(a)
+		switch {
+		case err != nil:
+		case a.stop == nil:
+			err = c.beginStop(ctx, a, only)
+		case a.stop.only != only:
+			err = errStopping
 		}
 		attempt = a.stop
-		return nil
+		return err
 	})
 	if err != nil {
 		return err
@@ -52,11 +62,14 @@ func (c *Controller) Stop(ctx context.Context, name string) error {
 }
 
 // beginStop sets a.stop. ctx is that of Run.
-func (c *Controller) beginStop(ctx context.Context, a *application) error {
+func (c *Controller) beginStop(ctx context.Context, a *application, only manifest.Key) error {
+	selected := func(docs []manifest.Document) []manifest.Document {
+		return slices.DeleteFunc(slices.Clone(docs), func(d manifest.Document) bool { return only != manifest.Key{} && d.Key != only })
+	}
 	if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
 		return errors.New("its chart is being applied; try again when Helm has finished")
 	}
-	if err := c.cfg.Cluster.CheckStop(ctx, a.objects); err != nil {
+	if err := c.cfg.Cluster.CheckStop(ctx, selected(a.objects)); err != nil {
 		return err
 	}
 	a.noteDataRisk()
@@ -65,10 +78,10 @@ func (c *Controller) beginStop(ctx context.Context, a *application) error {
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
-	attempt := &stopAttempt{cancel: cancel, ended: make(chan struct{})}
+	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
 	a.activity = stopping
 	a.stop = attempt
-	name, objects := a.name, slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents)
+	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(attempt.ended)
@@ -76,7 +89,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application) error {
 
 		err := c.stopWorkloads(ctx, objects)
 		if err == nil {
-			err = c.call(ctx, func(context.Context) error { return c.setMode(a, revision.Stopped) })
+			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only) })
 		}
 		switch {
 		case err == nil:
@@ -87,6 +100,14 @@ func (c *Controller) beginStop(ctx context.Context, a *application) error {
 		}
 	})
 	return nil
+}
+
+// finishStop records that the workloads of a stop are gone.
+func (c *Controller) finishStop(a *application, only manifest.Key) error {
+	if only == (manifest.Key{}) {
+		return c.setMode(a, revision.Stopped)
+	}
+	return c.pauseWithout(a, append(without(a.StoppedWorkloads, only), only))
 }
 
 // cancelStop ends a stop that is in progress, which leaves the application paused.

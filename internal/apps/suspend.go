@@ -32,6 +32,9 @@ func (c *Controller) setMode(a *application, mode revision.State) error {
 	}
 	before := *a.Record
 	a.Mode = mode
+	if mode == "" {
+		a.StoppedWorkloads = nil
+	}
 	if mode == revision.Paused || before.Mode == revision.Paused {
 		a.Repair = &revision.Repair{Since: time.Now()}
 		if before.Repair != nil {
@@ -57,11 +60,13 @@ func (a *application) checkRunning() error {
 	if a.activity == stopping {
 		return errStopping
 	}
-	switch a.Mode {
-	case revision.Paused:
-		return fmt.Errorf(`it is paused; run "holdfast resume %s"`, shellword.Quote(a.name))
-	case revision.Stopped:
+	switch {
+	case a.Mode == revision.Stopped:
 		return fmt.Errorf(`it is stopped; run "holdfast start %s"`, shellword.Quote(a.name))
+	case len(a.StoppedWorkloads) > 0:
+		return fmt.Errorf(`%s is stopped; run "holdfast start %s"`, a.StoppedWorkloads[0], shellword.Quote(a.name))
+	case a.Mode == revision.Paused:
+		return fmt.Errorf(`it is paused; run "holdfast resume %s"`, shellword.Quote(a.name))
 	default:
 		return nil
 	}
@@ -108,11 +113,15 @@ func (c *Controller) endPause(ctx context.Context, a *application) error {
 func (c *Controller) Start(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
 		a.cancelStop()
-		if a.Mode == revision.Paused {
-			return c.endPause(ctx, a)
-		}
-		return c.setMode(a, "")
+		return c.start(ctx, a)
 	})
+}
+
+func (c *Controller) start(ctx context.Context, a *application) error {
+	if a.Mode == revision.Paused {
+		return c.endPause(ctx, a)
+	}
+	return c.setMode(a, "")
 }
 
 // StartPaused undoes the Stop of a paused application. It creates the workloads of the active revision, and applies
@@ -128,14 +137,27 @@ func (c *Controller) StartPaused(ctx context.Context, name string) error {
 	})
 }
 
+// revives reports whether the activity reviving applies an object.
+func (a *application) revives(key manifest.Key) bool {
+	return rollout.IsWorkload(key) && !slices.Contains(a.StoppedWorkloads, key)
+}
+
 // revive ends the activity reviving once the workloads exist, or cannot be created.
-func (c *Controller) revive(a *application, snapshot snapshotFunc) error {
+func (c *Controller) revive(ctx context.Context, a *application, snapshot snapshotFunc) error {
 	s, err := snapshot()
 	if err != nil {
 		return err
 	}
+	for _, d := range a.objects {
+		if a.revives(d.Key) {
+			if err := c.unsuspendCronJob(ctx, d, s); err != nil {
+				return err
+			}
+		}
+	}
+
 	isMissing := func(d manifest.Document) bool {
-		return rollout.IsWorkload(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
+		return a.revives(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
 	}
 	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
@@ -151,13 +173,9 @@ func (c *Controller) undoSuspension(ctx context.Context, a *application, s *roll
 	a.leftovers = nil
 	for _, d := range a.objects {
 		live := s.Object(rollout.ObjectOf(d.Key))
-		cronJob, isCronJob := d.Object.(*batchv1.CronJob)
-		var err error
+		err := c.unsuspendCronJob(ctx, d, s)
 		switch {
-		case live == nil:
-		case isCronJob && live.GetAnnotations()[suspendedAnnotation] != "":
-			err = c.patch(ctx, d.Key, fmt.Sprintf(`{"metadata":{"annotations":{%q:null}},"spec":{"suspend":%t}}`, suspendedAnnotation, ptr.Deref(cronJob.Spec.Suspend, false)))
-		case a.Repair == nil:
+		case live == nil, a.Repair == nil:
 		case a.Repair.Rescaled:
 			a.noteLeftovers(d, rollout.KubectlFields(live, a.Repair.Since))
 		case s.IsScaledToZero(rollout.ObjectOf(d.Key)) && !setsReplicas(d):
@@ -175,6 +193,16 @@ func (c *Controller) undoSuspension(ctx context.Context, a *application, s *roll
 		a.Repair = nil
 	}
 	return nil
+}
+
+// unsuspendCronJob does nothing unless a document is that of a CronJob that Stop has suspended.
+func (c *Controller) unsuspendCronJob(ctx context.Context, d manifest.Document, s *rollout.Snapshot) error {
+	live := s.Object(rollout.ObjectOf(d.Key))
+	cronJob, isCronJob := d.Object.(*batchv1.CronJob)
+	if !isCronJob || live == nil || live.GetAnnotations()[suspendedAnnotation] == "" {
+		return nil
+	}
+	return c.patch(ctx, d.Key, fmt.Sprintf(`{"metadata":{"annotations":{%q:null}},"spec":{"suspend":%t}}`, suspendedAnnotation, ptr.Deref(cronJob.Spec.Suspend, false)))
 }
 
 // setsReplicas reports whether a document has spec.replicas. Its parsed object always has, by default.

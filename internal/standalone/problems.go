@@ -108,16 +108,14 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods)...)
 		in.Reported = append(in.Reported, n.writerWarnings(ctx, in.Objects, in.Pods)...)
 	}
-	return in.Objects, rules.Evaluate(in)
+	return in.Objects, appstatus.ExplainStoppedHolders(rules.Evaluate(in), r.Applications)
 }
 
-// stoppedObjects returns the workloads, Services and claims of the stopped applications.
+// stoppedObjects returns the workloads, Services and claims that a stop concerns.
 func stoppedObjects(apps []control.Application) sets.Set[health.Object] {
 	objects := sets.New[health.Object]()
 	for _, app := range apps {
-		if app.Stopped {
-			objects.Insert(appstatus.Objects(app)...)
-		}
+		objects.Insert(appstatus.StoppedObjects(app)...)
 	}
 	return objects
 }

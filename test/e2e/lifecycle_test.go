@@ -136,7 +136,7 @@ func TestRestart(t *testing.T) {
 			return nil
 		})
 		n.contains(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/v/note"), "retained")
-		n.contains(n.exits(1, "restart", "absent"), "no such pod")
+		n.contains(n.exits(1, "restart", "absent"), "no such application, workload or pod")
 		n.write("once.yaml", demoPod("once", "serve", "  restartPolicy: Never\n"))
 		n.running("once-edge-1")
 		n.contains(n.exits(1, "restart", "once"), "spec.restartPolicy is Never")

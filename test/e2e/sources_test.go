@@ -137,7 +137,7 @@ func TestSources(t *testing.T) {
 		n.write("a.yaml.bak", "")
 		n.eventually("sources shows them", func() error {
 			out, _ := n.try("sources") // exits with 0 until the node has read the files
-			return containsAll(out, "kept: its document is invalid", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
+			return containsAll(out, "kept: its document is invalid", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "ManifestInvalid, since",
 				"copy.yaml:", "word.yaml:1 already defines it", "a.yaml.bak: not a manifest", "spec.resourceClaims: not available to static pods")
 		})
 		n.exits(4, "sources")

@@ -120,6 +120,7 @@ func TestPortStaysWithItsHolder(t *testing.T) {
 	n.reboot()
 	n.up()
 	n.eventually("a stopped application retains its port", n.hasProblem("already used by Deployment default/wiki"))
+	n.awaitOutput("status", "Deployment default/wiki is stopped, but retains the port")
 	n.holdfast("start", "wiki")
 	holdersServe()
 

@@ -25,6 +25,8 @@ type Goal struct {
 	Rejected []string
 	// Frozen leaves the release and its objects as they are.
 	Frozen bool
+	// Stopped are the workloads that are not created again if they are missing.
+	Stopped []manifest.Key
 	// Immutable is set while an edit is held for an immutable field. The remedy is to remove the file for a
 	// moment, so the release is then installed afresh instead of restored.
 	Immutable bool

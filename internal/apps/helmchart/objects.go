@@ -133,8 +133,9 @@ func (r *round) verify(ctx context.Context, op *operation, objects *objectState)
 
 	objects.resources = inventory.Resources
 	objects.missing = nil
-	if len(inventory.Missing) == 0 {
-		objects.verified = true
+	missing := slices.DeleteFunc(slices.Clone(inventory.Missing), func(key manifest.Key) bool { return slices.Contains(op.goal.Stopped, key) })
+	if len(missing) == 0 {
+		objects.verified = len(inventory.Missing) == 0 // The next goal may start a stopped workload.
 		return nil
 	}
 
@@ -144,7 +145,7 @@ func (r *round) verify(ctx context.Context, op *operation, objects *objectState)
 	objects.hasStrategies = false
 	objects.repairs++
 	objects.lastRepair = r.now
-	objects.missing, err = r.repair(ctx, op, objects.applied, inventory.Missing)
+	objects.missing, err = r.repair(ctx, op, objects.applied, missing)
 	return err
 }
 

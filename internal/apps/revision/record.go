@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -53,6 +54,8 @@ type Record struct {
 	Phase State `json:"phase"`
 	// Mode is Paused, Stopped or empty.
 	Mode State `json:"mode,omitempty"`
+	// StoppedWorkloads were stopped one by one. Mode is not empty while there are any.
+	StoppedWorkloads []manifest.Key `json:"stoppedWorkloads,omitempty"`
 	// Active is the applied revision. It is nil before the first.
 	Active *Revision `json:"active"`
 	// Trial is set while Phase is OnTrial or Failed. Fallback is then the last good revision, if there is one.
@@ -78,12 +81,22 @@ type Record struct {
 	// Received has, for each object that has moved here from another application, the newest revision at that
 	// time. A rollback that far does not remove the object.
 	Received map[string]int `json:"received,omitempty"`
+	// Merges are the applications that have become part of this one, the oldest first.
+	Merges []Merge `json:"merges,omitempty"`
 	// Imported are the tags that a local archive has moved since they were resolved.
 	Imported []string `json:"imported,omitempty"`
 	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].
 	Restarts map[string]string `json:"restarts,omitempty"`
 	// Reconfigurations are the changes of the application's ConfigMaps and Secrets that have not run yet.
 	Reconfigurations []rollout.Reconfiguration `json:"reconfigurations,omitempty"`
+}
+
+// A Merge is the end of an application whose documents have all moved to another.
+type Merge struct {
+	Application string    `json:"application"`
+	Time        time.Time `json:"time"`
+	// ChangedAt is when that application was last changed, or zero if it was at its first revision.
+	ChangedAt time.Time `json:"changedAt,omitzero"`
 }
 
 // A Repair is a pause, in which the owner may have changed objects with kubectl.
@@ -221,6 +234,17 @@ func (r *Record) Finish(now time.Time) {
 	r.ReturnedAt = now
 	r.Active.Adopted = nil
 	r.Phase = Good
+}
+
+// Merge records that another application has become part of this one. It forgets the merges that are older than
+// the history.
+func (r *Record) Merge(name string, other *Record, now time.Time) {
+	merge := Merge{Application: name, Time: now}
+	if other.Active.Number > 1 {
+		merge.ChangedAt = other.Active.Time
+	}
+	r.Merges = slices.DeleteFunc(slices.Clone(r.Merges), func(m Merge) bool { return m.Application == name || m.Time.Before(r.History[0].Time) })
+	r.Merges = append(r.Merges, merge)
 }
 
 // Forget ends the hold of a rollback.

@@ -54,7 +54,7 @@ func TestTargetWithoutPrevious(t *testing.T) {
 		r.Apply(revisionOf(version, 0), nil, time.Time{})
 		r.Active.Previous = 0
 		r.Accept()
-		if _, err := r.Target(0, Facts{Source: r.Active.Digest()}); (err == nil) != want {
+		if _, err := r.Target("shop", 0, Facts{Source: r.Active.Digest()}); (err == nil) != want {
 			t.Errorf("revision %d: got the error %v, want a target: %v", r.Active.Number, err, want)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // LastGood returns the good revision that ran before the active one, or else the newest earlier one, or nil.
@@ -43,12 +45,13 @@ func (r *Record) HasUpdateOnTrial() bool {
 }
 
 // Target returns the revision to which the owner returns by naming a number, or 0 to undo the last change.
-func (r *Record) Target(number int, f Facts) (*Revision, error) {
+// application is the name that remedies use.
+func (r *Record) Target(application string, number int, f Facts) (*Revision, error) {
 	switch entry := r.Numbered(number); {
 	case number == 0:
-		return r.beforeLastChange(f)
+		return r.beforeLastChange(application, f)
 	case entry == nil:
-		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history"`, number)
+		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history %s"`, number, shellword.Quote(application))
 	case number == r.Active.Number:
 		return nil, fmt.Errorf("nothing to roll back: revision %d is applied", number)
 	case r.Fallback != nil && number == r.Fallback.Number:
@@ -62,8 +65,9 @@ func (r *Record) Target(number int, f Facts) (*Revision, error) {
 
 // beforeLastChange returns the revision that ran before the last change. It never guesses, because an older
 // version may damage the data of a newer one.
-func (r *Record) beforeLastChange(f Facts) (*Revision, error) {
-	const remedy = `to leave it, name a revision that "holdfast history" lists`
+func (r *Record) beforeLastChange(application string, f Facts) (*Revision, error) {
+	remedy := fmt.Sprintf(`to leave it, name a revision that "holdfast history %s" lists`, shellword.Quote(application))
+	changedLater := slices.IndexFunc(r.Merges, func(m Merge) bool { return m.ChangedAt.After(r.Active.Time) })
 	good := r.LastGood()
 	isUnproven := r.Fallback != nil && !r.IsRestarting()
 	f.Requested = NoChange
@@ -75,6 +79,9 @@ func (r *Record) beforeLastChange(f Facts) (*Revision, error) {
 		return nil, fmt.Errorf("nothing to roll back: the last change of its files has not been applied, so correct or undo it there; it is at revision %d; %s", r.Active.Number, remedy)
 	case isUnproven:
 		return good, nil
+	case changedLater >= 0:
+		return nil, fmt.Errorf("the last change was one of application %s, whose history ended when its files moved here, so undo that change in the files; "+
+			"it is at revision %d; %s", r.Merges[changedLater].Application, r.Active.Number, remedy)
 	case r.Active.Number != r.History[len(r.History)-1].Number:
 		return nil, fmt.Errorf("nothing to roll back: it is rolled back already, to revision %d; %s", r.Active.Number, remedy)
 	case good == nil:

@@ -67,7 +67,7 @@ func (e Edit) PortProblems(conflicts []hostport.Conflict, released []hostport.Re
 	for _, conflict := range conflicts {
 		for _, d := range e.After {
 			if ObjectOf(d.Key) == conflict.Owner && !conflict.EndsWith(released) {
-				f.hold(d, "", conflict.Error(), "choose another port, or free this one; a stopped application retains its ports")
+				f.hold(d, "", conflict.Error(), "choose another port, or free this one")
 			}
 		}
 	}

@@ -67,13 +67,15 @@ func withApplications(inStore []hostvolume.Volume, apps []control.Application) (
 	all = slices.Clone(inStore)
 	for _, app := range apps {
 		for _, v := range app.HostVolumes {
-			if app.Stopped || (v.Mode != "" && !hasPath(inStore, v.Path)) {
+			if hasStopped(app) || (v.Mode != "" && !hasPath(inStore, v.Path)) {
 				all = append(all, v)
 			}
 		}
 	}
-	return all, !slices.ContainsFunc(apps, func(app control.Application) bool { return app.Stopped && len(app.Workloads) == 0 })
+	return all, !slices.ContainsFunc(apps, func(app control.Application) bool { return hasStopped(app) && len(app.Workloads) == 0 })
 }
+
+func hasStopped(app control.Application) bool { return app.Stopped || len(app.StoppedWorkloads) > 0 }
 
 func hasPath(volumes []hostvolume.Volume, path string) bool {
 	return slices.ContainsFunc(volumes, func(p hostvolume.Volume) bool { return p.Path == path })

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -24,32 +23,6 @@ func connect(cmd *cobra.Command, g *global) (*control.Client, error) {
 		return nil, &exitError{exitNotRunning, err}
 	}
 	return control.NewClient(in.ControlSocket()), nil
-}
-
-// openApplication returns a client of the node, and the named application.
-func openApplication(cmd *cobra.Command, g *global, name string) (*control.Client, control.Application, error) {
-	client, err := connect(cmd, g)
-	if err != nil {
-		return nil, control.Application{}, err
-	}
-	apps, err := client.Applications(cmd.Context())
-	if err != nil {
-		return nil, control.Application{}, fmt.Errorf("list the applications: %w", err)
-	}
-	app, err := objectname.Application(apps, name)
-	return client, app, err
-}
-
-func findApplications(apps []control.Application, args []string) ([]control.Application, error) {
-	var found []control.Application
-	for _, arg := range args {
-		app, err := objectname.Application(apps, arg)
-		if err != nil {
-			return nil, err
-		}
-		found = append(found, app)
-	}
-	return found, nil
 }
 
 // completeWorkload completes the first argument with an application, or with a workload as APP/NAME.

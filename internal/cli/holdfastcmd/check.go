@@ -32,6 +32,8 @@ func newCheck(g *global) *cobra.Command {
 line, object and field. It needs neither a node nor root, and changes nothing.
 It also lists the applications that the files form; -o wide adds their objects.
 
+` + directoryHelp + `
+
 A directory is read like a manifest directory: recursively, and skipping files
 that are not manifests, which are listed. Two documents for the same object are a
 problem wherever they are in the input. A file given by name must be one that a
@@ -63,7 +65,8 @@ could not be read.`,
 		Args: withUsageExit(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg.Paths = args
-			cfg.ManifestDir = likelyManifestDir(g)
+			in := &instance.Instance{Root: g.rootDir}
+			cfg.ManifestDir, cfg.ManifestState = likelyManifestDir(in), in.ManifestState()
 			if fromNode {
 				var err error
 				cfg.CRDs, err = installedCRDs(cmd.Context(), g)
@@ -98,14 +101,14 @@ could not be read.`,
 	cmd.Flags().StringVar(&cfg.NodeName, "node-name", "", "name of the node that the manifests are meant for (default the host name)")
 	cmd.Flags().BoolVar(&fromNode, "crds-from-node", false, "also use the CustomResourceDefinitions of the running node")
 	cmd.Flags().BoolVar(&cfg.SkipUnknownKinds, "skip-unknown-kinds", false, "skip custom resources whose definition is missing")
+	cmd.Flags().BoolVar(&cfg.Whole, "whole", false, wholeUsage)
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitCannotRun, err} })
 	return cmd
 }
 
 // likelyManifestDir returns the node's manifest directory, or the default if the node's settings are unreadable.
-func likelyManifestDir(g *global) string {
-	in := &instance.Instance{Root: g.rootDir}
+func likelyManifestDir(in *instance.Instance) string {
 	settings, err := nodeconfig.LoadSaved(in)
 	if err != nil || settings.ManifestDir == "" {
 		return in.ManifestDir()

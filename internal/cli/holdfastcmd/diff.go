@@ -5,15 +5,22 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
+// directoryHelp says how diff and check interpret a directory.
+const directoryHelp = `A directory is that of one application if it is a subdirectory of the manifest
+directory, or a copy of one. It stands for the whole manifest directory if it is
+a copy of that. Any other directory is a new application, unless it has manifests
+in subdirectories, is a git checkout, or has "manifests" in its name.`
+
+const wholeUsage = "treat a directory as the whole manifest directory, and never as one application"
+
 func newDiff(g *global) *cobra.Command {
 	var format cli.Format
-	var workTree string
+	var cfg inspect.DiffConfig
 	cmd := &cobra.Command{
 		Use:   "diff [DIR|FILE...]",
 		Short: "Show what manifests would change on the node",
@@ -23,11 +30,13 @@ the effect on its pod. A static pod whose content changes is a new pod unless
 the manifest sets its UID, so the old pod terminates before the new one starts.
 A change that erases data says so. Values of Secrets are masked.
 
-If you name a directory, diff treats it as the complete set of manifests, and
-shows every object that is missing from it as removed. If you name files, diff
-compares only the objects in those files. Without arguments, diff compares the
-node's own manifest directory, which shows the edits that are not applied.
-The applied objects of an invalid file are retained.
+If you name a directory, diff shows the objects that are missing from it as
+removed: those of its application, or all if it stands for the whole manifest
+directory. If you name files, diff compares only the objects in those files.
+Without arguments, diff compares the node's own manifest directory, which shows
+the edits that are not applied. The applied objects of an invalid file are retained.
+
+` + directoryHelp + `
 
 The applied state is read from the root directory, so the node need not be
 running. On a running node, diff also reports the edits that the node would not
@@ -38,13 +47,14 @@ no image.
 The exit code is 0 if there is no difference, 1 if there is one or a document
 would be rejected, and 2 if the comparison failed.`,
 		Example: `  holdfast diff                     # edits that are not applied
-  holdfast diff ~/new-manifests
+  holdfast diff ~/shop              # one application
+  holdfast diff --whole ~/new-manifests
   holdfast diff web.yaml
   holdfast diff --repository ~/fleet
   holdfast diff -o json | jq '.changes[] | select(.erasesData)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("repository") && (workTree == "" || len(args) > 0) {
+			if cmd.Flags().Changed("repository") && (cfg.WorkTree == "" || len(args) > 0) {
 				return &exitError{exitCannotRun, errors.New("--repository needs the directory of a work tree, and takes no other arguments")}
 			}
 			in, err := g.open()
@@ -55,12 +65,8 @@ would be rejected, and 2 if the comparison failed.`,
 			if err != nil {
 				return &exitError{exitCannotRun, err}
 			}
-			var found manifestdiff.Difference
-			if workTree != "" {
-				found, err = inspect.DiffRepository(cmd.Context(), in, workTree, *report)
-			} else {
-				found, err = inspect.Diff(cmd.Context(), in, args, *report)
-			}
+			cfg.Paths = args
+			found, err := inspect.Diff(cmd.Context(), in, cfg, *report)
 			if err != nil {
 				return &exitError{exitCannotRun, err}
 			}
@@ -75,7 +81,8 @@ would be rejected, and 2 if the comparison failed.`,
 		},
 		ValidArgsFunction: cli.CompleteManifests,
 	}
-	cmd.Flags().StringVar(&workTree, "repository", "", "work tree of the manifest repository, to compare with the applied commit")
+	cmd.Flags().StringVar(&cfg.WorkTree, "repository", "", "work tree of the manifest repository, to compare with the applied commit")
+	cmd.Flags().BoolVar(&cfg.Whole, "whole", false, wholeUsage)
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitCannotRun, err} })
 	return cmd

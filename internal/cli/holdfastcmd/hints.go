@@ -4,9 +4,35 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
+
+// rootDirFlag returns the flag that directs a suggested command at the node that the command line has selected,
+// after a space. It is empty if the suggestion needs none.
+func rootDirFlag(cmd *cobra.Command) string {
+	flag := cmd.Flag("root-dir")
+	if flag == nil || !flag.Changed || flag.Value.String() == "" {
+		return ""
+	}
+	return (&instance.Instance{Root: flag.Value.String()}).RootDirFlag()
+}
+
+var suggestedCommand = regexp.MustCompile(`"holdfast [^"]*"`)
+
+// suggestsDefaultNode reports whether a message suggests a command that would act on the default root directory.
+// own is the command that has failed, which a message may name.
+func suggestsDefaultNode(message, own string) bool {
+	return slices.ContainsFunc(suggestedCommand.FindAllString(message, -1), func(command string) bool {
+		return command != `"`+own+`"` && !strings.Contains(command, " --root-dir ") && !strings.Contains(command, " --help")
+	})
+}
 
 // commandName returns the shell word that runs the binary at exe: "holdfast" if PATH leads to it,
 // and its path otherwise.

@@ -37,3 +37,18 @@ func TestHintsNameWhatExists(t *testing.T) {
 		}
 	}
 }
+
+func TestSuggestsDefaultNode(t *testing.T) {
+	for message, want := range map[string]bool{
+		"free disk space":                                         false,
+		`run "holdfast down"`:                                     true,
+		`run "holdfast down --root-dir /srv/a"`:                   false,
+		`run "holdfast down --root-dir /srv/a" and "holdfast up"`: true,
+		`"holdfast stop" needs root`:                              false,
+		`name an application (see "holdfast stop --help")`:        false,
+	} {
+		if got := suggestsDefaultNode(message, "holdfast stop"); got != want {
+			t.Errorf("%s: got %t, want %t", message, got, want)
+		}
+	}
+}

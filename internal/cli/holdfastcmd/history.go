@@ -1,6 +1,8 @@
 package holdfastcmd
 
 import (
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -21,11 +23,15 @@ worked.`,
 		Args:              applicationArgs(1),
 		ValidArgsFunction: g.completeApplication,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, app, err := openApplication(cmd, g, args[0])
+			_, target, err := openTarget(cmd, g, args[0])
 			if err != nil {
 				return err
 			}
-			return nodeview.PrintHistory(cmd.OutOrStdout(), app, format)
+			app, err := shownApplication(cmd, target)
+			if err != nil {
+				return err
+			}
+			return nodeview.PrintHistory(cmd.OutOrStdout(), app, format, time.Now())
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")

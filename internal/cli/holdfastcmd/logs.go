@@ -31,24 +31,21 @@ type logFlags struct {
 func newLogs(g *global) *cobra.Command {
 	var f logFlags
 	cmd := &cobra.Command{
-		Use:   "logs [KIND/]NAME",
+		Use:   "logs APP | WORKLOAD | POD",
 		Short: "Follow the logs of all pods of a workload or application",
 		Long: `Prints the output of every container of a workload's pods. Each line starts with
 the names of its pod and container. The command follows restarts and rollouts
 until it is interrupted, or until the Job or pod that it follows has finished.
 
-NAME is a Deployment, StatefulSet, DaemonSet, Job, CronJob or pod. A static pod
-may be named as in its manifest. Without --namespace, a name that the default
-namespace lacks may be an application, or a workload of any other namespace.
-app/NAME always means all workloads of an application. NAMESPACE/NAME and APP/NAME
-mean one workload there.
+A workload is a Deployment, StatefulSet, DaemonSet, Job or CronJob. A static pod
+may be named as in its manifest.
 
 On a standalone node's host, --since also reads rotated files, earlier runs and
 failed pods that are gone, in order of time. --previous shows the run that failed
-last, even after a reboot or a rollout.`,
+last, even after a reboot or a rollout.` + namesHelp,
 		Example: `  holdfast logs web
   holdfast logs web --previous                   # why it crashed
-  holdfast logs app/shop --since 1d              # what happened last night
+  holdfast logs shop --since 1d                  # what happened last night
   holdfast logs cronjob/backup -n db --follow=false`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: g.completeWorkload,

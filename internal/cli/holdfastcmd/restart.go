@@ -3,14 +3,13 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 
 	"github.com/spf13/cobra"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -20,8 +19,8 @@ import (
 
 func newRestart(g *global) *cobra.Command {
 	var (
-		f         upflags.Flags
-		namespace string
+		f   upflags.Flags
+		yes bool
 	)
 	cmd := &cobra.Command{
 		Use:   "restart [APP | WORKLOAD | POD]",
@@ -43,9 +42,8 @@ With a pod's name, it stops that pod's containers gracefully and starts them
 again, init containers first. The pod retains its UID and its volumes. With a
 workload's name, it does that to each of its pods, without waiting for readiness.
 
-A name means a pod of the default namespace, or else an application, or else a
-workload or pod of any namespace. To be exact, write app/NAME, KIND/NAME,
-NAMESPACE/NAME or APP/NAME.`,
+If that erases data in a VOLUME of an image, the command says so first. On a
+terminal, it then asks for confirmation.` + namesHelp,
 		Example: `  holdfast restart                      # after an upgrade or an edit of the configuration
   holdfast restart --config node.yaml
   holdfast restart shop
@@ -64,7 +62,7 @@ NAMESPACE/NAME or APP/NAME.`,
 				return err
 			}
 			if len(args) > 0 {
-				return restartNamed(cmd, g, namespace, args[0])
+				return restartNamed(cmd, g, args[0], yes)
 			}
 			g.applyTo(&f, cmd)
 			return newSupervisor(cmd).Restart(cmd.Context(), &f)
@@ -72,12 +70,13 @@ NAMESPACE/NAME or APP/NAME.`,
 	}
 	f.BindSettings(cmd.Flags())
 	cmd.Flags().BoolVarP(&f.Verbose, "verbose", "v", false, "enable debug logging")
-	cmd.Flags().StringVarP(&namespace, "namespace", "n", "default", "namespace of the pod or workload")
+	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
+	addNamespaceFlag(cmd)
 	return cmd
 }
 
 // restartNamed restarts the application, workload or pod that an argument names.
-func restartNamed(cmd *cobra.Command, g *global, namespace, arg string) error {
+func restartNamed(cmd *cobra.Command, g *global, arg string, yes bool) error {
 	in, err := openRunning(cmd, g)
 	if err != nil {
 		return err
@@ -87,72 +86,33 @@ func restartNamed(cmd *cobra.Command, g *global, namespace, arg string) error {
 	if err != nil {
 		return err
 	}
-	target, err := restartTarget(report, arg, namespace, cmd.Flags().Changed("namespace"))
+	target, err := objectname.OfReport(report).Resolve(arg, scopeOf(cmd))
 	if err != nil {
 		return err
 	}
+	if err := announceErasure(cmd, report, target, yes); err != nil {
+		return err
+	}
 
-	switch target {
-	case health.Pod(target.Namespace, target.Name):
-		return restartPod(cmd, client, target.Namespace, target.Name)
-	case control.ApplicationObject(target.Name):
-		warnOfDeletedClaims(cmd, report, target.Name)
-		return restartApplication(cmd, client, target.Name)
+	switch {
+	case target.IsApplication():
+		warnOfDeletedClaims(cmd, report, *target.Application)
+		return restartApplication(cmd, client, target.Object.Name)
+	case target.Object.Kind == "Pod":
+		return restartPod(cmd, client, target.Object.Namespace, target.Object.Name)
+	case target.Application != nil && slices.Contains(appstatus.StoppedObjects(*target.Application), target.Object):
+		return fmt.Errorf(`%s is stopped; run "holdfast start %s"`, target.Object, target.WorkloadArg)
 	default:
-		return restartWorkload(cmd, client, target, report.Pods)
+		return restartWorkload(cmd, client, target.Object, report.Pods)
 	}
-}
-
-// restartTarget resolves an argument. If confined is set, a pod or workload must be in the namespace.
-func restartTarget(r *control.Report, arg, namespace string, confined bool) (health.Object, error) {
-	index := objectname.Index{Applications: r.Applications}
-	for _, p := range r.Pods {
-		index.Add(health.Pod(p.Namespace, p.Name))
-	}
-	// A static pod's name may lack the node's suffix, unless another pod has exactly that name.
-	for _, name := range []string{arg, staticpod.Name(arg, r.Node)} {
-		if pod, err := index.Find(name, namespace); err == nil {
-			return pod, nil
-		}
-	}
-
-	app, errApp := objectname.Application(r.Applications, arg)
-	if _, qualified := objectname.CutApplication(arg); qualified || (errApp == nil && !confined) {
-		return control.ApplicationObject(app.Name), errApp
-	}
-
-	for _, p := range r.Pods {
-		index.AddAs(strings.TrimSuffix(p.Name, staticpod.Name("", r.Node)), health.Pod(p.Namespace, p.Name))
-	}
-	for _, w := range r.Workloads {
-		index.Add(health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name})
-	}
-	target, err := index.Find(arg, namespace)
-	if !errors.Is(err, objectname.ErrNotFound) {
-		return target, err
-	}
-	if confined {
-		return target, fmt.Errorf(`%q: %w in namespace %s; "holdfast status -o wide" lists them`, arg, err, namespace)
-	}
-
-	target, err = index.Find(arg, "")
-	if errors.Is(err, objectname.ErrNotFound) {
-		return target, fmt.Errorf("there is %w, and %w", err, errApp)
-	}
-	return target, err
 }
 
 // warnOfDeletedClaims names the claims whose deletion waits only for the present pods of an application.
-func warnOfDeletedClaims(cmd *cobra.Command, r *control.Report, name string) {
-	for _, app := range r.Applications {
-		if app.Name != name {
-			continue
-		}
-		for _, p := range appstatus.Of(r, app).Warnings {
-			if p.Code == health.ClaimDeleting {
-				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s: %s\n"+
-					"  The new pods do not get that data. If \"holdfast disks\" lists it as trash, \"holdfast disks undelete\" brings it back.\n", p.Object, p.Message)
-			}
+func warnOfDeletedClaims(cmd *cobra.Command, r *control.Report, app control.Application) {
+	for _, p := range appstatus.Of(r, app).Warnings {
+		if p.Code == health.ClaimDeleting {
+			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s: %s\n"+
+				"  The new pods do not get that data. If \"holdfast disks\" lists it as trash, \"holdfast disks undelete NAME\" brings it back.\n", p.Object, p.Message)
 		}
 	}
 }
@@ -161,7 +121,7 @@ func restartApplication(cmd *cobra.Command, client *control.Client, name string)
 	if err := client.RestartApplication(cmd.Context(), name); err != nil {
 		return err
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is restarting; \"holdfast wait %[1]s\" waits for its new pods.\n", shellword.Quote(name))
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is restarting; \"holdfast wait %[1]s%[2]s\" waits for its new pods.\n", shellword.Quote(name), rootDirFlag(cmd))
 	return nil
 }
 

@@ -79,7 +79,8 @@ func rollBackApplication(cmd *cobra.Command, g *global, name string, revision in
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is returning to revision %[2]d until its files change; \"holdfast status %[1]s\" shows the progress.\n", shellword.Quote(app.Name), revision)
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is returning to revision %[2]d until its files change; \"holdfast status %[1]s%[3]s\" shows the progress.\n",
+		shellword.Quote(app.Name), revision, rootDirFlag(cmd))
 	return nil
 }
 
@@ -98,7 +99,7 @@ func rollBackFile(cmd *cobra.Command, in *instance.Instance, arg string) error {
 	if !rolledBack {
 		return nothingToRollBack(dir, file)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; \"holdfast status\" shows the progress.\n", file)
+	fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; \"holdfast status%s\" shows the progress.\n", file, rootDirFlag(cmd))
 	return nil
 }
 
@@ -107,7 +108,8 @@ func (g *global) completeRollback(cmd *cobra.Command, args []string, prefix stri
 	if len(args) != 1 {
 		return g.completeApplication(cmd, args, prefix)
 	}
-	app, _ := objectname.Application(g.applicationsToComplete(cmd), args[0]) // An unknown application has no revisions.
+	target, _ := objectname.New(g.applicationsToComplete(cmd)).Resolve(args[0], defaultScope())
+	app, _ := target.Owner() // An unknown application has no revisions.
 	var numbers []string
 	for _, r := range app.History {
 		if r.Outcome == appstatus.Good && r.Number != app.Revision {

@@ -59,13 +59,16 @@ func Run(ctx context.Context, args []string) int {
 		args = goflags.Normalize(args, sub.LocalFlags())
 	}
 	cmd.SetArgs(args[1:])
-	err := cmd.ExecuteContext(ctx)
+	executed, err := cmd.ExecuteContextC(ctx)
 	code := exitCode(err)
 	if e, ok := errors.AsType[*exitError](err); ok {
 		err = e.err
 	}
 	if err != nil && !errors.Is(err, kubeletcmd.ErrReported) {
 		cli.PrintError(cmd.ErrOrStderr(), err)
+		if flag := rootDirFlag(executed); flag != "" && suggestsDefaultNode(err.Error(), executed.CommandPath()) {
+			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "In that command, write \"holdfast%s\" for this node.\n", flag)
+		}
 	}
 	return code
 }
@@ -88,6 +91,7 @@ type global struct {
 
 func newCommand() *cobra.Command {
 	g := &global{}
+	var showVersion bool
 	cmd := &cobra.Command{
 		Use:   "holdfast",
 		Short: "A Kubernetes node in one binary",
@@ -107,7 +111,12 @@ containers and the real Kubernetes API, and no control plane to install.`,
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if showVersion {
+				return printVersion(cmd.OutOrStdout(), cli.Table)
+			}
+			return cmd.Help()
+		},
 
 		SuggestionsMinimumDistance: 2,
 	}
@@ -116,6 +125,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that contains all of the node's state; HOLDFAST_ROOT_DIR sets the default")
+	cmd.Flags().BoolVar(&showVersion, "version", false, "print the versions of Holdfast and of the Kubernetes API inside")
 	cmd.SetFlagErrorFunc(explainFlagError)
 	addCommands(cmd, g)
 	return cmd

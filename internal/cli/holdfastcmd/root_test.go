@@ -36,3 +36,10 @@ func TestCommandLineErrors(t *testing.T) {
 		})
 	}
 }
+
+func TestVersionFlag(t *testing.T) {
+	want, _, _ := invoke(t, "", "version")
+	if got, _, err := invoke(t, "", "--version"); err != nil || got != want || got == "" {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}

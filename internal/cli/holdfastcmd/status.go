@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -33,6 +31,7 @@ something that is broken now; a warning may become one. "-o wide" shows all
 workloads, Services, pods, backups, components, sources and image archives.
 
 With a name, it shows the details of that application, and only its errors count.
+The name of a workload or pod stands for its application.
 
 The exit code is 0 if the node is ready and has no errors, 4 if it is not ready
 or has errors, and 3 if it is not running.`,
@@ -89,9 +88,14 @@ or has errors, and 3 if it is not running.`,
 }
 
 func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Report, name string, format cli.Format) error {
-	app, err := objectname.Application(r.Applications, name)
+	report := func(context.Context) (*control.Report, error) { return r, nil }
+	target, err := lookUp(cmd.Context(), r.Applications, report, name, defaultScope())
 	if err != nil {
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
+	}
+	app, err := shownApplication(cmd, target)
+	if err != nil {
+		return err
 	}
 	details := appstatus.Of(r, app)
 	if err := nodeview.PrintApplication(cmd.OutOrStdout(), details, format, time.Now()); err != nil {
@@ -121,18 +125,10 @@ func noteRootDir(cmd *cobra.Command, in *instance.Instance, format cli.Format, p
 	if format != cli.Table && format != cli.Wide {
 		return
 	}
-	if flag := in.RootDirFlag(); flag != "" && cmd.Flags().Changed("root-dir") && omitsRootDir(problems) {
+	omitsRootDir := func(p health.Problem) bool { return suggestsDefaultNode(p.Hint, "") }
+	if flag := in.RootDirFlag(); flag != "" && cmd.Flags().Changed("root-dir") && slices.ContainsFunc(problems, omitsRootDir) {
 		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
 	}
-}
-
-// omitsRootDir reports whether a remedy has a command that would act on the default root directory.
-func omitsRootDir(problems []health.Problem) bool {
-	return slices.ContainsFunc(problems, func(p health.Problem) bool {
-		commands := strings.Count(p.Hint, `"holdfast `)
-		commandsWithRootDir := strings.Count(p.Hint, " --root-dir ")
-		return commands > commandsWithRootDir
-	})
 }
 
 // fetchReport fetches the node's report, or builds it from disk if the node is not running. The PID

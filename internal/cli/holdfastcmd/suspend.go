@@ -11,33 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-func newStop(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).StopApplication, `%[1]s is stopped until "holdfast start %[1]s".`, &cobra.Command{
-		Use:   "stop APP",
-		Short: "Stop an application, and retain its data",
-		Long: `Removes the workloads of an application, and returns when their pods are gone.
-Its claims, Services and other objects are retained, and a Job runs to its end.
-The application stays stopped, also after a reboot, until "holdfast start".
-
-To stop the whole node, use "holdfast down".`,
-		Example: "  holdfast stop shop",
-	})
-}
-
-func newStart(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).StartApplication, `%[1]s is started; "holdfast wait %[1]s" waits for its pods.`, &cobra.Command{
-		Use:   "start APP",
-		Short: "Start a stopped application",
-		Long: `Creates the workloads that "holdfast stop" has removed. It does not wait for
-their pods.
-
-To start the node, use "holdfast up".`,
-		Example: "  holdfast start shop && holdfast wait shop",
-	})
-}
-
 func newPause(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).PauseApplication, `%[1]s is paused: the node leaves its objects as they are until "holdfast resume %[1]s".`, &cobra.Command{
+	return switchCommand(g, (*control.Client).PauseApplication, `%[1]s is paused: the node leaves its objects as they are until "holdfast resume %[1]s%[2]s".`, &cobra.Command{
 		Use:   "pause APP",
 		Short: "Leave an application's objects alone, for a repair with kubectl",
 		Long: `Stops the node from applying, reverting, pruning and rolling back the objects of
@@ -50,7 +25,7 @@ a reboot, until "holdfast resume".`,
 }
 
 func newResume(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).ResumeApplication, `%s follows its files again.`, &cobra.Command{
+	return switchCommand(g, (*control.Client).ResumeApplication, `%[1]s follows its files again.`, &cobra.Command{
 		Use:   "resume APP",
 		Short: "Apply a paused application's files again",
 		Long: `Ends a pause. The node applies the edits that were made meanwhile, and reverts
@@ -62,7 +37,7 @@ workloads that kubectl has set.`,
 }
 
 // switchCommand completes a command that sends one request about an application. result is the format of
-// its output, whose argument is the application's name.
+// its output, whose arguments are the application's name and [rootDirFlag].
 func switchCommand(g *global, request func(*control.Client, context.Context, string) error, result string, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = applicationArgs(1)
 	cmd.ValidArgsFunction = g.completeApplication
@@ -78,7 +53,7 @@ func switchCommand(g *global, request func(*control.Client, context.Context, str
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), result+"\n", shellword.Quote(app.Name))
+		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), result+"\n", shellword.Quote(app.Name), rootDirFlag(cmd))
 		return nil
 	}
 	return cmd

@@ -41,10 +41,15 @@ are still updated, and the exit code is 1.`,
 				return fmt.Errorf("list the applications: %w", err)
 			}
 			if len(args) > 0 {
-				apps, err = findApplications(apps, args)
+				target, err := lookUp(cmd.Context(), apps, client.Report, args[0], defaultScope())
 				if err != nil {
 					return err
 				}
+				app, err := target.Whole(cmd.Name())
+				if err != nil {
+					return err
+				}
+				apps = []control.Application{app}
 			}
 
 			notes := cli.Escape(cmd.ErrOrStderr())
@@ -68,7 +73,7 @@ are still updated, and the exit code is 1.`,
 				for _, image := range moved {
 					if image.Skipped {
 						skipped = true
-						fmt.Fprintf(notes, "Skipping the newest %s, which was rolled back; \"holdfast update %s\" tries it again.\n", image.Image, app.Name)
+						fmt.Fprintf(notes, "Skipping the newest %s, which was rolled back; \"holdfast update %s%s\" tries it again.\n", image.Image, app.Name, rootDirFlag(cmd))
 						continue
 					}
 					updates = append(updates, nodeview.Update{Application: app.Name, ImageUpdate: image})
@@ -82,7 +87,7 @@ are still updated, and the exit code is 1.`,
 			case len(updates) == 0 && len(errs) == 0 && !skipped:
 				fmt.Fprintln(notes, "No tag has moved.")
 			case len(updates) > 0 && !dryRun:
-				fmt.Fprintln(notes, `The update has begun; "holdfast wait" waits for the outcome.`)
+				fmt.Fprintf(notes, "The update has begun; \"holdfast wait%s\" waits for the outcome.\n", rootDirFlag(cmd))
 			}
 			// An error names its application, unless the cause is the node's.
 			return errors.Join(slices.CompactFunc(errs, func(a, b error) bool { return a.Error() == b.Error() })...)

@@ -141,7 +141,7 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 		}
 		w.known = &control.ApplicationList{Items: apps}
 	}
-	apps, err := w.selected(w.known.Items)
+	apps, err := w.selected(ctx, w.known.Items)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -216,15 +216,38 @@ func rejectionProblems(c *control.Commit) []health.Problem {
 }
 
 // selected returns the applications that are awaited.
-func (w *waiter) selected(apps []control.Application) ([]control.Application, error) {
+func (w *waiter) selected(ctx context.Context, apps []control.Application) ([]control.Application, error) {
 	switch {
 	case len(w.names) > 0:
-		return findApplications(apps, w.names)
+		return w.named(ctx, apps)
 	case w.commit != "":
 		return appstatus.InSource(apps, control.SourceGit), nil
 	default:
 		return apps, nil
 	}
+}
+
+// named returns the applications of w.names. It replaces each name with that of the application, because a pod
+// may be gone at the next poll.
+func (w *waiter) named(ctx context.Context, apps []control.Application) ([]control.Application, error) {
+	var found []control.Application
+	var names []string
+	for _, name := range w.names {
+		target, err := lookUp(ctx, apps, w.node.Report, name, defaultScope())
+		if err != nil {
+			return nil, err
+		}
+		app, err := target.Owner()
+		if err != nil {
+			return nil, err
+		}
+		if name := "app/" + app.Name; !slices.Contains(names, name) {
+			names = append(names, name)
+			found = append(found, app)
+		}
+	}
+	w.names = names
+	return found, nil
 }
 
 // evaluate returns the outcome of applications whose changes have ended.

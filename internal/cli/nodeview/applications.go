@@ -87,9 +87,13 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 	if app.Stopped {
 		field("Stopped", `until "holdfast start `+shellword.Quote(app.Name)+`"`)
 	}
-	if app.State == appstatus.Paused && app.Message == "" { // With a message, it is being stopped.
+	for _, workload := range app.StoppedWorkloads {
+		field("Stopped", workload.String()+`, until "holdfast start `+shellword.Quote(app.Name)+`"`)
+	}
+	if app.State == appstatus.Paused && app.Message == "" && len(app.StoppedWorkloads) == 0 { // With a message, it is being stopped.
 		field("Paused", `until "holdfast resume `+shellword.Quote(app.Name)+`"`)
 	}
+	printMerges(w, []control.Application{app}, now.Add(-mergeNotice), width, now)
 
 	printProblems(w, "Problems:", d.Problems, format, width, now)
 	printProblems(w, "Warnings:", d.Warnings, format, width, now)
@@ -104,7 +108,7 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 }
 
 // PrintHistory writes the revisions of an application, the oldest first, and why some have failed.
-func PrintHistory(w io.Writer, app control.Application, format cli.Format) error {
+func PrintHistory(w io.Writer, app control.Application, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, append([]control.Revision{}, app.History...)); done {
 		return err
 	}
@@ -125,11 +129,48 @@ func PrintHistory(w io.Writer, app control.Application, format cli.Format) error
 			causes = append(causes, cli.Wrap(fmt.Sprintf("Revision %d: %s", r.Number, cli.Visible(r.Message)), "  ", cli.Width(w)))
 		}
 	}
-	if err := grid.Flush(); err != nil || len(causes) == 0 {
+	if err := grid.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(causes, "\n"))
-	return err
+	if len(causes) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(causes, "\n"))
+	}
+	printMerges(w, []control.Application{app}, app.History[0].Time, cli.Width(w), now)
+	return nil
+}
+
+// mergeNotice is how long the commands other than "holdfast history" mention that applications have become one.
+const mergeNotice = 24 * time.Hour
+
+// printMerges says which applications have become part of others since a time.
+func printMerges(w io.Writer, apps []control.Application, since time.Time, width int, now time.Time) {
+	for _, app := range apps {
+		var names []string
+		for _, m := range app.Merges {
+			if !m.Time.Before(since) {
+				names = append(names, m.Application)
+			}
+		}
+		if len(names) > 0 {
+			text := fmt.Sprintf("The files of %s moved into the application %s %s, and are now applied and rolled back with it. Their earlier revisions are gone.",
+				strings.Join(names, " and "), app.Name, ago(app.Merges[len(app.Merges)-1].Time, now))
+			fmt.Fprintf(w, "\n%s\n", cli.Wrap(cli.Visible(text), "", width))
+		}
+	}
+}
+
+// printStoppedWorkloads explains the applications that are paused because a workload is stopped.
+func printStoppedWorkloads(w io.Writer, apps []control.Application, width int) {
+	for _, app := range apps {
+		var names []string
+		for _, workload := range app.StoppedWorkloads {
+			names = append(names, workload.String())
+		}
+		if len(names) > 0 {
+			text := fmt.Sprintf("%s is paused, because you have stopped %s.", app.Name, strings.Join(names, " and "))
+			fmt.Fprintf(w, "\n%s\n", cli.Wrap(cli.Visible(text), "", width))
+		}
+	}
 }
 
 // An Update is a tag of an application that has moved.
@@ -169,6 +210,8 @@ func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Pr
 		}
 		fmt.Fprintln(w, cli.Wrap(outcomeLine(app), "  ", width))
 	}
+	printStoppedWorkloads(w, apps, width)
+	printMerges(w, apps, now.Add(-mergeNotice), width, now)
 	printProblems(w, "Problems:", problems, format, width, now)
 	return nil
 }

@@ -71,7 +71,7 @@ default     deployment/web   1/1     Ready
 NAMESPACE   POD     SOURCE   READY   STATUS    RESTARTS   AGE
 default     web-1   api      1/1     Running   0          -
 `},
-		"history": {func(w io.Writer) error { return nodeview.PrintHistory(w, app, cli.Table) }, `
+		"history": {func(w io.Writer) error { return nodeview.PrintHistory(w, app, cli.Table, now) }, `
 REVISION      TIME               COMMIT         OUTCOME      IMAGES
 1 (applied)   2026-04-30 09:15   0123456789ab   Good         web:1@0123456789ab
 2             2026-04-30 09:15   -              RolledBack   web:2

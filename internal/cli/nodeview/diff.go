@@ -43,6 +43,11 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 			printField(w, f)
 		}
 	}
+	for _, app := range d.Applications {
+		if len(app.Merged) > 0 {
+			fmt.Fprintf(w, "The applications %s become the one application %s, which retains only one of their histories.\n", strings.Join(app.Merged, " and "), app.Name)
+		}
+	}
 	if len(d.Problems) > 0 {
 		fmt.Fprintln(w, "Rejected:")
 	}

@@ -52,11 +52,13 @@ func TestNoFieldReachesTheTerminalRaw(t *testing.T) {
 		"wait": func(w io.Writer) error {
 			return nodeview.PrintOutcomes(w, colored[[]control.Application](), colored[[]health.Problem](), cli.Wide, time.Now())
 		},
-		"history": func(w io.Writer) error { return nodeview.PrintHistory(w, colored[control.Application](), cli.Wide) },
-		"update":  func(w io.Writer) error { return nodeview.PrintUpdates(w, colored[[]nodeview.Update](), cli.Wide) },
-		"check":   func(w io.Writer) error { return nodeview.PrintCheck(w, colored[control.Check](), cli.Wide) },
-		"diff":    func(w io.Writer) error { return nodeview.PrintDiff(w, colored[manifestdiff.Difference](), cli.Wide) },
-		"doctor":  func(w io.Writer) error { return nodeview.PrintFindings(w, colored[[]doctor.Finding](), cli.Wide) },
+		"history": func(w io.Writer) error {
+			return nodeview.PrintHistory(w, colored[control.Application](), cli.Wide, time.Now())
+		},
+		"update": func(w io.Writer) error { return nodeview.PrintUpdates(w, colored[[]nodeview.Update](), cli.Wide) },
+		"check":  func(w io.Writer) error { return nodeview.PrintCheck(w, colored[control.Check](), cli.Wide) },
+		"diff":   func(w io.Writer) error { return nodeview.PrintDiff(w, colored[manifestdiff.Difference](), cli.Wide) },
+		"doctor": func(w io.Writer) error { return nodeview.PrintFindings(w, colored[[]doctor.Finding](), cli.Wide) },
 	} {
 		var out strings.Builder
 		if err := write(&out); err != nil {

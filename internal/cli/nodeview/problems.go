@@ -47,15 +47,15 @@ func printProblems(w io.Writer, title string, problems []health.Problem, format 
 		shown = health.Collapse(problems)
 	}
 	for _, p := range shown {
-		printProblem(w, p, width, now)
+		printProblem(w, p, format, width, now)
 	}
 	if len(shown) < len(problems) {
 		fmt.Fprintln(w, `  With -o wide, "holdfast status" and "holdfast sources" list every place.`)
 	}
 }
 
-// printProblem writes a problem with its log, remedy, code and age.
-func printProblem(w io.Writer, p health.Problem, width int, now time.Time) {
+// printProblem writes a problem with its log, remedy, code and age. The wide format adds its reason.
+func printProblem(w io.Writer, p health.Problem, format cli.Format, width int, now time.Time) {
 	fmt.Fprintln(w, cli.Wrap("  "+ProblemLine(p), "    ", width))
 	for line := range strings.Lines(p.Log.Tail) {
 		fmt.Fprintln(w, cli.Truncate(detailIndent+"| "+cli.LogText(strings.TrimRight(line, "\r\n"), " "), width))
@@ -64,12 +64,17 @@ func printProblem(w io.Writer, p health.Problem, width int, now time.Time) {
 		fmt.Fprintln(w, wrapHint(p.Hint, width))
 	}
 	var notes []string
-	for _, note := range []string{string(p.Code), p.Reason} {
-		if note != "" {
-			notes = append(notes, note)
-		}
+	if code := cmp.Or(string(p.Code), p.Reason); code != "" {
+		notes = append(notes, code)
 	}
-	if !p.Since.IsZero() {
+	if format == cli.Wide && p.Code != "" && p.Reason != "" {
+		notes = append(notes, "reason "+p.Reason)
+	}
+	switch {
+	case p.Since.IsZero():
+	case now.Sub(p.Since) < time.Second:
+		notes = append(notes, "just now")
+	default:
 		notes = append(notes, "since "+cli.Age(p.Since, now))
 	}
 	if len(notes) > 0 {

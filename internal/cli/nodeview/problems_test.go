@@ -67,3 +67,10 @@ func TestEachRollbackIsListed(t *testing.T) {
 		}
 	}
 }
+
+func TestProblemHasOneCode(t *testing.T) {
+	p := health.Problem{Code: health.ManifestNotApplied, Reason: "NotApplied", Message: "held", Since: time.Now().Add(time.Hour)}
+	if got := verdictOf(cli.Table, p); !strings.HasSuffix(got, " ManifestNotApplied, just now\n") {
+		t.Errorf("got %s", got)
+	}
+}

@@ -44,6 +44,8 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	if err != nil {
 		return err
 	}
+	printStoppedWorkloads(w, r.Applications, width)
+	printMerges(w, r.Applications, now.Add(-mergeNotice), width, now)
 	printVerdict(w, r, format, width, now)
 
 	apps := appstatus.AsShown(r, r.Applications)

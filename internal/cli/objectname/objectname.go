@@ -5,7 +5,8 @@
 //	blog/redis         in the namespace or the application blog
 //	app/blog           an application
 //
-// It makes no requests. The caller supplies what exists, and decides whether it tries an application first.
+// Every command uses [Index.Resolve], so a name has one meaning. The package makes no requests: the caller
+// supplies what exists.
 package objectname
 
 import (
@@ -17,19 +18,44 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// ErrNotFound is returned by [Index.Find] if nothing has the name.
-var ErrNotFound = errors.New("no such pod or workload")
+// ErrNotFound is returned by [Index.Resolve] if nothing has the name.
+var ErrNotFound = errors.New("no such application, workload or pod")
 
-// An Index has the workloads and pods that an argument can name. The zero value is empty.
+// An Index has the applications, workloads and pods that an argument can name.
 type Index struct {
-	// Applications give APP/NAME its meaning. They may be nil.
-	Applications []control.Application
+	applications []control.Application
+	byName       map[string][]health.Object
+	// workloads has the workload of each pod, as far as it is known.
+	workloads map[health.Object]health.Object
+}
 
-	byName map[string][]health.Object
+// New returns an index of applications and their workloads, including those that are stopped.
+func New(apps []control.Application) *Index {
+	x := &Index{applications: apps, byName: map[string][]health.Object{}, workloads: map[health.Object]health.Object{}}
+	for _, app := range apps {
+		x.Add(app.Workloads...)
+	}
+	return x
+}
+
+// OfReport returns an index of everything in a node's report.
+func OfReport(r *control.Report) *Index {
+	x := New(r.Applications)
+	for _, w := range r.Workloads {
+		x.Add(health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name})
+	}
+	for _, p := range r.Pods {
+		pod := health.Pod(p.Namespace, p.Name)
+		x.Add(pod)
+		x.AddAs(strings.TrimSuffix(p.Name, staticpod.Name("", r.Node)), pod)
+		x.workloads[pod] = p.Workload
+	}
+	return x
 }
 
 // Add adds objects under their own names.
@@ -41,14 +67,99 @@ func (x *Index) Add(objects ...health.Object) {
 
 // AddAs adds an object under another name, such as a static pod under the name in its manifest.
 func (x *Index) AddAs(name string, o health.Object) {
-	if x.byName == nil {
-		x.byName = map[string][]health.Object{}
-	}
 	x.byName[name] = append(x.byName[name], o)
 }
 
-// Find returns the one object that an argument names in a namespace, or in any if namespace is empty.
-func (x *Index) Find(arg, namespace string) (health.Object, error) {
+// A Scope says where a workload or pod is sought.
+type Scope struct {
+	// Namespace is searched first. If it is empty, all namespaces are equal.
+	Namespace string
+	// Confined is set if the user has named the namespace, so that no other is searched.
+	Confined bool
+}
+
+// Resolve returns what an argument names. A name without "app/" is the first of these that exists:
+//
+//  1. a pod of the namespace
+//  2. an application with workloads, unless the scope is confined
+//  3. a workload of the namespace
+//  4. a workload or pod of another namespace, unless the scope is confined
+//  5. any other application; in a confined scope, it must have a workload in the namespace
+func (x *Index) Resolve(arg string, scope Scope) (Target, error) {
+	if name, isQualified := cutApplication(arg); isQualified {
+		return x.resolveApplication(arg, name)
+	}
+	app, isApp := x.application(arg)
+	local := x.find(arg, scope.Namespace)
+
+	if pod, ok := onlyPod(local, arg); ok {
+		return x.target(pod), nil
+	}
+	if isApp && len(app.Application.Workloads) > 0 && !scope.Confined {
+		return app, nil
+	}
+	found := local
+	if len(found) == 0 && !scope.Confined {
+		found = x.find(arg, "")
+	}
+
+	switch {
+	case len(found) == 1:
+		return x.target(found[0]), nil
+	case len(found) > 1:
+		return Target{}, fmt.Errorf("%q is ambiguous: write %s", arg, x.alternatives(found))
+	case isApp && (!scope.Confined || len(app.WorkloadsIn(scope)) > 0):
+		return app, nil
+	case scope.Confined:
+		return Target{}, fmt.Errorf(`%q: %w in namespace %s; "holdfast status -o wide" lists them`, arg, ErrNotFound, scope.Namespace)
+	default:
+		return Target{}, fmt.Errorf("%q: %w; %s", arg, ErrNotFound, x.listApplications())
+	}
+}
+
+// NamesApplication reports whether an argument has the prefix "app/".
+func NamesApplication(arg string) bool {
+	_, found := cutApplication(arg)
+	return found
+}
+
+func cutApplication(arg string) (name string, found bool) {
+	if kind, name, ok := strings.Cut(arg, "/"); ok && isKind(kind, "Application") {
+		return name, true
+	}
+	return arg, false
+}
+
+func (x *Index) resolveApplication(arg, name string) (Target, error) {
+	if app, ok := x.application(name); ok {
+		return app, nil
+	}
+	if found := x.find(name, ""); len(found) == 1 {
+		if t := x.target(found[0]); t.Application != nil {
+			return Target{}, fmt.Errorf("no application is named %q: %s is part of the application %q", arg, t.Object, t.Application.Name)
+		}
+	}
+	return Target{}, fmt.Errorf("no application is named %q: %s", arg, x.listApplications())
+}
+
+func (x *Index) application(name string) (Target, bool) {
+	i := slices.IndexFunc(x.applications, func(app control.Application) bool { return app.Name == name })
+	if i < 0 {
+		return Target{}, false
+	}
+	return Target{Object: control.ApplicationObject(name), Application: &x.applications[i]}, true
+}
+
+func (x *Index) listApplications() string {
+	var names []string
+	for _, app := range x.applications {
+		names = append(names, app.Name)
+	}
+	return "the node has " + cmp.Or(strings.Join(names, ", "), "no applications")
+}
+
+// find returns the workloads and pods that an argument names in a namespace, or in any if namespace is empty.
+func (x *Index) find(arg, namespace string) []health.Object {
 	qualifier, name, qualified := strings.Cut(arg, "/")
 	if !qualified {
 		qualifier, name = "", arg
@@ -56,47 +167,65 @@ func (x *Index) Find(arg, namespace string) (health.Object, error) {
 
 	ofKind, inScope := sets.New[health.Object](), sets.New[health.Object]()
 	for _, o := range x.byName[name] {
-		switch {
+		switch app := x.applicationOf(o); {
 		case namespace != "" && o.Namespace != namespace:
 		case qualifier == "" || isKind(qualifier, o.Kind):
 			ofKind.Insert(o)
-		case qualifier == o.Namespace || qualifier == x.applicationOf(o):
+		case qualifier == o.Namespace || (app != nil && qualifier == app.Name):
 			inScope.Insert(o)
 		}
 	}
-	found := ofKind.UnsortedList()
-	if len(found) == 0 {
-		found = inScope.UnsortedList()
+	if ofKind.Len() > 0 {
+		return ofKind.UnsortedList()
 	}
-
-	switch len(found) {
-	case 0:
-		return health.Object{}, ErrNotFound
-	case 1:
-		return found[0], nil
-	default:
-		return health.Object{}, fmt.Errorf("%q is ambiguous: write %s", arg, alternatives(found, namespace == ""))
-	}
+	return inScope.UnsortedList()
 }
 
-func (x *Index) applicationOf(workload health.Object) string {
-	for _, app := range x.Applications {
-		if slices.Contains(app.Workloads, workload) {
-			return app.Name
+// onlyPod returns the one pod among objects. A pod's own name takes precedence over the name in a manifest.
+func onlyPod(objects []health.Object, arg string) (health.Object, bool) {
+	pods := slices.DeleteFunc(slices.Clone(objects), func(o health.Object) bool { return o.Kind != "Pod" })
+	if len(pods) > 1 {
+		name := arg[strings.Index(arg, "/")+1:]
+		pods = slices.DeleteFunc(pods, func(o health.Object) bool { return o.Name != name })
+	}
+	if len(pods) != 1 {
+		return health.Object{}, false
+	}
+	return pods[0], true
+}
+
+func (x *Index) target(o health.Object) Target {
+	workload := cmp.Or(x.workloads[o], o)
+	return Target{Object: o, Workload: workload, WorkloadArg: x.argument(workload), Application: x.applicationOf(workload)}
+}
+
+func (x *Index) applicationOf(workload health.Object) *control.Application {
+	i := slices.IndexFunc(x.applications, func(app control.Application) bool { return slices.Contains(app.Workloads, workload) })
+	if i < 0 {
+		return nil
+	}
+	return &x.applications[i]
+}
+
+// argument returns an argument that names only o. It avoids the flag -n, which not every command has.
+func (x *Index) argument(o health.Object) string {
+	candidates := []string{Of(o), o.Namespace + "/" + o.Name}
+	if app := x.applicationOf(o); app != nil {
+		candidates = slices.Insert(candidates, 0, app.Name+"/"+o.Name)
+	}
+	for _, arg := range candidates {
+		if !NamesApplication(arg) && slices.Equal(x.find(arg, ""), []health.Object{o}) {
+			return arg
 		}
 	}
-	return ""
+	return Of(o) + " -n " + o.Namespace
 }
 
 // alternatives returns the arguments that select each of the objects.
-func alternatives(objects []health.Object, withNamespace bool) string {
+func (x *Index) alternatives(objects []health.Object) string {
 	var names []string
 	for _, o := range objects {
-		name := Of(o)
-		if withNamespace {
-			name += " -n " + o.Namespace
-		}
-		names = append(names, name)
+		names = append(names, x.argument(o))
 	}
 	slices.Sort(names)
 	return strings.Join(names, " or ")
@@ -112,32 +241,4 @@ func isKind(text, kind string) bool {
 		"Application": "app",
 	}
 	return strings.EqualFold(text, kind) || strings.EqualFold(text, kind+"s") || text == short[kind]
-}
-
-// CutApplication returns an argument without "app/", and whether it had that prefix.
-func CutApplication(arg string) (name string, found bool) {
-	if kind, name, ok := strings.Cut(arg, "/"); ok && isKind(kind, "Application") {
-		return name, true
-	}
-	return arg, false
-}
-
-// Application returns the application that an argument names. The name of a workload does not stand for its
-// application, because a command would then act on more than it was given; the error names the application.
-func Application(apps []control.Application, arg string) (control.Application, error) {
-	name, _ := CutApplication(arg)
-	var names []string
-	workloads := Index{Applications: apps}
-	for _, app := range apps {
-		if app.Name == name {
-			return app, nil
-		}
-		names = append(names, app.Name)
-		workloads.Add(app.Workloads...)
-	}
-
-	if workload, err := workloads.Find(name, ""); err == nil {
-		return control.Application{}, fmt.Errorf("no application is named %q: %s is part of the application %q, so name that", arg, workload, workloads.applicationOf(workload))
-	}
-	return control.Application{}, fmt.Errorf("no application is named %q: the node has %s", arg, cmp.Or(strings.Join(names, ", "), "none"))
 }

@@ -20,6 +20,7 @@ import (
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 )
 
@@ -126,12 +127,11 @@ func TestFind(t *testing.T) {
 		{Namespace: "other", Pod: "db-1", Owners: []journal.Owner{{Kind: "StatefulSet", Name: "db"}}},
 	}
 	for text, want := range map[string]string{
-		"other/web anywhere": "web", "ns/proxy": "proxy-n1",
-		"gone": "gone-n1", "report anywhere": "report-a", "backup anywhere": "backup-1-a",
-		"web anywhere": `"web" is ambiguous: write deployment/web -n ns or pod/web -n other`,
-		"web":          "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
+		"other/web": "web", "ns/proxy": "proxy-n1",
+		"gone": "gone-n1", "report": "report-a", "backup anywhere": "backup-1-a",
+		"web": "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
 		"backup": "backup-1-a", "job/backup-1": "backup-1-a", "proxy": "proxy-n1", "sts/db": "db-0",
-		"db":      `"db" is ambiguous: write pod/db or statefulset/db`,
+		"db":      "db",
 		"job/web": `"job/web" has no pods in namespace ns; choose one of: cronjob/backup, deployment/web, pod/db, pod/proxy-n1, statefulset/db`,
 	} {
 		var got []string
@@ -141,7 +141,7 @@ func TestFind(t *testing.T) {
 		if anywhere {
 			namespace = ""
 		}
-		w, err := Find(t.Context(), client, namespace, text, exits, nil)
+		w, err := Find(t.Context(), client, objectname.Scope{Namespace: namespace}, text, exits, nil)
 		if err == nil {
 			pods, _, err = w.Pods(t.Context())
 			for _, exit := range w.Exits(exits, "") {

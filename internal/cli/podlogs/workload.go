@@ -32,45 +32,80 @@ type Workload struct {
 // ErrNoPods is returned by Find if no pod has the name or belongs to a workload of that name.
 var ErrNoPods = errors.New("has no pods")
 
-// Of returns the union of workloads, in any namespaces.
-func Of(client kubernetes.Interface, objects []health.Object) *Workload {
-	return &Workload{client: client, objects: objects}
-}
-
-// Find resolves an argument, as package objectname describes it, among the workloads and pods of a namespace,
-// or of all if namespace is empty. If no current pod matches, it searches the pods of exits. apps may be nil.
-func Find(ctx context.Context, client kubernetes.Interface, namespace, text string, exits []journal.Exit, apps []control.Application) (*Workload, error) {
-	objects, err := (&Workload{client: client, namespace: namespace}).list(ctx)
+// Find resolves an argument, as package objectname describes it. If nothing that exists has the name, it
+// searches the pods of exits. apps may be nil.
+func Find(ctx context.Context, client kubernetes.Interface, scope objectname.Scope, text string, exits []journal.Exit, apps []control.Application) (*Workload, error) {
+	// The pods of all namespaces are listed only if necessary, because a cluster has many.
+	objects, err := (&Workload{client: client, namespace: scope.Namespace}).list(ctx)
 	if err != nil {
 		return nil, err
 	}
+	resolve := func(objects *workloads.Objects, exits []journal.Exit) (objectname.Target, error) {
+		index := indexOf(objects, apps)
+		found, err := index.Resolve(text, scope)
+		if errors.Is(err, objectname.ErrNotFound) || (err == nil && lacksPods(found)) {
+			addExits(index, exits)
+			return index.Resolve(text, scope)
+		}
+		return found, err
+	}
 
-	index := objectname.Index{Applications: apps}
+	isElsewhere := func(namespace string) bool {
+		return scope.Namespace != "" && namespace != "" && namespace != scope.Namespace
+	}
+	found, err := resolve(objects, slices.DeleteFunc(slices.Clone(exits), func(e journal.Exit) bool { return isElsewhere(e.Namespace) }))
+	mayBeElsewhere := errors.Is(err, objectname.ErrNotFound) || (err == nil && (lacksPods(found) || isElsewhere(found.Object.Namespace)))
+	if mayBeElsewhere && scope.Namespace != "" && !scope.Confined {
+		all, errList := (&Workload{client: client}).list(ctx)
+		if errList == nil {
+			found, err = resolve(all, exits)
+		} else if !apierrors.IsForbidden(errList) {
+			return nil, errList
+		}
+	}
+
+	switch {
+	case errors.Is(err, objectname.ErrNotFound):
+		return nil, noPodsError(objects, scope.Namespace, text)
+	case err != nil:
+		return nil, err
+	case lacksPods(found):
+		return nil, fmt.Errorf(`application %[1]s %[2]w, because it has no workloads: see "holdfast status %[1]s"`, found.Object.Name, ErrNoPods)
+	case found.IsApplication():
+		return &Workload{client: client, objects: found.WorkloadsIn(scope)}, nil
+	default:
+		return &Workload{client: client, namespace: found.Object.Namespace, objects: []health.Object{found.Object}}, nil
+	}
+}
+
+// lacksPods reports whether a target is an application without workloads.
+func lacksPods(t objectname.Target) bool {
+	return t.IsApplication() && len(t.Application.Workloads) == 0
+}
+
+func indexOf(objects *workloads.Objects, apps []control.Application) *objectname.Index {
+	index := objectname.New(apps)
 	owners := objects.Owners()
-	known := sets.New[string]()
 	for _, pod := range objects.Pods {
-		known.Insert(objectname.Of(owners.OfPod(pod)))
 		index.Add(namesOf(pod, owners)...)
 		if staticpod.IsMirror(pod) {
 			index.AddAs(strings.TrimSuffix(pod.Name, staticpod.Name("", pod.Spec.NodeName)), workloads.Ref("Pod", pod))
 		}
 	}
-	found, err := index.Find(text, namespace)
-	if errors.Is(err, objectname.ErrNotFound) {
-		addExits(&index, exits)
-		found, err = index.Find(text, namespace)
-	}
+	return index
+}
 
-	switch {
-	case err == nil:
-		return &Workload{client: client, namespace: found.Namespace, objects: []health.Object{found}}, nil
-	case !errors.Is(err, objectname.ErrNotFound):
-		return nil, err
-	case known.Len() == 0:
-		return nil, fmt.Errorf("%q %w in namespace %s, nor has any other workload there", text, ErrNoPods, namespace)
-	default:
-		return nil, fmt.Errorf("%q %w in namespace %s; choose one of: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
+// noPodsError lists the workloads that have pods among the objects of a namespace.
+func noPodsError(objects *workloads.Objects, namespace, text string) error {
+	owners := objects.Owners()
+	known := sets.New[string]()
+	for _, pod := range objects.Pods {
+		known.Insert(objectname.Of(owners.OfPod(pod)))
 	}
+	if known.Len() == 0 {
+		return fmt.Errorf("%q %w in namespace %s, nor has any other workload there", text, ErrNoPods, namespace)
+	}
+	return fmt.Errorf("%q %w in namespace %s; choose one of: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
 }
 
 // addExits adds the pods of exits and their workloads. The owner of a static pod has the name in its manifest.

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -139,6 +140,17 @@ type Conflict struct {
 
 func (c Conflict) Error() string {
 	return fmt.Sprintf("%s is already used by %s", c.Port, cmp.Or(c.Process, c.Holder.String()))
+}
+
+var holderPattern = regexp.MustCompile(`is already used by ([A-Z]\w+ [a-z0-9-]+/[a-z0-9.-]*[a-z0-9])`)
+
+// HolderIn returns the object that a message about a conflict names as the holder of the port.
+func HolderIn(message string) (health.Object, bool) {
+	match := holderPattern.FindStringSubmatch(message)
+	if match == nil {
+		return health.Object{}, false
+	}
+	return health.ParseObject(match[1]), true
 }
 
 // EndsWith reports whether the holder gives the port up if it withdraws the requests in released.

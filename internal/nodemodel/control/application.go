@@ -25,6 +25,9 @@ type Application struct {
 	// Pending is set while the outcome of the latest change is not known.
 	Pending bool `json:"pending,omitempty"`
 	Stopped bool `json:"stopped,omitempty"`
+	// StoppedWorkloads were stopped one by one, which pauses the application. StoppedServices lead only to them.
+	StoppedWorkloads []health.Object `json:"stoppedWorkloads,omitempty"`
+	StoppedServices  []health.Object `json:"stoppedServices,omitempty"`
 	// Revision is the number of the applied revision, or 0.
 	Revision int `json:"revision,omitempty"`
 	// Files are named as in problems.
@@ -44,6 +47,13 @@ type Application struct {
 	Outdated []OutdatedConfig `json:"-"`
 
 	History []Revision `json:"history,omitempty"` // the oldest first
+	Merges  []Merge    `json:"merges,omitempty"`  // the oldest first
+}
+
+// A Merge is the end of an application whose files have all moved into another. Its history is not retained.
+type Merge struct {
+	Application string    `json:"application"`
+	Time        time.Time `json:"time"`
 }
 
 // An OutdatedConfig is a change of ConfigMaps or Secrets that has not run while one of some containers still does.
@@ -108,6 +118,8 @@ type Applications interface {
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
 	StartPaused(ctx context.Context, name string) error
+	StopWorkload(ctx context.Context, name string, workload health.Object) error
+	StartWorkload(ctx context.Context, name string, workload health.Object) error
 	Pause(ctx context.Context, name string) error
 	Resume(ctx context.Context, name string) error
 	Restart(ctx context.Context, name string) error
@@ -136,6 +148,16 @@ func (c *Client) StartApplication(ctx context.Context, name string) error {
 // return at the applied revision, and a pending change waits until the application is resumed.
 func (c *Client) StartApplicationPaused(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start-paused", name)
+}
+
+// StopWorkload is StopApplication for one workload. The application is paused while its other workloads run.
+func (c *Client) StopWorkload(ctx context.Context, name string, workload health.Object) error {
+	return c.changeWorkload(ctx, "stop-workload", name, workload)
+}
+
+// StartWorkload starts one workload of an application. The pause ends with the last of the stopped workloads.
+func (c *Client) StartWorkload(ctx context.Context, name string, workload health.Object) error {
+	return c.changeWorkload(ctx, "start-workload", name, workload)
 }
 
 // PauseApplication makes the node leave the objects of an application as they are.
@@ -168,6 +190,11 @@ func (c *Client) UpdateApplication(ctx context.Context, name string, opts Update
 
 func (c *Client) changeApplication(ctx context.Context, verb, name string) error {
 	_, err := callApplications[any](ctx, c, verb, url.Values{"name": {name}})
+	return err
+}
+
+func (c *Client) changeWorkload(ctx context.Context, verb, name string, workload health.Object) error {
+	_, err := callApplications[any](ctx, c, verb, url.Values{"name": {name}, "workload": {workload.String()}})
 	return err
 }
 
@@ -220,6 +247,10 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 		return nil, apps.Start(ctx, name)
 	case "start-paused":
 		return nil, apps.StartPaused(ctx, name)
+	case "stop-workload":
+		return nil, apps.StopWorkload(ctx, name, health.ParseObject(r.FormValue("workload")))
+	case "start-workload":
+		return nil, apps.StartWorkload(ctx, name, health.ParseObject(r.FormValue("workload")))
 	case "pause":
 		return nil, apps.Pause(ctx, name)
 	case "resume":

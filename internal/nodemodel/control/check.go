@@ -22,4 +22,6 @@ type Group struct {
 	Files   []string `json:"files"`
 	Objects []string `json:"objects"`          // "Deployment default/web"
 	HeldBy  []string `json:"heldBy,omitempty"` // the invalid files that hold it
+	// Merged are the applications of the node that would become this one, if there are several.
+	Merged []string `json:"merged,omitempty"`
 }

@@ -88,7 +88,7 @@ func TestDiffWarnsOfADeletedClaim(t *testing.T) {
 	report := control.Report{Warnings: []health.Problem{{Code: health.ClaimDeleting, Object: health.Pod("default", "web"), Message: "its data is erased"}}}
 	for image, want := range map[string]bool{"one": false, "two": true} {
 		write(t, dir, map[string]string{"web.yaml": strings.Replace(pod, "one", image, 1)})
-		got, err := Diff(t.Context(), in, nil, report)
+		got, err := Diff(t.Context(), in, DiffConfig{}, report)
 		if err != nil || got.Changes[0].ErasesData != want {
 			t.Errorf("image %s: got %+v, %v; want erasesData %v", image, got.Changes, err, want)
 		}

@@ -34,9 +34,11 @@ type CheckConfig struct {
 	Paths []string
 	// Stdin is the content of one more file, unless it is nil.
 	Stdin []byte
-	// ManifestDir is the manifest directory of this host's node, if there is one. It affects only how the files
-	// in its subdirectories form applications.
-	ManifestDir string
+	// ManifestDir and ManifestState are the manifest directory of this host's node and its state file, if there is
+	// a node. They affect only how the files form applications.
+	ManifestDir, ManifestState string
+	// Whole makes each directory stand for a whole manifest directory, and never for one application.
+	Whole bool
 
 	// CRDs are definitions besides those in the manifests.
 	CRDs []apiextensionsv1.CustomResourceDefinition
@@ -77,11 +79,12 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 	if err != nil {
 		return control.Check{}, err
 	}
+	parser := apikinds.NewParser()
 	set, files, err := manifestdir.Read(manifestdir.ReadConfig{
 		Paths:     cfg.Paths,
 		Stdin:     cfg.Stdin,
 		Recursive: true,
-		Parser:    apikinds.NewParser(),
+		Parser:    parser,
 		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName)),
 		Kustomize: kustomize.Build,
 	})
@@ -89,13 +92,18 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
-	apps := groupAsNode(set, cfg.ManifestDir)
+	active, _ := manifestdir.Saved(cfg.ManifestState, parser) // Only root can read the state, if there is any.
+	paths := cfg.Paths
+	if cfg.Whole {
+		paths = nil
+	}
+	apps, nameWarnings := groupAsNode(set, paths, layout{manifestDir: cfg.ManifestDir, active: active})
 	result := control.Check{
 		Documents: len(set.Documents) - len(invalid) - skipped,
 		Skipped:   skipped,
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
-		Warnings:  slices.Concat(pitfalls.Find(set.Documents), grouping.NameWarnings(apps)),
+		Warnings:  slices.Concat(pitfalls.Find(set.Documents), nameWarnings),
 		Ignored:   ignoredFiles(set.Ignored),
 
 		Applications: describeGroups(apps),

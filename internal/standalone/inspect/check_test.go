@@ -66,7 +66,7 @@ func TestCheckMatchesNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir(dir)
-	got, err := Check(t.Context(), CheckConfig{NodeName: "edge-1", Paths: []string{"."}})
+	got, err := Check(t.Context(), CheckConfig{NodeName: "edge-1", Paths: []string{"."}, ManifestDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestCheckNamesTheField(t *testing.T) {
 	for file, want := range map[string]health.Problem{
 		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: health.Pod("default", "u"), Field: "spec.resourceClaims", Message: "not available to static pods: use a Deployment, or create the pod with kubectl", Hint: "remove the field"},
 		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: health.Pod("default", "v"), Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
-		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: health.Pod("default", "s"), Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
+		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: health.Pod("default", "s"), Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted: add it to the kubelet's setting allowedUnsafeSysctls`},
 	} {
 		got, err := Check(t.Context(), CheckConfig{NodeName: "edge-1", Paths: []string{file}})
 		if err != nil || len(got.Problems) != 1 {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -26,27 +25,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
-// Diff reports what would change if a directory replaced the instance's manifest directory, or if
-// files replaced the documents that define the same objects. Without paths it compares the manifest
-// directory itself.
+// DiffConfig selects the manifests to compare. The zero value selects the manifest directory itself.
+type DiffConfig struct {
+	// Paths are one directory, or files. A directory replaces the manifest directory, or the subdirectory that it
+	// stands for. Files replace the documents that define the same objects.
+	Paths []string
+	// Whole makes a directory replace the manifest directory in any case.
+	Whole bool
+	// WorkTree replaces the applied commit of the manifest repository.
+	WorkTree string
+}
+
+// Diff reports what manifests would change on a node.
 //
 // The applied state is read from disk, so the node need not be running. If the node runs, report
 // supplies the effects that depend on the node's state, and the node's API shows which edits would be held.
-func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (manifestdiff.Difference, error) {
-	return diff(ctx, in, paths, "", report)
-}
-
-// DiffRepository is like Diff, for a work tree that would replace the applied commit of the manifest
-// repository.
-func DiffRepository(ctx context.Context, in *instance.Instance, workTree string, report control.Report) (manifestdiff.Difference, error) {
-	return diff(ctx, in, nil, workTree, report)
-}
-
-func diff(ctx context.Context, in *instance.Instance, paths []string, workTree string, report control.Report) (manifestdiff.Difference, error) {
+func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report control.Report) (manifestdiff.Difference, error) {
 	settings, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return manifestdiff.Difference{}, err
@@ -60,9 +59,6 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		return manifestdiff.Difference{}, fmt.Errorf("read the applied state: %w", err)
 	}
 
-	if len(paths) == 0 {
-		paths = []string{cmp.Or(settings.ManifestDir, in.ManifestDir())}
-	}
 	complete, err := nodeconfig.Config{NodeName: settings.NodeName}.Complete()
 	if err != nil {
 		return manifestdiff.Difference{}, err
@@ -73,31 +69,18 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		Kustomize: kustomize.Build,
 		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName, settings.Kubelet.AllowedUnsafeSysctls...)),
 	}
-	wholeDir, err := isSingleDir(paths)
+	before := manifestdir.Set{Documents: active, Roots: savedRoots(in, settings, parser)}
+	p, err := readProposal(in, settings, c, cfg, before)
 	if err != nil {
 		return manifestdiff.Difference{}, err
 	}
-	var rejected []manifest.Problem
-	if wholeDir {
-		cfg.Dir = paths[0]
-		cfg.Active = active
-		cfg.StateFile = in.ManifestState()
-		cfg.Revision, rejected, err = desiredRevision(in, settings, workTree, cfg)
-		if err != nil {
-			return manifestdiff.Difference{}, err
-		}
-	} else {
-		cfg.Paths = paths
-	}
-	set, _, err := manifestdir.Read(cfg)
-	if err != nil {
-		return manifestdiff.Difference{}, err
-	}
+	set := p.set
 
-	// With single files, the objects that the files do not define are not compared.
+	// The objects that the paths do not replace are not compared.
 	var others []manifest.Document
-	if !wholeDir {
-		applied, others = splitDefined(applied, set.Documents)
+	if !p.isWhole {
+		applied, others = splitReplaced(applied, set.Documents, p.place)
+		active, _ = splitReplaced(active, set.Documents, p.place)
 	}
 	// Unknown kinds are skipped, because the node may have a CRD from kubectl or Helm that only its API knows.
 	invalid, _ := checkApplicable(set.Documents, nil, true)
@@ -105,17 +88,12 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
 	restartOnChange := ptr.Deref(complete.RestartOnChange, in.Defaults >= instance.RestartDefaults)
 	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: restartOnChange})
-	before := manifestdir.Set{Documents: active, Roots: savedRoots(in, settings, parser)}
-	after := set
-	if !wholeDir {
-		after = withFiles(before, set)
-	}
-	applications := noteApplications(changes, before, after)
+	applications := noteApplications(changes, before, p.after)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
-	noteDeletedClaims(changes, report.Warnings)
+	noteErasures(changes, report.Warnings)
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, report.Problems)
-	problems := slices.Concat(rejected, set.Problems)
+	problems := slices.Concat(p.rejected, set.Problems)
 	if report.Ready {
 		predictions, err := predict(ctx, in, settings, applied, set.Documents, others)
 		if err != nil {
@@ -130,28 +108,11 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		Node:     complete.NodeName,
 		Running:  running,
 		Changes:  changes,
-		Problems: ManifestProblems(mergeProblems(problems, invalid)),
+		Problems: appstatus.ExplainStoppedHolders(ManifestProblems(mergeProblems(problems, invalid)), report.Applications),
 		Ignored:  ignoredFiles(set.Ignored),
 
 		Applications: applications,
 	}, nil
-}
-
-// desiredRevision returns the revision of a work tree, or the stored revision if workTree is empty. For a work
-// tree that the node would reject, it returns the stored revision and the causes.
-func desiredRevision(in *instance.Instance, settings nodeconfig.Config, workTree string, cfg manifestdir.ReadConfig) (manifestdir.Revision, []manifest.Problem, error) {
-	saved, _ := gitrepo.Saved(in.RepositoryState(), cfg.Parser, settings.ManifestRepository, settings.NodeName)
-	if workTree == "" {
-		return saved.Revision, nil, nil
-	}
-	if !settings.ManifestRepository.IsSet() {
-		return manifestdir.Revision{}, nil, gitrepo.ErrNotConfigured
-	}
-	set, err := CheckRevision(gitrepo.Checkout{Dir: workTree, Paths: saved.Paths, Previous: saved.Revision}, cfg.Parser, cfg.Check)
-	if err != nil || !set.Known {
-		return saved.Revision, set.Problems, err
-	}
-	return manifestdir.Revision{Documents: set.Documents, Problems: set.Problems, Invalid: set.Invalid, Roots: set.Roots}, nil, nil
 }
 
 // savedRoots returns the roots of the stored revision.
@@ -187,23 +148,6 @@ func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applie
 	return active, applied, err
 }
 
-// isSingleDir reports whether paths is one directory. A directory among several paths is an error.
-func isSingleDir(paths []string) (bool, error) {
-	for _, path := range paths {
-		info, err := os.Stat(path)
-		if err != nil {
-			return false, err
-		}
-		if info.IsDir() && len(paths) > 1 {
-			return false, fmt.Errorf("%s is a directory: give either one directory, which stands for the whole manifest directory, or files", path)
-		}
-		if info.IsDir() {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
 // noteNameConflicts sets the effect of each added pod whose name conflicts with a pod from another
 // source.
 func noteNameConflicts(changes []manifestdiff.Change, docs []manifest.Document, sources []control.Source, node string) {
@@ -233,11 +177,13 @@ func noteNameConflicts(changes []manifestdiff.Change, docs []manifest.Document, 
 	}
 }
 
-// noteDeletedClaims marks the changes that stop the last user of a claim that is being deleted.
-func noteDeletedClaims(changes []manifestdiff.Change, warnings []health.Problem) {
+// noteErasures marks the changes that stop the last user of a claim that is being deleted, or a container with
+// data in a VOLUME of its image.
+func noteErasures(changes []manifestdiff.Change, warnings []health.Problem) {
 	for i, c := range changes {
 		for _, w := range warnings {
-			if c.StopsPods && w.Code == health.ClaimDeleting && w.Object.String() == c.Object {
+			lastsUntilStop := w.Code == health.ClaimDeleting || w.Code == health.DataInImageVolume
+			if c.StopsPods && lastsUntilStop && w.Object.String() == c.Object {
 				changes[i].Erases(w.Message)
 			}
 		}

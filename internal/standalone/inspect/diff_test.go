@@ -93,7 +93,7 @@ func TestDiff(t *testing.T) {
 			in, _ := appliedInstance(t, map[string]string{"web.yaml": pod, "objects.yaml": object + "---\n" + secret})
 			t.Chdir(in.Root)
 			write(t, ".", test.files)
-			got, err := Diff(t.Context(), in, test.paths, control.Report{})
+			got, err := Diff(t.Context(), in, DiffConfig{Paths: test.paths}, control.Report{})
 			if err != nil || got.Running || got.Node != "edge-1" {
 				t.Fatalf("got %+v, %v", got, err)
 			}
@@ -119,7 +119,7 @@ func TestDiffAgainstAcceptedDocuments(t *testing.T) {
 		"k/s.yaml":             "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 80}]}\n",
 		"g.yaml":               "apiVersion: example.com/v1\nkind: Gadget\nmetadata: {name: g}\n",
 	})
-	got, err := Diff(t.Context(), in, nil, control.Report{})
+	got, err := Diff(t.Context(), in, DiffConfig{}, control.Report{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,12 +134,12 @@ func TestDiffErrors(t *testing.T) {
 	for name, paths := range map[string][]string{
 		"nothing there": {filepath.Join(dir, "none.yaml")}, "two directories": {dir, in.Root},
 	} {
-		if _, err := Diff(t.Context(), in, paths, control.Report{}); err == nil {
+		if _, err := Diff(t.Context(), in, DiffConfig{Paths: paths}, control.Report{}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
 	write(t, in.Path("state"), map[string]string{"manifests.json": `{"version":99}`})
-	if _, err := Diff(t.Context(), in, nil, control.Report{}); err == nil || !strings.Contains(err.Error(), "99") {
+	if _, err := Diff(t.Context(), in, DiffConfig{}, control.Report{}); err == nil || !strings.Contains(err.Error(), "99") {
 		t.Errorf("of a newer release: %v", err)
 	}
 }
@@ -158,7 +158,7 @@ func TestDiffReportsNameConflicts(t *testing.T) {
 		"its own":     {control.Source{Name: "file", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1"}}}, "the pod starts"},
 		"another one": {control.Source{Name: "api", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "app", Name: "web-edge-1"}}}, "the pod starts"},
 	} {
-		got, err := Diff(t.Context(), in, nil, control.Report{Sources: []control.Source{test.source}})
+		got, err := Diff(t.Context(), in, DiffConfig{}, control.Report{Sources: []control.Source{test.source}})
 		if err != nil || len(got.Changes) != 2 || got.Changes[1].Effect != test.want {
 			t.Errorf("%s: got %+v, %v; want %s", name, got.Changes, err, test.want)
 		}

@@ -1,16 +1,20 @@
 package inspect
 
 import (
+	"cmp"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // describeGroups never returns nil.
@@ -29,32 +33,53 @@ func describeGroups(apps []grouping.Application) []control.Group {
 	return groups
 }
 
-// groupAsNode returns the applications of a set. A subdirectory of the manifest directory is one unit, as on the
-// node, although it has been read like a manifest directory of its own.
-func groupAsNode(set manifestdir.Set, manifestDir string) []grouping.Application {
-	isSubdirectory := func(root string) bool {
-		path, err := filepath.Abs(root)
-		return err == nil && manifestDir != "" && strings.HasPrefix(instance.RealPath(path), instance.RealPath(manifestDir)+"/")
+// groupAsNode returns the applications of a set that was read from paths, and the warnings about their names. A
+// directory that stands for a subdirectory of the manifest directory is grouped and named like that one.
+func groupAsNode(set manifestdir.Set, paths []string, l layout) ([]grouping.Application, []health.Problem) {
+	places := map[string]string{} // by directory
+	for i, root := range manifestdir.Roots(paths) {
+		if root == filepath.Clean(paths[i]) {
+			places[root] = l.placeOf(root, set.Documents)
+		} else if abs, err := filepath.Abs(root); err == nil && places[root] == "" {
+			places[root], _ = l.inManifestDir(abs)
+		}
 	}
-	isWorkingDir := slices.Equal(slices.Compact(slices.Clone(set.Roots)), []string{"."})
-	if dir, err := filepath.Abs("."); err == nil && isWorkingDir && isSubdirectory(".") {
-		set = withPrefix(set, filepath.Join("..", filepath.Base(dir))) // "." would not name an application
+
+	given := map[string]string{} // the name of each file in set, by its name on the node
+	onNode := withNames(set, func(file string) string {
+		name := file
+		for _, root := range slices.Sorted(maps.Keys(places)) {
+			relative, isInside := cutDir(file, root)
+			moved := filepath.Join(places[root], relative)
+			if isFree := given[moved] == "" || given[moved] == file; isInside && places[root] != "" && isFree {
+				name = moved
+			}
+		}
+		given[name] = file
+		return name
+	})
+	onNode.Roots = slices.DeleteFunc(slices.Clone(set.Roots), func(root string) bool { return places[root] != "" })
+
+	apps := grouping.Group(onNode)
+	warnings := grouping.NameWarnings(apps)
+	for i, p := range warnings {
+		warnings[i].File = cmp.Or(given[p.File], p.File)
 	}
-	set.Roots = slices.DeleteFunc(slices.Clone(set.Roots), isSubdirectory)
-	return grouping.Group(set)
+	for _, app := range apps {
+		for i, d := range app.Documents {
+			app.Documents[i].File = given[d.File]
+		}
+		for i, file := range app.Invalid {
+			app.Invalid[i] = given[file]
+		}
+	}
+	return apps, warnings
 }
 
-// withPrefix returns the valid and invalid files of a set, with a directory before each name.
-func withPrefix(set manifestdir.Set, dir string) (moved manifestdir.Set) {
-	for _, d := range set.Documents {
-		d.File = filepath.Join(dir, d.File)
-		moved.Documents = append(moved.Documents, d)
-	}
-	for _, f := range set.Invalid {
-		f.File = filepath.Join(dir, f.File)
-		moved.Invalid = append(moved.Invalid, f)
-	}
-	return moved
+// withDirectory returns the active set after a set, whose files have the node's names, has replaced a subdirectory.
+func withDirectory(active, dir manifestdir.Set, place string) manifestdir.Set {
+	_, others := splitReplaced(active.Documents, dir.Documents, place)
+	return manifestdir.Set{Documents: slices.Concat(others, dir.Documents), Invalid: dir.Invalid, Roots: active.Roots}
 }
 
 // withFiles returns the active set after single files have replaced the documents of the same objects. Their
@@ -81,10 +106,10 @@ func withFiles(active, files manifestdir.Set) manifestdir.Set {
 // noteApplications sets the application of each change, and marks the changes that an invalid file holds. It
 // returns the applications of after.
 func noteApplications(changes []manifestdiff.Change, before, after manifestdir.Set) []control.Group {
-	apps := grouping.Group(after)
+	old, apps := grouping.Group(before), grouping.Group(after)
 	names := map[string]string{} // by object
 	heldBy := map[string][]string{}
-	for _, app := range slices.Concat(grouping.Group(before), apps) {
+	for _, app := range slices.Concat(old, apps) {
 		heldBy[app.Name] = app.Invalid
 		for _, d := range app.Documents {
 			names[d.Key.String()] = app.Name
@@ -104,5 +129,28 @@ func noteApplications(changes []manifestdiff.Change, before, after manifestdir.S
 		}
 		c.Effect = effect
 	}
-	return describeGroups(apps)
+	groups := describeGroups(apps)
+	for i, app := range apps {
+		groups[i].Merged = mergedInto(app, old, apps)
+	}
+	return groups
+}
+
+// mergedInto returns the old applications that would become one of the new applications, if there are several.
+func mergedInto(app grouping.Application, old, apps []grouping.Application) []string {
+	var names []string
+	for _, o := range old {
+		continues := o.Name != app.Name && slices.ContainsFunc(apps, func(other grouping.Application) bool { return other.Name == o.Name })
+		hasMoved := slices.ContainsFunc(o.Documents, func(d manifest.Document) bool {
+			_, found := rollout.Find(app.Documents, d.Key)
+			return found && (rollout.IsWorkload(d.Key) || helmchart.IsChart(d))
+		})
+		if hasMoved && !continues {
+			names = append(names, o.Name)
+		}
+	}
+	if len(names) < 2 {
+		return nil
+	}
+	return names
 }

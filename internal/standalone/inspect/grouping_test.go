@@ -59,7 +59,8 @@ func TestCheckNamesApplicationsAsTheNode(t *testing.T) {
 		"web.yaml":                       {"shop"},
 		dir + "/manifests/shop":          {"shop"},
 		dir + "/manifests/shop/web.yaml": {"shop"},
-		dir + "/manifests-new/shop":      {"db", "web"},
+		dir + "/manifests-new/shop":      {"shop"},
+		dir + "/manifests-new":           {"shop"},
 	} {
 		result, err := Check(t.Context(), CheckConfig{NodeName: "node", Paths: []string{path}, ManifestDir: dir + "/manifests"})
 		if err != nil {

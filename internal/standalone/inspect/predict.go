@@ -9,6 +9,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -36,20 +37,25 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 	}
 	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: slog.New(slog.DiscardHandler)})
 	cluster := &rollout.Cluster{Client: client, DryRun: objects.DryRun, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
-	return apps.Predict(ctx, cluster, applied, desired, others)
+	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
+	if err != nil {
+		return nil, err
+	}
+	return apps.Predict(ctx, cluster, records, applied, desired, others)
 }
 
-// splitDefined splits the applied documents into those whose object is also defined in docs, and the
-// others.
-func splitDefined(applied, docs []manifest.Document) (defined, others []manifest.Document) {
+// splitReplaced splits the applied documents into those that docs replace, and the others. docs replace the
+// documents of the same objects and, unless place is empty, all documents in that directory of the node.
+func splitReplaced(applied, docs []manifest.Document, place string) (replaced, others []manifest.Document) {
 	for _, d := range applied {
-		if _, found := rollout.Find(docs, d.Key); found {
-			defined = append(defined, d)
+		_, isDefined := rollout.Find(docs, d.Key)
+		if _, isInside := cutDir(d.File, place); isDefined || (place != "" && isInside) {
+			replaced = append(replaced, d)
 		} else {
 			others = append(others, d)
 		}
 	}
-	return defined, others
+	return replaced, others
 }
 
 // noteHeld marks the changes that would not happen, because their application is held.

@@ -331,7 +331,7 @@ func unschedulableHint(message string) string {
 	case strings.Contains(message, "Too many pods"):
 		return "run fewer pods, or raise the kubelet's maxPods"
 	case strings.Contains(message, "is already used by"):
-		return "free the port or choose another; a stopped application retains its ports"
+		return "free the port or choose another"
 	case strings.Contains(message, "-pressure: }"):
 		return "free the resource of which the node is short"
 	case strings.Contains(message, "cannot allocate all claims"):

@@ -1,0 +1,169 @@
+package holdfastcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+)
+
+func newStop(g *global) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "stop APP | WORKLOAD",
+		Short: "Stop an application or a workload, and retain its data",
+		Long: `Removes the workloads of an application, and returns when their pods are gone.
+Its claims, Services and other objects are retained, and a Job runs to its end.
+The application stays stopped, also after a reboot, until "holdfast start".
+
+With a workload's name, it removes only that workload. The others keep running,
+but the application is paused until the start, so its edits wait.
+
+If the stop erases data in a VOLUME of an image, the command says so first. On a
+terminal, it then asks for confirmation.
+
+To stop the whole node, use "holdfast down".` + namesHelp,
+		Example:           "  holdfast stop shop\n  holdfast stop shop/worker",
+		Args:              applicationArgs(1),
+		ValidArgsFunction: g.completeWorkload,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, target, err := openStoppable(cmd, g, args[0])
+			if err != nil {
+				return err
+			}
+			// A node that is too busy to report must still be able to stop an application.
+			ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+			defer cancel()
+			if report, err := client.Report(ctx); err == nil {
+				if err := announceErasure(cmd, report, target, yes); err != nil {
+					return err
+				}
+			}
+
+			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to stop")
+			if target.IsApplication() {
+				err = client.StopApplication(cmd.Context(), target.Application.Name)
+			} else {
+				err = client.StopWorkload(cmd.Context(), target.Application.Name, target.Object)
+			}
+			done()
+			if err == nil {
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), stopResult(target, rootDirFlag(cmd)))
+			}
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
+	addNamespaceFlag(cmd)
+	return cmd
+}
+
+func newStart(g *global) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "start APP | WORKLOAD",
+		Short: "Start a stopped application or workload",
+		Long: `Creates the workloads that "holdfast stop" has removed, or the one that you name.
+It does not wait for their pods.
+
+To start the node, use "holdfast up".` + namesHelp,
+		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db",
+		Args:              applicationArgs(1),
+		ValidArgsFunction: g.completeWorkload,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, target, err := openStoppable(cmd, g, args[0])
+			if err != nil {
+				return err
+			}
+
+			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to start")
+			if target.IsApplication() {
+				err = client.StartApplication(cmd.Context(), target.Application.Name)
+			} else {
+				err = client.StartWorkload(cmd.Context(), target.Application.Name, target.Object)
+			}
+			done()
+			if err == nil {
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), startResult(target, rootDirFlag(cmd)))
+			}
+			return err
+		},
+	}
+	addNamespaceFlag(cmd)
+	return cmd
+}
+
+// openStoppable is openTarget for an application or one of its workloads.
+func openStoppable(cmd *cobra.Command, g *global, arg string) (*control.Client, objectname.Target, error) {
+	client, target, err := openTarget(cmd, g, arg)
+	if err != nil {
+		return nil, target, err
+	}
+	return client, target, checkStoppable(target, cmd.Name())
+}
+
+// checkStoppable returns an error unless the node could create a target again. command is "stop" or "start".
+func checkStoppable(t objectname.Target, command string) error {
+	switch kind := t.Workload.Kind; {
+	case t.IsApplication():
+		return nil
+	case kind == "Job":
+		return fmt.Errorf(`%s runs once, to its end, so it is neither stopped nor started; "holdfast logs %s" shows its output`, t.Workload, t.WorkloadArg)
+	case t.Application == nil && (kind == "Deployment" || kind == "StatefulSet"):
+		replicas := map[string]int{"stop": 0, "start": 1}[command]
+		return fmt.Errorf(`%s belongs to no application, so the node has no file to start it from: run "holdfast kubectl scale %s -n %s --replicas=%d"`,
+			t.Workload, objectname.Of(t.Workload), t.Workload.Namespace, replicas)
+	case t.Application == nil:
+		return fmt.Errorf("%s belongs to no application: it runs until you remove its file, or delete it with kubectl", t.Workload)
+	case t.Object != t.Workload:
+		return fmt.Errorf(`%s is one pod of %s, which starts and replaces its pods: run "holdfast %s %s"`, t.Object, t.Workload, command, t.WorkloadArg)
+	default:
+		return nil
+	}
+}
+
+// stopResult describes a stop that has succeeded. The target's application is as it was before.
+func stopResult(t objectname.Target, rootDirFlag string) string {
+	app := t.Application.Name
+	if t.IsApplication() {
+		return fmt.Sprintf(`%[1]s is stopped until "holdfast start %[1]s%[2]s".`, app, rootDirFlag)
+	}
+	result := fmt.Sprintf(`%s is stopped until "holdfast start %s%s".`, t.Object, t.WorkloadArg, rootDirFlag)
+	if running, _ := otherWorkloads(t); len(running) > 0 {
+		result += fmt.Sprintf("\nThe rest of %s keeps running, but is paused until then, so its edits wait.", app)
+	}
+	return result
+}
+
+// startResult is stopResult for a start.
+func startResult(t objectname.Target, rootDirFlag string) string {
+	app := t.Application.Name
+	if t.IsApplication() {
+		return fmt.Sprintf(`%[1]s is started; "holdfast wait %[1]s%[2]s" waits for its pods.`, app, rootDirFlag)
+	}
+	if _, stopped := otherWorkloads(t); len(stopped) > 0 {
+		return fmt.Sprintf(`%s is started. %s stays paused until "holdfast start %[2]s%[3]s" also starts %[4]s.`, t.Object, app, rootDirFlag, strings.Join(stopped, ", "))
+	}
+	return fmt.Sprintf(`%s is started; "holdfast wait %s%s" waits for its pods.`, t.Object, app, rootDirFlag)
+}
+
+// otherWorkloads returns the workloads beside a target in its application, apart from Jobs.
+func otherWorkloads(t objectname.Target) (running, stopped []string) {
+	for _, w := range t.Application.Workloads {
+		switch {
+		case w == t.Object, w.Kind == "Job":
+		case slices.Contains(appstatus.StoppedObjects(*t.Application), w):
+			stopped = append(stopped, w.String())
+		default:
+			running = append(running, w.String())
+		}
+	}
+	return running, stopped
+}
