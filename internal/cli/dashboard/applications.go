@@ -26,15 +26,17 @@ func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloa
 	}
 
 	urls := applicationURLs(objects)
+	stopped := sets.New[health.Object]()
+	for _, app := range status.Applications {
+		stopped.Insert(appstatus.StoppedObjects(app)...)
+	}
 	var rows []applicationRow
 	for _, app := range status.Summaries {
 		if c.namespace != "" && !slices.ContainsFunc(app.Workloads, func(o health.Object) bool { return o.Namespace == c.namespace }) {
 			continue
 		}
 		row := applicationRow{Summary: app, Status: state{applicationLevel(app.State), app.State}}
-		if app.State == appstatus.Stopped {
-			row.Workloads = nil // They do not exist, so they have no page to link to.
-		}
+		row.Workloads = slices.DeleteFunc(slices.Clone(app.Workloads), stopped.Has) // A stopped workload has no page to link to.
 		for _, address := range app.Addresses {
 			row.Links = append(row.Links, link{Text: address, URL: urls(address)})
 		}
@@ -47,7 +49,7 @@ func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloa
 // applicationURLs returns a function that gives the URL for an address or a host name, or "" if a browser
 // outside the cluster cannot open it.
 func applicationURLs(objects *workloads.Objects) func(string) string {
-	unreachable := unreachableHosts(objects)
+	unreachable := unreachableParts(objects)
 	secure := sets.New[string]()
 	for _, ingress := range objects.Ingresses {
 		for _, tls := range ingress.Spec.TLS {

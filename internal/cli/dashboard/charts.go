@@ -50,7 +50,7 @@ type graph struct {
 	Top               string
 	Line, Area, Peaks string // SVG paths
 	Rules             []rule
-	// Buckets are the columns whose tooltips show the values. Marks are the times of failures.
+	// Buckets are the columns whose tooltips show the values. Marks are the times of shortages.
 	Buckets, Marks []marker
 	Window         window
 	// Absent explains why there is no history to draw.

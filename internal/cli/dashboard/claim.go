@@ -67,6 +67,6 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 		used.rules = []rule{{Class: "limit", Label: "size", value: ptr.Deref(v.CapacityBytes, 0)}}
 		used.setHistory(v.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	}
-	d.Chart = used.chart(p.Window(), errorMarks(d.Problems, past))
+	d.Chart = used.chart(p.Window(), shortageMarks(d.Problems, past))
 	return d
 }

@@ -84,9 +84,9 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if i := slices.IndexFunc(rows, func(r nodeRow) bool { return r.Name == p.Param("node") }); i >= 0 {
 			shown = rows[i]
 		}
-		marks := errorMarks(problems, past)
+		marks := shortageMarks(problems, past)
 		if len(nodes) > 1 {
-			marks = errorMarks(problemsAbout(problems, health.Node(shown.Name)), nil)
+			marks = shortageMarks(problemsAbout(problems, health.Node(shown.Name)), nil)
 		}
 		o.Node = shown.Name
 		o.Charts = c.nodeCharts(ctx, p, shown.Node, marks, problems)

@@ -115,15 +115,22 @@ func problemsOfPod(ofWorkload []health.Problem, pod *v1.Pod) []health.Problem {
 	})
 }
 
-// errorMarks returns the moments at which errors began, as marks for a chart.
-func errorMarks(current []health.Problem, past []control.PastProblem) []moment {
+// shortages are the problems that the usage of a resource can explain. The mark of any other problem, such as a
+// failed edit, would look like a shortage too.
+var shortages = []health.Code{
+	health.OutOfMemory, health.MemoryNearLimit, health.PodEvicted, health.ResourcePressure, health.NodeUnhealthy,
+	health.NodeDiskFilling, health.StoreDiskFull, health.VolumeFull, health.VolumeFillsDisk, health.VolumeOverSize,
+}
+
+// shortageMarks returns the moments at which shortages became errors, as marks for a chart.
+func shortageMarks(current []health.Problem, past []control.PastProblem) []moment {
 	all := slices.Clone(current)
 	for _, p := range past {
 		all = append(all, p.Problem)
 	}
 	var moments []moment
 	for _, p := range all {
-		if p.IsError() {
+		if p.IsError() && slices.Contains(shortages, p.Code) {
 			moments = append(moments, moment{Time: p.Since, State: state{bad, p.Summary()}})
 		}
 	}

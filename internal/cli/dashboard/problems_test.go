@@ -153,3 +153,14 @@ func TestOutgrownVolumeHasNoForecast(t *testing.T) {
 		t.Errorf("full in %q", got)
 	}
 }
+
+func TestChartsMarkOnlyShortages(t *testing.T) {
+	problem := func(code health.Code) health.Problem {
+		return health.Problem{Code: code, Severity: health.Error, Message: string(code)}
+	}
+	current := []health.Problem{problem(health.RolledBack), problem(health.ManifestInvalid), problem(health.CrashLoop)}
+	past := []control.PastProblem{{Problem: problem(health.ManifestNotApplied)}, {Problem: problem(health.OutOfMemory)}}
+	if marks := shortageMarks(current, past); len(marks) != 1 || marks[0].State.Text != "OutOfMemory" {
+		t.Errorf("got %v, want only the mark of OutOfMemory", marks)
+	}
+}

@@ -3,8 +3,9 @@ package dashboard
 import (
 	"net"
 	"slices"
-	"strings"
+	"strconv"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -14,8 +15,16 @@ import (
 // unknownNode stands for the address of a node port if no node can be read.
 const unknownNode = "NODE"
 
-// nonHTTPPorts are the usual ports of SSH, mail, DNS, MQTT and databases.
-var nonHTTPPorts = []string{"22", "25", "53", "465", "587", "993", "1883", "3306", "5432", "5672", "6379", "8883", "27017"}
+// The ports below 1024 belong to other protocols, such as SSH and SMB, except lowHTTPPorts. Any other port
+// is assumed to serve HTTP, except nonHTTPPorts: those of MQTT, NFS, remote desktops, databases and games.
+var (
+	lowHTTPPorts = []int{80, 81, 82, 83, 84, 85, 443, 631}
+	nonHTTPPorts = []int{1433, 1883, 2049, 2222, 3306, 3389, 5432, 5672, 5900, 6379, 8883, 11211, 22000, 25565, 27017}
+)
+
+func mayServeHTTP(port int) bool {
+	return slices.Contains(lowHTTPPorts, port) || (port >= 1024 && !slices.Contains(nonHTTPPorts, port))
+}
 
 type serviceRow struct {
 	control.Service
@@ -24,7 +33,7 @@ type serviceRow struct {
 
 // serviceRows returns the Services with their addresses. hostIP is the address of node ports.
 func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
-	unreachable := unreachableHosts(objects)
+	unreachable := unreachableParts(objects)
 	var rows []serviceRow
 	for _, s := range objects.SummarizeServices(hostIP) {
 		row := serviceRow{Service: s}
@@ -36,22 +45,27 @@ func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
 	return rows
 }
 
-// unreachableHosts returns the hosts of addresses that work only inside the cluster.
-func unreachableHosts(objects *workloads.Objects) sets.Set[string] {
-	hosts := sets.New(unknownNode)
+// unreachableParts returns the hosts that work only inside the cluster, and the node ports that lead to another
+// protocol than HTTP.
+func unreachableParts(objects *workloads.Objects) sets.Set[string] {
+	parts := sets.New(unknownNode)
 	for _, s := range objects.Services {
-		hosts.Insert(s.Spec.ClusterIP)
+		parts.Insert(s.Spec.ClusterIP)
+		for _, p := range s.Spec.Ports {
+			if p.Protocol == v1.ProtocolTCP && !mayServeHTTP(int(p.Port)) {
+				parts.Insert(strconv.Itoa(int(p.NodePort)))
+			}
+		}
 	}
-	return hosts
+	return parts
 }
 
-// browserURL returns the URL for an address, or "" if a browser outside the cluster cannot open it. Any TCP
-// port that is not in nonHTTPPorts is assumed to serve HTTP.
+// browserURL returns the URL for an address, or "" if a browser outside the cluster cannot open it.
 func browserURL(address string, unreachable sets.Set[string]) string {
 	host, port, err := net.SplitHostPort(address)
-	isTCP := err == nil && !strings.Contains(port, "/")
+	number, errNumber := strconv.Atoi(port) // The port of another protocol than TCP has a suffix.
 	switch {
-	case !isTCP, unreachable.Has(host), slices.Contains(nonHTTPPorts, port):
+	case err != nil, errNumber != nil, unreachable.HasAny(host, port), !mayServeHTTP(number):
 		return ""
 	case port == "443", port == "8443":
 		return "https://" + address

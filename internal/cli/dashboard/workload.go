@@ -119,7 +119,7 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	d.Problems = c.withLogs(ctx, problemsAbout(problems, related...))
 	past = pastProblemsAbout(past, related...)
 	d.Past = paginate(p, "past", control.Timeline(past, applicationsOf(status, w.Object), p.now), shortPage)
-	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, errorMarks(d.Problems, past))
+	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, shortageMarks(d.Problems, past))
 	return d
 }
 
