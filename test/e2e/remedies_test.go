@@ -300,10 +300,10 @@ func TestRemediesOfTheHost(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "own.tar")
 	writeFile(t, archive, string(demoArchive(t, image, image+"-alias")))
 	n.kubectl("run", "own", "--image-pull-policy=Never", "--image="+image, "--command", "--", "/demo", "serve")
-	n.repair(health.ImagePullFailed, "own", "image load", "image load "+archive)
+	n.repair(health.ImagePullFailed, "own", "FILE", archive)
 	n.running("own")
 	n.holdfast("image", "rm", "--force", image)
-	n.repair(health.WouldNotRestart, "own", "image load", "image load "+archive)
+	n.repair(health.WouldNotRestart, "own", "FILE", archive)
 
 	git := "git -c user.name=test -c user.email=test@example.com -C " + filepath.Join(n.root, "manifests") + " "
 	for _, args := range []string{"init -b main", "commit --allow-empty -m a", "checkout -b other", "commit --allow-empty -m b", "checkout main", "merge --no-ff --no-commit other"} {

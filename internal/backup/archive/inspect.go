@@ -104,7 +104,7 @@ func extractFile(ctx context.Context, source Source, name string, w io.Writer, f
 var errNotRegular = errors.New("not a regular file")
 
 func errNoEntry(name string) error {
-	return fmt.Errorf(`the backup has no entry %q; the files of a claim are in volumes/NAMESPACE/CLAIM, and "holdfast backup-file list" lists all`, name)
+	return fmt.Errorf(`the backup has no entry %q; the files of a claim are in volumes/NAMESPACE/CLAIM, and "holdfast backup-file list FILE" lists all`, name)
 }
 
 func cleanName(name string) string { return strings.TrimPrefix(path.Clean("/"+name), "/") }

@@ -142,7 +142,7 @@ func (s *session) receive() ([]Pod, error) {
 	case err != nil:
 		return nil, errAgentExited
 	case r.InUse:
-		return nil, fmt.Errorf(`%s: stop the pods that use it: an application with "holdfast stop", any other workload by scaling it to 0, or all with "holdfast down"`, r.Error)
+		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with "holdfast stop NAME", any other workload by scaling it to 0, or all with "holdfast down"`, r.Error)
 	case r.Error != "":
 		return nil, errors.New(r.Error)
 	default:

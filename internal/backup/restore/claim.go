@@ -129,7 +129,7 @@ func errNotInBackup(index archive.Index, claim string) error {
 		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
 	}
 	if len(index.Volumes) == 0 {
-		return errors.New(`the backup contains the data of no claim; only "holdfast backup --volumes" includes it`)
+		return errors.New(`the backup contains the data of no claim; only "holdfast backup --volumes FILE" includes it`)
 	}
 	names := make([]string, len(index.Volumes))
 	for i, v := range index.Volumes {

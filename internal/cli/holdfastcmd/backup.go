@@ -114,7 +114,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	case f.repair:
 		return errors.New("--repair needs --now")
 	case f.check:
-		return errors.New(`--check needs --now; "holdfast backup-file verify" checks a file`)
+		return errors.New(`--check needs --now; "holdfast backup-file verify FILE" checks a file`)
 	}
 
 	claims, err := f.claims.selection()

@@ -37,7 +37,7 @@ removes it.`,
 			}
 			users, err := s.imageUsers(cmd.Context(), images)
 			if err != nil {
-				return fmt.Errorf(`%w; "holdfast image rm" works without that`, err)
+				return fmt.Errorf(`%w; "holdfast image rm IMAGE" works without that`, err)
 			}
 			return s.prune(cmd, unusedImages(images, users), dryRun)
 		},

@@ -57,7 +57,7 @@ func (e *MissingDiskError) remedy() string {
 	if e.Volume != "" {
 		return fmt.Sprintf(`mount the disk, or accept the directory as it is with "holdfast disks takeover %s"`, shellword.Quote(e.Volume))
 	}
-	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim" (--application for a hostPath volume); `+
+	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim CLAIM BACKUP" (--application for a hostPath volume); `+
 		`or accept the directory as it is with "holdfast disks takeover %s"`,
 		shellword.Quote(e.Path))
 }

@@ -474,13 +474,13 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 
 // wipeRemedy is for a whole disk that is too small for its old and its new data together.
 const wipeRemedy = `give its data up by deleting the claim, which wipes the disk unless the reclaim policy is Retain, ` +
-	`and then run "holdfast restore --claim", which creates the claim again`
+	`and then run "holdfast restore --claim CLAIM BACKUP", which creates the claim again`
 
 // checkReplaceable returns an error for a directory whose content is never replaced.
 func checkReplaceable(c *Change) error {
 	v := c.Volume
 	if slices.Contains([]string{"/", "/etc", "/usr", "/var", "/var/lib"}, c.at.path) {
-		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract"`, v.Path)
+		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract FILE PATH"`, v.Path)
 	}
 	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {
 		return fmt.Errorf("%s is %s", v.Path, c.enclaves[0].description)

@@ -128,7 +128,7 @@ func (v *volume) vanishedHint(node lifecycle.Node) string {
 	}
 	switch {
 	case !v.pool.hasDeleted(v.name) && v.successor == "" && node.Standalone:
-		return unbind + `; or put the directory back; or get its data from a backup with "holdfast restore --claim"`
+		return unbind + `; or put the directory back; or get its data from a backup with "holdfast restore --claim CLAIM BACKUP"`
 	case !v.pool.hasDeleted(v.name):
 		return unbind + "; or put the directory back"
 	case v.successor != "":

@@ -33,7 +33,7 @@ func TestDamagedVolumeNamesRestore(t *testing.T) {
 
 func TestVanishedVolumeNamesRestore(t *testing.T) {
 	v := &volume{name: "pvc-1", pool: &pool{}, pv: &corev1.PersistentVolume{}}
-	if hint := v.vanishedHint(lifecycle.Node{Standalone: true}); !strings.Contains(hint, `"holdfast restore --claim"`) {
+	if hint := v.vanishedHint(lifecycle.Node{Standalone: true}); !strings.Contains(hint, `"holdfast restore --claim CLAIM BACKUP"`) {
 		t.Errorf("the hint is: %s", hint)
 	}
 }

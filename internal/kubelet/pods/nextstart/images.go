@@ -55,11 +55,11 @@ func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool
 		}
 		return obstacle{"Secret " + secret + ", which grants access to the image " + c.Image + ", does not exist", "create it again"}, true
 	case policy == v1.PullNever || criconfig.IsLocal(ref):
-		return obstacle{"the image " + c.Image + " is no longer on the node", `load it again with "holdfast image load"`}, true
+		return obstacle{"the image " + c.Image + " is no longer on the node", `load it again with "holdfast image load FILE"`}, true
 	default:
 		return obstacle{
 			"the image " + c.Image + " is no longer on the node, and its registry may be unavailable at the next start",
-			`load it again with "holdfast image load"; if a registry has it, restart the pod while that is reachable`,
+			`load it again with "holdfast image load FILE"; if a registry has it, restart the pod while that is reachable`,
 		}, true
 	}
 }

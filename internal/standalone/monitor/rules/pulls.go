@@ -10,7 +10,7 @@ import (
 
 // ownImageHint is added to the remedy on a standalone node, where any failed pull may be that of an
 // image that is in no registry.
-const ownImageHint = `; an image of your own needs "holdfast image load", and the name that "holdfast image ls" shows`
+const ownImageHint = `; an image of your own needs "holdfast image load FILE", and the name that "holdfast image ls" shows`
 
 // pullFailure returns the cause of a failed pull, and its remedy. The CRI has only the runtime's
 // text, in which each layer repeats the image's name and the cause comes last.
