@@ -7,12 +7,18 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
+// uninstallFlags are the flags of `holdfast uninstall`.
+type uninstallFlags struct {
+	yes, purge, ignoreNotFound bool
+}
+
 func newUninstall(g *global) *cobra.Command {
-	var yes bool
+	var f uninstallFlags
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Stop the node and remove everything that it created on this host",
@@ -20,44 +26,93 @@ func newUninstall(g *global) *cobra.Command {
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
 chains and cgroups. It empties the trash in the node's pools. It retains manifests,
 snapshots, the data of claims, and what restores have replaced outside the pools
-(.holdfast-trash), and lists them.
+(.holdfast-trash), and lists them. The next node in the same root directory runs
+those manifests, and gives that data to claims of the same name.
+
+With --purge, the next node starts empty: the command also erases the manifests,
+image archives, snapshots, encryption key and data of claims that are in the root
+directory, and then removes the directory if it is empty. It erases nothing
+outside that directory, follows no symlink, and stops at a mount point.
 
 A systemd unit that runs the node is stopped, and disabled unless its settings
 now select another root directory.`,
-		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
-		Args:    cobra.NoArgs,
+		Example: `  holdfast uninstall
+  holdfast uninstall --yes --root-dir /srv/node
+  holdfast uninstall --yes --purge --ignore-not-found --root-dir "$root"   # after a CI job`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			in, err := openAsRoot(cmd, g)
+			if errors.Is(err, instance.ErrNone) {
+				return f.withoutNode(cmd, g.rootDir)
+			}
 			if err != nil {
 				return err
 			}
-
-			question := fmt.Sprintf("This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash of its pools.\n"+
-				"Manifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
-			if !yes && !cli.Confirm(cmd.InOrStdin(), cmd.OutOrStdout(), question) {
-				return errors.New("nothing was removed (--yes skips the confirmation)")
-			}
-
-			out := cli.Escape(cmd.OutOrStdout())
-			step := func(s string) { fmt.Fprintln(out, s) }
-			if err := supervisor.StopAndDisable(cmd.Context(), in, step); err != nil {
-				return err
-			}
-			retained, notes, err := teardown.Uninstall(cmd.Context(), in, step)
-			if err != nil {
-				return fmt.Errorf("remove the node in %s: %w", in.Root, err)
-			}
-
-			step("The node is gone.")
-			for _, path := range retained {
-				step("Kept: " + path)
-			}
-			for _, note := range notes {
-				step("Note: " + note)
-			}
-			return nil
+			return f.run(cmd, in)
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	flags := cmd.Flags()
+	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	flags.BoolVar(&f.purge, "purge", false, "also erase the data of claims, the manifests and the node's other files in the root directory")
+	flags.BoolVar(&f.ignoreNotFound, "ignore-not-found", false, "exit with 0 if the root directory has no node")
 	return cmd
+}
+
+// withoutNode handles a root directory that has no node.
+func (f *uninstallFlags) withoutNode(cmd *cobra.Command, root string) error {
+	if !f.ignoreNotFound {
+		return fmt.Errorf("%s: %w (check --root-dir, or add --ignore-not-found)", root, instance.ErrNone)
+	}
+	if f.purge {
+		if err := teardown.PurgeWithoutNode(root); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "There is no node in %s.\n", root)
+	return nil
+}
+
+func (f *uninstallFlags) run(cmd *cobra.Command, in *instance.Instance) error {
+	if f.purge {
+		if err := teardown.CheckPurge(in); err != nil {
+			return fmt.Errorf("nothing was removed: %w (omit --purge to retain the data)", err)
+		}
+	}
+	if !f.yes && !cli.Confirm(cmd.InOrStdin(), cmd.OutOrStdout(), f.question(in.Root)) {
+		return errors.New("nothing was removed (--yes skips the confirmation)")
+	}
+
+	out := cli.Escape(cmd.OutOrStdout())
+	step := func(s string) { fmt.Fprintln(out, s) }
+	if err := supervisor.StopAndDisable(cmd.Context(), in, step); err != nil {
+		return err
+	}
+	if f.purge {
+		if err := teardown.Purge(in, step); err != nil {
+			return err
+		}
+	}
+	retained, notes, err := teardown.Uninstall(cmd.Context(), in, step)
+	if err != nil {
+		return fmt.Errorf("remove the node in %s: %w", in.Root, err)
+	}
+
+	step("The node is gone.")
+	for _, path := range retained {
+		step("Kept: " + path)
+	}
+	for _, note := range notes {
+		step("Note: " + note)
+	}
+	return nil
+}
+
+// question returns the request for confirmation.
+func (f *uninstallFlags) question(root string) string {
+	data := "Manifests and the data of claims are kept."
+	if f.purge {
+		data = "It also ERASES the data of claims, the manifests, image archives, snapshots and encryption key in that directory."
+	}
+	return fmt.Sprintf("This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash of its pools.\n"+
+		"%s Type \"yes\" to continue: ", root, data)
 }

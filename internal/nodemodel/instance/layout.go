@@ -1,8 +1,10 @@
 package instance
 
 import (
+	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -79,8 +81,9 @@ var layout = []entry{
 	{"snapshots", backupOmits, restoreIgnores, uninstallRetains},
 	{"volumes", backupOmits, restoreIgnores, uninstallRetains},
 	{"host-volumes", backupOmits, restoreIgnores, uninstallRetains},
-	// A record from a backup could be outdated, and declare a used disk clean.
-	{"disk-records", backupOmits, restoreIgnores, uninstallRetains},
+	// A record from a backup could be outdated, and declare a used disk clean. A purge wipes no disk, so the next
+	// node still needs the records.
+	{"disk-records", backupOmits, restoreIgnores, uninstallAlwaysRetains},
 }
 
 // An entry is a file or a directory in the root directory.
@@ -115,7 +118,8 @@ const (
 type uninstallRule int
 
 const (
-	uninstallRetains uninstallRule = iota + 1
+	uninstallRetains       uninstallRule = iota + 1 // Only a purge erases the entry.
+	uninstallAlwaysRetains                          // A purge retains the entry too.
 	uninstallRemovesTree
 	uninstallRemovesFile
 	uninstallRemovesWithParent
@@ -175,6 +179,26 @@ func (in *Instance) ReplacedDirs() ([]string, error) {
 		dirs[i] = in.Path(name)
 	}
 	return dirs, err
+}
+
+// PurgedPaths returns the paths that exist in the directory root, and that an uninstall retains unless it purges.
+func PurgedPaths(root string) ([]string, error) {
+	entries, err := os.ReadDir(root)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	retained := pathsWhere(func(e entry) bool { return e.uninstall == uninstallRetains })
+	var paths []string
+	for _, e := range entries {
+		if slices.Contains(retained, e.Name()) || strings.HasPrefix(e.Name(), ReplacedPrefix+"-") {
+			paths = append(paths, filepath.Join(root, e.Name()))
+		}
+	}
+	return paths, nil
 }
 
 func pathsWhere(matches func(entry) bool) []string {

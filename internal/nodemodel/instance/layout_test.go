@@ -67,6 +67,23 @@ func TestReplacedState(t *testing.T) {
 	}
 }
 
+func TestPurgedPaths(t *testing.T) {
+	root := t.TempDir()
+	var want []string
+	for _, name := range []string{KeyFile, "images", "manifests", "replaced-20270105T000000Z", "snapshots", "volumes"} {
+		want = append(want, filepath.Join(root, name))
+	}
+	spared := []string{filepath.Join(root, "disk-records"), filepath.Join(root, "photos"), filepath.Join(root, IdentityFile)}
+	for _, path := range slices.Concat(want, spared) {
+		if err := os.Mkdir(path, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := PurgedPaths(root); err != nil || !slices.Equal(got, want) {
+		t.Errorf("PurgedPaths = %q, %v; want %q", got, err, want)
+	}
+}
+
 func TestReplacedDirsAreOfOneNode(t *testing.T) {
 	dir := t.TempDir()
 	in := &Instance{Root: filepath.Join(dir, "node[1]")}

@@ -41,6 +41,20 @@ func TestExportedVolumesAreProtectedAgain(t *testing.T) {
 	}
 }
 
+func TestExportedVolumesAreNotPurged(t *testing.T) {
+	n := newTestNode(t)
+	pv := n.directory("db", oldFiles()).pv
+	gate := New(n.cfg)
+	testkit.Must(t, gate.CheckPurge())
+
+	testkit.Must(t, gate.MarkExported(t.Context(), fake.NewClientset(pv).CoreV1().PersistentVolumes(), []string{pv.Name}))
+	wantError(t, gate.CheckPurge(), "a cluster may be using")
+
+	// The volume's record outlives the list, which an uninstall removes.
+	testkit.Must(t, os.Remove(n.cfg.ExportedFile))
+	wantError(t, gate.CheckPurge(), "a cluster may be using")
+}
+
 func TestPodOfMount(t *testing.T) {
 	for path, want := range map[string]string{
 		"/var/lib/kubelet/pods/uid/volumes/kubernetes.io~local-volume/pv":          "uid",

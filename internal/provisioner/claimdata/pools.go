@@ -93,6 +93,27 @@ func (g *Gate) PoolsWithData() (dirs []string) {
 	return dirs
 }
 
+// CheckPurge returns an error if the default pool must not be erased, because a cluster may be using its volumes.
+func (g *Gate) CheckPurge() error {
+	list, err := g.readExported()
+	if err != nil {
+		return err
+	}
+	content, err := g.cfg.DefaultPool.Read()
+	if err != nil {
+		return err
+	}
+
+	exported := len(list.Volumes) > 0
+	for _, v := range content.Volumes {
+		exported = exported || v.Exported
+	}
+	if exported {
+		return errors.New("the node has exported volumes, which a cluster may be using")
+	}
+	return nil
+}
+
 // Release frees the pools of a node that is being uninstalled for the next node. It retains the data
 // of claims and the replaced data outside the pools, and empties the trash of the pools. It returns a note
 // for all such replaced data, and for each pool that remains the node's.

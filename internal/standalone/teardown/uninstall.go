@@ -147,7 +147,7 @@ func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.
 	gate := last.Gate(in)
 	notes = gate.Release(ctx)
 	for _, pool := range gate.PoolsWithData() {
-		notes = append(notes, "the data of the directory volumes in "+pool+" is kept; remove it manually if it is no longer needed")
+		notes = append(notes, "the data of the directory volumes in "+pool+" is kept, and the next node gives it to claims of the same name; remove it manually if it is no longer needed")
 	}
 	if len(last.Disks.StorageClassMap) > 0 {
 		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them contain data")
