@@ -1,0 +1,29 @@
+#!/bin/bash
+# Installs a chart on a new node, runs a command, saves the logs, and removes the node.
+# Usage: bash ci.sh IMAGE CHART COMMAND...
+set -euo pipefail
+image=$1 chart=$2
+shift 2
+
+root=$(mktemp -d "${TMPDIR:-/var/tmp}/holdfast-ci.XXXXXX")
+logs=ci-logs/${root##*.}
+KUBECONFIG=$(mktemp)
+export KUBECONFIG
+as_root() { sudo holdfast --root-dir "$root" "$@"; }
+
+finish() {
+  set +e # a log that cannot be saved must not prevent the cleanup
+  mkdir -p "$logs"
+  as_root status -o wide >"$logs/status.txt" 2>&1
+  holdfast kubectl events -A >"$logs/events.txt" 2>&1
+  sudo tar -c -C "$root/logs" --exclude ./containers . | tar -x -C "$logs"
+  rm "$KUBECONFIG"
+  as_root uninstall --yes --purge --ignore-not-found || exit 1
+}
+trap finish EXIT
+
+as_root up --detach --api-port 0 --kubelet-port 0
+as_root kubeconfig >"$KUBECONFIG"
+docker save "$image" | as_root image load
+holdfast helm install app "$chart" --wait --timeout 5m
+"$@"
