@@ -93,6 +93,7 @@ spec:
             - --ping
             - --providers.kubernetesingress
             - --providers.kubernetesingress.ingressendpoint.publishedservice=traefik/traefik
+            - --providers.file.directory=/middlewares
             # For the Gateway API, uncomment these lines; see ../gateway/class.yaml.
             # - --providers.kubernetesgateway
             # - --providers.kubernetesgateway.statusaddress.service.namespace=traefik
@@ -114,8 +115,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: acme, mountPath: /data}
+            - {name: middlewares, mountPath: /middlewares}
       volumes:
         - {name: acme, persistentVolumeClaim: {claimName: acme}}
+        - {name: middlewares, secret: {secretName: middlewares, optional: true}} # such as passwords
 ---
 apiVersion: v1
 kind: Service

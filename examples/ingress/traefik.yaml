@@ -82,6 +82,7 @@ spec:
             - --ping
             - --providers.kubernetesingress
             - --providers.kubernetesingress.ingressendpoint.publishedservice=traefik/traefik
+            - --providers.file.directory=/middlewares
             # For the Gateway API, uncomment these lines; see ../gateway/class.yaml.
             # - --providers.kubernetesgateway
             # - --providers.kubernetesgateway.statusaddress.service.namespace=traefik
@@ -101,6 +102,10 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - {name: middlewares, mountPath: /middlewares}
+      volumes:
+        - {name: middlewares, secret: {secretName: middlewares, optional: true}} # such as passwords
 ---
 apiVersion: v1
 kind: Service

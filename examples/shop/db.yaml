@@ -13,7 +13,7 @@ spec:
           image: postgres:15 # the image that wrote the data
           env:
             - name: POSTGRES_PASSWORD
-              valueFrom: {secretKeyRef: {name: db, key: DB_PASSWORD}}
+              valueFrom: {secretKeyRef: {name: env, key: DB_PASSWORD}}
           readinessProbe: # healthcheck
             exec: {command: [pg_isready, -U, postgres]}
             timeoutSeconds: 10

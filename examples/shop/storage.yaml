@@ -1,5 +1,3 @@
-# The application of docs/install/from-compose.md. It needs your own image, and the Secret "db".
-#
 # Each project has its own namespace, so that each can have a "db".
 apiVersion: v1
 kind: Namespace

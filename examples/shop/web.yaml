@@ -16,7 +16,9 @@ spec:
           env:
             - {name: DB_HOST, value: db}
             - name: DB_PASSWORD
-              valueFrom: {secretKeyRef: {name: db, key: DB_PASSWORD}}
+              valueFrom: {secretKeyRef: {name: env, key: DB_PASSWORD}}
+            - name: TITLE
+              valueFrom: {secretKeyRef: {name: env, key: TITLE}}
           ports:
             - {containerPort: 8080, hostPort: 8103, hostIP: 127.0.0.1} # 127.0.0.1:8103:8080
           readinessProbe:
@@ -24,8 +26,10 @@ spec:
             timeoutSeconds: 10
           volumeMounts:
             - {name: uploads, mountPath: /uploads}
+            - {name: config, mountPath: /etc/shop.conf, subPath: shop.conf}
       volumes:
         - {name: uploads, hostPath: {path: /srv/shop/uploads, type: Directory}} # the bind mount
+        - {name: config, configMap: {name: web}}
 ---
 apiVersion: v1
 kind: Service

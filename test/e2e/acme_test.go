@@ -97,6 +97,7 @@ func (r reader) startPebble(w *isolatedHost) {
 // TestACME follows docs/deploy/https.md with the real Traefik. The first request for a certificate fails.
 func TestACME(t *testing.T) {
 	t.Parallel()
+	testenv.Need(t, "openssl")
 	w := newIsolatedHost(t)
 	r := newACMEReader(t, w)
 	setup, repair := r.section("deploy/https.md", "A public name"), r.section("deploy/https.md", "If no certificate is issued")
@@ -117,6 +118,15 @@ func TestACME(t *testing.T) {
 	if after := r.follow(certificate); after != before {
 		t.Errorf("Traefik's new pod has another certificate:\n%s\nwant\n%s", after, before)
 	}
+
+	// The test gives the password as an argument, where the reader types it at a prompt.
+	password := r.section("deploy/https.md", "A password for a site")
+	r.mustShell(strings.Replace(password[0], "-apr1", "-apr1 sesame", 1))
+	r.awaitText("curl https://example.test", "401 Unauthorized")
+	r.awaitText(strings.Replace(password[1], "anna", "anna:sesame", 1), "hello from myapp-")
+	r.wantOutput(r.mustShell("curl -u anna:wrong https://example.test"), "401 Unauthorized")
+	r.mustShell("sed -i s/password@file/typo@file/ " + r.root + "/manifests/myapp-ingress.yaml")
+	r.awaitText("curl https://example.test", "404")
 	r.eventually("no problem is left", r.hasErrors())
 }
 

@@ -18,6 +18,7 @@ export PGHOST=$DB_HOST PGPORT=${DB_PORT:-5432} PGPASSWORD=$DB_PASSWORD
 item=$(psql -U postgres -Atc 'select item from orders') || { printf 'Status: 503 No database\r\n\r\n'; exit; }
 printf 'Content-Type: text/plain\r\n\r\n'
 echo "$RELEASE $item $(busybox cat /uploads/photo)"
+[ -z "$QUERY_STRING" ] || echo "$TITLE $(busybox cat /etc/shop.conf)"
 `
 
 // oldVolume creates the files of a database with a password and one row, as Docker's volume has them.
@@ -57,7 +58,7 @@ func (r reader) addShop() {
 
 	web := programFiles(t, map[string]string{"/bin/busybox": "/bin/busybox", "/bin/psql": bin + "/psql"})
 	web["/www/cgi-bin/index.cgi"] = ociimage.File{Mode: 0o755, Content: []byte(shopPage)}
-	files := map[string]string{"srv/shop/.env": "DB_PASSWORD=sesame\n", "srv/shop/uploads/photo": "sunset"}
+	files := map[string]string{"srv/shop/.env": "DB_PASSWORD=sesame\nTITLE=Shop\n", "srv/shop/shop.conf": "currency=EUR", "srv/shop/uploads/photo": "sunset"}
 	for _, image := range []string{"shop:1", "shop:2"} {
 		files[image] = string(archiveOf(t, ociimage.Image{
 			Refs: []string{"docker.io/library/" + image}, Files: web, Env: []string{"PATH=/bin", "RELEASE=" + image},
@@ -69,6 +70,36 @@ func (r reader) addShop() {
 	}
 	writeTree(t, r.home, files)
 	r.mustShell("PATH=" + bin + ":$PATH volume=" + r.home + "/docker/volumes/shop_db" + oldVolume)
+}
+
+// followComposeRecipes runs the sections of docs/install/from-compose.md that need only the running shop.
+func (r reader) followComposeRecipes(w *isolatedHost) {
+	const page, settings = "install/from-compose.md", "curl -f '127.0.0.1:8103/?settings'"
+	database := func() string {
+		return r.kubectl("-n", "shop", "get", "pods", "-l", "app=db", "-o", "jsonpath={..containerID}")
+	}
+	before := database()
+
+	r.awaitText(settings, "Shop currency=EUR")
+	r.mustShell(r.section(page, "Change a setting")[0])
+	r.awaitText(settings, "Tea shop currency=EUR")
+
+	r.wantOutput(r.mustShell(r.section(page, "Run a command once")[0]), "teapot")
+
+	publish := r.section(page, "Publish a port")
+	writeFile(r.t, r.root+"/manifests/shop/shop.conf", "currency=CHF\n")
+	r.mustShell(publish[0])
+	r.awaitText(publish[1], "teapot")
+	r.eventually("the LAN reaches the published port", w.lan.serves(hostAddress+":8000", "teapot"))
+	r.awaitText(settings, "Tea shop currency=CHF")
+	for _, address := range []string{"web:8080", "web-public:8000"} {
+		r.awaitText("holdfast kubectl -n shop exec deployment/web -- busybox wget -qO- "+address, "teapot")
+	}
+
+	r.mustShell("holdfast wait shop")
+	if after := database(); after != before || before == "" {
+		r.t.Errorf("the database has the container %q, want still %q", after, before)
+	}
 }
 
 // TestFromCompose follows docs/install/from-compose.md with PostgreSQL, Traefik, Pebble and restic.
@@ -98,6 +129,8 @@ func TestFromCompose(t *testing.T) {
 		t.Errorf("the LAN reaches the port of 127.0.0.1: %s", body)
 	}
 	r.wantOutput(r.kubectl("-n", "shop", "exec", "deployment/db", "--", "df", "-k", "/dev/shm"), " 262144 ")
+
+	r.followComposeRecipes(w)
 
 	runSection("Back it up")
 	r.wantBackupProblems()
