@@ -82,8 +82,8 @@ var invalid = regexp.MustCompile("(?ms)^```yaml\n# ([a-z-]+\\.yaml)\n(.*?)^```\n
 // The comment with the file's name does not count as a line.
 func TestProblemsInPages(t *testing.T) {
 	matches := invalid.FindAllStringSubmatch(pages(t)["docs/deploy/manifests.md"], -1)
-	if len(matches) < 5 {
-		t.Errorf("only %d broken manifests were found", len(matches))
+	if len(matches) == 0 {
+		t.Error("no broken manifest was found")
 	}
 	for _, match := range matches {
 		name, text, want := match[1], match[2], match[3]

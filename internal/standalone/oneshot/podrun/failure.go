@@ -2,7 +2,7 @@ package podrun
 
 import "fmt"
 
-// The exit codes that are not a container's own. docs/deploy/one-shot-runs.md lists them for users.
+// The exit codes that are not a container's own. The help of "holdfast run" lists them for users.
 const (
 	CodeInvalid  = 120 // the documents are invalid; nothing was started
 	CodeImage    = 121 // an image could not be pulled
