@@ -59,16 +59,27 @@ func AwaitRunLock(ctx context.Context, in *instance.Instance, how int, onWait fu
 	return awaitInTurn(ctx, in.Run(runLock), how, onWait)
 }
 
+// maxTurn is how long a caller that waits for the lock of the runs delays later callers.
+const maxTurn = 2 * time.Minute
+
 // awaitInTurn is like await, but callers that come later wait behind this one. With flock(2) alone, shared locks
-// that overlap would starve an exclusive one.
+// that overlap would starve an exclusive one. After maxTurn they may pass, because the lock's holder may be an
+// upload that takes days.
 func awaitInTurn(ctx context.Context, path string, how int, onWait func()) (filelock.Lock, error) {
 	onWait = sync.OnceFunc(onWait)
 	turn, err := await(ctx, path+".turn", unix.LOCK_EX, onWait)
 	if err != nil {
 		return filelock.Lock{}, err
 	}
-	defer func() { _ = turn.Close() }() // Nothing is written to it.
-	return await(ctx, path, how, onWait)
+
+	turnCtx, cancel := context.WithTimeout(ctx, maxTurn)
+	defer cancel()
+	lock, err := await(turnCtx, path, how, onWait)
+	_ = turn.Close() // Nothing is written to it.
+	if errors.Is(err, context.DeadlineExceeded) {
+		return await(ctx, path, how, onWait)
+	}
+	return lock, err
 }
 
 // AwaitLock locks one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has

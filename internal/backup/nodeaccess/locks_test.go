@@ -40,3 +40,33 @@ func TestOverlappingRunsDoNotStarveMaintenance(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitingMaintenanceLetsRunsPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), runLock)
+		slowUpload, err := awaitInTurn(t.Context(), path, unix.LOCK_SH, func() {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var maintenance sync.WaitGroup
+		maintenance.Go(func() {
+			lock, err := awaitInTurn(t.Context(), path, unix.LOCK_EX, func() {})
+			if err != nil {
+				t.Errorf("the maintenance: %v", err)
+				return
+			}
+			_ = lock.Close()
+		})
+		defer maintenance.Wait()
+		defer func() { _ = slowUpload.Close() }()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), maxTurn+time.Second)
+		defer cancel()
+		run, err := awaitInTurn(ctx, path, unix.LOCK_SH, func() {})
+		if err != nil {
+			t.Fatalf("a later run: %v", err)
+		}
+		_ = run.Close()
+	})
+}
