@@ -49,7 +49,7 @@ func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem
 				p.pullErr = err
 				return imageProblem(image, err)
 			}
-			digest = p.unlessRejected(image, latest)
+			digest = c.unlessRejected(ctx, p, image, latest)
 		}
 		pins = pins.With(image, digest)
 	}
@@ -71,12 +71,12 @@ func (c *Controller) resolveTag(ctx context.Context, p *plan, image rollout.Imag
 }
 
 // unlessRejected returns the digest that a tag has resolved to, or the active revision's if that was rolled back.
-func (p *plan) unlessRejected(image rollout.Image, digest string) string {
+func (c *Controller) unlessRejected(ctx context.Context, p *plan, image rollout.Image, digest string) string {
 	active := p.from.Pins.Of(image.Container.Image)
 	if len(active) == 0 {
 		active = p.fallbackPins.Of(image.Container.Image)
 	}
-	if len(active) == 0 || slices.Contains(active, digest) || !slices.Contains(p.rejected[image.Container.Image], digest) {
+	if len(active) == 0 || slices.Contains(active, digest) || !c.cfg.Pins.IsAmong(ctx, image.Container.Image, digest, p.rejected[image.Container.Image]) {
 		return digest
 	}
 	p.skipped = p.skipped.With(image, digest)
@@ -114,7 +114,7 @@ func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) 
 		request.Digest = p.to.Pins.Get(image)
 		digest, err := c.resolve(ctx, p, request)
 		if err == nil && request.Digest == "" {
-			digest = p.unlessRejected(image, digest)
+			digest = c.unlessRejected(ctx, p, image, digest)
 		}
 		if err != nil && !p.exact && request.Digest != "" && request.Digest == p.from.Pins.Get(image) {
 			request.Digest = "" // the old image is gone, which must not hold an edit for ever

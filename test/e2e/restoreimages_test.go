@@ -72,6 +72,10 @@ func TestRestoreRetainsRollbacks(t *testing.T) {
 			}
 			return containsAll(n.holdfast("image", "ls", "-o", "wide"), "dropped.tar")
 		})
+		out := n.mustShell("holdfast update 2>&1")
+		for _, name := range names {
+			n.wantOutput(out, "Skipping the newest "+imageOf(name))
+		}
 		if diff := cmp.Diff(histories(n), want); diff != "" {
 			t.Errorf("histories: got -, want +:\n%s", diff)
 		}

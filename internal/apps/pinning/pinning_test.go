@@ -143,6 +143,23 @@ func TestResolve(t *testing.T) {
 	}
 }
 
+func TestIsAmong(t *testing.T) {
+	p := New(Config{Enabled: true, Kubelet: oneImage{}})
+	for _, test := range []struct {
+		name, pin, other string
+		want             bool
+	}{
+		{"its ID", "1", "a", true},
+		{"its other digest", "1", "2", true},
+		{"another image", "1", "3", false},
+		{"an image that the node lacks", "3", "3", true},
+	} {
+		if got := p.IsAmong(t.Context(), "app", digest(test.pin), []string{digest(test.other)}); got != test.want {
+			t.Errorf("%s: got %t", test.name, got)
+		}
+	}
+}
+
 func TestPeek(t *testing.T) {
 	pinned := digest("2")
 	newer := registries.Target{Digest: digest("3"), IDs: []string{digest("b")}}

@@ -179,6 +179,20 @@ func (p *Pinner) IsMissing(ctx context.Context, image, digest string) bool {
 	return true
 }
 
+// IsAmong reports whether the image of a pin is the image of one of some other pins. An image can have several
+// digests: if it was loaded in Docker's legacy format, it has only its ID at first, and gains another by a restore.
+func (p *Pinner) IsAmong(ctx context.Context, image, digest string, others []string) bool {
+	if len(others) == 0 {
+		return false
+	}
+	digests := []string{digest}
+	// After an error, the digest itself decides.
+	if local, _ := p.cfg.Kubelet.LocalImage(ctx, imagepin.Reference(image, digest)); local != nil {
+		digests = append(digests, imagepin.Digests(image, local)...)
+	}
+	return slices.ContainsFunc(digests, func(d string) bool { return slices.Contains(others, d) })
+}
+
 // Local returns the digest that a tag has on the node, or "" if the image is absent or needs no pin.
 func (p *Pinner) Local(ctx context.Context, image string) (string, error) {
 	if !p.needsPin(image) {
