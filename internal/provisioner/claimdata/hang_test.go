@@ -3,7 +3,9 @@ package claimdata
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -48,6 +50,29 @@ func TestStartTouchesOnlyOwnVolumes(t *testing.T) {
 			return errors.New("they are still running")
 		}
 	})
+}
+
+func TestSurveyRejectsOnlyVolumesOfHungShare(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	own := n.hostPath("web", "srv", oldFiles())
+	share := n.path("mnt/share")
+	testkit.Must(t, os.MkdirAll(share, 0o755))
+	fs := hangingfs.Mount(t, share)
+	session := New(n.cfg).Open(SessionConfig{})
+	testkit.Must(t, session.checkResponds(t.Context(), HostDirectory(share)))
+
+	fs.Hang()
+	defer fs.Answer()
+	session.serverTimeout = time.Millisecond
+	for _, dir := range []string{share + "/files", share, n.path("mnt")} {
+		if _, err := session.Survey(t.Context(), HostDirectory(dir)); err == nil || !strings.Contains(err.Error(), share+" has not responded") {
+			t.Errorf("%s: got %v", dir, err)
+		}
+	}
+	if _, err := session.Survey(t.Context(), own); err != nil {
+		t.Errorf("a local volume: %v", err)
+	}
 }
 
 func TestResolveIfLocal(t *testing.T) {

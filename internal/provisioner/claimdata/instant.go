@@ -112,7 +112,7 @@ func (s *Session) readAtInstant(ctx context.Context, g group, c consumer) (insta
 
 	instant = time.Now()
 	if len(g) == 1 && s.snapshot(ctx, g[0]) {
-		s.progress.Step(g.String() + ": reading a btrfs snapshot; its pods keep running")
+		s.progress.Step(g.String() + ": reading a btrfs snapshot, without a freeze")
 		return instant, g.each(ctx, c.read)
 	}
 	if err := g.discard(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -65,6 +66,10 @@ type Session struct {
 	attached []poolVolume    // the image files that this session has mounted
 	frozen   map[string]bool // the claims whose pods this session has frozen or excluded
 	restore  int64           // identifies the plans of this session in the undo log
+
+	// silent has the mount points whose servers have not responded within serverTimeout.
+	silent        map[string]bool
+	serverTimeout time.Duration
 }
 
 // A poolVolume names a directory volume.
@@ -75,7 +80,15 @@ type poolVolume struct {
 
 // Open begins a session, which the caller closes.
 func (g *Gate) Open(cfg SessionConfig) *Session {
-	return &Session{Gate: g, agent: cfg.Agent, progress: cfg.Progress, backups: cfg.Backups, frozen: map[string]bool{}}
+	return &Session{
+		Gate:          g,
+		agent:         cfg.Agent,
+		progress:      cfg.Progress,
+		backups:       cfg.Backups,
+		frozen:        map[string]bool{},
+		silent:        map[string]bool{},
+		serverTimeout: serverTimeout,
+	}
 }
 
 // SetObjects tells the session which claims the node has, so that it finds those that share a

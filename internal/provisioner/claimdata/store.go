@@ -80,7 +80,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	}
 	u := &uploader{Session: s, cfg: cfg, errView: treetar.CheckView(), jobs: map[*member]*job{}, allowances: map[diskID]*allowance{}}
 	defer u.close()
-	if u.errView != nil {
+	if u.errView != nil && s.agent != nil {
 		s.progress.Step(fmt.Sprintf(`Warning: %s: without FUSE, its pods are frozen for the whole read: %v: run "modprobe fuse"`, g, u.errView))
 	}
 	if err := g.each(ctx, u.catchUp); err != nil {
@@ -152,7 +152,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 			return nil
 		}
 
-		u.progress.Step(m.Claim + ": uploading while its pods run")
+		u.progress.Step(m.Claim + ": uploading its changes")
 		draft := Upload{Volume: m.Volume, Pass: Draft, Parent: j.baseline.Snapshot}
 		if u.errView != nil {
 			// This draft spares the freeze most of the upload. It is no parent, because nothing has verified it.
