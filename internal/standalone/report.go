@@ -73,6 +73,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(unfinished.Problems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)
 	r.Applications = n.sources.apps.Applications()
+	r.AddProblems(unfinished.StoppedProblems(n.in.Root, r.Applications)...)
 	r.Downloads = n.sources.apps.Downloads()
 	described := n.sources.describe(n.api.Address())
 	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)

@@ -97,7 +97,7 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (users 
 			continue
 		}
 		if app.Stopped {
-			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until "%s start %[1]s".`, app.Name, f.Instance.Command()))
+			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until "%s".`, app.Name, f.command("start", app.Name)))
 			continue
 		}
 		users = append(users, app)
@@ -143,13 +143,21 @@ func (f filling) whileStopped(ctx context.Context, apps []control.Application, r
 	agent := control.NewClient(f.Instance.ControlSocket())
 	for _, app := range apps {
 		name := app.Name
+		record, errRecord := unfinished.RecordStop(f.Instance.Root, name)
+		if errRecord != nil { // A full root directory must not prevent the restore of a claim on another disk.
+			f.Progress.Step(fmt.Sprintf("Warning: cannot record that application %s is stopped for a restore: %v", name, errRecord))
+		}
 		// A request to stop that has failed may have taken effect.
 		defer func() {
 			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
-				f.Progress.Step(fmt.Sprintf("Application %s stays stopped, because its volumes may contain data from different times.", name))
+				f.Progress.Step(fmt.Sprintf(`Application %s stays stopped, because the restore of its data is unfinished. Repeat this command, and then run "%s".`,
+					name, f.command("start", name)))
+				record.End(false)
 				return
 			}
-			err = errors.Join(err, f.start(context.WithoutCancel(ctx), agent, app))
+			errStart := f.start(context.WithoutCancel(ctx), agent, app)
+			record.End(errStart == nil)
+			err = errors.Join(err, errStart)
 		}()
 		f.Progress.Step("stopping application " + name)
 		if err := agent.StopApplication(ctx, name); err != nil {
@@ -165,13 +173,18 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 	f.Progress.Step("starting application " + app.Name)
 	start := agent.StartApplication
 	if app.State == appstatus.Paused {
-		f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s resume %[1]s".`, app.Name, f.Instance.Command()))
+		f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s".`, app.Name, f.command("resume", app.Name)))
 		start = agent.StartApplicationPaused
 	}
 	if err := start(ctx, app.Name); err != nil {
-		return fmt.Errorf(`start application %s: %w: run "%s start %[1]s"`, app.Name, err, f.Instance.Command())
+		return fmt.Errorf(`start application %s: %w: run "%s"`, app.Name, err, f.command("start", app.Name))
 	}
 	return nil
+}
+
+// command returns a command for an application, to print.
+func (f filling) command(verb, app string) string {
+	return f.Instance.Command() + " " + verb + " " + shellword.Quote(app)
 }
 
 // restartReaders restarts the pods that have kept running on replaced data. The data is in place, so a failure

@@ -1,10 +1,12 @@
-// Package unfinished records and reports the restores that have begun and have not succeeded. It uses two
-// files in the root directory:
+// Package unfinished records and reports the restores that have begun and have not succeeded. It uses three
+// entries of the root directory:
 //
 //   - [instance.UnfinishedRestore] is empty. It exists from the time at which the restore of a node begins
 //     to write volumes until the node's state is replaced too.
 //   - [instance.UnfinishedClaims] lists the claims whose own restore has begun and has not succeeded, one
 //     on each line.
+//   - [instance.StoppedByRestore] has an empty file for each application that a restore has stopped and not
+//     started again. The restore locks the file for as long as it runs.
 package unfinished
 
 import (

@@ -26,6 +26,6 @@ const (
 	DataInImageVolume Code = "DataInImageVolume"
 	// ClaimFrozen means that the pods of a claim have been frozen for five seconds, and respond to nothing, while a backup or an export reads the claim.
 	ClaimFrozen Code = "ClaimFrozen"
-	// RestoreUnfinished means that a restore was interrupted while it replaced the data of claims, and has not been repeated.
+	// RestoreUnfinished means that a restore was interrupted, and has left the data of claims unfinished or an application stopped.
 	RestoreUnfinished Code = "RestoreUnfinished"
 )

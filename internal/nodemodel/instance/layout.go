@@ -18,6 +18,7 @@ const (
 	RestoredManifests = "restored-manifests"
 	UnfinishedRestore = ".restore-unfinished"
 	UnfinishedClaims  = ".restore-claims-unfinished"
+	StoppedByRestore  = ".restore-stopped"
 	ReplacedPrefix    = "replaced" // A restore appends a hyphen and the time.
 	replacedDirs      = ReplacedPrefix + "-*"
 )
@@ -53,6 +54,7 @@ var layout = []entry{
 	{RestoredImages, backupOmits, restoreReplaces, uninstallRemovesFile},
 	{UnfinishedRestore, backupOmits, restoreIgnores, uninstallRemovesFile},
 	{UnfinishedClaims, backupOmits, restoreIgnores, uninstallRemovesFile},
+	{StoppedByRestore, backupOmits, restoreIgnores, uninstallRemovesTree},
 	{RestoreStage, backupOmits, restoreIgnores, uninstallRetains},
 	{replacedDirs, backupOmits, restoreIgnores, uninstallRemovesReplacedState},
 
