@@ -147,14 +147,6 @@ func (i Index) Enclosing(path string) (dir string) {
 	return dir
 }
 
-// TimeOf returns the instant at which the data of a claim was copied.
-func (i Index) TimeOf(claim string) time.Time {
-	if p := i.Part(claim); p != nil {
-		return p.Time
-	}
-	return i.Created
-}
-
 // Volume returns the volume of a claim, or nil.
 func (i Index) Volume(claim string) *claimdata.Volume {
 	for _, v := range i.Volumes {

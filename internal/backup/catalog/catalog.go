@@ -59,6 +59,7 @@ const (
 	runKey   = "run="
 	partKey  = "part="
 	takenKey = "taken="
+	lacksKey = "lacks="
 )
 
 // DataTags returns the tags of a node's data. claimUID is "" for all but claims.
@@ -108,22 +109,29 @@ type Run struct {
 	Store  string // the UID of the node's store, which is new after "restore --empty"
 	Number int
 	Parts  []Part
+	// Missing names the volumes that the run should have, and of which no backup existed yet. Releases before 0.7.0
+	// did not record them.
+	Missing []string
 }
+
+// escapeName escapes the name of a volume for a tag, because restic splits tags at commas.
+func escapeName(name string) string { return strings.ReplaceAll(url.PathEscape(name), "%2F", "/") }
 
 // AllTags returns the tags of the run's state.
 func (r Run) AllTags() []string {
 	tags := append(StateTags(r.Node, r.Store), runKey+strconv.Itoa(r.Number))
 	for _, p := range r.Parts {
-		// restic splits tags at commas.
-		name := strings.ReplaceAll(url.PathEscape(p.Name), "%2F", "/")
 		snapshot := short(p.Snapshot)
 		if p.Origin != "" {
 			snapshot += "/" + p.Origin
 		}
-		tags = append(tags, partKey+snapshot+":"+p.Identity+":"+name)
+		tags = append(tags, partKey+snapshot+":"+p.Identity+":"+escapeName(p.Name))
 		if p.Taken != 0 {
 			tags = append(tags, takenKey+short(p.Snapshot)+":"+strconv.FormatInt(p.Taken, 10))
 		}
+	}
+	for _, name := range r.Missing {
+		tags = append(tags, lacksKey+escapeName(name))
 	}
 	return tags
 }
@@ -153,6 +161,9 @@ func parseRun(s restic.Snapshot) Run {
 		case takenKey:
 			snapshot, nanoseconds, _ := strings.Cut(value, ":")
 			taken[snapshot], _ = strconv.ParseInt(nanoseconds, 10, 64) // without a time, the ID must do
+		case lacksKey:
+			name, _ := url.PathUnescape(value) // no claim has the empty name
+			r.Missing = append(r.Missing, name)
 		case partKey:
 			if fields := strings.SplitN(value, ":", 3); len(fields) == 3 {
 				name, _ := url.PathUnescape(fields[2]) // no claim has the empty name

@@ -51,6 +51,7 @@ func history(snapshots ...string) *Catalog {
 
 func TestTagsRoundTrip(t *testing.T) {
 	want := Run{Node: "a", Store: "s", Number: 7, Parts: []Part{{"0123456789ab", "ns/db", "uid", "f00d", 1e18}, {"ba9876543210", "/srv/a,b: 100%", "", "", 0}}}
+	want.Missing = []string{"ns/photos", "/srv/c,d"}
 	tags := strings.Split(strings.Join(want.AllTags(), ","), ",")
 	want.Tags = tags
 	if diff := cmp.Diff(want, parseRun(restic.Snapshot{Tags: tags})); diff != "" {
@@ -87,13 +88,25 @@ func TestChoose(t *testing.T) {
 		{"an unknown claim", nil, Query{Claims: []string{"n/other"}}, "has these volumes: n/db"},
 		{"an application with an excluded claim", nil, Query{Claims: []string{"n/cache", "n/db"}, AnyClaim: true}, "a2"},
 		{"an application without a backup", nil, Query{Claims: []string{"n/a", "n/b"}, AnyClaim: true}, "no backup has n/a or n/b;"},
-		{"a path inside a directory", run("a", "s", 3, 3, "/a::h1", "/a/b::h2"), Query{Claims: []string{"/a/b/c"}}, "the backup of /a/b includes it"},
+		{"a path inside a directory", run("a", "s", 3, 3, "/a::h1", "/a/b::h2"), Query{Claims: []string{"/a/b/c"}}, "is inside /a/b"},
 		{"a path beside a directory", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/ab"}}, "no backup has /ab"},
+		{"a directory that has moved", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/b"}}, "n/db; to copy a directory"},
 		{"an unknown node", nil, Query{Node: "c"}, "only of edge (ID a)"},
 	} {
 		chosen, _, err := catalogOf(first, second, test.later).Choose(test.query)
 		if chosen.ID != test.want && (err == nil || len(test.want) == 2 || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: got %q, %v, want %q", test.name, chosen.ID, err, test.want)
+		}
+	}
+}
+
+func TestListNamesMissingVolumes(t *testing.T) {
+	partial := run("a", "s", 1, 1, "n/db:u:d1")
+	partial[1].Tags = append(partial[1].Tags, lacksKey+"n/photos")
+	for claims, want := range map[string]string{"": "n/photos", "n/db n/photos": "n/photos", "n/db": ""} {
+		entries, err := New(partial).List(Query{Claims: strings.Fields(claims), AnyClaim: true})
+		if err != nil || len(entries) != 1 || strings.Join(entries[0].Missing, " ") != want {
+			t.Errorf("%q: got %+v, %v, want one entry that lacks %q", claims, entries, err, want)
 		}
 	}
 }

@@ -30,6 +30,10 @@ func (q Query) isTooNew(r Run) bool {
 	return !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At)
 }
 
+func (q Query) ignores(name string) bool {
+	return len(q.Claims) > 0 && !slices.Contains(q.Claims, name)
+}
+
 // An Entry describes a run in a list of backups.
 type Entry struct {
 	Time    time.Time `json:"time"`
@@ -39,6 +43,8 @@ type Entry struct {
 	Volumes []string  `json:"volumes"`
 	// Expired are the volumes of the run whose snapshots no longer exist.
 	Expired []string `json:"expired,omitempty"`
+	// Missing are the volumes that a partial run lacks; see [Run.Missing].
+	Missing []string `json:"missing,omitempty"`
 }
 
 // List returns the runs that match a query, the oldest first.
@@ -47,8 +53,9 @@ func (c *Catalog) List(q Query) ([]Entry, error) {
 	entries := []Entry{}
 	for _, r := range slices.DeleteFunc(runs, q.isTooNew) {
 		e := Entry{Time: r.Time, Node: r.Hostname, ID: r.Node, Number: r.Number, Volumes: []string{}}
+		e.Missing = slices.DeleteFunc(slices.Clone(r.Missing), q.ignores)
 		for _, p := range r.Parts {
-			if p.Name == ImagesName || (len(q.Claims) > 0 && !slices.Contains(q.Claims, p.Name)) {
+			if p.Name == ImagesName || q.ignores(p.Name) {
 				continue
 			}
 			if c.Has(p.Snapshot) {
@@ -118,9 +125,19 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	return Run{}, nil, c.errTooEarly(q, candidates[len(candidates)-1])
 }
 
-// copyHint is the remedy if a claim was backed up under another name.
-const copyHint = "to fill a claim from the backup of another, run " +
-	`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`
+// copyHint returns the remedy if the volumes of a query were backed up under other names.
+func (q Query) copyHint() string {
+	var hints []string
+	if slices.ContainsFunc(q.Claims, func(name string) bool { return !path.IsAbs(name) }) {
+		hints = append(hints, "to fill a claim from the backup of another, run "+
+			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`)
+	}
+	if slices.ContainsFunc(q.Claims, path.IsAbs) {
+		hints = append(hints, "to copy a directory that has moved out of its last backup, run "+
+			`"holdfast restic restore --path /holdfast/host/OLD latest:/holdfast/host/OLD --target DIR", with its former path in place of /OLD`)
+	}
+	return strings.Join(hints, "; ")
+}
 
 // errTooEarly explains that even the oldest run that matches a query is too new.
 func (c *Catalog) errTooEarly(q Query, oldest Run) error {
@@ -129,7 +146,7 @@ func (c *Catalog) errTooEarly(q Query, oldest Run) error {
 		return fmt.Errorf("no backup is as old as %s; the oldest is of %s", FormatTime(q.At), FormatTime(oldest.Time))
 	}
 	return fmt.Errorf(`the first backup of %s is of %s; earlier backups have other volumes, which "holdfast restore --list" shows; %s`,
-		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), copyHint)
+		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), q.copyHint())
 }
 
 // matching returns the runs of the query's node that have all of its claims.
@@ -170,7 +187,7 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		if q.AnyClaim {
 			wanted = strings.Join(q.Claims, " or ")
 		}
-		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; %s", wanted, strings.Join(sets.List(claims), ", "), copyHint)
+		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; %s", wanted, strings.Join(sets.List(claims), ", "), q.copyHint())
 	}
 	return matching, nil
 }
@@ -184,7 +201,7 @@ type NestedError struct {
 }
 
 func (e *NestedError) Error() string {
-	return fmt.Sprintf("%s is not backed up separately; the backup of %s includes it, unless it is excluded there or is on another mount", e.Path, e.Outer.Name)
+	return fmt.Sprintf("%s is not backed up separately, and is inside %s", e.Path, e.Outer.Name)
 }
 
 // checkNotNested returns a *NestedError if one applies to a path of the query. volumes are those of all runs.

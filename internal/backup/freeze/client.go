@@ -106,15 +106,17 @@ type session struct {
 	conn      *net.UnixConn
 	responses *json.Decoder
 	pods      []Pod
+	// rootDirFlag directs the commands in errors at the agent's node.
+	rootDirFlag string
 }
 
 // open sends a request to the agent, and waits until the agent grants it.
 func open(ctx context.Context, in *instance.Instance, r request) (*session, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket(in))
 	if err != nil {
-		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run "holdfast restart")`, err)
+		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run "holdfast restart%s")`, err, in.RootDirFlag())
 	}
-	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn)}
+	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn), rootDirFlag: in.RootDirFlag()}
 
 	ctx, cancel := context.WithTimeoutCause(ctx, grantTimeout, errors.New(`the agent does not respond: see "holdfast status"`))
 	defer cancel()
@@ -142,7 +144,8 @@ func (s *session) receive() ([]Pod, error) {
 	case err != nil:
 		return nil, errAgentExited
 	case r.InUse:
-		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with "holdfast stop NAME", any other workload by scaling it to 0, or all with "holdfast down"`, r.Error)
+		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with "holdfast stop%[2]s NAME", `+
+			`any other workload by scaling it to 0, or all with "holdfast down%[2]s"`, r.Error, s.rootDirFlag)
 	case r.Error != "":
 		return nil, errors.New(r.Error)
 	default:
@@ -179,7 +182,7 @@ func CheckNoPods(ctx context.Context, in *instance.Instance) error {
 				return err
 			}
 			if running {
-				return errors.New(`pods are running without an agent: stop them with "holdfast down", or start the agent with "holdfast up --detach"`)
+				return fmt.Errorf(`pods are running without an agent: stop them with "holdfast down%[1]s", or start the agent with "holdfast up --detach%[1]s"`, in.RootDirFlag())
 			}
 		}
 		return nil

@@ -3,6 +3,7 @@
 package repository
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,8 @@ func WithState(ctx context.Context, client *restic.Client, run catalog.Run, dir 
 var ErrNone = errors.New("the node has no repository: set backups.repository in its configuration, and restart it")
 
 // ExecRestic replaces this process with the bundled restic, for the node's repository if it has one.
-func ExecRestic(in *instance.Instance, args []string) error {
+// environmentFile, if set, has the storage's credentials in place of the node's file.
+func ExecRestic(in *instance.Instance, environmentFile string, args []string) error {
 	config, err := nodeconfig.LoadSaved(in)
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("the node in %s belongs to root: use sudo", in.Root)
@@ -55,12 +57,9 @@ func ExecRestic(in *instance.Instance, args []string) error {
 		return err
 	}
 	if !config.Backups.IsSet() {
-		binary, err := findRestic()
-		if err != nil {
-			return err
-		}
-		return restic.Exec(binary, args, os.Environ())
+		return execPlainRestic(environmentFile, args)
 	}
+	config.Backups.EnvironmentFile = cmp.Or(environmentFile, config.Backups.EnvironmentFile)
 	in, err = instance.Open(in.Root) // for its ID, which the caller need not have read
 	if err != nil {
 		return err
@@ -70,6 +69,22 @@ func ExecRestic(in *instance.Instance, args []string) error {
 		return err
 	}
 	return client.Exec(args)
+}
+
+func execPlainRestic(environmentFile string, args []string) error {
+	binary, err := findRestic()
+	if err != nil {
+		return err
+	}
+	var variables []string
+	if environmentFile != "" {
+		variables, err = restic.ReadEnvironment(environmentFile)
+		if err != nil {
+			return err
+		}
+	}
+	// Of two variables with one name, a Go program uses the first.
+	return restic.Exec(binary, args, append(variables, os.Environ()...))
 }
 
 func findRestic() (string, error) {

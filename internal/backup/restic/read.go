@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -91,6 +92,28 @@ func (c *Client) LostBytes(ctx context.Context, s Snapshot) (int64, error) {
 	}
 	err := c.run(ctx, call{args: []string{"ls", "--no-lock", "--json", s.ID}, stdout: &lineWriter{handle: handle}})
 	return max(lost, 0), err
+}
+
+// Stat reports whether a snapshot has a path, and whether that is a directory.
+func (c *Client) Stat(ctx context.Context, snapshot, path string) (exists, isDir bool, _ error) {
+	handle := func(line []byte) {
+		var node struct{ Path, Type string }
+		// JSON has U+FFFD in place of each byte that is not UTF-8, as has a conversion to runes.
+		if json.Unmarshal(line, &node) == nil && node.Path == string([]rune(path)) {
+			exists, isDir = true, node.Type == "dir"
+		}
+	}
+	err := c.run(ctx, call{args: []string{"ls", "--no-lock", "--json", snapshot, path}, stdout: &lineWriter{handle: handle}})
+	return exists, isDir, err
+}
+
+// CopyArgs returns the arguments with which restic copies a file, or the content of a directory, into the
+// directory that an additional --target names.
+func CopyArgs(snapshot, file string, isDir bool) []string {
+	if isDir {
+		return []string{"restore", snapshot + ":" + file}
+	}
+	return []string{"restore", snapshot + ":" + filepath.Dir(file), "--include", escapePattern("/" + filepath.Base(file))}
 }
 
 // Restore describes files to restore.

@@ -34,6 +34,8 @@ type ClaimConfig struct {
 	// DryRun makes all checks, and changes nothing.
 	DryRun  bool
 	Confirm Confirm
+	// Review, if set, receives the index of the backup before anything is changed. Its error ends the restore.
+	Review func(context.Context, archive.Index) error
 	// UndoCommand is printed once data is replaced, if an undo can bring that data back.
 	UndoCommand string
 	Progress    claimdata.Progress
@@ -66,6 +68,11 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 	for _, claim := range claims {
 		if !backup.Has(claim) && !mayLack {
 			return backup.Index, errNotInBackup(backup.Index, claim)
+		}
+	}
+	if c.Review != nil {
+		if err := c.Review(ctx, backup.Index); err != nil {
+			return backup.Index, err
 		}
 	}
 	if err := backup.VerifyAhead(ctx, c.Progress); err != nil {
@@ -124,6 +131,9 @@ func errNotInBackup(index archive.Index, claim string) error {
 		if isWholeClaim && index.Version == archive.VolumesVersion {
 			return fmt.Errorf("the backup omits %s", o)
 		}
+	}
+	if filepath.IsAbs(claim) && len(index.Parts) == 0 {
+		return fmt.Errorf("the backup lacks directory %s; only scheduled backups have host directories", claim)
 	}
 	if filepath.IsAbs(claim) {
 		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
@@ -330,7 +340,7 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 			targets = append(targets, present.Protect(claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded}))
 			continue
 		case hasNoVolume && !a.Running:
-			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)
+			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach%s"`, err, f.Instance.RootDirFlag())
 		case hasNoVolume && canBeBound:
 			unbound = append(unbound, claim)
 			continue

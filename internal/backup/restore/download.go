@@ -46,6 +46,9 @@ func withRemote(ctx context.Context, settings nodeconfig.Backups, warn func(stri
 	r.catalog = catalog.New(snapshots)
 
 	err = use(r)
+	if nested, ok := errors.AsType[*catalog.NestedError](err); ok {
+		return r.explainNested(ctx, nested)
+	}
 	if kind, _ := restic.CorruptFile(err); kind == "index" {
 		return fmt.Errorf(`%w: run restic's "repair index --no-cache", which loses nothing, and restore again`, err)
 	}
@@ -121,7 +124,7 @@ func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, pro
 		progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
 	}
 	if earlier := content.Superseded(run, p); len(earlier) > 0 {
-		progress.Step(fmt.Sprintf("%s: this backup may lack your earlier data, because the volume had been restored, moved or lost; --at %s selects the last backup before that",
+		progress.Step(fmt.Sprintf("%s: the volume was restored, moved or emptied before this backup; --at %s selects the last backup before that",
 			p.Name, catalog.FormatTime(earlier[0].Time)))
 	}
 }

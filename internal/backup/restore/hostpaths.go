@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,16 +24,15 @@ var (
 
 // A LeftHostPath is a host directory that a restore has left unchanged.
 type LeftHostPath struct {
-	Path         string
-	ResticSource string // the argument of "restic restore" for its files
-	Cause        error
+	archive.Part
+	Cause error
 }
 
 func leftHostPath(p archive.Part, cause error) LeftHostPath {
 	if refused, ok := errors.AsType[*claimdata.RefusedError](cause); ok && slices.Equal(refused.Claims, []string{p.Name}) {
 		cause = refused.Causes[0]
 	}
-	return LeftHostPath{Path: p.Name, ResticSource: fmt.Sprintf("%.8s:%s", p.ResticSnapshot, p.Path()), Cause: cause}
+	return LeftHostPath{Part: p, Cause: cause}
 }
 
 // hostPaths returns the host directories to restore, each before those inside it.

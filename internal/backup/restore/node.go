@@ -77,6 +77,8 @@ type Restored struct {
 	LeftHostPaths []LeftHostPath
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
 	MissingFiles []prerequisite.Item
+	// Substitutions are the settings that name files of the restore's command line.
+	Substitutions []Substitution
 	// MovedKey is set if the encryption key is no longer where the operator had put it.
 	MovedKey KeyChange
 }
@@ -128,7 +130,7 @@ func (r NodeConfig) dryRun(ctx context.Context) (Restored, error) {
 	present := &instance.Instance{Root: root}
 	_, job.running = present.Running()
 	if job.running {
-		r.Progress.Step(`The node is running: a restore needs "holdfast down" first.`)
+		r.Progress.Step(fmt.Sprintf(`The node is running: a restore needs "holdfast down%s" first.`, present.RootDirFlag()))
 	}
 	err = job.run(ctx)
 	return job.done, errors.Join(err, stage.Discard())
@@ -166,6 +168,11 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.backup.Close()
+	for _, omission := range r.backup.Omitted {
+		if omission.Missing {
+			r.Progress.Step("Warning: this backup is partial, and lacks " + omission.String())
+		}
+	}
 	if err := r.stageFiles(); err != nil {
 		return err
 	}
@@ -381,7 +388,7 @@ func lockRoot(root string) (abs string, release func() error, err error) {
 	in := &instance.Instance{Root: abs}
 	release, err = in.Lock()
 	if errors.Is(err, instance.ErrRunning) {
-		err = fmt.Errorf("%w: stop it first, with \"holdfast down\"", err)
+		err = fmt.Errorf(`%w: stop it first, with "holdfast down%s"`, err, in.RootDirFlag())
 	}
 	if err != nil {
 		return "", nil, err

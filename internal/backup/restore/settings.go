@@ -116,7 +116,7 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 		cfg.Security.EncryptionKeyFile = r.KeyFile
 	}
 	if r.remote != nil && cfg.Backups.IsSet() {
-		cfg.Backups = withCredentialsOf(r.remote.settings, cfg.Backups)
+		cfg.Backups, r.done.Substitutions = withCredentialsOf(r.remote.settings, cfg.Backups)
 	}
 
 	cfg.RootDir = root
@@ -132,17 +132,26 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 	return writeConfigFile(staged.Path(restoredConfig), cfg)
 }
 
+// A Substitution is a setting that named a file which this host lacks, and now names a file that the restore
+// was given.
+type Substitution struct {
+	Setting  string
+	From, To string
+}
+
 // withCredentialsOf returns the restored settings of scheduled backups. Where they name a file that this
 // host lacks, it substitutes the file that the restore was given, so that the backups continue.
-func withCredentialsOf(given, restored nodeconfig.Backups) nodeconfig.Backups {
-	if !exists(restored.PasswordFile) {
-		restored.PasswordFile = given.PasswordFile
+func withCredentialsOf(given, restored nodeconfig.Backups) (_ nodeconfig.Backups, changes []Substitution) {
+	substitute := func(setting, from, to string) string {
+		if from == "" || to == "" || exists(from) {
+			return from
+		}
+		changes = append(changes, Substitution{Setting: setting, From: from, To: to})
+		return to
 	}
-	lacksEnvironment := restored.EnvironmentFile != "" && !exists(restored.EnvironmentFile)
-	if lacksEnvironment && given.EnvironmentFile != "" {
-		restored.EnvironmentFile = given.EnvironmentFile
-	}
-	return restored
+	restored.PasswordFile = substitute("backups.passwordFile", restored.PasswordFile, given.PasswordFile)
+	restored.EnvironmentFile = substitute("backups.environmentFile", restored.EnvironmentFile, given.EnvironmentFile)
+	return restored, changes
 }
 
 // hasOriginal reports whether the restored node is a copy of a node that may run on this host.

@@ -108,7 +108,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 			return err
 		}
 	}
-	c.addImages()
+	c.addImages(ctx)
 
 	_, others := objects.List()
 	c.omit(slices.Concat(others, c.Gate.Unbound(objects))...)
@@ -215,7 +215,7 @@ func (c *commit) statusOfExcluded(t coverage.Target) offsite.Part {
 	return offsite.Part{Name: t.Claim, Mode: t.Mode}
 }
 
-func (c *commit) addImages() {
+func (c *commit) addImages(ctx context.Context) {
 	if c.Settings.ContainerRuntimeEndpoint != "" {
 		c.state.Omit("", "the images, because the runtime is external")
 		return
@@ -226,14 +226,32 @@ func (c *commit) addImages() {
 		return
 	}
 
-	// The present images are most likely the same as the images of the last run.
-	if runs := c.content.Runs(c.Node.ID); len(runs) > 0 {
-		if last, ok := runs[0].Part(catalog.ImagesName); ok && c.content.Has(last.Snapshot) {
-			c.add(status, outcome{Part: archive.Part{Name: last.Name, Identity: last.Identity, ResticSnapshot: last.Snapshot, Time: runs[0].Time}})
-			return
+	earlier := c.earlierImages()
+	if reason := c.lackingImages(ctx, earlier.Time, status.Failure); reason != "" {
+		earlier.omitted = []claimdata.Omission{{Reason: reason}}
+	}
+	c.add(status, earlier)
+}
+
+// earlierImages returns the images of the last run, or the zero value. Their time is when a run has last compared
+// them with the runtime's images.
+func (c *commit) earlierImages() outcome {
+	runs := c.content.Runs(c.Node.ID)
+	if len(runs) == 0 {
+		return outcome{}
+	}
+	last, ok := runs[0].Part(catalog.ImagesName)
+	if !ok || !c.content.Has(last.Snapshot) {
+		return outcome{}
+	}
+
+	compared := c.content.Snapshot(last.Snapshot).Time
+	for _, p := range c.previous {
+		if p.Name == catalog.ImagesName && p.Time.After(compared) {
+			compared = p.Time
 		}
 	}
-	c.add(status, outcome{omitted: []claimdata.Omission{{Reason: "the images that were loaded, if any, because they could not be stored yet"}}})
+	return outcome{Part: archive.Part{Name: last.Name, Identity: last.Identity, ResticSnapshot: last.Snapshot, Time: compared}}
 }
 
 func (c *commit) add(status offsite.Part, o outcome) {
@@ -294,6 +312,11 @@ func (c *commit) storeState(ctx context.Context, files io.Reader, reserved tempf
 		}
 		taken := c.content.Snapshot(p.ResticSnapshot).Time.UnixNano()
 		run.Parts = append(run.Parts, catalog.Part{Snapshot: p.ResticSnapshot, Name: p.Name, Identity: p.Identity, Origin: p.Origin, Taken: taken})
+	}
+	for _, o := range index.Omitted {
+		if o.Missing && o.Claim != "" {
+			run.Missing = append(run.Missing, o.Claim)
+		}
 	}
 	snapshot, err := c.backup(ctx, restic.Backup{Path: catalog.StatePath, File: file.File, Tags: run.AllTags()})
 	c.indexes[snapshot] = index

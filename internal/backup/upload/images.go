@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
@@ -41,18 +43,54 @@ func (u *job) storeImages(ctx context.Context) ([]outcome, error) {
 	return []outcome{o}, nil
 }
 
-// storePresentImages completes part with the runtime's loaded images. It reuses an earlier restic snapshot of the
-// same images, unless that may be damaged or repaired.
-func (u *job) storePresentImages(ctx context.Context, part *archive.Part) (err error) {
+// listImages returns the runtime of a running node, and its images.
+func (u *job) listImages(ctx context.Context) (_ *runtimehost.Host, _ []runtimehost.StoredImage, err error) {
 	cfg := nodeconfig.RuntimeHost(u.Node, slog.New(slog.DiscardHandler), nil)
 	cfg.RuntimeDir, err = runtimehost.FindRuntimeDir()
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	host := runtimehost.New(cfg)
-	listCtx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	images, err := host.ListImages(listCtx)
+	images, err := host.ListImages(ctx)
+	return host, images, err
+}
+
+// lackingImages says which loaded images a commit without a new snapshot of the images lacks, or returns "".
+// stored is the time of the images that the commit carries over, or zero.
+func (u *job) lackingImages(ctx context.Context, stored time.Time, failure offsite.Failure) string {
+	var names []string
+	var err error
+	cause := "their first upload had not finished"
+	switch {
+	case !u.Running:
+		cause = "a backup can read them only while the node runs"
+		names, err = runtimehost.LoadedSince(u.Node.Root, stored)
+	case failure != offsite.Failure{}:
+		return "the images that were loaded since their last backup: " + failure.Message
+	case stored.IsZero():
+		var images []runtimehost.StoredImage
+		_, images, err = u.listImages(ctx)
+		for _, image := range runtimehost.LoadedImages(images, nil) {
+			names = append(names, image.Name)
+		}
+	}
+
+	switch {
+	case err != nil:
+		return "the images that were loaded since their last backup: cannot list the images: " + err.Error()
+	case len(names) > 0:
+		return fmt.Sprintf("these loaded images, because %s: %s", cause, strings.Join(names, ", "))
+	default:
+		return ""
+	}
+}
+
+// storePresentImages completes part with the runtime's loaded images. It reuses an earlier restic snapshot of the
+// same images, unless that may be damaged or repaired.
+func (u *job) storePresentImages(ctx context.Context, part *archive.Part) (err error) {
+	host, images, err := u.listImages(ctx)
 	if err != nil {
 		return err
 	}

@@ -139,7 +139,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	}
 	defer out.endLine()
 	cfg.Progress = out
-	cfg.Images = importedImages(cmd, g)
+	cfg.Images = importedImages(cmd, g, in)
 
 	ctx, stop := interruptible(cmd)
 	defer stop()

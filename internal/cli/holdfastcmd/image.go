@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -89,11 +90,12 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 }
 
 // importedImages returns the names of the images that were loaded or come from an archive. It returns
-// none if the node is stopped, or if its runtime is external or does not respond.
-func importedImages(cmd *cobra.Command, g *global) []string {
+// none if the node's runtime is external or does not respond.
+func importedImages(cmd *cobra.Command, g *global, in *instance.Instance) []string {
 	s, err := openImageStore(cmd, g)
 	if err != nil {
-		return nil
+		names, _ := runtimehost.LoadedSince(in.Root, time.Time{}) // The usual cause is that the node is stopped.
+		return names
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 	defer cancel()

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/backup/upload"
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -26,11 +27,12 @@ import (
 
 func newRestic(g *global) *cobra.Command {
 	return &cobra.Command{
-		Use:   "restic [ARGUMENTS]",
+		Use:   "restic [--environment-file FILE] [ARGUMENTS]",
 		Short: "restic, for this node's backup repository",
 		Long: `Runs the bundled restic with the repository, the password and the credentials of
 the node's scheduled backups. On a host without them it is plain restic. Flags
-of holdfast itself go before "restic".
+of holdfast itself go before "restic". --environment-file, which must come first,
+names a file with the credentials of another storage.
 
 The files of a claim are in /holdfast/claims/NAMESPACE/NAME. To restore a whole
 claim or the node, use "holdfast restore", which stops the application and
@@ -40,7 +42,11 @@ retains the data that it replaces. "holdfast restore --list" lists the backups.`
   holdfast restic check --read-data`,
 		DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
-			return repository.ExecRestic(&instance.Instance{Root: g.rootDir}, args)
+			var environmentFile string
+			if len(args) > 1 && args[0] == "--environment-file" {
+				environmentFile, args = args[1], args[2:]
+			}
+			return repository.ExecRestic(&instance.Instance{Root: g.rootDir}, environmentFile, args)
 		},
 	}
 }
@@ -102,7 +108,7 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 		failures = append(failures, "the check of the repository has failed: "+withHint(f))
 	}
 	if mustCheck && !done.Checked {
-		failures = append(failures, "the repository was not checked, because it is locked, full or unreachable: try again later")
+		failures = append(failures, "the check of the repository was postponed, for the reason above: repeat the command later")
 	}
 	if len(failures) > 0 {
 		return fmt.Errorf("the backup was stored, but:\n%s", strings.Join(failures, "\n"))
@@ -191,7 +197,10 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	if err != nil {
 		return err
 	}
-	flags.resticFlags = fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
+	// The restore of a whole node may replace the settings that name the node's repository.
+	if flags.address != "" || len(claims.Only) == 0 {
+		flags.resticFlags = resticFlagsOf(settings)
+	}
 	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except, AnyClaim: f.application != ""}
 	if cmd.Flags().Changed("at") {
 		query.At, err = catalog.ParseTime(flags.at)
@@ -223,16 +232,39 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	})
 }
 
+// resticFlagsOf returns the flags with which "holdfast restic" opens a repository, after a space.
+func resticFlagsOf(settings nodeconfig.Backups) string {
+	flags := fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
+	if settings.EnvironmentFile != "" {
+		flags = " --environment-file " + shellword.Quote(settings.EnvironmentFile) + flags
+	}
+	return flags
+}
+
+// copyCommand returns the command that copies files of the selected repository into the new directory DIR.
+// args are a result of [restic.CopyArgs].
+func (f *repositoryFlags) copyCommand(in *instance.Instance, args []string) string {
+	command := in.Command() + " restic" + f.resticFlags
+	for _, arg := range args {
+		command += " " + shellword.Quote(arg)
+	}
+	return command + " --target DIR"
+}
+
+// copyVolumeCommand is copyCommand for all files of a volume.
+func (f *repositoryFlags) copyVolumeCommand(in *instance.Instance, p archive.Part) string {
+	return f.copyCommand(in, restic.CopyArgs(fmt.Sprintf("%.8s", p.ResticSnapshot), catalog.VolumePath(p.Name), true))
+}
+
 // withNestedHint adds the remedies for a path that is backed up only as a part of a host directory.
 func (f *repositoryFlags) withNestedHint(err error, in *instance.Instance) error {
-	nested, ok := errors.AsType[*catalog.NestedError](err)
+	nested, ok := errors.AsType[*restore.NestedError](err)
 	if !ok {
 		return err
 	}
-	source := shellword.Quote(nested.Outer.Snapshot + ":" + catalog.VolumePath(nested.Path))
-	return fmt.Errorf("%w\nTo copy its files from the backup of node %s of %s into a new directory: %s restic%s restore %s --target DIR\n"+
+	return fmt.Errorf("%w\nTo copy it into a new directory: %s\n"+
 		"To see what a restore of the whole directory would replace, use --claim %s --overwrite --dry-run",
-		err, nested.Run.Hostname, catalog.FormatTime(nested.Run.Time), in.Command(), f.resticFlags, source, shellword.Quote(nested.Outer.Name))
+		err, f.copyCommand(in, nested.ResticArgs), shellword.Quote(nested.Outer))
 }
 
 // printBackupList prints scheduled backups, with their times in the form of --at.
@@ -248,6 +280,9 @@ func printBackupList(out io.Writer, entries []catalog.Entry, format cli.Format) 
 		}
 		if len(e.Expired) > 0 {
 			volumes += fmt.Sprintf(" (%d expired)", len(e.Expired))
+		}
+		if len(e.Missing) > 0 {
+			volumes += " (partial: lacks " + strings.Join(e.Missing, ", ") + ")"
 		}
 		grid.Row(catalog.FormatTime(e.Time), cli.Age(e.Time, time.Now()), e.Node, e.ID, volumes)
 	}

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -44,6 +42,8 @@ type restoreFlags struct {
 
 	// confirm is nil if no operator is asked before an erasure.
 	confirm restore.Confirm
+	// ask is nil if no operator is asked before the restore of a part of an application.
+	ask func(ctx context.Context, question string) error
 	// wouldErase indicates that a dry run has found an erasure.
 	wouldErase bool
 }
@@ -77,7 +77,8 @@ the trash.
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
 swaps it, and starts them again, while all others serve. A claim that is missing
-is created.
+is created. If the backup lacks some of an application's volumes, the command
+names them first. If a volume has moved since, it also asks on a terminal.
 
 Data that is replaced goes to the trash, and --undo brings it back. If there is
 no room to retain it, the command says so first, and asks on a terminal.
@@ -127,7 +128,7 @@ an empty store and applies the manifest directory to it.`,
 	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
 	flags.BoolVar(&f.undo, "undo", false, "bring back the data that the last restore or import has replaced")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased for lack of room")
+	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased for lack of room, or only a part of an application is restored")
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME, or of this host directory; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim or host directory; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
@@ -171,7 +172,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 			return nil
 		}
 	} else if !f.yes {
-		f.confirm = confirmation(cmd, cmd.OutOrStdout(), slices.Contains(args, standardStream))
+		f.askOperator(cmd, slices.Contains(args, standardStream))
 	}
 	if f.undo {
 		return f.withClaims(cmd, g, func(ctx context.Context, cfg restore.ClaimConfig) error { return f.undoRestore(ctx, cfg, claims) })
@@ -188,6 +189,19 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		return fmt.Errorf("%w; to restore an application from a scheduled backup, use --application NAME --latest", err)
 	}
 	return f.restore(cmd, g, restore.Source{Source: source}, claims)
+}
+
+// askOperator makes the restore ask its questions, if it runs on a terminal.
+func (f *restoreFlags) askOperator(cmd *cobra.Command, inputIsData bool) {
+	out := cmd.OutOrStdout()
+	in := operatorInput(cmd, out, inputIsData)
+	if in == nil {
+		return
+	}
+	f.confirm = askBeforeErasing(in, out)
+	f.ask = func(ctx context.Context, question string) error {
+		return requireYes(ctx, in, out, question, errors.New("the restore was not confirmed, and no data was changed"))
+	}
 }
 
 // selection returns the claims and host directories that the flags select.
@@ -287,20 +301,6 @@ func (f *restoreFlags) dryRunEnd() string {
 	return end
 }
 
-// origin says which data of a volume is restored. For a scheduled backup, it gives the instant of the data only
-// relative to the backup's time, because --at with that instant would select the previous backup.
-func (f *restoreFlags) origin(instant time.Time) string {
-	at := f.repository.selectedTime
-	if at.IsZero() {
-		return "as of " + instant.Local().Format(time.DateTime)
-	}
-	text := "as of the backup of " + at.Local().Format(time.DateTime)
-	if lead := at.Sub(instant).Round(time.Second); lead > 0 {
-		text += fmt.Sprintf(" (the files were copied %s before that)", lead)
-	}
-	return text
-}
-
 func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -336,7 +336,13 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		out.Step(fmt.Sprintf("Warning: the encryption key was in %s, and the restored node has it in %s. "+
 			"To keep it elsewhere, move that file, and set security.encryptionKeyFile.", moved.From, moved.To))
 	}
-	f.printInstants(out, done.Index.Parts)
+	for _, s := range done.Substitutions {
+		out.Step(fmt.Sprintf("Warning: this host has no %s, so the restored node's %s is %s. Its backups fail without that file. "+
+			"If the file is temporary, copy it to a permanent place, and change that setting in %s.", s.From, s.Setting, s.To, done.Start.Config))
+	}
+	for _, line := range f.olderData(done.Index, archive.Selection{Except: slices.Concat(exclude, done.Retained)}) {
+		out.Step(line)
+	}
 	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of " + claimdata.Describe(claim) + ", which is excluded")
@@ -346,9 +352,9 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		}
 	}
 	for _, left := range done.LeftHostPaths {
-		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Path, left.Cause))
-		out.Step(fmt.Sprintf("  To restore it: %s restore%s --claim %s --overwrite", in.Command(), f.repository.selectedFlags, shellword.Quote(left.Path)))
-		out.Step(fmt.Sprintf("  To copy its files elsewhere: %s restic%s restore %s --target DIR", in.Command(), f.repository.resticFlags, shellword.Quote(left.ResticSource)))
+		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Name, left.Cause))
+		out.Step(fmt.Sprintf("  To restore it: %s restore%s --claim %s --overwrite", in.Command(), f.repository.selectedFlags, shellword.Quote(left.Name)))
+		out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part))
 	}
 	if f.dryRun {
 		out.Step(f.dryRunEnd())
@@ -363,25 +369,6 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	}
 	f.printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil
-}
-
-// printInstants says as of when a scheduled backup has the data of each application.
-func (f *restoreFlags) printInstants(out *meter, parts []archive.Part) {
-	volumes := map[string][]string{}
-	for _, p := range parts {
-		if p.Volume == nil {
-			continue
-		}
-		subject := "Data"
-		if p.Application != "" {
-			subject = "Data of application " + p.Application
-		}
-		heading := fmt.Sprintf("%s, %s: ", subject, f.origin(p.Time))
-		volumes[heading] = append(volumes[heading], p.Name)
-	}
-	for _, heading := range slices.Sorted(maps.Keys(volumes)) {
-		out.Step(heading + strings.Join(volumes[heading], ", "))
-	}
 }
 
 // withClaims runs a restore or an undo of some claims, which a signal interrupts.
@@ -403,37 +390,18 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 	cfg.AnyClaim = f.application != ""
 	cfg.Exclude = selection.Except
 	cfg.UndoCommand = f.undoCommand(cfg.Instance, claims)
+	if f.application != "" {
+		cfg.Review = func(ctx context.Context, index archive.Index) error {
+			return f.reviewApplication(ctx, cfg, index, selection)
+		}
+	}
 	index, err := restore.Claims(ctx, cfg, claims, source)
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
 	}
 
-	for _, omission := range index.Missing() {
-		if slices.Contains(claims, omission.Claim) {
-			out.Step("Not in the backup: " + omission.String())
-		}
-	}
-	for _, claim := range claims {
-		subject := "Claim " + claim
-		if filepath.IsAbs(claim) {
-			subject = "Directory " + claim
-		}
-		origin := f.origin(index.TimeOf(claim))
-		switch outer := index.Enclosing(claim); {
-		case !index.Has(claim) && slices.Contains(claims, outer):
-		// It is restored as a part of that directory.
-		case !index.Has(claim) && outer != "":
-			out.Step(fmt.Sprintf("%s retains its present data. It was backed up as a part of %s. To restore that whole directory, use --claim %s.", subject, outer, shellword.Quote(outer)))
-		case !index.Has(claim) && filepath.IsAbs(claim):
-			// The volume may be a single file.
-			out.Step("Host path " + claim + " is not in the backup, and retains its present data.")
-		case !index.Has(claim):
-			out.Step(subject + " is not in the backup, and retains its present data.")
-		case f.dryRun:
-			out.Step(subject + " would be " + origin + ".")
-		default:
-			out.Step(subject + " is restored, " + origin + ".")
-		}
+	for _, line := range f.claimResults(index, claims) {
+		out.Step(line)
 	}
 	if f.dryRun {
 		out.Step(f.dryRunEnd())
@@ -484,7 +452,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 // backup again. It is "" if the backup was a stream.
 func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done restore.Restored) {
 	index := done.Index
-	fmt.Fprintf(out, "Node %s is restored, %s.\n", index.Node, f.origin(index.Created))
+	fmt.Fprintf(out, "Node %s is restored, %s.\n", index.Node, f.origin(index))
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}

@@ -1,14 +1,20 @@
 package holdfastcmd
 
 import (
+	"context"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 func TestCommandForDeferredClaimNamesFile(t *testing.T) {
@@ -56,20 +62,83 @@ func TestExclusionInsideDirectory(t *testing.T) {
 	}
 }
 
-func TestRestoreMessages(t *testing.T) {
-	read := time.Date(2027, 1, 5, 11, 55, 8, 0, time.Local)
-	var file restoreFlags
-	scheduled := restoreFlags{wouldErase: true, repository: repositoryFlags{selectedTime: read.Add(3 * time.Second)}}
-	nested := &catalog.NestedError{Path: "/srv/blog", Outer: catalog.Part{Name: "/srv", Snapshot: "abc"}}
-	hint := scheduled.repository.withNestedHint(nested, &instance.Instance{Root: instance.DefaultRoot})
-	for _, test := range []struct{ got, want string }{
-		{file.origin(read), "as of 2027-01-05 11:55:08"},
-		{scheduled.origin(read), "as of the backup of 2027-01-05 11:55:11 (the files were copied 3s before that)"},
-		{scheduled.dryRunEnd(), "cannot be undone"},
-		{hint.Error(), "holdfast restic restore abc:/holdfast/host/srv/blog --target DIR"},
+func TestResultsOfRestore(t *testing.T) {
+	at := time.Date(2027, 1, 5, 11, 55, 8, 0, time.Local)
+	part := func(name string, lead time.Duration) archive.Part {
+		return archive.Part{Name: name, Time: at.Add(-lead), Volume: claimdata.HostDirectory(name)}
+	}
+	index := archive.Index{Parts: []archive.Part{part("/db", 3*time.Second), part("/films", 70*time.Minute), part("/other", time.Hour)}}
+	f := restoreFlags{repository: repositoryFlags{selectedTime: at}}
+	want := []string{
+		"Directory /db is restored, as of the backup of 2027-01-05 11:55:08.",
+		"Directory /films is restored, as of the backup of 2027-01-05 11:55:08.",
+		"Not restored: /new, which retains its present data.",
+		"The data of /films was copied 1h10m before the time of the backup.",
+	}
+	if diff := cmp.Diff(want, f.claimResults(index, []string{"/db", "/db/inner", "/films", "/new"})); diff != "" {
+		t.Error(diff)
+	}
+	if got, want := new(restoreFlags).origin(archive.Index{Created: at}), "as of 2027-01-05 11:55:08"; got != want {
+		t.Errorf("a file: got %q, want %q", got, want)
+	}
+	if got := (&restoreFlags{wouldErase: true}).dryRunEnd(); !strings.Contains(got, "cannot be undone") {
+		t.Errorf("a dry run with an erasure: got %q", got)
+	}
+}
+
+func TestReviewOfApplication(t *testing.T) {
+	part := func(name, app string) archive.Part {
+		return archive.Part{Name: name, Application: app, ResticSnapshot: "abc", Volume: claimdata.HostDirectory(name)}
+	}
+	index := archive.Index{
+		Parts:   []archive.Part{part("/uploads", "shop"), part("/old db", "shop"), part("/srv", "blog")},
+		Omitted: []claimdata.Omission{{Claim: "shop/new", Reason: "its first upload had not finished"}},
+	}
+	for _, test := range []struct {
+		name         string
+		only, except string
+		want         []string
+		asks         bool
+	}{
+		{name: "a volume was dropped", only: "/uploads"},
+		{name: "a directory inside a restored one", only: "/uploads,/uploads/db"},
+		{name: "a directory has moved", only: "/uploads,/db", asks: true, want: []string{
+			"/db is not in the backup.",
+			"The backup has the application's former directory /old db, which is not restored.",
+			"To copy its files into a new directory: holdfast restic restore 'abc:/holdfast/host/old db' --target DIR",
+		}},
+		{name: "a partial backup", only: "/uploads,shop/new", except: "/old db", want: []string{
+			"shop/new is not in the backup: its first upload had not finished.",
+		}},
+		{name: "a directory inside another application's", only: "/uploads,/old db,/srv/shop", want: []string{
+			"/srv/shop is not backed up separately. It is inside /srv, which --claim /srv restores as a whole.",
+		}},
 	} {
-		if !strings.Contains(test.got, test.want) {
-			t.Errorf("got %q, want it to contain %q", test.got, test.want)
+		asked := false
+		f := restoreFlags{application: "shop", ask: func(context.Context, string) error {
+			asked = true
+			return nil
+		}}
+		var out strings.Builder
+		cfg := restore.ClaimConfig{Instance: &instance.Instance{Root: instance.DefaultRoot}, Progress: newMeter(&out)}
+		err := f.reviewApplication(t.Context(), cfg, index, archive.Selection{Only: strings.Split(test.only, ","), Except: []string{test.except}})
+		if err != nil || asked != test.asks {
+			t.Errorf("%s: got %v; asked: %t", test.name, err, asked)
 		}
+		var want string
+		if len(test.want) > 0 {
+			want = "Warning: this restores only a part of the data of application shop.\n  " + strings.Join(test.want, "\n  ") + "\n"
+		}
+		if diff := cmp.Diff(want, out.String()); diff != "" {
+			t.Errorf("%s: %s", test.name, diff)
+		}
+	}
+}
+
+func TestListMarksPartialBackups(t *testing.T) {
+	var out strings.Builder
+	err := printBackupList(&out, []catalog.Entry{{Volumes: []string{"a/db"}, Missing: []string{"a/photos"}}}, cli.Table)
+	if want := "1 (partial: lacks a/photos)"; err != nil || !strings.Contains(out.String(), want) {
+		t.Errorf("got %q, %v, want it to contain %q", out.String(), err, want)
 	}
 }

@@ -1,0 +1,109 @@
+package holdfastcmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/restore"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// origin says which backup is restored. For a scheduled backup, it gives the time that --at accepts.
+func (f *restoreFlags) origin(index archive.Index) string {
+	if at := f.repository.selectedTime; !at.IsZero() {
+		return "as of the backup of " + at.Local().Format(time.DateTime)
+	}
+	return "as of " + index.Created.Local().Format(time.DateTime)
+}
+
+// olderData names the selected volumes that a scheduled backup has copied a minute or more before its own time.
+// It gives no absolute times, because --at with such a time would select the previous backup.
+func (f *restoreFlags) olderData(index archive.Index, selection archive.Selection) (lines []string) {
+	byLead := map[time.Duration][]string{}
+	for _, p := range index.Parts {
+		lead := f.repository.selectedTime.Sub(p.Time).Truncate(time.Minute)
+		if p.Volume != nil && lead > 0 && selection.Has(p.Name) {
+			byLead[lead] = append(byLead[lead], p.Name)
+		}
+	}
+	for _, lead := range slices.Sorted(maps.Keys(byLead)) {
+		lines = append(lines, fmt.Sprintf("The data of %s was copied %s before the time of the backup.",
+			strings.Join(byLead[lead], ", "), strings.TrimSuffix(lead.String(), "0s")))
+	}
+	return lines
+}
+
+// claimResults says what the restore of some claims and host directories has done with each of them.
+func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines []string) {
+	for _, omission := range index.Missing() {
+		if slices.Contains(claims, omission.Claim) && index.Has(omission.Claim) {
+			lines = append(lines, "Not in the backup: "+omission.String())
+		}
+	}
+	for _, claim := range claims {
+		subject := "Claim " + claim
+		if filepath.IsAbs(claim) {
+			subject = "Directory " + claim
+		}
+		switch {
+		case index.Has(claim) && f.dryRun:
+			lines = append(lines, subject+" would be "+f.origin(index)+".")
+		case index.Has(claim):
+			lines = append(lines, subject+" is restored, "+f.origin(index)+".")
+		case isLeftOut(index, claim, claims):
+			lines = append(lines, "Not restored: "+claim+", which retains its present data.")
+		}
+	}
+	return append(lines, f.olderData(index, archive.Selection{Only: claims})...)
+}
+
+// isLeftOut reports whether the restore of the selected volumes replaces a volume neither by itself nor as a part of
+// a host directory.
+func isLeftOut(index archive.Index, name string, selected []string) bool {
+	return !index.Has(name) && !slices.Contains(selected, index.Enclosing(name))
+}
+
+// reviewApplication warns if a backup has only a part of an application's data. If the backup has the rest under
+// another name, the operator probably expects that too, and is asked whether to go on.
+func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimConfig, index archive.Index, selection archive.Selection) error {
+	leftOut := slices.DeleteFunc(slices.Clone(selection.Only), func(name string) bool { return !isLeftOut(index, name, selection.Only) })
+	if len(leftOut) == 0 {
+		return nil
+	}
+	out := cfg.Progress
+	out.Step("Warning: this restores only a part of the data of application " + f.application + ".")
+	for _, name := range leftOut {
+		out.Step("  " + whyLeftOut(index, name))
+	}
+
+	former := slices.DeleteFunc(slices.Clone(index.Parts), func(p archive.Part) bool {
+		return p.Application != f.application || slices.Contains(selection.Only, p.Name) || slices.Contains(selection.Except, p.Name)
+	})
+	for _, p := range former {
+		out.Step("  The backup has the application's former " + claimdata.Describe(p.Name) + ", which is not restored.")
+		out.Step("  To copy its files into a new directory: " + f.repository.copyVolumeCommand(cfg.Instance, p))
+	}
+	if len(former) == 0 || f.ask == nil {
+		return nil
+	}
+	return f.ask(ctx, "Type yes to restore the other volumes: ")
+}
+
+func whyLeftOut(index archive.Index, name string) string {
+	if outer := index.Enclosing(name); outer != "" {
+		return fmt.Sprintf("%s is not backed up separately. It is inside %s, which --claim %s restores as a whole.", name, outer, shellword.Quote(outer))
+	}
+	for _, o := range index.Omitted {
+		if (o.Claim == name && o.Path == "") || o.Path == name {
+			return fmt.Sprintf("%s is not in the backup: %s.", name, o.Reason)
+		}
+	}
+	return name + " is not in the backup."
+}
