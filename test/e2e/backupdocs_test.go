@@ -11,7 +11,9 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // shell runs a script in which holdfast acts on this node, and returns its output.
@@ -28,6 +30,11 @@ func (n *node) mustShell(script string) string {
 	}
 	return out
 }
+
+// plannedMove is the section of docs/recover/restore.md that TestPlannedMove runs.
+const plannedMove = "A planned move to a new host"
+
+var restorePageBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```")
 
 // TestBackupPage runs the commands of docs/backup/files.md and docs/recover/restore.md, in their order.
 func TestBackupPage(t *testing.T) {
@@ -59,15 +66,18 @@ func TestBackupPage(t *testing.T) {
 		},
 	}
 	paths := strings.NewReplacer("/mnt/usb", t.TempDir(), "/var/lib/holdfast", n.root, "/srv/trial", trial.root)
-	blocks, scripts := regexp.MustCompile("(?ms)^```sh\n(.*?)^```"), 0
+	scripts := 0
 	text := read(t, "../../docs/backup/files.md") + read(t, "../../docs/recover/restore.md")
 	for section := range strings.SplitSeq(text, "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
+		if title == plannedMove {
+			continue
+		}
 		if prepare := before[title]; prepare != nil {
 			prepare()
 		}
 		script := "export XDG_CACHE_HOME=/mnt/usb/cache\n"
-		for _, block := range blocks.FindAllStringSubmatch(section, -1) {
+		for _, block := range restorePageBlock.FindAllStringSubmatch(section, -1) {
 			script += block[1]
 			scripts++
 		}
@@ -81,4 +91,58 @@ func TestBackupPage(t *testing.T) {
 		t.Errorf("found only %d blocks of commands", scripts)
 	}
 	n.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout="+waitTimeout.String())
+}
+
+// TestPlannedMove runs the first block of its section on one host, and the second on another.
+func TestPlannedMove(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	_, section, _ := strings.Cut(read(t, "../../docs/recover/restore.md"), "\n## "+plannedMove+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	blocks := restorePageBlock.FindAllStringSubmatch(section, -1)
+	if len(blocks) != 2 {
+		t.Fatalf("found %d blocks of commands, want 2", len(blocks))
+	}
+
+	repo := newRepository(t)
+	old := newIsolatedHost(t).startNode(t, repo.settings(""))
+	old.write("app.yaml", claimAndPod("app", "10Mi", ""))
+	note := filepath.Join(old.disk("default/app", lifecycle.StateBound).Path, "note")
+	old.running(appPod)
+	old.holdfast("down")
+	wantNothingSkipped := func(out string) {
+		t.Helper()
+		if strings.Contains(out, "Skipped") {
+			t.Errorf("a backup has skipped something:\n%s", out)
+		}
+	}
+	wantNothingSkipped(old.holdfast("backup", "--now"))
+
+	const image = "127.0.0.1:9/own:1"
+	file := filepath.Join(t.TempDir(), "own.tar")
+	writeFile(t, file, string(archiveOf(t, ociimage.Image{Refs: []string{image}, Files: map[string]ociimage.File{"/note": {Mode: 0o644}}})))
+	old.up()
+	old.holdfast("image", "load", file)
+	old.holdfast("down")
+	old.wantOutput(old.holdfast("backup", "--now"), "only while the node runs: "+image+"\n")
+	old.up()
+
+	writeFile(t, note, "the last write\n")
+	wantNothingSkipped(old.mustShell(blocks[0][1]))
+	old.holdfast("uninstall", "--yes") // Both hosts share a registry of nodes.
+
+	moved := newIsolatedHost(t).newNode(t)
+	password := filepath.Join(t.TempDir(), "temporary")
+	testkit.Must(t, os.Rename(repo.passwordFile, password))
+	credentials := filepath.Join(t.TempDir(), "env")
+	writeFile(t, credentials, "RESTIC_PACK_SIZE=16\n")
+	paths := strings.NewReplacer("s3:https://s3.example.com/edge-1", repo.dir, "/etc/holdfast/backup-password", password,
+		"/etc/holdfast/backup.env", credentials, "/var/lib/holdfast", moved.root)
+	out := moved.mustShell(paths.Replace(blocks[1][1]))
+	in := moved.openInstance()
+	moved.instances[in.ID] = in
+
+	moved.wantOutput(out, "backups.passwordFile is "+password)
+	moved.readsNote(appPod, "the last write")
+	moved.eventually("the image is loaded", func() error { return containsAll(moved.holdfast("image", "ls"), "127.0.0.1:9/own") })
 }
