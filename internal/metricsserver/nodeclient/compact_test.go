@@ -42,7 +42,7 @@ func TestCompactHasWhatTextAndSummaryHave(t *testing.T) {
 	}
 	wantDisk, want, err := f.client.Summary(t.Context(), &f.target)
 	check(t, err)
-	wantDetail := store.Detail{RSS: kubeletsim.ContainerMemory / 2, Pressure: store.Pressure{CPU: store.Stall{Some: 125, Known: true}, Memory: store.Stall{Known: true}}}
+	wantDetail := store.Detail{RSS: kubeletsim.ContainerMemory / 2, Pressure: store.Pressure{CPU: store.Stall{Some: 125, Known: true}, Memory: store.Stall{Known: true}, IO: store.Stall{Known: true}}}
 	if got := want.Containers[0].Detail; got != wantDetail {
 		t.Errorf("the Summary gives %+v, want %+v", got, wantDetail)
 	}

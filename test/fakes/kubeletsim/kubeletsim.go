@@ -62,6 +62,15 @@ type Pod struct {
 	Started         time.Time // zero means an hour before the kubelet started
 }
 
+// Volumes returns the volumes for the pod's spec: its claim, if it has one.
+func (p *Pod) Volumes() []corev1.Volume {
+	if p.Claim == "" {
+		return nil
+	}
+	claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: p.Claim}
+	return []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}}}
+}
+
 func (p *Pod) started(node time.Time) time.Time {
 	return cmp.Or(p.Started, node).Truncate(time.Millisecond)
 }
@@ -241,7 +250,9 @@ func (k *Kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fraction := at.clock.Sub(at.clock.Truncate(time.Second))
 		at = instant{at.clock.Add(-fraction), at.run - fraction}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(k.summary(at, r.FormValue("only_cpu_and_memory") != "true"))
+		// Upstream's kubelet indents the Summary, as go-restful does by default, and never compresses it.
+		body, _ := json.MarshalIndent(k.summary(at, r.FormValue("only_cpu_and_memory") != "true"), "", " ") // every value is encodable
+		_, _ = w.Write(body)
 	default:
 		http.NotFound(w, r)
 	}
