@@ -7,75 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-)
-
-// The types below are the parts of a Summary, the kubelet's response at /stats/summary, that
-// /metrics/resource lacks.
-type (
-	usedStats struct {
-		UsedBytes *uint64 `json:"usedBytes"`
-	}
-	ephemeralStats struct {
-		usedStats
-		Time time.Time `json:"time"`
-	}
-	fsStats struct {
-		UsedBytes      *uint64 `json:"usedBytes"`
-		CapacityBytes  *uint64 `json:"capacityBytes"`
-		AvailableBytes *uint64 `json:"availableBytes"`
-		InodesUsed     *uint64 `json:"inodesUsed"`
-		Inodes         *uint64 `json:"inodes"`
-		InodesFree     *uint64 `json:"inodesFree"`
-	}
-	psiData struct {
-		Avg60 float64 `json:"avg60"`
-	}
-	pressureStats struct {
-		PSI *struct {
-			Some psiData `json:"some"`
-			Full psiData `json:"full"`
-		} `json:"psi"`
-	}
-	detailStats struct {
-		CPU    pressureStats `json:"cpu"`
-		IO     pressureStats `json:"io"`
-		Memory struct {
-			pressureStats
-			RSSBytes uint64 `json:"rssBytes"`
-		} `json:"memory"`
-	}
-	networkStats struct {
-		Time    time.Time `json:"time"`
-		RxBytes *uint64   `json:"rxBytes"`
-		TxBytes *uint64   `json:"txBytes"`
-	}
-	nodeDetailStats struct {
-		detailStats
-		Network networkStats `json:"network"`
-		Fs      fsStats      `json:"fs"`
-	}
-	podDetailStats struct {
-		PodRef     objectRef                  `json:"podRef"`
-		StartTime  time.Time                  `json:"startTime"`
-		Network    networkStats               `json:"network"`
-		Ephemeral  ephemeralStats             `json:"ephemeral-storage"`
-		Containers list[containerDetailStats] `json:"containers"`
-		Volume     list[volumeStats]          `json:"volume"`
-	}
-	containerDetailStats struct {
-		detailStats
-		Name   string    `json:"name"`
-		Rootfs usedStats `json:"rootfs"`
-		Logs   usedStats `json:"logs"`
-	}
-	volumeStats struct {
-		fsStats
-		Name   string    `json:"name"`
-		Time   time.Time `json:"time"`
-		PVCRef objectRef `json:"pvcRef"`
-	}
 )
 
 // A podDetails is what is retained of one pod while the rest of a Summary is read.
@@ -89,23 +21,19 @@ type podDetails struct {
 // readSummaryDetails returns a Summary's storage usage, and a report that has only the details: RSS, pressure
 // and network traffic.
 func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Report, error) {
-	var (
-		node            nodeDetailStats
-		latest          = map[objectRef]*podDetails{}
-		items, elements int
-	)
-	err := readSummary(body, &node, func(pod *podDetailStats) error {
+	latest := map[objectRef]*podDetails{}
+	items := 0
+	node, err := readSummary(body, func(pod *podStats) error {
 		d := pod.details(now)
-		elements += 1 + len(pod.Containers) + len(pod.Volume)
 		items += 1 + len(d.containers) + len(d.Volumes)
-		if items > maxItems || elements > maxElements {
+		if items > maxItems {
 			return tooManyItems()
 		}
 		// A pod that was recreated under its name may be listed twice. The later pod wins.
-		other := latest[pod.PodRef]
+		other := latest[pod.objectRef]
 		isLatest := other == nil || !d.started.Before(other.started)
-		if isLatest && pod.PodRef.valid() {
-			latest[pod.PodRef] = d
+		if isLatest && pod.valid() {
+			latest[pod.objectRef] = d
 		}
 		return nil
 	})
@@ -113,8 +41,11 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 		return nil, nil, err
 	}
 
-	disk := &store.Disk{Received: now, Node: node.Fs.filesystem(), Pods: make([]store.PodDisk, 0, len(latest))}
-	report := &store.Report{Detailed: true, Node: store.Sample{Detail: node.detail()}, Traffic: node.Network.traffic(time.Time{})}
+	const noStart = 0 // A node has no start time.
+	disk := &store.Disk{Received: now, Node: node.fs, Pods: make([]store.PodDisk, 0, len(latest))}
+	report := &store.Report{Detailed: true, Node: store.Sample{Detail: node.Detail}, Traffic: compactTraffic(node.network, noStart)}
+	report.Pods = make([]store.PodCounters, 0, len(latest))
+	report.Containers = make([]store.ContainerSample, 0, items-len(latest))
 	byName := func(a, b *podDetails) int { return store.ComparePods(a.Namespace, a.Name, b.Namespace, b.Name) }
 	for _, pod := range slices.SortedFunc(maps.Values(latest), byName) {
 		disk.Pods = append(disk.Pods, pod.PodDisk)
@@ -124,25 +55,25 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 	return disk, report, nil
 }
 
-func (p *podDetailStats) details(now time.Time) *podDetails {
+func (p *podStats) details(now time.Time) *podDetails {
 	d := &podDetails{
 		PodDisk: store.PodDisk{
-			Namespace: p.PodRef.Namespace, Name: p.PodRef.Name,
-			EphemeralBytes: valueOrUnknown(p.Ephemeral.UsedBytes), EphemeralTime: max(p.Ephemeral.Time.UnixMilli(), 0),
+			Namespace: p.namespace, Name: p.name, EphemeralBytes: p.ephemeral.UsedBytes, EphemeralTime: unixMilli(p.ephemeral.measured),
 		},
-		started: p.StartTime, traffic: p.Network.traffic(p.StartTime),
+		started: p.started,
+		traffic: compactTraffic(p.network, unixMilli(p.started)),
 	}
-	slices.SortFunc(p.Containers, func(a, b containerDetailStats) int { return strings.Compare(a.Name, b.Name) })
-	slices.SortFunc(p.Volume, func(a, b volumeStats) int { return strings.Compare(a.Name, b.Name) })
-	for _, c := range p.Containers {
-		if validName(c.Name) {
-			ref := store.ContainerRef{Namespace: d.Namespace, Pod: d.Name, Name: c.Name}
-			d.containers = append(d.containers, store.ContainerSample{ContainerRef: ref, Sample: store.Sample{Detail: c.detail()}})
-			d.Containers = appendContainerDisk(d.Containers, c.Name, valueOrUnknown(c.Rootfs.UsedBytes), valueOrUnknown(c.Logs.UsedBytes))
+	slices.SortFunc(p.containers, func(a, b containerStats) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(p.volumes, func(a, b store.Volume) int { return strings.Compare(a.Name, b.Name) })
+	for _, c := range p.containers {
+		if validName(c.name) {
+			ref := store.ContainerRef{Namespace: d.Namespace, Pod: d.Name, Name: c.name}
+			d.containers = append(d.containers, store.ContainerSample{ContainerRef: ref, Sample: store.Sample{Detail: c.Detail}})
+			d.Containers = appendContainerDisk(d.Containers, c.name, c.rootfs, c.logs)
 		}
 	}
-	for _, v := range p.Volume {
-		d.Volumes = appendVolume(d.Volumes, store.Volume{Name: v.Name, Claim: v.PVCRef.Name, Timestamp: v.Time, Filesystem: v.filesystem()}, now)
+	for _, v := range p.volumes {
+		d.Volumes = appendVolume(d.Volumes, v, now)
 	}
 	return d
 }
@@ -167,30 +98,4 @@ func appendVolume(list []store.Volume, v store.Volume, now time.Time) []store.Vo
 	}
 	v.Timestamp = v.Timestamp.UTC()
 	return append(list, v)
-}
-
-func (d *detailStats) detail() store.Detail {
-	return store.Detail{
-		RSS:      max(valueOrUnknown(&d.Memory.RSSBytes), 0),
-		Pressure: store.Pressure{CPU: d.CPU.stall(), Memory: d.Memory.stall(), IO: d.IO.stall()},
-	}
-}
-
-func (p pressureStats) stall() store.Stall {
-	if p.PSI == nil {
-		return store.Stall{}
-	}
-	return store.Stall{Some: resourcemetrics.Hundredths(p.PSI.Some.Avg60), Full: resourcemetrics.Hundredths(p.PSI.Full.Avg60), Known: true}
-}
-
-func (n *networkStats) traffic(start time.Time) store.Traffic {
-	t := resourcemetrics.Traffic{Time: max(n.Time.UnixMilli(), 0), Rx: valueOrUnknown(n.RxBytes), Tx: valueOrUnknown(n.TxBytes)}
-	return compactTraffic(t, max(start.UnixMilli(), 0))
-}
-
-func (f *fsStats) filesystem() store.Filesystem {
-	return store.Filesystem{
-		UsedBytes: valueOrUnknown(f.UsedBytes), CapacityBytes: valueOrUnknown(f.CapacityBytes), AvailableBytes: valueOrUnknown(f.AvailableBytes),
-		InodesUsed: valueOrUnknown(f.InodesUsed), Inodes: valueOrUnknown(f.Inodes), InodesFree: valueOrUnknown(f.InodesFree),
-	}
 }

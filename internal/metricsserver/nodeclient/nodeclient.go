@@ -4,6 +4,9 @@
 // deadline. Redirects are not followed and no proxy is used, so credentials go only to the node
 // that was dialed and verified. Every error is a *v1alpha1.Failure with a remedy.
 //
+// Summaries are read by a [jsonScanner], not by a JSON library. In BenchmarkSummaryDetails, that takes 40 % of
+// the CPU of decoding the same members with github.com/go-json-experiment/json.
+//
 // Calls for different nodes may be concurrent; calls for one node may not. The package runs no
 // goroutines between calls.
 package nodeclient

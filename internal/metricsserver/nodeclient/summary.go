@@ -8,9 +8,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -20,162 +17,330 @@ const (
 	// maxObjectBytes limits the node, or one pod, in a Summary. Only one is decoded at a time.
 	maxObjectBytes = 512 << 10
 	// maxElements is like maxItems, but also counts ignored elements such as volumes without a
-	// claim.
+	// claim. The limit matters because the three bytes of "{}," decode to an element of a hundred bytes.
 	maxElements = 5 * maxItems
 )
 
 var errObjectTooLarge = fixedLimit("the Summary of the node, or of one pod, is larger than %d KiB", maxObjectBytes>>10)
 
-// The types below are the parts of k8s.io/kubelet/pkg/apis/stats/v1alpha1 that are used.
-// Decoding the rest, with its many timestamps, would be most of the work.
+// The types below are the used parts of a Summary, the kubelet's response at /stats/summary. The whole is
+// defined in k8s.io/kubelet/pkg/apis/stats/v1alpha1.
 type (
-	objectRef struct {
-		Namespace string `json:"namespace"`
-		Name      string `json:"name"`
-	}
+	objectRef struct{ namespace, name string }
 
-	usageStats struct {
-		Name      string    `json:"name"`
-		StartTime time.Time `json:"startTime"`
-		CPU       struct {
-			Time                 time.Time `json:"time"`
-			UsageCoreNanoSeconds uint64    `json:"usageCoreNanoSeconds"`
-		} `json:"cpu"`
-		Memory struct {
-			WorkingSetBytes uint64 `json:"workingSetBytes"`
-		} `json:"memory"`
-		Swap struct {
-			SwapUsageBytes *uint64 `json:"swapUsageBytes"`
-		} `json:"swap"`
+	nodeStats struct {
+		store.Sample
+		network resourcemetrics.Traffic
+		fs      store.Filesystem
 	}
-	podUsageStats struct {
-		PodRef     objectRef        `json:"podRef"`
-		Containers list[usageStats] `json:"containers"`
+	podStats struct {
+		objectRef
+		started    time.Time
+		network    resourcemetrics.Traffic
+		ephemeral  fsStats
+		containers []containerStats
+		volumes    []store.Volume
+	}
+	containerStats struct {
+		store.Sample
+		name         string
+		rootfs, logs int64 // used bytes
+	}
+	fsStats struct {
+		store.Filesystem
+		measured time.Time
 	}
 )
 
-// A list is an array of at most maxItems elements. The limit matters because the three bytes of "{}," decode
-// to an element of a hundred bytes.
-type list[T any] []T
+func (r objectRef) valid() bool { return validName(r.namespace) && validName(r.name) }
 
-func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
-	return readArray(decoder, func(element *T) error {
-		*l = append(*l, *element)
-		if len(*l) > maxItems {
-			return tooManyItems()
-		}
-		return nil
-	})
-}
-
-// readSummary decodes a Summary's node into node, and calls each for every pod in turn.
-func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error {
+// readSummary returns a Summary's node, and calls each for every pod in turn. each must not retain the pod or
+// its slices.
+func readSummary(body io.Reader, each func(*podStats) error) (nodeStats, error) {
+	node := nodeStats{Sample: noSample(), fs: unknownFilesystem()}
 	limited := &limitedReader{body, maxObjectBytes, errObjectTooLarge}
-	// One invalid string must not fail the whole Summary, and detecting duplicates is slow.
-	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	first, err := decoder.ReadToken()
-	switch {
-	case errors.Is(err, io.EOF):
-		return failure(v1alpha1.EmptyBody, "the response is empty")
-	case err != nil:
-		return err
-	case first.Kind() != '{':
-		return errors.New("the response is not a JSON object")
+	s := &jsonScanner{body: limited}
+	switch first := s.peek(); {
+	case errors.Is(s.err, io.EOF):
+		return node, failure(v1alpha1.EmptyBody, "the response is empty")
+	case s.err == nil && first != '{':
+		return node, errors.New("the response is not a JSON object")
 	}
 
-	for {
+	var pod podStats
+	elements := 0
+	for key := range s.members {
 		limited.left = maxObjectBytes
-		token, err := decoder.ReadToken()
-		if err != nil || token.Kind() == '}' {
-			return err
-		}
-		key := token.String()
-		switch key {
+		switch string(key) {
 		case "node":
-			err = json.UnmarshalDecode(decoder, node)
+			node.read(s)
 		case "pods":
-			err = readArray(decoder, func(pod *Pod) error {
+			for range s.elements {
 				limited.left = maxObjectBytes
-				return each(pod)
-			})
-		default:
-			err = decoder.SkipValue()
-		}
-		if err != nil {
-			return fmt.Errorf("read %q of the Summary: %w", key, err)
+				pod.read(s)
+				elements += 1 + len(pod.containers) + len(pod.volumes)
+				if elements > maxElements {
+					return node, tooManyItems()
+				}
+				if err := each(&pod); err != nil {
+					return node, err
+				}
+			}
 		}
 	}
+
+	if errors.Is(s.err, io.EOF) {
+		s.err = io.ErrUnexpectedEOF
+	}
+	if s.err != nil {
+		return node, fmt.Errorf("read the Summary: %w", s.err)
+	}
+	return node, nil
 }
-
-func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
-	first, err := decoder.ReadToken()
-	switch {
-	case err != nil:
-		return err
-	case first.Kind() == 'n': // null has no elements.
-		return nil
-	case first.Kind() != '[':
-		return errors.New("not an array")
-	}
-
-	for decoder.PeekKind() != ']' {
-		var element T
-		if err := json.UnmarshalDecode(decoder, &element); err != nil {
-			return err
-		}
-		if err := each(&element); err != nil {
-			return err
-		}
-	}
-	_, err = decoder.ReadToken()
-	return err
-}
-
-func (r objectRef) valid() bool { return validName(r.Namespace) && validName(r.Name) }
 
 func readSummaryUsage(body io.Reader, b *reportBuilder) error {
-	var (
-		node     usageStats
-		elements int
-	)
-	err := readSummary(body, &node, func(pod *podUsageStats) error {
-		elements += 1 + len(pod.Containers)
-		if elements > maxElements {
-			return tooManyItems()
-		}
-		for i := range pod.Containers {
-			c := &pod.Containers[i]
-			s, err := b.container(store.ContainerRef{Namespace: pod.PodRef.Namespace, Pod: pod.PodRef.Name, Name: c.Name}, resourcemetrics.Fingerprint{})
+	node, err := readSummary(body, func(pod *podStats) error {
+		for _, c := range pod.containers {
+			s, err := b.container(store.ContainerRef{Namespace: pod.namespace, Pod: pod.name, Name: c.name}, resourcemetrics.Fingerprint{})
 			if errors.Is(err, errUnusable) {
 				continue
 			} else if err != nil {
 				return err
 			}
 			// A pod that was recreated under its name may be listed twice.
-			if sample := c.sample(b.now); sample.Start >= s.Start {
-				*s = sample
+			if c.Start >= s.Start {
+				*s = c.Sample
+				s.Time = cmp.Or(s.Time, b.now)
 			}
 		}
 		return nil
 	})
-	b.Node = node.sample(b.now)
-	// The reported time may be the start of the kubelet, not of the node's counter.
-	b.Node.Start = 0
+	b.Node = node.Sample
+	b.Node.Time = cmp.Or(node.Time, b.now)
 	return err
 }
 
-func (u *usageStats) sample(now int64) store.Sample {
-	return store.Sample{
-		Counter: store.Counter{Time: cmp.Or(max(u.CPU.Time.UnixMilli(), 0), now), CPU: int64(u.CPU.UsageCoreNanoSeconds & math.MaxInt64)},
-		Start:   max(u.StartTime.UnixMilli(), 0),
-		Memory:  max(valueOrUnknown(&u.Memory.WorkingSetBytes), 0),
-		Swap:    valueOrUnknown(u.Swap.SwapUsageBytes),
+// read ignores the node's start time, which may be the start of the kubelet, not of the node's counter.
+func (n *nodeStats) read(s *jsonScanner) {
+	for key := range s.members {
+		switch string(key) {
+		case "network":
+			n.network = readNetwork(s)
+		case "fs":
+			n.fs = readFilesystem(s).Filesystem
+		default:
+			readSampleMember(s, key, &n.Sample)
+		}
 	}
 }
 
-func valueOrUnknown(n *uint64) int64 {
-	if n == nil || *n > math.MaxInt64 {
+// read replaces p, and reuses its slices.
+func (p *podStats) read(s *jsonScanner) {
+	*p = podStats{ephemeral: fsStats{Filesystem: unknownFilesystem()}, containers: p.containers[:0], volumes: p.volumes[:0]}
+	for key := range s.members {
+		switch string(key) {
+		case "podRef":
+			p.objectRef = readRef(s)
+		case "startTime":
+			p.started = s.time()
+		case "network":
+			p.network = readNetwork(s)
+		case "ephemeral-storage":
+			p.ephemeral = readFilesystem(s)
+		case "containers":
+			p.containers = appendElements(s, p.containers, readContainer)
+		case "volume":
+			p.volumes = appendElements(s, p.volumes, readVolume)
+		}
+	}
+}
+
+// appendElements appends the elements of an array to list, up to a length of maxItems.
+func appendElements[T any](s *jsonScanner, list []T, read func(*jsonScanner) T) []T {
+	for range s.elements {
+		list = append(list, read(s))
+		if len(list) > maxItems {
+			s.fail(tooManyItems())
+		}
+	}
+	return list
+}
+
+func readRef(s *jsonScanner) (ref objectRef) {
+	for key := range s.members {
+		switch string(key) {
+		case "namespace":
+			ref.namespace = s.text()
+		case "name":
+			ref.name = s.text()
+		}
+	}
+	return ref
+}
+
+func readContainer(s *jsonScanner) containerStats {
+	c := containerStats{Sample: noSample(), rootfs: store.Unknown, logs: store.Unknown}
+	for key := range s.members {
+		switch string(key) {
+		case "name":
+			c.name = s.text()
+		case "startTime":
+			c.Start = unixMilli(s.time())
+		case "rootfs":
+			c.rootfs = readMemberAmount(s, "usedBytes")
+		case "logs":
+			c.logs = readMemberAmount(s, "usedBytes")
+		default:
+			readSampleMember(s, key, &c.Sample)
+		}
+	}
+	return c
+}
+
+// readSampleMember reads a member that nodes and containers have in common. It leaves other members unread.
+func readSampleMember(s *jsonScanner, key []byte, sample *store.Sample) {
+	switch string(key) {
+	case "cpu":
+		for key := range s.members {
+			switch string(key) {
+			case "time":
+				sample.Time = unixMilli(s.time())
+			case "usageCoreNanoSeconds":
+				nanoseconds, _ := s.unsigned()
+				sample.CPU = int64(nanoseconds & math.MaxInt64)
+			case "psi":
+				sample.Pressure.CPU = readStall(s)
+			}
+		}
+	case "memory":
+		for key := range s.members {
+			switch string(key) {
+			case "workingSetBytes":
+				sample.Memory = max(readAmount(s), 0)
+			case "rssBytes":
+				sample.RSS = max(readAmount(s), 0)
+			case "psi":
+				sample.Pressure.Memory = readStall(s)
+			}
+		}
+	case "io":
+		for key := range s.members {
+			if string(key) == "psi" {
+				sample.Pressure.IO = readStall(s)
+			}
+		}
+	case "swap":
+		sample.Swap = readMemberAmount(s, "swapUsageBytes")
+	}
+}
+
+func readStall(s *jsonScanner) store.Stall {
+	stall := store.Stall{Known: s.peek() == '{'}
+	for key := range s.members {
+		switch string(key) {
+		case "some":
+			stall.Some = readAvg60(s)
+		case "full":
+			stall.Full = readAvg60(s)
+		}
+	}
+	return stall
+}
+
+func readAvg60(s *jsonScanner) (hundredths uint16) {
+	for key := range s.members {
+		if string(key) == "avg60" {
+			hundredths = resourcemetrics.Hundredths(s.float())
+		}
+	}
+	return hundredths
+}
+
+func readNetwork(s *jsonScanner) resourcemetrics.Traffic {
+	t := resourcemetrics.Traffic{Rx: store.Unknown, Tx: store.Unknown}
+	for key := range s.members {
+		switch string(key) {
+		case "time":
+			t.Time = unixMilli(s.time())
+		case "rxBytes":
+			t.Rx = readAmount(s)
+		case "txBytes":
+			t.Tx = readAmount(s)
+		}
+	}
+	return t
+}
+
+func readVolume(s *jsonScanner) store.Volume {
+	var name, claim string
+	fs := fsStats{Filesystem: unknownFilesystem()}
+	for key := range s.members {
+		switch string(key) {
+		case "name":
+			name = s.text()
+		case "pvcRef":
+			claim = readRef(s).name
+		default:
+			fs.readMember(s, key)
+		}
+	}
+	return store.Volume{Name: name, Claim: claim, Timestamp: fs.measured, Filesystem: fs.Filesystem}
+}
+
+func readFilesystem(s *jsonScanner) fsStats {
+	fs := fsStats{Filesystem: unknownFilesystem()}
+	for key := range s.members {
+		fs.readMember(s, key)
+	}
+	return fs
+}
+
+func (f *fsStats) readMember(s *jsonScanner, key []byte) {
+	switch string(key) {
+	case "time":
+		f.measured = s.time()
+	case "usedBytes":
+		f.UsedBytes = readAmount(s)
+	case "capacityBytes":
+		f.CapacityBytes = readAmount(s)
+	case "availableBytes":
+		f.AvailableBytes = readAmount(s)
+	case "inodesUsed":
+		f.InodesUsed = readAmount(s)
+	case "inodes":
+		f.Inodes = readAmount(s)
+	case "inodesFree":
+		f.InodesFree = readAmount(s)
+	}
+}
+
+func unknownFilesystem() store.Filesystem {
+	return store.Filesystem{
+		UsedBytes: store.Unknown, CapacityBytes: store.Unknown, AvailableBytes: store.Unknown,
+		InodesUsed: store.Unknown, Inodes: store.Unknown, InodesFree: store.Unknown,
+	}
+}
+
+// readAmount reads a number of bytes or inodes. It returns store.Unknown for null, and for a number beyond
+// int64.
+func readAmount(s *jsonScanner) int64 {
+	n, ok := s.unsigned()
+	if !ok || n > math.MaxInt64 {
 		return store.Unknown
 	}
-	return int64(*n)
+	return int64(n)
 }
+
+// readMemberAmount reads an object, and returns the amount in its named member, or store.Unknown.
+func readMemberAmount(s *jsonScanner, name string) int64 {
+	amount := int64(store.Unknown)
+	for key := range s.members {
+		if string(key) == name {
+			amount = readAmount(s)
+		}
+	}
+	return amount
+}
+
+// unixMilli returns 0 for a time that is missing or before 1970.
+func unixMilli(t time.Time) int64 { return max(t.UnixMilli(), 0) }
