@@ -158,7 +158,7 @@ func (c *cluster) pod(node, app, generation int) *corev1.Pod {
 			Labels:          map[string]string{"app": appName(app), "pod-template-hash": "5d4f8c7b9d", "team": simulated.Namespace},
 			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: uid(app), Controller: new(true)}},
 		},
-		Spec:   corev1.PodSpec{NodeName: nodeName(node)},
+		Spec:   corev1.PodSpec{NodeName: nodeName(node), Volumes: simulated.Volumes()},
 		Status: corev1.PodStatus{Phase: corev1.PodRunning},
 	}
 	for _, name := range simulated.Containers {

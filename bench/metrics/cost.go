@@ -31,6 +31,7 @@ type scenario struct {
 	reader   bool // a client lists all volumes once a minute
 	follower bool // a client watches all that discovery advertises
 	upstream bool // the program is upstream's
+	baseline bool // the program is an earlier binary of Holdfast's
 
 	cluster *cluster
 	counters
@@ -95,8 +96,12 @@ func (s *scenario) run(ctx context.Context, server *server, o *options, settle f
 	if err := s.measure(ctx, server, time.Duration(o.rounds)*o.resolution); err != nil {
 		return err
 	}
-	if o.profile != "" && s.name == "default" {
-		if err := server.profile(ctx, o.profile, time.Duration(o.rounds)*o.resolution); err != nil {
+	if o.profile != "" && (s.name == "default" || s.name == "reader") {
+		file := o.profile
+		if s.reader {
+			file += ".reader"
+		}
+		if err := server.profile(ctx, file, time.Duration(o.rounds)*o.resolution); err != nil {
 			return err
 		}
 	}
@@ -186,7 +191,7 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 		if s.follower {
 			server += " with a GitOps client"
 		}
-		if s.name == "baseline" {
+		if s.baseline {
 			server += " (baseline)"
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", server, s.kubelets, yes[s.reader],

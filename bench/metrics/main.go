@@ -55,8 +55,8 @@ func main() {
 		}
 		return nil
 	})
-	flag.StringVar(&o.baseline, "baseline", "", "an earlier `binary` of Holdfast's, which adds the case baseline")
-	flag.StringVar(&o.profile, "profile", "", "after measuring the case default, write a CPU profile of it to this `file`")
+	flag.StringVar(&o.baseline, "baseline", "", "an earlier `binary` of Holdfast's, which adds the cases baseline and baseline-reader")
+	flag.StringVar(&o.profile, "profile", "", "after measuring, write a CPU profile of the case default to this `file`, and of the case reader to file.reader")
 	flag.Func("cases", "the `cases` of collecting (default upstream,default,reader,compact; also metadata, gitops and filter)", func(list string) error {
 		o.cases = strings.Split(list, ",")
 		return nil
@@ -95,7 +95,7 @@ func runCosts(ctx context.Context, o *options, log *slog.Logger) error {
 		// The cases run at once, and more simulated clusters would overload a small host.
 		o.cases = []string{"upstream", "default", "reader", "compact"}
 		if o.baseline != "" {
-			o.cases = append(o.cases, "baseline")
+			o.cases = append(o.cases, "baseline", "baseline-reader")
 		}
 	}
 	table, err := page.Begin(ctx, page.Config{

@@ -17,7 +17,9 @@ func scenarios(o *options) ([]*scenario, error) {
 		{name: "compact", program: o.holdfast, kubelets: holdfastKubelets},
 	}
 	if o.baseline != "" {
-		all = append(all, &scenario{name: "baseline", program: o.baseline})
+		all = append(all,
+			&scenario{name: "baseline", program: o.baseline, baseline: true},
+			&scenario{name: "baseline-reader", program: o.baseline, baseline: true, reader: true})
 	}
 
 	for _, name := range o.cases {
