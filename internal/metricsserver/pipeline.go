@@ -124,7 +124,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	}
 	var recorder *history.Recorder
 	if cfg.History {
-		recorder = history.New(pods, func() { p.store.Demand() })
+		recorder = history.New(pods, func() { p.store.Demand(store.AllNodes) })
 		storeConfig.Observer = recorder
 		if cfg.HistoryDir != "" {
 			recorder.Persist(cfg.HistoryNode, cfg.HistoryDir, cfg.HistorySpoolDir, cfg.Log)
@@ -146,7 +146,8 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
 		Readers: p.readers, AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
-		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
+		MayHaveClaims: func(node string) bool { return !p.pods.hasActivePods() || pods.AnyClaim(node) },
+		Owns:          owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
 	stream := !cfg.OnDemand // A single node's API is in this process, so compression would save nothing.

@@ -77,6 +77,16 @@ func (w *podWatch) isWide() bool {
 	}
 }
 
+// hasActivePods reports whether the inventory has all active pods, with their specs and statuses.
+func (w *podWatch) hasActivePods() bool {
+	select {
+	case <-w.wide.Synced():
+		return true
+	default:
+		return false
+	}
+}
+
 // Ready returns an error until either watch has listed its pods.
 func (w *podWatch) Ready() error {
 	err := w.narrow.Ready()

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
 // Config configures a Server.
@@ -104,7 +105,7 @@ func (p *Pipeline) storagePage() http.Handler {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		p.scraper.AwaitStorage(r.Context())
+		p.scraper.AwaitStorage(r.Context(), store.AllNodes)
 		page.ServeHTTP(w, r)
 	})
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -112,6 +113,7 @@ func podOn(node string, p kubeletsim.Pod) *corev1.Pod {
 	for _, name := range p.Containers {
 		pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: name, Image: "none"})
 	}
+	pod.Spec.Volumes = p.Volumes()
 	return pod
 }
 
@@ -158,6 +160,27 @@ func TestReadyWithoutKubelets(t *testing.T) {
 	awaitText(t, page(admin, "/readyz"), "200 OK")
 	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), "503", "node self-signed cannot be scraped (UnknownCA)")
 	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes/self-signed"), "404", "UnknownCA")
+}
+
+func TestVolumeReaderSparesNodesWithoutClaims(t *testing.T) {
+	t.Parallel()
+	ca := kubeletsim.NewAuthority()
+	db := kubeletsim.Pod{Namespace: "shop", Name: "db", Containers: []string{"db"}, Claim: "orders"}
+	web := kubeletsim.Pod{Namespace: "shop", Name: "web", Containers: []string{"app"}}
+	stateful := startKubelet(t, ca, "stateful", db)
+	stateless := startKubelet(t, ca, "stateless", web)
+	admin := startAlone(t, ca,
+		[]metav1.Object{stateful.Node(), stateless.Node(), startKubelet(t, ca, "churning").Node()},
+		[]metav1.Object{podOn("stateful", db), podOn("stateless", web), podOn("churning", kubeletsim.Pod{Namespace: "shop", Name: "job"})})
+	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/pods"), `"name":"db"`, `"name":"web"`)
+
+	awaitText(t, page(admin, v1alpha1.Path+"/volumemetrics"), `"name":"orders"`)
+	scrapes := stateless.Scrapes()
+	testkit.Until(t, "two more scrapes", func() bool { return stateless.Scrapes() >= scrapes+2 })
+	if got := stateless.Summaries(); got != 0 {
+		t.Errorf("the node without claims sent %d Summaries", got)
+	}
+	awaitText(t, page(admin, v1alpha1.Path+"/podstoragemetrics"), `"name":"web"`)
 }
 
 // TestHundredClients lists during scrapes and pod and node churn, for the race detector.

@@ -42,7 +42,7 @@ type Config struct {
 	// AwaitPods, if not nil, precedes a request that needs pending pods or more than their metadata.
 	// AwaitStorage, if not nil, precedes one that needs storage usage or details.
 	AwaitPods    func(context.Context) error
-	AwaitStorage func(context.Context)
+	AwaitStorage func(context.Context, store.Scope)
 	// History is nil if history is disabled.
 	History *history.Recorder
 	// Readers, if not nil, is notified of each request. If the scraper has skipped a scrape for lack of
@@ -214,7 +214,11 @@ func (h *Handler) awaitData(ctx context.Context, res *resource, q *query) error 
 	}
 
 	if q.needsStorage(res) && h.cfg.AwaitStorage != nil {
-		h.cfg.AwaitStorage(ctx)
+		scope := store.AllNodes
+		if res.name == v1alpha1.Volumes {
+			scope = store.NodesWithClaims
+		}
+		h.cfg.AwaitStorage(ctx, scope)
 	}
 	return nil
 }

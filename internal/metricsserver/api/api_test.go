@@ -55,8 +55,9 @@ func newRig(ephemeral bool) rig {
 	return rig{cfg, New(cfg)}
 }
 
-func (r rig) addPod(namespace, name, node string, labels map[string]string) {
+func (r rig) addPod(namespace, name, node string, labels map[string]string, volumes ...inventory.PartialVolume) {
 	var p inventory.PartialPod
+	p.Spec.Volumes = volumes
 	p.Metadata.Namespace, p.Metadata.Name, p.Metadata.Labels, p.Spec.NodeName = namespace, name, labels, node
 	r.Pods.Put(&p)
 }

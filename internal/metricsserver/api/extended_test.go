@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -245,14 +246,24 @@ func TestHistoryDisabled(t *testing.T) {
 	}
 }
 
-// Summaries are costly, so a plain list must not cause them to be fetched.
-func TestOnlyDetailsDemandSummaries(t *testing.T) {
-	for path, want := range map[string]bool{
-		"/podusages": false, "/nodeusages": false, "/workloadusages": false, "/podusages?details=true": true, "/nodeusages/n1": true,
+// Summaries are costly, so a request must cause only those to be fetched that it needs.
+func TestDemandForSummaries(t *testing.T) {
+	all := []store.Scope{store.NodesWithClaims, store.AllNodes}
+	for path, want := range map[string][]store.Scope{
+		"/podusages": nil, "/nodeusages": nil, "/workloadusages": nil, "/volumemetrics": {store.NodesWithClaims},
+		"/podusages?details=true": all, "/nodeusages/n1": all, "/podstoragemetrics": all,
 	} {
 		r := smallCluster(false)
+		var awaited, demanded []store.Scope
+		r.cfg.AwaitStorage = func(_ context.Context, scope store.Scope) { awaited = all[:scope+1] }
 		r.get(t, extended+path, "")
-		expect(t, path, !r.Store.Demanded().IsZero(), want)
+		for _, scope := range all {
+			if !r.Store.Demanded(scope).IsZero() {
+				demanded = append(demanded, scope)
+			}
+		}
+		expect(t, path+": demanded", demanded, want)
+		expect(t, path+": awaited", awaited, want)
 	}
 }
 

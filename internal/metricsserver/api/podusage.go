@@ -55,7 +55,7 @@ func (h *Handler) podUsages() resource {
 	c := collection[sampledPod]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, sampledPod] {
 			if q.details {
-				h.cfg.Store.Demand()
+				h.cfg.Store.Demand(store.AllNodes)
 			}
 			sample := h.sampler(q)
 			all := join(q.selected(h.pods(q)...), func(pod *inventory.Object) (sampledPod, bool) { return sample(pod), true })

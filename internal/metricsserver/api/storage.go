@@ -60,7 +60,11 @@ func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Di
 
 func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
 	view := h.cfg.Pods.View(q.namespace, "")
-	diskOf := memoizeByNode(h.cfg.Store.Disk)
+	h.cfg.Store.Demand(store.NodesWithClaims)
+	diskOf := memoizeByNode(func(node string) *store.Disk {
+		r, _ := h.cfg.Store.Record(node)
+		return r.Disk
+	})
 	return func(yield func(*inventory.Meta, *volume) bool) {
 		for _, pods := range view {
 			volumes := volumesOf(pods, diskOf)

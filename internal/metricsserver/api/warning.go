@@ -69,6 +69,9 @@ func (h *Handler) contributingNodes(res *resource, q *query) sets.Set[string] {
 			pod := &pods[i]
 			item := pod.Meta
 			if res.name == v1alpha1.Volumes {
+				if !pod.HasClaim {
+					continue
+				}
 				item.Name = q.name // Only the Summary tells which claims a pod mounts.
 			} else if !q.matchesName(&item) {
 				continue

@@ -8,14 +8,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 func TestIncompleteListHasAWarning(t *testing.T) {
 	r := newRig(false)
+	claim := inventory.PartialVolume{Claim: &struct{}{}}
 	r.addNode("healthy", nil, store.Usage{}, nil, &store.Disk{Received: time.Now()})
-	r.addPod("blog", "web", "healthy", nil)
+	r.addPod("blog", "web", "healthy", nil, claim)
+	r.addPod("stateless", "web", "hung", nil)
 	for _, status := range []v1alpha1.ScrapeStatus{
 		{Name: "down", State: v1alpha1.Failing, Failure: &v1alpha1.Failure{Reason: v1alpha1.Unreachable, Message: "private"}},
 		{Name: "hung", State: v1alpha1.OK, DiskFailure: &v1alpha1.Failure{Reason: v1alpha1.Timeout, Message: "private"}},
@@ -25,7 +28,7 @@ func TestIncompleteListHasAWarning(t *testing.T) {
 	} {
 		r.addNode(status.Name, nil, store.Usage{}, nil, nil)
 		r.Store.Put(store.Record{Status: status})
-		r.addPod("shop", "on-"+status.Name, status.Name, map[string]string{"on": status.Name})
+		r.addPod("shop", "on-"+status.Name, status.Name, map[string]string{"on": status.Name}, claim)
 	}
 
 	const (
@@ -38,6 +41,8 @@ func TestIncompleteListHasAWarning(t *testing.T) {
 		"/volumemetrics?fieldSelector=spec.nodeName%3Dhung": hung,
 		"/namespaces/blog/volumemetrics":                    "",
 		"/podstoragemetrics?labelSelector=on%3Dhung":        hung,
+		"/namespaces/stateless/volumemetrics":               "",
+		"/namespaces/stateless/podstoragemetrics":           hung,
 		"/podusages": "",
 		"/podusages?details=true&names=shop/on-hung": hung,
 		"/nodeusages?details=true":                   all,

@@ -95,6 +95,8 @@ type Object struct {
 	UID uint32
 	// Pending is set for a pod that is not yet in phase Running. Its init containers may run.
 	Pending bool
+	// HasClaim is set for a pod that has a volume with a claim.
+	HasClaim bool
 
 	spec unique.Handle[spec]
 }
@@ -131,26 +133,34 @@ func (s *sortedSet) unshare() {
 	}
 }
 
-func (s *sortedSet) put(o Object) {
+// put adds or replaces an object. It returns the replaced object, or the zero Object.
+func (s *sortedSet) put(o Object) (replaced Object) {
 	i, found := s.find(o.Name)
-	switch {
-	case !found:
+	if !found {
 		s.unshare()
 		s.objects = slices.Insert(s.objects, i, o)
 		s.stale = slices.Insert(s.stale, i, false)
-	case s.objects[i] != o: // most updates change only fields that are not stored
+		return Object{}
+	}
+
+	replaced = s.objects[i]
+	if replaced != o { // most updates change only fields that are not stored
 		s.unshare()
 		s.objects[i] = o
 	}
 	s.stale[i] = false
+	return replaced
 }
 
-func (s *sortedSet) remove(name string) {
+// remove returns the removed object, or the zero Object.
+func (s *sortedSet) remove(name string) (removed Object) {
 	if i, found := s.find(name); found {
+		removed = s.objects[i]
 		s.unshare()
 		s.objects = slices.Delete(s.objects, i, i+1)
 		s.stale = slices.Delete(s.stale, i, i+1)
 	}
+	return removed
 }
 
 func (s *sortedSet) markStale() {
@@ -159,12 +169,12 @@ func (s *sortedSet) markStale() {
 	}
 }
 
-// sweep removes the stale objects and returns their names.
-func (s *sortedSet) sweep() (gone []string) {
+// sweep removes the stale objects and returns them.
+func (s *sortedSet) sweep() (gone []Object) {
 	retained := make([]Object, 0, len(s.objects))
 	for i, o := range s.objects {
 		if s.stale[i] {
-			gone = append(gone, o.Name)
+			gone = append(gone, o)
 		} else {
 			retained = append(retained, o)
 		}

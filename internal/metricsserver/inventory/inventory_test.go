@@ -45,6 +45,9 @@ func TestModel(t *testing.T) {
 		before := describe(earlier)
 		for range 3 {
 			p := pod(word(3), word(5), word(2), map[string]string{word(2): word(2)})
+			if random.IntN(4) == 0 {
+				p.Spec.Volumes = []PartialVolume{{Claim: &struct{}{}}}
+			}
 			switch key, n := p.Metadata.Namespace+p.Metadata.Name, random.IntN(20); {
 			case n == 0:
 				pods.BeginList()
@@ -64,6 +67,12 @@ func TestModel(t *testing.T) {
 		view := pods.View("", "")
 		if diff := cmp.Diff(describe(view), slices.Sorted(maps.Values(model))) + cmp.Diff(describe(earlier), before); diff != "" || len(view) != len(pods.namespaces) {
 			t.Fatalf("seed %d, %d namespaces kept (-got +want):\n%s", seed, len(pods.namespaces), diff)
+		}
+		for _, node := range []string{"0", "1"} {
+			want := slices.ContainsFunc(slices.Concat(view...), func(o Object) bool { return o.HasClaim && o.Node.Value() == node })
+			if got := pods.AnyClaim(node); got != want {
+				t.Fatalf("seed %d: AnyClaim(%s) = %t, want %t", seed, node, got, want)
+			}
 		}
 	}
 }
@@ -108,6 +117,35 @@ func TestPartialPod(t *testing.T) {
 	}
 	if data, err := json.Marshal(wholePod()); err != nil || json.Unmarshal(data, &fromJSON) != nil || !cmp.Equal(&fromJSON, want) {
 		t.Errorf("from JSON: %+v, %v", fromJSON, err)
+	}
+}
+
+func TestVolumesWithClaims(t *testing.T) {
+	for name, test := range map[string]struct {
+		source corev1.VolumeSource
+		want   bool
+	}{
+		"claim":      {corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}, true},
+		"ephemeral":  {corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}, true},
+		"inline CSI": {corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: "d"}}, false},
+	} {
+		whole := wholePod()
+		whole.Spec.Volumes = []corev1.Volume{{Name: "token"}, {Name: "data", VolumeSource: test.source}}
+		var fromProto, fromJSON PartialPod
+		data, err := whole.Marshal()
+		testkit.Must(t, err)
+		testkit.Must(t, fromProto.Unmarshal(data))
+		data, err = json.Marshal(whole)
+		testkit.Must(t, err)
+		testkit.Must(t, json.Unmarshal(data, &fromJSON))
+
+		for format, p := range map[string]*PartialPod{"protobuf": &fromProto, "JSON": &fromJSON} {
+			var pods Pods
+			pods.Put(p)
+			if got := pods.AnyClaim("n1"); got != test.want {
+				t.Errorf("%s in %s: got %t, want %t", name, format, got, test.want)
+			}
+		}
 	}
 }
 

@@ -59,7 +59,7 @@ func (n *Nodes) EndList() {
 	n.mu.Lock()
 	gone := n.set.sweep()
 	n.mu.Unlock()
-	for _, name := range gone {
-		n.removed(name)
+	for _, node := range gone {
+		n.removed(node.Name)
 	}
 }

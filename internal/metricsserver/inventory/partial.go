@@ -26,6 +26,7 @@ type PartialPod struct {
 		NodeName       string             `json:"nodeName"`
 		InitContainers []PartialContainer `json:"initContainers"`
 		Containers     []PartialContainer `json:"containers"`
+		Volumes        []PartialVolume    `json:"volumes"`
 		Resources      Requirements       `json:"resources"`
 		Overhead       Quantities         `json:"overhead"`
 	} `json:"spec"`
@@ -49,6 +50,14 @@ type PartialContainer struct {
 	Resources     Requirements                  `json:"resources"`
 	RestartPolicy corev1.ContainerRestartPolicy `json:"restartPolicy"`
 }
+
+// A PartialVolume is part of a Volume: the two sources that have a claim.
+type PartialVolume struct {
+	Claim     *struct{} `json:"persistentVolumeClaim"`
+	Ephemeral *struct{} `json:"ephemeral"`
+}
+
+func (v PartialVolume) hasClaim() bool { return v.Claim != nil || v.Ephemeral != nil }
 
 // A PartialStatus is part of a ContainerStatus.
 type PartialStatus struct {
@@ -135,6 +144,10 @@ func (p *PartialPod) setMetadata(number int, value []byte) (err error) {
 func (p *PartialPod) setSpec(number int, value []byte) (err error) {
 	var c PartialContainer
 	switch s := &p.Spec; number {
+	case 1:
+		var v PartialVolume
+		err = eachField(value, v.set)
+		s.Volumes = append(s.Volumes, v)
 	case 2:
 		err = eachField(value, c.set)
 		s.Containers = append(s.Containers, c)
@@ -182,6 +195,23 @@ func (s *PartialStatus) setState(number int, _ []byte) error {
 		s.State.Waiting = &struct{}{}
 	case 3:
 		s.State.Terminated = &struct{}{}
+	}
+	return nil
+}
+
+func (v *PartialVolume) set(number int, value []byte) error {
+	if number == 2 {
+		return eachField(value, v.setSource)
+	}
+	return nil
+}
+
+func (v *PartialVolume) setSource(number int, _ []byte) error {
+	switch number {
+	case 10:
+		v.Claim = &struct{}{}
+	case 29:
+		v.Ephemeral = &struct{}{}
 	}
 	return nil
 }

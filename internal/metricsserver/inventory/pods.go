@@ -12,8 +12,10 @@ import (
 
 // Pods holds the pods of a cluster. The zero value is empty.
 type Pods struct {
-	mu         sync.Mutex // guards namespaces
+	mu         sync.Mutex // guards the fields below
 	namespaces map[string]*sortedSet
+	// claimPods counts the pods with a claim on each node that has any.
+	claimPods map[string]int
 }
 
 // View returns pods grouped by namespace and sorted by name. An empty namespace or name matches
@@ -73,6 +75,25 @@ func (p *Pods) AnyRunning(node string) bool {
 	return false
 }
 
+// AnyClaim reports whether a node has a pod with a claim.
+func (p *Pods) AnyClaim(node string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.claimPods[node] > 0
+}
+
+// countLocked records that a pod was added (1) or removed (-1).
+func (p *Pods) countLocked(pod *Object, change int) {
+	if !pod.HasClaim {
+		return
+	}
+	node := pod.Node.Value()
+	p.claimPods[node] += change
+	if p.claimPods[node] == 0 {
+		delete(p.claimPods, node)
+	}
+}
+
 // Put adds or updates a pod.
 func (p *Pods) Put(pod *PartialPod) {
 	uid := fnv.New32a()
@@ -80,19 +101,23 @@ func (p *Pods) Put(pod *PartialPod) {
 	o := Object{
 		Meta: Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)},
 		Node: unique.Make(pod.Spec.NodeName), UID: uid.Sum32(), Pending: pod.Status.Phase == corev1.PodPending,
+		HasClaim: slices.ContainsFunc(pod.Spec.Volumes, PartialVolume.hasClaim),
 	}
 	o.spec = unique.Make(specOf(pod, o.Pending))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.namespaces == nil {
 		p.namespaces = map[string]*sortedSet{}
+		p.claimPods = map[string]int{}
 	}
 	if set := p.namespaces[o.Namespace]; set != nil {
 		o.Namespace = set.objects[0].Namespace // share the string
 	} else {
 		p.namespaces[o.Namespace] = &sortedSet{}
 	}
-	p.namespaces[o.Namespace].put(o)
+	replaced := p.namespaces[o.Namespace].put(o)
+	p.countLocked(&o, 1)
+	p.countLocked(&replaced, -1)
 }
 
 // Delete removes a pod.
@@ -100,7 +125,8 @@ func (p *Pods) Delete(pod *PartialPod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if set := p.namespaces[pod.Metadata.Namespace]; set != nil {
-		set.remove(pod.Metadata.Name)
+		removed := set.remove(pod.Metadata.Name)
+		p.countLocked(&removed, -1)
 		if len(set.objects) == 0 {
 			delete(p.namespaces, pod.Metadata.Namespace)
 		}
@@ -121,7 +147,9 @@ func (p *Pods) EndList() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for namespace, set := range p.namespaces {
-		set.sweep()
+		for _, removed := range set.sweep() {
+			p.countLocked(&removed, -1)
+		}
 		if len(set.objects) == 0 {
 			delete(p.namespaces, namespace)
 		}

@@ -129,10 +129,34 @@ func TestRecordsArriveWhole(t *testing.T) {
 	testkit.Until(t, "existing records arrive", same)
 	scrape(2)
 	testkit.Until(t, "new records arrive", same)
-	one.cfg.Store.Demand()
-	testkit.Until(t, "demand arrives", func() bool { return !two.cfg.Store.Demanded().IsZero() })
+	one.cfg.Store.Demand(store.AllNodes)
+	testkit.Until(t, "demand arrives", func() bool { return !two.cfg.Store.Demanded(store.AllNodes).IsZero() })
 	stop()
 	testkit.Until(t, "one has left", func() bool { return two.Size() == 1 && len(members(t, two, nil)) == 1 })
+}
+
+func TestDemandRetainsItsScope(t *testing.T) {
+	now := time.Now()
+	earlier := now.Add(-time.Minute)
+	// Each value is the times of the last demands for the nodes with claims, and for all nodes.
+	received := func(b batch) [2]time.Time {
+		receiver := store.New(store.Config{})
+		b.mergeInto(receiver)
+		return [2]time.Time{receiver.Demanded(store.NodesWithClaims), receiver.Demanded(store.AllNodes)}
+	}
+	for name, want := range map[string][2]time.Time{
+		"no reader": {}, "volumes": {now, {}}, "all nodes": {now, now}, "all nodes, then volumes": {now, earlier},
+	} {
+		sender := store.New(store.Config{})
+		sender.DemandAt(store.AllNodes, want[1])
+		sender.DemandAt(store.NodesWithClaims, want[0])
+		if diff := cmp.Diff(received(newBatch(sender, nil)), want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", name, diff)
+		}
+	}
+	if diff := cmp.Diff(received(batch{Demanded: now}), [2]time.Time{now, now}); diff != "" {
+		t.Errorf("from release 0.6 (-got +want):\n%s", diff)
+	}
 }
 
 func TestNonMembersAreRejected(t *testing.T) {
@@ -174,7 +198,7 @@ func TestClocksNeedNotAgree(t *testing.T) {
 	now := time.Now()
 	theirs := now.Add(time.Hour)
 	sampled := theirs.Add(-time.Second)
-	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: sampled, ClockSet: sampled}, OwnerSampled: sampled}}, sampled}
+	b := batch{Sent: theirs, Records: []store.Record{{Snapshot: &store.Snapshot{Received: sampled, ClockSet: sampled}, OwnerSampled: sampled}}, Demanded: sampled}
 	b.localize(now, "one", "two")
 	r := b.Records[0]
 	got := []time.Time{r.Snapshot.Received, r.Snapshot.ClockSet, r.OwnerSampled, b.Demanded, r.Status.LastSuccess}

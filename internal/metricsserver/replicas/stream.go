@@ -27,9 +27,27 @@ type batch struct {
 	// Sent is when the batch was sent. Like the times in Records, it is by the sender's clock.
 	Sent    time.Time
 	Records []store.Record
-	// Demanded is the sender's Store.Demanded. A client reads all nodes from one replica, so the replicas that
-	// scrape those nodes must learn of the demand.
+	// Demanded is the time of the sender's last demand, of any scope. A client reads all nodes from one replica,
+	// so the replicas that scrape those nodes must learn of the demand.
 	Demanded time.Time
+	// AllNodesLag is how long before Demanded the last demand for all nodes was. Releases up to 0.6 have only
+	// that scope, and omit the field.
+	AllNodesLag time.Duration
+}
+
+// newBatch returns a batch of records, with the demand of their store.
+func newBatch(s *store.Store, records []store.Record) batch {
+	demanded := s.Demanded(store.NodesWithClaims)
+	return batch{Sent: time.Now(), Records: records, Demanded: demanded, AllNodesLag: demanded.Sub(s.Demanded(store.AllNodes))}
+}
+
+// mergeInto stores the content of a localized batch.
+func (b *batch) mergeInto(s *store.Store) {
+	s.DemandAt(store.NodesWithClaims, b.Demanded)
+	s.DemandAt(store.AllNodes, b.Demanded.Add(-b.AllNodesLag))
+	for _, r := range b.Records {
+		s.Merge(r)
+	}
 }
 
 // serve streams to every replica that connects, until ctx is done.
@@ -84,7 +102,7 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 		if err := conn.SetDeadline(time.Now().Add(s.peerTimeout)); err != nil {
 			return err
 		}
-		if err := encoder.Encode(batch{time.Now(), records[:n], s.cfg.Store.Demanded()}); err != nil {
+		if err := encoder.Encode(newBatch(s.cfg.Store, records[:n])); err != nil {
 			return err
 		}
 		records = records[n:]
@@ -137,10 +155,7 @@ func (s *Set) receive(ctx context.Context, p *peer) error {
 			return err
 		}
 		b.localize(time.Now(), p.member.Name, s.cfg.Name)
-		s.cfg.Store.DemandAt(b.Demanded)
-		for _, r := range b.Records {
-			s.cfg.Store.Merge(r)
-		}
+		b.mergeInto(s.cfg.Store)
 		if s.setAlive(p, true) {
 			s.cfg.Log.Info("sharing nodes with a replica", "pod", p.member.Name, "address", p.member.Address)
 		}

@@ -17,35 +17,45 @@ const (
 	storagePoll = 100 * time.Millisecond
 )
 
-// AwaitStorage creates demand for storage usage and details; see [store.Store.Demand]. If there was
-// none, it waits until this replica or another has collected them.
-func (s *Scraper) AwaitStorage(ctx context.Context) {
-	s.cfg.Store.Demand()
-	ctx, cancel := context.WithDeadline(ctx, s.cfg.Store.DemandedSince().Add(storageWait))
+// AwaitStorage creates demand for the storage usage and details of the nodes in a scope; see
+// [store.Store.Demand]. If there was none, it waits until this replica or another has collected them.
+func (s *Scraper) AwaitStorage(ctx context.Context, scope store.Scope) {
+	s.cfg.Store.Demand(scope)
+	ctx, cancel := context.WithDeadline(ctx, s.cfg.Store.DemandedSince(scope).Add(storageWait))
 	defer cancel()
-	for ctx.Err() == nil && slices.ContainsFunc(s.cfg.Store.Records(), s.awaitsSummary) {
+	isAwaited := func(r store.Record) bool { return s.awaitsSummary(r) && s.scopeOf(r.Status.Name) <= scope }
+	for ctx.Err() == nil && slices.ContainsFunc(s.cfg.Store.Records(), isAwaited) {
 		retry.Sleep(ctx, storagePoll)
 	}
 }
 
-// awaitsSummary reports whether a node's next visit can be expected to add its storage usage.
+// awaitsSummary reports whether a node's next visit can be expected to add its storage usage, if there is
+// demand for it.
 func (s *Scraper) awaitsSummary(r store.Record) bool {
 	_, hasUsage := r.Snapshot.NodeUsage()
 	return s.cfg.DiskResolution > 0 && hasUsage && r.Status.State == v1alpha1.OK && r.Disk == nil && r.Status.DiskFailure == nil
 }
 
-// fetchSummaries visits the nodes without storage usage ahead of their slots.
+// fetchSummaries visits the demanded nodes without storage usage ahead of their slots.
 func (s *Scraper) fetchSummaries() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	for name, n := range s.nodes {
-		if r, _ := s.cfg.Store.Record(name); s.awaitsSummary(r) {
+		if r, _ := s.cfg.Store.Record(name); s.awaitsSummary(r) && s.hasDemand(name) {
 			s.dueByLocked(n, s.scheduleLocked().soon(name, now))
 		}
 	}
 }
 
-func (s *Scraper) hasDemand() bool {
-	return s.cfg.AlwaysDemand || time.Since(s.cfg.Store.Demanded()) < store.DemandPeriod
+func (s *Scraper) hasDemand(node string) bool {
+	return s.cfg.AlwaysDemand || time.Since(s.cfg.Store.Demanded(s.scopeOf(node))) < store.DemandPeriod
+}
+
+// scopeOf returns the narrowest scope that includes a node.
+func (s *Scraper) scopeOf(node string) store.Scope {
+	if s.cfg.MayHaveClaims(node) {
+		return store.NodesWithClaims
+	}
+	return store.AllNodes
 }

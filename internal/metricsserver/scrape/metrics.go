@@ -157,7 +157,7 @@ func NewStorageCollector(s *store.Store, runs func(node, namespace, pod string) 
 }
 
 func (c *storageCollector) Collect(metrics chan<- prometheus.Metric) {
-	c.store.Demand()
+	c.store.Demand(store.AllNodes)
 	for _, r := range c.store.Records() {
 		if r.Disk != nil {
 			c.collectDisk(metrics, r.Status.Name, r.Disk)

@@ -67,6 +67,8 @@ type Config struct {
 	Owns func(node string) bool
 	// HasPods reports whether any pod is running on a node; nil means that none is.
 	HasPods func(node string) bool
+	// MayHaveClaims reports whether a pod on a node may use a claim; nil means that this is not known.
+	MayHaveClaims func(node string) bool
 	// Event records an event about a node. It must not block.
 	Event      func(t *store.Target, eventType, reason, message string)
 	Registerer prometheus.Registerer
@@ -107,6 +109,9 @@ func New(cfg Config) *Scraper {
 	}
 	if cfg.HasPods == nil {
 		cfg.HasPods = func(string) bool { return false }
+	}
+	if cfg.MayHaveClaims == nil {
+		cfg.MayHaveClaims = func(string) bool { return true }
 	}
 	if cfg.Event == nil {
 		cfg.Event = func(*store.Target, string, string, string) {}

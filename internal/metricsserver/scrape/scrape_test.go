@@ -35,6 +35,7 @@ type fixture struct {
 	registry *prometheus.Registry
 	began    time.Time
 	disowned atomic.Bool
+	claimed  atomic.Bool // the node "stateless" has gained a claim
 
 	mu        sync.Mutex
 	faults    map[string]v1alpha1.Reason // by node, or by "disk " and node
@@ -50,8 +51,9 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Scraper = New(Config{
 		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
-		Owns:    func(string) bool { return !f.disowned.Load() },
-		HasPods: func(node string) bool { return node != "idle" },
+		Owns:          func(string) bool { return !f.disowned.Load() },
+		HasPods:       func(node string) bool { return node != "idle" },
+		MayHaveClaims: func(node string) bool { return node != "stateless" || f.claimed.Load() },
 		Event: func(t *store.Target, kind, reason, message string) {
 			fmt.Fprintln(f, "event", t.Name, kind, reason, message)
 		},
@@ -223,7 +225,7 @@ func TestReadyWithinOnePeriod(t *testing.T) {
 func TestStartupWithScarceCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.store.Demand()
+		f.store.Demand(store.AllNodes)
 		f.add(names(80)...)
 		dispatch := func() time.Time {
 			var visits sync.WaitGroup
@@ -406,7 +408,7 @@ func TestDisk(t *testing.T) {
 		f.fail("disk b", v1alpha1.Forbidden)
 		f.fail("disk c", v1alpha1.Forbidden)
 		f.add("a", "b", "c")
-		f.store.Demand()
+		f.store.Demand(store.AllNodes)
 		wait(4 * time.Minute)
 		if a, b := f.take("disk a"), f.take("disk b"); len(a) != 4 || len(b) != 1 {
 			t.Errorf("requested at %v, and where it is forbidden at %v", a, b)

@@ -30,7 +30,7 @@ func TestSummariesFollowDemand(t *testing.T) {
 				t.Errorf("without demand, requested at %v", calls)
 			}
 			began := time.Now()
-			f.AwaitStorage(t.Context())
+			f.AwaitStorage(t.Context(), store.AllNodes)
 			if waited := time.Since(began); waited > time.Second || f.diskAge("a") > waited {
 				t.Errorf("the first reader waited %s for storage that is %s old", waited, f.diskAge("a"))
 			}
@@ -44,6 +44,47 @@ func TestSummariesFollowDemand(t *testing.T) {
 		}
 		wait(store.DemandPeriod)
 		idle()
+	})
+}
+
+func TestVolumeReaderNeedsOnlyNodesWithClaims(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		read := func(scope store.Scope, node string) {
+			t.Helper()
+			began := time.Now()
+			f.AwaitStorage(t.Context(), scope)
+			if waited, age := time.Since(began), f.diskAge(node); waited > time.Second || age > time.Minute+period/2 {
+				t.Errorf("the reader waited %s for storage of %s that is %s old", waited, node, age)
+			}
+		}
+		readVolumes := func(d time.Duration) {
+			t.Helper()
+			for range d / time.Minute {
+				read(store.NodesWithClaims, "a")
+				wait(time.Minute)
+			}
+		}
+		omitsStateless := func() {
+			t.Helper()
+			f.take("disk stateless")
+			readVolumes(5 * time.Minute)
+			if calls := f.take("disk stateless"); len(calls) > 0 {
+				t.Errorf("the Summary of a node without claims was requested at %v", calls)
+			}
+		}
+		f.add("a")
+		f.add("stateless")
+		wait(time.Minute)
+		omitsStateless()
+
+		// The first reader of all nodes waits for the rest. The volume reader does not prolong that demand.
+		read(store.AllNodes, "stateless")
+		readVolumes(store.DemandPeriod)
+		omitsStateless()
+
+		f.claimed.Store(true)
+		wait(period)
+		read(store.NodesWithClaims, "stateless")
 	})
 }
 
@@ -65,14 +106,14 @@ func TestFailedSummaryDelaysNoReader(t *testing.T) {
 		f.add("a")
 		wait(time.Minute)
 		began := time.Now()
-		f.AwaitStorage(t.Context())
+		f.AwaitStorage(t.Context(), store.AllNodes)
 		if waited := time.Since(began); waited > time.Second || f.status("a").DiskFailure == nil {
 			t.Errorf("after %s: %+v", waited, f.status("a"))
 		}
 
 		wait(store.DemandPeriod + period)
 		f.fail("disk a", "")
-		f.AwaitStorage(t.Context())
+		f.AwaitStorage(t.Context(), store.AllNodes)
 		if f.store.Disk("a") == nil {
 			t.Error("the permission was granted, and the next reader finds no storage")
 		}

@@ -104,7 +104,7 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 		return next
 	}
 
-	if before.Status.DiskFailure != nil && !v.hasDemand() {
+	if before.Status.DiskFailure != nil && !v.hasDemand(v.name) {
 		// Without demand no Summary is requested, so the failure would outlast its cause.
 		before.Status.DiskFailure = nil
 		v.diskDue = time.Time{}
@@ -132,7 +132,7 @@ func (v *visit) diskIsDue() bool { return v.cfg.DiskResolution > 0 && !v.start.B
 
 // summaryIsDue reports whether to fetch the Summary for the node's storage usage and details. It is never true
 // for a node whose reports include storage, because such a report advances diskDue.
-func (v *visit) summaryIsDue() bool { return v.diskIsDue() && !v.skipDisk && v.hasDemand() }
+func (v *visit) summaryIsDue() bool { return v.diskIsDue() && !v.skipDisk && v.hasDemand(v.name) }
 
 // scheduleDisk sets when storage is next collected. That is half a period early, because visits do not start
 // exactly on time.

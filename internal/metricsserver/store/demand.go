@@ -10,47 +10,62 @@ import (
 // DemandPeriod is how long a call of [Store.Demand] has an effect.
 const DemandPeriod = 20 * time.Minute
 
-// demand is a series of calls of Demand that are less than DemandPeriod apart.
+// A Scope is the set of nodes whose Summaries a client needs. Each scope includes those before it.
+type Scope int
+
+// The scopes.
+const (
+	NodesWithClaims Scope = iota // the client reads only persistent volumes
+	AllNodes
+)
+
+// demand holds, for each scope, the latest series of calls of Demand that are less than DemandPeriod apart.
 type demand struct {
 	begins notify.Signal
 
 	mu          sync.Mutex // guards the fields below
-	first, last time.Time
+	first, last [AllNodes + 1]time.Time
 }
 
 // Demand records that a client reads data that most kubelets offer only in their Summary: a Disk,
 // Detail or Network. Summaries are large, so they are fetched only while there is demand.
-func (s *Store) Demand() { s.DemandAt(time.Now()) }
+func (s *Store) Demand(scope Scope) { s.DemandAt(scope, time.Now()) }
 
 // DemandAt is like Demand for a read at an earlier time, such as on another replica.
-func (s *Store) DemandAt(at time.Time) {
+func (s *Store) DemandAt(scope Scope, at time.Time) {
+	if time.Since(at) >= DemandPeriod {
+		return
+	}
+
 	d := &s.demand
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	gap := at.Sub(d.last)
-	if gap < time.Second {
-		return // Replicas send each other's demands back.
-	}
-	d.last = at
-	if gap >= DemandPeriod {
-		d.first = at
-		d.begins.Notify()
+	for included := range scope + 1 {
+		gap := at.Sub(d.last[included])
+		if gap < time.Second {
+			continue // Replicas send each other's demands back.
+		}
+		d.last[included] = at
+		if gap >= DemandPeriod {
+			d.first[included] = at
+			d.begins.Notify()
+		}
 	}
 }
 
-// Demanded returns the time of the last demand, or zero.
-func (s *Store) Demanded() time.Time {
+// Demanded returns the time of the last demand that included a scope, or zero.
+func (s *Store) Demanded(scope Scope) time.Time {
 	s.demand.mu.Lock()
 	defer s.demand.mu.Unlock()
-	return s.demand.last
+	return s.demand.last[scope]
 }
 
-// DemandedSince returns when demand last began, or zero.
-func (s *Store) DemandedSince() time.Time {
+// DemandedSince returns when demand for a scope last began, or zero.
+func (s *Store) DemandedSince(scope Scope) time.Time {
 	s.demand.mu.Lock()
 	defer s.demand.mu.Unlock()
-	return s.demand.first
+	return s.demand.first[scope]
 }
 
-// DemandBegins signals to one receiver when there is demand after a time without.
+// DemandBegins signals to one receiver when there is demand for a scope after a time without.
 func (s *Store) DemandBegins() <-chan struct{} { return s.demand.begins }

@@ -101,9 +101,10 @@ func (s *Store) Snapshot(node string) *Snapshot {
 	return nil
 }
 
-// Disk returns a node's storage usage, or nil if there is none or it has expired. It calls Demand.
+// Disk returns a node's storage usage, or nil if there is none or it has expired. It calls Demand for
+// all nodes.
 func (s *Store) Disk(node string) *Disk {
-	s.Demand()
+	s.Demand(AllNodes)
 	r, _ := s.Record(node)
 	return r.Disk
 }
