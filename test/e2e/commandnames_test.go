@@ -132,7 +132,7 @@ func TestCommandNames(t *testing.T) {
 			want    string // in the output of the hint
 		}{
 			{"pause cache", 1, "blog is paused"},
-			{"update blog", 1, "blog follows its files"},
+			{"pause blog", 0, "blog follows its files"},
 			{"stop cache -n store", 0, "Deployment store/cache is started"},
 			{"stop wiki", 0, "wiki is started"},
 			{"start wiki", 0, "wiki is Good"},
