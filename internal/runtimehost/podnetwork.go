@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
@@ -43,6 +44,7 @@ func (h *Host) watchNetwork(ctx context.Context) (stop func(), err error) {
 		return nil, err
 	}
 	r := &networkReconciler{cfg: h.cfg, net: h.net(), detached: true}
+	r.net.Tables = &iptables.Cache{}
 	done := r.reconcile(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -182,7 +184,7 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 		})
 	}
 
-	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink()}
+	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink(), Tables: r.net.Tables}
 	if len(r.net.AgentPorts) > 0 {
 		network.APIPort = r.net.AgentPorts[0]
 	}

@@ -100,6 +100,8 @@ type Network struct {
 	APIPort int
 	// Uplink is the interface of the default route, or empty.
 	Uplink string
+	// Tables, if set, spares repeated checks their listings.
+	Tables *iptables.Cache
 }
 
 // A Block is a chain that drops traffic which pods need.

@@ -16,7 +16,7 @@ func checkIPTables(ctx context.Context, network Network) []Block {
 	var blocks []Block
 	for _, subnet := range network.Subnets {
 		command := iptables.FamilyOf(subnet.Addr())
-		filter, err := command.List(ctx, "filter")
+		filter, err := network.Tables.List(ctx, command, "filter")
 		if err != nil {
 			continue // a node cannot write its own rules either, and reports that
 		}

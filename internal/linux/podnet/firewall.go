@@ -115,10 +115,10 @@ func (c chain) jumps(table iptables.Table) (count int) {
 	return count
 }
 
-func listTables(ctx context.Context, family iptables.Family) (map[string]iptables.Table, error) {
+func (n Net) listTables(ctx context.Context, family iptables.Family) (map[string]iptables.Table, error) {
 	tables := map[string]iptables.Table{}
 	for _, name := range []string{"filter", "nat"} {
-		table, err := family.List(ctx, name)
+		table, err := n.Tables.List(ctx, family, name)
 		if err != nil {
 			return nil, err
 		}
@@ -129,7 +129,7 @@ func listTables(ctx context.Context, family iptables.Family) (map[string]iptable
 
 func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed bool, err error) {
 	family := iptables.FamilyOf(subnet.Addr())
-	tables, err := listTables(ctx, family)
+	tables, err := n.listTables(ctx, family)
 	if err != nil {
 		return false, err
 	}
@@ -158,7 +158,7 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 // The last instance also removes the host port chains, unless they existed before the first instance.
 func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (otherInstances bool, err error) {
 	family := iptables.FamilyOf(subnet.Addr())
-	tables, err := listTables(ctx, family)
+	tables, err := n.listTables(ctx, family)
 	if err != nil {
 		return false, err
 	}

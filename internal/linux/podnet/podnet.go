@@ -43,6 +43,8 @@ type Net struct {
 	Access Access
 	// SharedDir is the directory of the marker files, below /run. Default /run/holdfast.
 	SharedDir string
+	// Tables, if set, spares repeated calls of Ensure and AuditHostPorts their listings.
+	Tables *iptables.Cache
 }
 
 // Access says which other hosts may connect to the addresses of pods and of the bridge, given a

@@ -25,7 +25,7 @@ type Sandbox struct {
 func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error)) (incomplete []string, err error) {
 	for _, subnet := range n.Subnets() {
 		family := iptables.FamilyOf(subnet.Addr())
-		nat, err := family.List(ctx, "nat")
+		nat, err := n.Tables.List(ctx, family, "nat")
 		if err != nil {
 			return nil, err
 		}

@@ -42,10 +42,10 @@ type firewall struct {
 	opaque map[chain]bool
 }
 
-func (n Network) listTables(ctx context.Context) (map[string]iptables.Table, error) {
+func (n Network) listTables(ctx context.Context, cache *iptables.Cache) (map[string]iptables.Table, error) {
 	tables := map[string]iptables.Table{}
 	for _, name := range tableNames {
-		table, err := n.family().List(ctx, name)
+		table, err := cache.List(ctx, n.family(), name)
 		if err != nil {
 			return nil, err
 		}
@@ -227,7 +227,7 @@ func Remove(ctx context.Context, network Network) error {
 	if err := network.removeRoute(); err != nil {
 		return fmt.Errorf("remove the route to Services: %w", err)
 	}
-	tables, err := network.listTables(ctx)
+	tables, err := network.listTables(ctx, nil)
 	if err == nil {
 		f := firewall{network: network}
 		f.observe(tables)

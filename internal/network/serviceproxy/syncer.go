@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubernetes/pkg/proxy"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 )
@@ -21,6 +22,7 @@ import (
 type syncer struct {
 	cfg      Config
 	firewall firewall
+	tables   iptables.Cache
 	host     hostState
 	assignment
 
@@ -61,7 +63,7 @@ func newSyncer(cfg Config) *syncer {
 // and the bridge's settings.
 func (s *syncer) inspect(ctx context.Context) error {
 	network := s.cfg.Network
-	tables, err := network.listTables(ctx)
+	tables, err := network.listTables(ctx, &s.tables)
 	if err != nil {
 		return err
 	}

@@ -147,7 +147,7 @@ func enterPodNetwork(t *testing.T) {
 
 func kernelRules(t *testing.T) map[string]iptables.Table {
 	t.Helper()
-	tables, err := testNetwork.listTables(t.Context())
+	tables, err := testNetwork.listTables(t.Context(), nil)
 	testkit.Must(t, err)
 	return tables
 }
