@@ -106,6 +106,7 @@ func NewClient(settings nodeconfig.Backups, cfg restic.Config) (*restic.Client, 
 	}
 	cfg.Binary = binary
 	cfg.Repository = settings.Repository
+	cfg.Dir = settings.Dir()
 	cfg.PasswordFile = settings.PasswordFile
 	cfg.EnvironmentFile = settings.EnvironmentFile
 	return restic.New(cfg)

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -46,6 +47,9 @@ type Backup struct {
 type Stored struct {
 	Snapshot string `json:"snapshot_id"`
 	Added    int64  `json:"data_added_packed"` // bytes
+	// Time is the time of the snapshot, and Bytes the size of its files.
+	Time  time.Time `json:"backup_start"`
+	Bytes int64     `json:"total_bytes_processed"`
 }
 
 // Backup stores a snapshot. If a file cannot be stored, the error matches ErrFile, and restic is killed
@@ -83,7 +87,17 @@ func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	if err == nil && stored.Snapshot == "" {
 		err = errors.New("restic has not reported the ID of its snapshot")
 	}
+	if err == nil {
+		c.known.add(b.snapshot(stored))
+	}
 	return stored, err
+}
+
+// snapshot returns the entry that restic lists for a stored backup.
+func (b Backup) snapshot(stored Stored) Snapshot {
+	s := Snapshot{ID: stored.Snapshot, Time: stored.Time, Hostname: b.Host, Paths: []string{b.DraftDir + b.Path}, Tags: b.Tags, Excludes: b.excludes()}
+	s.Summary.Bytes = stored.Bytes
+	return s
 }
 
 var vanishedText = regexp.MustCompile(`(no such file or directory|not a directory|too many levels of symbolic links|changed type, refusing to archive)$`)
@@ -98,8 +112,10 @@ func hasVanished(message string) bool {
 const tagsPattern = "/holdfast/tags/"
 
 func (b Backup) args() []string {
-	tags := strings.Join(b.Tags, ",")
-	args := []string{"backup", "--json", "--retry-lock", lockTimeout, "--host", b.Host, "--tag", tags, "--exclude", tagsPattern + tags}
+	args := []string{"backup", "--json", "--retry-lock", lockTimeout, "--host", b.Host, "--tag", strings.Join(b.Tags, ",")}
+	for _, pattern := range b.excludes() {
+		args = append(args, "--exclude", pattern)
+	}
 	if b.Mount == nil {
 		return append(args, "--force", "--stdin", "--stdin-filename", b.Path)
 	}
@@ -110,19 +126,24 @@ func (b Backup) args() []string {
 	} else {
 		args = append(args, "--parent", b.Parent)
 	}
+	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
+	// paths.
+	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
+}
+
+func (b Backup) excludes() []string {
+	patterns := []string{tagsPattern + strings.Join(b.Tags, ",")}
 	for _, omitted := range b.Omit {
 		pattern := escapePattern(path.Join(b.DraftDir+b.Path, omitted))
 		if isDirAt(b.Mount, omitted) {
 			pattern += "/*"
 		}
-		args = append(args, "--exclude", pattern)
+		patterns = append(patterns, pattern)
 	}
 	for _, name := range b.OmitNames {
-		args = append(args, "--exclude", escapePattern(name))
+		patterns = append(patterns, escapePattern(name))
 	}
-	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
-	// paths.
-	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
+	return patterns
 }
 
 func isDirAt(dir *os.File, name string) bool {

@@ -91,6 +91,10 @@ func (c *Client) ownerOf(l lock) owner {
 
 // RemoveStaleLocks removes the locks of processes that no longer exist.
 func (c *Client) RemoveStaleLocks(ctx context.Context) error {
+	if ids, ok := c.fileIDs(ctx, "locks"); ok && len(ids) == 0 {
+		return nil
+	}
+
 	var list bytes.Buffer
 	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &list}); err != nil {
 		return err

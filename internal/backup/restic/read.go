@@ -52,17 +52,10 @@ var unreadableSnapshotText = regexp.MustCompile(`^Ignoring "(\w+)": `)
 // Snapshots lists the snapshots that were stored with a tag, each with the tags that it had then. It also
 // returns the IDs of the snapshots that cannot be read. It fails within seconds if the storage refuses connections.
 func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapshot, unreadable []string, _ error) {
-	list := call{args: []string{"snapshots", "--no-lock", "--json"}, maxRetries: probeRetries}
-	list.observe = func(message string) {
-		if match := unreadableSnapshotText.FindStringSubmatch(message); match != nil {
-			unreadable = append(unreadable, match[1])
-		}
-	}
-	var all []Snapshot
-	if err := c.output(ctx, list, &all); err != nil {
+	all, unreadable, err := c.allSnapshots(ctx)
+	if err != nil {
 		return nil, nil, err
 	}
-
 	for _, s := range all {
 		s.Tags = s.firstTags()
 		if slices.Contains(s.Tags, tag) {
@@ -70,6 +63,26 @@ func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapsho
 		}
 	}
 	return snapshots, unreadable, nil
+}
+
+func (c *Client) allSnapshots(ctx context.Context) (all []Snapshot, unreadable []string, _ error) {
+	if ids, ok := c.fileIDs(ctx, "snapshots"); ok {
+		if known, ok := c.known.lookUp(ids); ok {
+			return known, nil, nil
+		}
+	}
+
+	list := call{args: []string{"snapshots", "--no-lock", "--json"}, maxRetries: probeRetries}
+	list.observe = func(message string) {
+		if match := unreadableSnapshotText.FindStringSubmatch(message); match != nil {
+			unreadable = append(unreadable, match[1])
+		}
+	}
+	if err := c.output(ctx, list, &all); err != nil {
+		return nil, nil, err
+	}
+	c.known.add(all...)
+	return all, unreadable, nil
 }
 
 // Dump writes a file of a snapshot to w, or a directory as a tar archive.

@@ -46,6 +46,8 @@ type Config struct {
 	Repository      string
 	PasswordFile    string
 	EnvironmentFile string // optional
+	// Dir is the directory of a repository on this host, or "". It saves some starts of restic.
+	Dir string
 	// NodeID distinguishes the node's locks from the locks of other hosts. A client that locks nothing needs
 	// no ID.
 	NodeID string
@@ -71,6 +73,7 @@ type Client struct {
 	hostname string
 	// stallTimeout is how long restic may make no progress.
 	stallTimeout time.Duration
+	known        knownSnapshots
 }
 
 // New checks and reads the files of cfg.
