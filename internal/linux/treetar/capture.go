@@ -49,13 +49,7 @@ type Capture struct {
 
 // NewCapture captures a tree, which must not change meanwhile.
 func NewCapture(ctx context.Context, tree Tree, cfg CaptureConfig) (*Capture, error) {
-	scanned := make(map[string]*record, len(cfg.Scanned.records))
-	for _, r := range cfg.Scanned.records {
-		if r.settled {
-			scanned[r.path] = r
-		}
-	}
-
+	scanned := cfg.Scanned.settledByPath()
 	c := &Capture{Inventory: Inventory{Started: cfg.Scanned.Started}, cfg: cfg, offsets: map[inode]int64{}}
 	visit := func(e *entry) error {
 		cfg.Progress()
@@ -76,10 +70,10 @@ func NewCapture(ctx context.Context, tree Tree, cfg CaptureConfig) (*Capture, er
 }
 
 // Settled returns a capture of a tree that is in use. It lacks the files that are being written, and
-// sets nothing aside.
-func (i *Inventory) Settled() *Capture {
+// sets nothing aside. Its reader is expected to skip the files that have not changed after since.
+func (i *Inventory) Settled(since time.Time) *Capture {
 	records := slices.DeleteFunc(slices.Clone(i.records), func(r *record) bool { return r.hasContent() && !r.settled })
-	return &Capture{Inventory: Inventory{Started: i.Started, records: records}}
+	return &Capture{Inventory: Inventory{Started: i.Started, records: records}, cfg: CaptureConfig{Since: since}}
 }
 
 // currentRecord returns the record of a file. If the file is unchanged, it reuses scanned, which

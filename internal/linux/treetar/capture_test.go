@@ -1,6 +1,7 @@
 package treetar
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -167,7 +169,7 @@ func TestViewModel(t *testing.T) {
 		scanned := settledScan(t, dir)
 		if random.IntN(3) == 0 {
 			mutate(random, dir)
-			parent, _ = archiveOf(t, scanned.Settled(), dir, parent)
+			parent, _ = archiveOf(t, scanned.Settled(time.Time{}), dir, parent)
 			scanned = settledScan(t, dir)
 		}
 		mutate(random, dir)
@@ -248,7 +250,7 @@ func TestViewOfOriginals(t *testing.T) {
 			for _, file := range append(unreadable, "unchanged") {
 				must(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o600))
 			}
-			capture := settledScan(t, dir).Settled()
+			capture := settledScan(t, dir).Settled(time.Time{})
 			if v := newViewFS(capture, nil); v.skipsOpen != test.skipsOpen || v.hasXattrs {
 				t.Errorf("got skipsOpen %t and hasXattrs %t, want %t and false", v.skipsOpen, v.hasXattrs, test.skipsOpen)
 			}
@@ -274,6 +276,65 @@ func TestViewOfOriginals(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestViewPreloads removes the originals after a listing, so that each read that reaches the view fails.
+func TestViewPreloads(t *testing.T) {
+	testenv.Need(t, "root")
+	for name, test := range map[string]struct {
+		since time.Time
+		want  string
+	}{
+		"changed files":   {time.Time{}, "first second"},
+		"unchanged files": {time.Now().Add(time.Hour), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "tree")
+			for _, file := range []string{"first", "rewritten", "second"} {
+				testkit.WriteFile(t, filepath.Join(dir, file), file+" ")
+			}
+			capture := settledScan(t, dir).Settled(test.since)
+			view, err := capture.View(dir)
+			must(t, err)
+			defer func() { must(t, view.Close()) }()
+			testkit.WriteFile(t, dir+"/rewritten", "new content")
+
+			cmd := exec.Command("sh", "-c", `cd /proc/self/fd/3 && set -- * && rm -r "$0" && cat "$@"`, dir)
+			cmd.ExtraFiles = []*os.File{view.Mount}
+			if got, err := cmd.Output(); err == nil || strings.TrimSpace(string(got)) != test.want {
+				t.Errorf("got %q, %v; want %q and an error", got, err, test.want)
+			}
+		})
+	}
+}
+
+func TestScanReusesUnchangedRecords(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "tree")
+	testkit.WriteFile(t, dir+"/unchanged", "x")
+	testkit.WriteFile(t, dir+"/changed", "x")
+	earlier := settledScan(t, dir)
+	testkit.WriteFile(t, dir+"/changed", "y")
+
+	scanned, err := Scan(t.Context(), Tree{Dir: dir}, earlier)
+	must(t, err)
+	var examined []string
+	for _, r := range scanned.records {
+		if !slices.Contains(earlier.records, r) {
+			examined = append(examined, r.path)
+		}
+	}
+	if len(scanned.records) != 3 || !slices.Equal(examined, []string{"changed"}) {
+		t.Errorf("examined %q of %d files, want only the changed file of 3", examined, len(scanned.records))
+	}
+}
+
+// With another format, the first backup after an upgrade would freeze the pods of unchanged volumes.
+func TestDigestFormat(t *testing.T) {
+	r := &record{path: "a b", stamp: stamp{number: 1, size: 2, modified: instant{-3, 4}, changed: instant{5, 6}}, settled: true}
+	want := fmt.Sprintf("%x", sha256.Sum256([]byte("3 a b {1 2 {-3 4} {5 6}}\n")))
+	if got := (&Inventory{records: []*record{r}}).Digest(); got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

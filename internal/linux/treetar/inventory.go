@@ -111,12 +111,15 @@ type Inventory struct {
 	Started time.Time
 
 	records []*record
+	digest  string // the result of Digest, once it is known
 }
 
 // Scan lists a tree that may be in use. It marks a file as settled if any later change is certain
 // to give the file another stamp. A settled file that is read after Scan has returned, and that
 // still has its stamp afterwards, therefore has the content that was read.
-func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
+//
+// earlier is an inventory of the same tree, or nil. Its settled files are not examined again unless they have changed.
+func Scan(ctx context.Context, tree Tree, earlier *Inventory) (*Inventory, error) {
 	top, err := openTop(tree.Dir)
 	if err != nil {
 		return nil, err
@@ -127,14 +130,20 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		return nil, err
 	}
 
+	settled := earlier.settledByPath()
 	// The clock is read before the files, so that a slow scan settles nothing that was stamped meanwhile.
 	started := time.Now()
 	inventory := &Inventory{Started: started}
 	visit := func(e *entry) error {
-		r, err := newRecord(e)
+		r, err := currentRecord(e, settled[e.path])
 		if err != nil {
 			return err
 		}
+		inventory.records = append(inventory.records, r)
+		if r.settled {
+			return nil
+		}
+
 		now := time.Now()
 		isDuringScan := r.changed.time().After(started) && r.changed.time().Before(now)
 		isSettledThroughout := !isDuringScan && r.isSettled(started) && r.isSettled(now)
@@ -143,7 +152,6 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		if r.settled && mayBeInWrite {
 			r.settled = e.awaitWrite() == nil
 		}
-		inventory.records = append(inventory.records, r)
 		return nil
 	}
 	if err := (walker{visit: visit, inUse: true}).walk(ctx, tree); err != nil {
@@ -155,6 +163,20 @@ func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 		return nil, err
 	}
 	return inventory, nil
+}
+
+// settledByPath returns the records of the settled files. i may be nil.
+func (i *Inventory) settledByPath() map[string]*record {
+	if i == nil {
+		return nil
+	}
+	settled := make(map[string]*record, len(i.records))
+	for _, r := range i.records {
+		if r.settled {
+			settled[r.path] = r
+		}
+	}
+	return settled
 }
 
 // awaitWrite waits for a write call that is in progress, which has stamped the file when it began.
@@ -174,14 +196,20 @@ func (e *entry) awaitWrite() error {
 // Digest is equal for two inventories only if no file has changed between them. It is "" if that
 // cannot be known, because a file is not settled.
 func (i *Inventory) Digest() string {
+	if i.digest != "" {
+		return i.digest
+	}
 	hash := sha256.New()
 	for _, r := range i.records {
 		if !r.settled {
 			return ""
 		}
-		fmt.Fprintln(hash, len(r.path), r.path, r.stamp)
+		// Digests are stored, so the format is fixed.
+		fmt.Fprintf(hash, "%d %s {%d %d {%d %d} {%d %d}}\n",
+			len(r.path), r.path, r.number, r.size, r.modified.Sec, r.modified.Nsec, r.changed.Sec, r.changed.Nsec)
 	}
-	return hex.EncodeToString(hash.Sum(nil))
+	i.digest = hex.EncodeToString(hash.Sum(nil))
+	return i.digest
 }
 
 // Usage returns what a copy of the files occupies.

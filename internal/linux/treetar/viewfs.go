@@ -20,6 +20,8 @@ const (
 	viewTimeout = 24 * time.Hour
 	// smallFile is the size in bytes up to which a copy in the page cache is cheaper than further requests.
 	smallFile = 64 << 10
+	// preloadBytes bounds what is put into the page cache for one directory.
+	preloadBytes = 16 << 20
 )
 
 // A viewFS responds to the kernel's requests for a [View], concurrently. The ID of a node is the position of
@@ -30,6 +32,7 @@ const (
 type viewFS struct {
 	fuse.RawFileSystem // rejects all other requests
 
+	server    *fuse.Server
 	capture   *Capture
 	originals *os.File
 	mounted   instant
@@ -85,6 +88,9 @@ func (c *Capture) hasSmallChanges() bool {
 	}
 	return bytes < files*smallFile
 }
+
+// Init is called before the first request.
+func (v *viewFS) Init(server *fuse.Server) { v.server = server }
 
 func (v *viewFS) record(node uint64) *record { return v.capture.records[node-1] }
 
@@ -180,7 +186,11 @@ func (*viewFS) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status
 
 func (v *viewFS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	nodes := v.children[v.record(in.NodeId).path]
-	for _, node := range nodes[min(in.Offset, uint64(len(nodes))):] {
+	if in.Offset >= uint64(len(nodes)) {
+		v.preload(nodes)
+		return fuse.OK
+	}
+	for _, node := range nodes[in.Offset:] {
 		attributes := v.attributes(node)
 		added := out.AddDirLookupEntry(fuse.DirEntry{Name: v.name(node), Mode: attributes.Mode, Ino: attributes.Ino})
 		if added == nil {
@@ -189,6 +199,34 @@ func (v *viewFS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEn
 		v.describe(node, added)
 	}
 	return fuse.OK
+}
+
+// preload puts the small files that an archiver is about to read into the page cache, so that they take no
+// request. If that fails for a file, its read reports the error.
+//
+// It runs before the response that ends the listing of their directory. The kernel knows the nodes by then, and
+// the archiver is not reading them yet: this process must not wait for a page that waits for its own response.
+func (v *viewFS) preload(nodes []uint64) {
+	if !v.skipsOpen {
+		return
+	}
+	var buf []byte
+	var loaded Usage
+	for _, node := range nodes {
+		r := v.record(node)
+		if r.size > smallFile || !v.capture.hasChanged(r, v.capture.cfg.Since) {
+			continue
+		}
+		loaded.Add(r.size, false)
+		if loaded.Space > preloadBytes {
+			return
+		}
+
+		buf = slices.Grow(buf[:0], int(r.size))[:r.size]
+		if _, status := v.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Size: uint32(r.size)}, buf); status.Ok() {
+			_ = v.server.InodeNotifyStoreCache(node, 0, buf)
+		}
+	}
 }
 
 func (v *viewFS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {

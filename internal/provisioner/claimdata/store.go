@@ -159,7 +159,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 			_, err := u.uploadDirectory(ctx, u.cfg.Repository, m.source(), draft)
 			return err
 		}
-		snapshot, err := u.uploadView(ctx, m, j.scanned.Settled(), draft)
+		snapshot, err := u.uploadView(ctx, m, j.scanned.Settled(j.baseline.Scanned), draft)
 		if err != nil {
 			return err
 		}
@@ -170,7 +170,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 
 func (j *job) scan(ctx context.Context, m *member) error {
 	return m.withTree(ctx, func(tree treetar.Tree) (err error) {
-		j.scanned, err = treetar.Scan(ctx, tree)
+		j.scanned, err = treetar.Scan(ctx, tree, j.scanned)
 		if err != nil {
 			return err
 		}
