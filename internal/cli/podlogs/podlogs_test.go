@@ -22,6 +22,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 func decode(t *testing.T, document string) runtime.Object {
@@ -126,7 +128,9 @@ func TestFind(t *testing.T) {
 		{Namespace: "other", Pod: "report-a", Owners: []journal.Owner{{Kind: "Job", Name: "report"}}},
 		{Namespace: "other", Pod: "db-1", Owners: []journal.Owner{{Kind: "StatefulSet", Name: "db"}}},
 	}
+	apps := []control.Application{{Name: "backup-1", Workloads: []health.Object{health.ParseObject("Job ns/backup-1"), health.ParseObject("StatefulSet ns/db")}}}
 	for text, want := range map[string]string{
+		"backup-1": "backup-1-a", "app/backup-1": "backup-1-a db-0",
 		"other/web": "web", "ns/proxy": "proxy-n1",
 		"gone": "gone-n1", "report": "report-a", "backup anywhere": "backup-1-a",
 		"web": "web-1-a web-2-a", "deploy/web": "web-1-a web-2-a", "Deployments/web": "web-1-a web-2-a", "pod/web-1-a": "web-1-a",
@@ -141,7 +145,7 @@ func TestFind(t *testing.T) {
 		if anywhere {
 			namespace = ""
 		}
-		w, err := Find(t.Context(), client, objectname.Scope{Namespace: namespace}, text, exits, nil)
+		w, err := Find(t.Context(), client, objectname.Scope{Namespace: namespace}, text, exits, apps)
 		if err == nil {
 			pods, _, err = w.Pods(t.Context())
 			for _, exit := range w.Exits(exits, "") {

@@ -64,6 +64,7 @@ func Find(ctx context.Context, client kubernetes.Interface, scope objectname.Sco
 		}
 	}
 
+	job := health.Object{Kind: "Job", Namespace: scope.Namespace, Name: text}
 	switch {
 	case errors.Is(err, objectname.ErrNotFound):
 		return nil, noPodsError(objects, scope.Namespace, text)
@@ -71,6 +72,9 @@ func Find(ctx context.Context, client kubernetes.Interface, scope objectname.Sco
 		return nil, err
 	case lacksPods(found):
 		return nil, fmt.Errorf(`application %[1]s %[2]w, because it has no workloads: see "holdfast status %[1]s"`, found.Object.Name, ErrNoPods)
+	case found.IsApplication() && slices.Contains(found.Application.Workloads, job):
+		// A script that follows a Job's logs waits for their end, and those of its application may have none.
+		return &Workload{client: client, namespace: job.Namespace, objects: []health.Object{job}}, nil
 	case found.IsApplication():
 		return &Workload{client: client, objects: found.WorkloadsIn(scope)}, nil
 	default:
