@@ -135,6 +135,8 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	case a.Mode == revision.Stopped:
 	case obstacle != "" && a.Fallback != nil:
 		problems = append(problems, a.failedProblem(obstacle))
+	case a.Phase == revision.Failed && a.Fallback != nil && a.back.isOverdue():
+		problems = append(problems, a.delayedRollbackProblem())
 	case a.Rollback != nil:
 		problems = append(problems, a.rolledBackProblem())
 	}
@@ -203,6 +205,14 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	return p
 }
 
+// delayedRollbackProblem is for a failed revision that stays applied while the images of the last good one are pulled.
+func (a *application) delayedRollbackProblem() health.Problem {
+	p := a.failureProblem(health.RolloutFailed, fmt.Sprintf("revision %d does not work", a.Active.Number), a.Trial.Failure)
+	p.Hint = fmt.Sprintf(`the rollback to revision %d waits for its images, which "holdfast history %s" lists; load those that no registry has`,
+		a.Fallback.Number, shellword.Quote(a.name))
+	return p
+}
+
 func (a *application) rolledBackProblem() health.Problem {
 	p := a.failureProblem(health.RolledBack, "the edit was rolled back", a.Rollback.Failure)
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
@@ -212,10 +222,14 @@ func (a *application) rolledBackProblem() health.Problem {
 	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
 		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
-		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, run "holdfast update %s", or name another tag in the file`, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, load it, or pull it with "holdfast update %s", or name another tag in the file`, shellword.Quote(a.name))
 	}
-	if a.Phase == revision.OnTrial && !a.IsRestarting() {
+	switch {
+	case a.IsRestarting():
+	case a.Phase == revision.OnTrial:
 		p.Hint = fmt.Sprintf(`revision %d has been applied since, and is on trial; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
+	case a.Phase == revision.Failed:
+		p.Hint = fmt.Sprintf(`revision %d has been applied since, and has failed too; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
 	}
 	return p
 }
@@ -329,6 +343,9 @@ func (a *application) view(f revision.Facts) control.Application {
 		entry := control.Revision{Number: r.Number, Time: r.Time, Commit: r.Commit, Images: r.Images, Outcome: string(r.Outcome), Message: r.Message}
 		if r.Number == a.Active.Number {
 			view.Revision = r.Number
+			if good := a.LastGood(); good != nil {
+				view.LastGood = good.Number
+			}
 			entry.Images = a.Active.Images // with the digests that were learnt since
 			entry.Commit = a.Active.Commit
 		}

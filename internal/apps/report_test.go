@@ -54,6 +54,28 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 
 	follow(c, c.input, "web")
 	wantHint("revision 3 has been applied since, and is on trial")
+
+	a.Fail()
+	wantHint("revision 3 has been applied since, and has failed too")
+
+	a.back = &check{began: time.Now().Add(-quietTime)}
+	wantHint("the rollback to revision 1 waits for its images")
+}
+
+// After a requested rollback, the last good revision is not the newest good one.
+func TestViewNamesTheTargetOfARollback(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	first := a.Active
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	a.Accept()
+	a.Revert(first, a.desired.Digest())
+	a.Finish(time.Time{})
+	follow(c, inputOf(t, "web=Deployment/web@v3"), "web")
+
+	if got := a.view(c.facts(a)).LastGood; got != 1 {
+		t.Errorf("got revision %d, want 1", got)
+	}
 }
 
 func TestRemedyOfAFailedUpdate(t *testing.T) {

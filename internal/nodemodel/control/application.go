@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"time"
 
@@ -30,6 +29,8 @@ type Application struct {
 	StoppedServices  []health.Object `json:"stoppedServices,omitempty"`
 	// Revision is the number of the applied revision, or 0.
 	Revision int `json:"revision,omitempty"`
+	// LastGood is the number of the revision to which a rollback would return, or 0.
+	LastGood int `json:"lastGood,omitempty"`
 	// Files are named as in problems.
 	Files []string `json:"files"`
 
@@ -64,16 +65,14 @@ type OutdatedConfig struct {
 	Containers []string
 }
 
-// ImagesInUse returns the images of each application's applied revision, and of the last good revision before it.
+// ImagesInUse returns the images of each application's applied revision, and of its last good revision.
 func ImagesInUse(apps []Application) (images []string) {
 	for _, app := range apps {
-		var lastGood []string
 		for _, r := range app.History {
-			switch {
-			case r.Number == app.Revision:
-				images = slices.Concat(images, r.Images, lastGood)
-			case r.Outcome == "Good":
-				lastGood = r.Images
+			// An agent before 0.7.0 does not name the last good revision, which may then be any good one.
+			mayBeLastGood := app.LastGood == 0 && r.Outcome == "Good" && r.Number < app.Revision
+			if r.Number == app.Revision || r.Number == app.LastGood || mayBeLastGood {
+				images = append(images, r.Images...)
 			}
 		}
 	}

@@ -24,7 +24,7 @@ func TestUsersOfImage(t *testing.T) {
 		pod("waits", "db:6", "", v1.PodPending),
 		pod("ended", "db:7", repository+"@sha256:7", v1.PodSucceeded),
 	}}
-	apps := []control.Application{{Name: "shop", Revision: 3, Stopped: true, History: []control.Revision{
+	apps := []control.Application{{Name: "shop", Revision: 3, LastGood: 1, Stopped: true, History: []control.Revision{
 		{Number: 1, Outcome: "Good", Images: []string{"db:1@sha256:1"}},
 		{Number: 2, Outcome: "Good", Images: []string{"db:1@sha256:2"}},
 		{Number: 3, Outcome: "Good", Images: []string{"db:3@sha256:3", "db:cron"}},
@@ -32,8 +32,8 @@ func TestUsersOfImage(t *testing.T) {
 	}}}
 
 	for ref, want := range map[string]string{
-		repository + "@sha256:1": "",
-		repository + "@sha256:2": "shop",
+		repository + "@sha256:1": "shop",
+		repository + "@sha256:2": "",
 		"sha256:3":               "shop",
 		repository + ":cron":     "shop",
 		repository + "@sha256:4": "",
@@ -44,5 +44,10 @@ func TestUsersOfImage(t *testing.T) {
 		if got := strings.Join(UsersOfImage([]string{ref, ""}, objects, apps), " "); got != want {
 			t.Errorf("%s: got %q, want %q", ref, got, want)
 		}
+	}
+
+	apps[0].LastGood = 0
+	if got := UsersOfImage([]string{repository + "@sha256:2"}, objects, apps); len(got) != 1 {
+		t.Errorf("with an earlier release's agent: got the users %v of a good revision's image, want shop", got)
 	}
 }
