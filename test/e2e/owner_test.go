@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -112,7 +113,7 @@ func (o *owner) publish(a *ownerApp) (build string) {
 	image := a.image
 	image.Refs = []string{a.Repository + ":" + a.Tag}
 	image.Env = append(slices.Clone(image.Env), "BUILD="+build)
-	a.digests[build] = o.registry.Push(o.t, a.Name, a.Tag, archiveOf(o.t, image))
+	a.digests[build] = o.registry.Push(o.t, path.Base(a.Repository), a.Tag, archiveOf(o.t, image))
 	return build
 }
 
