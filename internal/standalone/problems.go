@@ -108,6 +108,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods)...)
 		in.Reported = append(in.Reported, n.writerWarnings(ctx, in.Objects, in.Pods)...)
 	}
+	in.LoadedImages = n.loadedImages(ctx, r)
 	return in.Objects, appstatus.ExplainStoppedHolders(rules.Evaluate(in), r.Applications)
 }
 

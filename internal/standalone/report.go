@@ -60,9 +60,10 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
 	r.AddProblems(n.kubelet.endpoint.Problems()...)
 	r.AddProblems(n.runtimeProblems(ctx)...)
+	r.Downloads = n.sources.apps.Downloads()
 	pods := n.kubelet.Pods()
 	for _, pod := range pods {
-		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID)))
+		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID), r.Downloads))
 	}
 	kubeletProblems := n.kubelet.Problems()
 	r.AddProblems(kubeletProblems...)
@@ -74,7 +75,6 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.rebootProblems()...)
 	r.Applications = n.sources.apps.Applications()
 	r.AddProblems(unfinished.StoppedProblems(n.in.Root, r.Applications)...)
-	r.Downloads = n.sources.apps.Downloads()
 	described := n.sources.describe(n.api.Address())
 	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
@@ -181,7 +181,7 @@ func (n *node) apiStatus(ctx context.Context) statusapi.Status {
 
 // reportPod summarizes a pod for the report. terminating is whether the kubelet is stopping its
 // containers.
-func reportPod(pod *v1.Pod, terminating bool) control.Pod {
+func reportPod(pod *v1.Pod, terminating bool, downloads control.Downloads) control.Pod {
 	p := control.Pod{
 		Namespace: pod.Namespace, Name: pod.Name, Source: staticpod.Source(pod),
 		Phase: string(pod.Status.Phase), Reason: pod.Status.Reason, Message: pod.Status.Message,
@@ -196,6 +196,11 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 			p.Message = "container " + c.Name + ": " + w.Message
 		}
 		p.Restarts += c.RestartCount
+	}
+	for _, d := range downloads {
+		if p.Message == "" && d.Blocks(pod) {
+			p.Message = "waiting for image " + d.Image
+		}
 	}
 	for _, c := range pod.Status.ContainerStatuses {
 		if c.Ready {

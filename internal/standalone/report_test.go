@@ -18,12 +18,14 @@ func TestReportPod(t *testing.T) {
 	}{
 		"runs":                    {v1.PodStatus{Phase: v1.PodRunning}, false, "", ""},
 		"waits":                   {v1.PodStatus{Phase: v1.PodPending, ContainerStatuses: []v1.ContainerStatus{waiting}}, false, "ErrImagePull", "container c: no such image"},
+		"downloads":               {v1.PodStatus{Phase: v1.PodPending}, false, "", "waiting for image app:1"},
 		"is being ended":          {v1.PodStatus{Phase: v1.PodRunning}, true, "Terminating", ""},
 		"is ended while it waits": {v1.PodStatus{Phase: v1.PodPending, ContainerStatuses: []v1.ContainerStatus{waiting}}, true, "Terminating", ""},
 		"has ended":               {v1.PodStatus{Phase: v1.PodFailed, Reason: "Evicted", Message: "no room"}, true, "Evicted", "no room"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := reportPod(&v1.Pod{Status: test.status}, test.ending); got.Reason != test.reason || got.Message != test.message {
+			pod := &v1.Pod{Spec: v1.PodSpec{Containers: []v1.Container{{Image: "app:1"}}}, Status: test.status}
+			if got := reportPod(pod, test.ending, control.Downloads{{Image: "app:1"}}); got.Reason != test.reason || got.Message != test.message {
 				t.Errorf("got %q, %q; want %q, %q", got.Reason, got.Message, test.reason, test.message)
 			}
 		})

@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 	"google.golang.org/grpc"
@@ -109,6 +110,22 @@ func (n *node) runtimeProblems(ctx context.Context) []health.Problem {
 		return problems
 	}
 	return slices.Concat(problems, n.runtime.ShimProblems(), n.runtime.DatabaseProblems(ctx, n.imagesWithoutArchive))
+}
+
+// loadedImages returns the names of the loaded images, for the messages about pulls. It queries the runtime only
+// if a pull may be slow or failing.
+func (n *node) loadedImages(ctx context.Context, r control.Report) (names []string) {
+	isPending := func(p control.Pod) bool { return p.Phase == string(v1.PodPending) }
+	if n.runtime == nil || (len(r.Downloads) == 0 && !slices.ContainsFunc(r.Pods, isPending)) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	images, _ := n.runtime.ListImages(ctx) // A runtime that is down is a problem of its own.
+	for _, image := range runtimehost.LoadedImages(images, nil) {
+		names = append(names, image.Name)
+	}
+	return names
 }
 
 // imagesWithoutArchive returns the images of the node's pods that no archive provides.

@@ -13,7 +13,7 @@ import (
 func printDownloads(w io.Writer, downloads control.Downloads, format cli.Format) error {
 	grid := cli.NewGrid(w, "download", "application", "received", "total", "rate")
 	for _, d := range downloads {
-		var received, total, rate string
+		received, total, rate := "", "", "waiting for the registry"
 		if d.TotalBytes > 0 {
 			received, total, rate = units.Size(d.Bytes), units.Size(d.TotalBytes), units.Size(d.BytesPerSecond)+"/s"
 		}

@@ -12,7 +12,7 @@ const (
 	ReadinessFlapping Code = "ReadinessFlapping"
 	// OutOfMemory means that the kernel killed a container, or one of its processes, for lack of memory.
 	OutOfMemory Code = "OutOfMemory"
-	// ImagePullFailed means that a container's image is not on the node and cannot be pulled.
+	// ImagePullFailed means that a container's image is not on the node and cannot be pulled; it is a warning while a pull has had no response for 20 seconds.
 	ImagePullFailed Code = "ImagePullFailed"
 	// ContainerCannotStart means that a container's command, configuration or start hook is invalid.
 	ContainerCannotStart Code = "ContainerCannotStart"

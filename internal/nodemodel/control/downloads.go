@@ -36,6 +36,24 @@ func (d Download) IsOf(image string) bool {
 	return errOwn == nil && errOther == nil && own.String() == other.String()
 }
 
+// Blocks reports whether a pod has a container that is yet to start, and needs the download's image.
+func (d Download) Blocks(pod *v1.Pod) bool {
+	isWaiting := func(s v1.ContainerStatus) bool { return s.State.Waiting != nil }
+	isStarting := pod.Status.Phase == v1.PodPending || slices.ContainsFunc(pod.Status.ContainerStatuses, isWaiting)
+	return isStarting && d.isFor(pod)
+}
+
+// isFor reports whether the download is that of one of a pod's images.
+func (d Download) isFor(pod *v1.Pod) bool {
+	pins := imagepin.Of(pod)
+	return slices.ContainsFunc(criconfig.Images(pod), func(image string) bool {
+		if pin := pins[image]; pin != "" {
+			image = imagepin.Reference(image, pin)
+		}
+		return d.IsOf(image)
+	})
+}
+
 // Downloads are the downloads of a node, the oldest first.
 type Downloads []Download
 
@@ -58,16 +76,7 @@ func (ds Downloads) Arriving() bool {
 // Delay reports whether a pod waits for a download while bytes arrive. No deadline of the pod runs meanwhile.
 // The bytes may be those of another download, because images share layers and the network.
 func (ds Downloads) Delay(pod *v1.Pod) bool {
-	if !ds.Arriving() {
-		return false
-	}
-	pins := imagepin.Of(pod)
-	return slices.ContainsFunc(criconfig.Images(pod), func(image string) bool {
-		if pin := pins[image]; pin != "" {
-			image = imagepin.Reference(image, pin)
-		}
-		return slices.ContainsFunc(ds, func(d Download) bool { return d.IsOf(image) })
-	})
+	return ds.Arriving() && slices.ContainsFunc(ds, func(d Download) bool { return d.isFor(pod) })
 }
 
 // Downloads returns the node's downloads. Unlike a report, it costs the node next to nothing.

@@ -75,7 +75,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 			hint += ownImageHint
 		}
 		p.Code = health.ImagePullFailed
-		p.Message = cause + ": cannot pull image " + imageOf(pod, s)
+		p.Message = cause + ": cannot pull image " + e.withLoadedVersions(imageOf(pod, s))
 		p.Hint = hint
 	case w.Reason == reason.CreateContainerConfigError && strings.Contains(w.Message, "runAsNonRoot"):
 		p.Hint = "set securityContext.runAsUser to a number other than 0, or remove runAsNonRoot"

@@ -77,6 +77,8 @@ type Input struct {
 	Stopped sets.Set[health.Object]
 	// Refused contains the ports of a standalone node's Services that all of their ready pods refuse.
 	Refused []portcheck.Refusal
+	// LoadedImages contains the names of the images that were loaded into a standalone node.
+	LoadedImages []string
 	// Silences come from a standalone node's settings.
 	Silences []health.Silence
 
@@ -114,6 +116,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.nodeProblems()...)
 	problems = append(problems, e.claimProblems(problems)...)
 	problems = append(problems, e.podProblems(problems)...)
+	problems = append(problems, e.downloadProblems(problems)...)
 	problems = append(problems, e.jobProblems()...)
 	problems = append(problems, e.expiredJobProblems()...)
 	problems = append(problems, e.createProblems()...)
