@@ -8,7 +8,7 @@ shift 2
 root=$(mktemp -d "${TMPDIR:-/var/tmp}/holdfast-ci.XXXXXX")
 logs=ci-logs/${root##*.}
 KUBECONFIG=$(mktemp)
-export KUBECONFIG
+export KUBECONFIG HOLDFAST_ROOT_DIR=$root
 as_root() { sudo holdfast --root-dir "$root" "$@"; }
 
 finish() {

@@ -131,6 +131,7 @@ func TestCIPage(t *testing.T) {
 	}
 	r := newCIRunner(t)
 	const writeNote = "holdfast kubectl exec deployment/app -- /demo write /data/note first\n"
+	const listImages = `sudo holdfast --root-dir "$HOLDFAST_ROOT_DIR" image ls | grep registry.example/app` + "\n"
 	request := r.section("install/ci.md", "Several jobs on one machine")[0]
 	writeFile(t, r.home+"/request.sh", request)
 
@@ -141,7 +142,7 @@ func TestCIPage(t *testing.T) {
 	}
 	var jobs sync.WaitGroup
 	jobs.Go(func() {
-		out := r.ci("passes", writeNote+meet("passes", "cancelled")+"holdfast helm test app", 0)
+		out := r.ci("passes", writeNote+listImages+meet("passes", "cancelled")+"holdfast helm test app", 0)
 		r.wantOutput(out, "Loaded registry.example/app:1", "STATUS: deployed", "hello from app-", "Succeeded", "The node is gone.")
 	})
 	jobs.Go(func() { r.ci("cancelled", meet("cancelled", "passes")+"kill -TERM $PPID", 128+15) })
