@@ -29,3 +29,14 @@ func TestFindDiskByClaim(t *testing.T) {
 		}
 	}
 }
+
+func TestFindDiskSaysWhichVolumeIsInUse(t *testing.T) {
+	_, err := findDisk([]DiskRow{
+		{Status: lifecycle.Status{Path: "/live", Claim: "default/db", State: lifecycle.StateBound, Reason: "no quota enforces its size"}},
+		{Status: lifecycle.Status{Path: "/old", Owner: "default/db", State: lifecycle.StateTrash, Reason: "replaced by other data"}},
+	}, "db")
+	const want = `"db" names several volumes, "/old" (trash: replaced by other data) and "/live" (bound and IN USE: the claim's current data): name it by its path`
+	if err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}

@@ -41,10 +41,20 @@ func findDisk(rows []DiskRow, name string) (DiskRow, error) {
 		return found[0], nil
 	}
 	// A claim may have a volume in use and others in the trash, and a guess could erase the wrong one.
-	var choices []string
+	// The volume in use comes last, so that it is not the first path that a reader copies.
+	var choices, bound []string
 	for _, r := range found {
-		choices = append(choices, fmt.Sprintf("%q (%s)", r.Path, cmp.Or(r.Reason, r.State.String())))
+		path := cmp.Or(r.Path, r.Name)
+		switch {
+		case r.State == lifecycle.StateBound:
+			bound = append(bound, fmt.Sprintf("%q (bound and IN USE: the claim's current data)", path))
+		case r.Reason != "":
+			choices = append(choices, fmt.Sprintf("%q (%s: %s)", path, r.State, r.Reason))
+		default:
+			choices = append(choices, fmt.Sprintf("%q (%s)", path, r.State))
+		}
 	}
+	choices = append(choices, bound...)
 	return DiskRow{}, fmt.Errorf("%q names several volumes, %s: name it by its path", name, strings.Join(choices, " and "))
 }
 

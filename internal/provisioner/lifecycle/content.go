@@ -54,7 +54,7 @@ func held(f Facts, why string) Step {
 // An empty filesystem is known to be empty. A device only appears empty, because only its ends are
 // read, so its record takes precedence over the probe.
 func contentPolicy(f Facts) (_ settings.Policy, why string) {
-	const wipeIt = "; wipe it to have it offered"
+	const wipeIt = WipeAdvice + " to have it offered"
 	r := f.Record
 	found := f.Findings
 	policy := f.Class.DirtyVolumePolicy
@@ -84,10 +84,13 @@ func contentPolicy(f Facts) (_ settings.Policy, why string) {
 	case found.Empty && policy != settings.Wipe:
 		return settings.Offer, ""
 	case isDevice && !f.Class.AllowsSignatures(found.Signatures):
-		return settings.Hold, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, found.Signatures)
+		return settings.Hold, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, WipeAdvice, found.Signatures)
 	}
-	return policy, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy", found.Content)
+	return policy, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy", found.Content, WipeAdvice)
 }
+
+// WipeAdvice begins the remedy at the end of the reason why an entry is held.
+const WipeAdvice = "; wipe it"
 
 // stateOfUnusable returns the state of an entry that failed with err. An entry that is not a volume
 // at all is ignored, and any other error means a broken disk.
