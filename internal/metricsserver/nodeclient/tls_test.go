@@ -48,7 +48,7 @@ func TestVerification(t *testing.T) {
 	f.present(nil)
 	f.fails(v1alpha1.HandshakeFailed, "kubectl get csr")
 	f.present(selfSigned())
-	for _, remedy := range []string{"serverTLSBootstrap", "--kubelet-certificate-authority", "--kubelet-pin-dir"} {
+	for _, remedy := range []string{"serverTLSBootstrap", "--kubelet-certificate-authority", "--kubelet-pin-dir", "kubeletPinClaim"} {
 		f.fails(v1alpha1.UnknownCA, remedy)
 	}
 
