@@ -136,9 +136,14 @@ type Conflict struct {
 	// Holder is the object that has the port. It is zero if Process describes a process that listens on it.
 	Holder  health.Object
 	Process string
+	// Closed is set if the process has just stopped listening, and may only be restarting.
+	Closed bool
 }
 
 func (c Conflict) Error() string {
+	if c.Closed {
+		return fmt.Sprintf("%s is no longer used by %s, but is reserved for up to a minute in case that process restarts", c.Port, c.Process)
+	}
 	return fmt.Sprintf("%s is already used by %s", c.Port, cmp.Or(c.Process, c.Holder.String()))
 }
 

@@ -199,7 +199,7 @@ func (r *Registry) noteListeners(requests []hostport.Request, listeners []hostpo
 			r.sightings = append(r.sightings, sighting{listeners[now], time.Now()})
 		case last >= 0 && time.Since(r.sightings[last].at) < restartTime:
 			conflict := r.sightings[last].Conflict
-			conflict.Process += ", or was less than a minute ago"
+			conflict.Closed = true
 			recent = append(recent, conflict)
 		}
 	}

@@ -205,14 +205,14 @@ func TestServiceOfAHeldEditBorrowsThePort(t *testing.T) {
 		Owner: health.Object{Kind: "Service", Namespace: "ns", Name: "web"},
 	}
 	r, _ := newRegistry(filepath.Join(t.TempDir(), "ports.json"))
-	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 {
+	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 || found[0].Closed {
 		t.Fatalf("got %v, %v, want a conflict with the listener", found, err)
 	}
 
 	testkit.Must(t, listener.Close())
 	r.sightings[0].at = time.Now().Add(time.Hour)
-	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 {
-		t.Errorf("during a restart: got %v, %v, want a conflict", found, err)
+	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 || !found[0].Closed {
+		t.Errorf("during a restart: got %v, %v, want a conflict with a closed port", found, err)
 	}
 	r.sightings[0].at = time.Now().Add(-restartTime)
 	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 0 {
