@@ -71,11 +71,14 @@ func TestResultsOfRestore(t *testing.T) {
 	f := restoreFlags{repository: repositoryFlags{selectedTime: at}}
 	want := []string{
 		"Directory /db is restored, as of the backup of 2027-01-05 11:55:08.",
-		"Directory /films is restored, as of the backup of 2027-01-05 11:55:08.",
+		"Directory /films is restored, as of 2027-01-05 10:45:08, from the backup of 2027-01-05 11:55:08.",
 		"Not restored: /new, which retains its present data.",
-		"The data of /films was copied 1h10m before the time of the backup.",
 	}
 	if diff := cmp.Diff(want, f.claimResults(index, []string{"/db", "/db/inner", "/films", "/new"})); diff != "" {
+		t.Error(diff)
+	}
+	want = []string{"The data of /films is as of 2027-01-05 10:45:08, from the backup of 2027-01-05 11:55:08."}
+	if diff := cmp.Diff(want, f.olderData(index, archive.Selection{Except: []string{"/other"}})); diff != "" {
 		t.Error(diff)
 	}
 	if got, want := new(restoreFlags).origin(archive.Index{Created: at}), "as of 2027-01-05 11:55:08"; got != want {

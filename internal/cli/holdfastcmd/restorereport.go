@@ -3,10 +3,8 @@ package holdfastcmd
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
@@ -23,19 +21,27 @@ func (f *restoreFlags) origin(index archive.Index) string {
 	return "as of " + index.Created.Local().Format(time.DateTime)
 }
 
-// olderData names the selected volumes that a scheduled backup has copied a minute or more before its own time.
-// It gives no absolute times, because --at with such a time would select the previous backup.
-func (f *restoreFlags) olderData(index archive.Index, selection archive.Selection) (lines []string) {
-	byLead := map[time.Duration][]string{}
+// originOf is origin for one volume. It also gives the time of the volume's data, if that is older.
+func (f *restoreFlags) originOf(index archive.Index, name string) string {
 	for _, p := range index.Parts {
-		lead := f.repository.selectedTime.Sub(p.Time).Truncate(time.Minute)
-		if p.Volume != nil && lead > 0 && selection.Has(p.Name) {
-			byLead[lead] = append(byLead[lead], p.Name)
+		if p.Name == name && f.isOlder(p) {
+			return fmt.Sprintf("as of %s, from the backup of %s", p.Time.Local().Format(time.DateTime), f.repository.selectedTime.Local().Format(time.DateTime))
 		}
 	}
-	for _, lead := range slices.Sorted(maps.Keys(byLead)) {
-		lines = append(lines, fmt.Sprintf("The data of %s was copied %s before the time of the backup.",
-			strings.Join(byLead[lead], ", "), strings.TrimSuffix(lead.String(), "0s")))
+	return f.origin(index)
+}
+
+// isOlder reports whether a scheduled backup has copied a volume a minute or more before its own time.
+func (f *restoreFlags) isOlder(p archive.Part) bool {
+	return p.Volume != nil && !p.Time.IsZero() && f.repository.selectedTime.Sub(p.Time) >= time.Minute
+}
+
+// olderData gives the time of each selected volume whose data is older than the backup.
+func (f *restoreFlags) olderData(index archive.Index, selection archive.Selection) (lines []string) {
+	for _, p := range index.Parts {
+		if f.isOlder(p) && selection.Has(p.Name) {
+			lines = append(lines, fmt.Sprintf("The data of %s is %s.", p.Name, f.originOf(index, p.Name)))
+		}
 	}
 	return lines
 }
@@ -54,14 +60,14 @@ func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines
 		}
 		switch {
 		case index.Has(claim) && f.dryRun:
-			lines = append(lines, subject+" would be "+f.origin(index)+".")
+			lines = append(lines, subject+" would be "+f.originOf(index, claim)+".")
 		case index.Has(claim):
-			lines = append(lines, subject+" is restored, "+f.origin(index)+".")
+			lines = append(lines, subject+" is restored, "+f.originOf(index, claim)+".")
 		case isLeftOut(index, claim, claims):
 			lines = append(lines, "Not restored: "+claim+", which retains its present data.")
 		}
 	}
-	return append(lines, f.olderData(index, archive.Selection{Only: claims})...)
+	return lines
 }
 
 // isLeftOut reports whether the restore of the selected volumes replaces a volume neither by itself nor as a part of
