@@ -10,8 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // rootDirFlag returns the flag that directs a suggested command at the node that the command line has selected,
@@ -46,6 +48,17 @@ func commandName(exe string) string {
 		return "holdfast"
 	}
 	return shellword.Quote(exe)
+}
+
+// hasManifests reports whether a node has a remote source, or a manifest or a subdirectory in its manifest directory.
+func hasManifests(cfg nodeconfig.Config) bool {
+	if cfg.ManifestURL.URL != "" || cfg.ManifestRepository.URL != "" {
+		return true
+	}
+	entries, _ := os.ReadDir(cfg.ManifestDir) // The node reports a directory that cannot be read.
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		return manifest.IsManifest(e.Name()) || (e.IsDir() && !strings.HasPrefix(e.Name(), "."))
+	})
 }
 
 // firstExample returns the path of hello.yaml in the installation or the checkout that the binary

@@ -3,7 +3,11 @@ package holdfastcmd
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 func TestHintsNameWhatExists(t *testing.T) {
@@ -49,6 +53,24 @@ func TestSuggestsDefaultNode(t *testing.T) {
 	} {
 		if got := suggestsDefaultNode(message, "holdfast stop"); got != want {
 			t.Errorf("%s: got %t, want %t", message, got, want)
+		}
+	}
+}
+
+func TestWelcomeSuggestsTheExampleOnlyWithoutManifests(t *testing.T) {
+	for file, want := range map[string]bool{"README.md": true, ".git/config": true, "web.yaml": false, "shop/web.yaml": false} {
+		cfg := nodeconfig.Config{ManifestDir: t.TempDir()}
+		path := filepath.Join(cfg.ManifestDir, file)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		printWelcome(&out, &instance.Instance{Root: "/node"}, cfg, 0)
+		if got := strings.Contains(out.String(), "Try:\n  cp "); got != want {
+			t.Errorf("with %s: suggests the example: %t, want %t\n%s", file, got, want, out.String())
 		}
 	}
 }

@@ -143,8 +143,8 @@ func newSupervisor(cmd *cobra.Command) supervisor.Supervisor {
 	return supervisor.Supervisor{
 		Out: out,
 		Err: cmd.ErrOrStderr(),
-		Detached: func(in *instance.Instance, manifestDir string, took time.Duration) {
-			printWelcome(out, in, manifestDir, took)
+		Detached: func(in *instance.Instance, cfg nodeconfig.Config, took time.Duration) {
+			printWelcome(out, in, cfg, took)
 		},
 	}
 }
@@ -168,7 +168,7 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 	cfg.Ready = func(in *instance.Instance) {
 		supervisor.NotifyInit()
 		if !f.Detached { // otherwise the foreground process prints it
-			printWelcome(out, in, cfg.ManifestDir, time.Since(start))
+			printWelcome(out, in, cfg, time.Since(start))
 		}
 	}
 	if f.Detached {
@@ -183,9 +183,13 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 }
 
 // printWelcome prints the ready message and suggests next steps.
-func printWelcome(w io.Writer, in *instance.Instance, manifestDir string, took time.Duration) {
+func printWelcome(w io.Writer, in *instance.Instance, cfg nodeconfig.Config, took time.Duration) {
 	flag := in.RootDirFlag()
 	exe, _ := os.Executable() // without it the hints are generic
+	var example string
+	if !hasManifests(cfg) {
+		example = fmt.Sprintf("  cp %s %s\n", firstExample(exe), shellword.Quote(cfg.ManifestDir))
+	}
 	fmt.Fprintf(w, `
 The node is ready, after %.1f s.
 
@@ -193,9 +197,8 @@ The node is ready, after %.1f s.
   Kubeconfig      %s
 
 Try:
-  cp %s %s
-  %s%s kubectl get pods -A
+%s  %s%s kubectl get pods -A
   %s status%s
 
-`, took.Seconds(), manifestDir, in.Kubeconfig(), firstExample(exe), shellword.Quote(manifestDir), commandName(exe), flag, commandName(exe), flag)
+`, took.Seconds(), cfg.ManifestDir, in.Kubeconfig(), example, commandName(exe), flag, commandName(exe), flag)
 }

@@ -114,7 +114,7 @@ func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflag
 		return err
 	}
 	if !f.Rollback {
-		s.Detached(in, cfg.ManifestDir, time.Since(start))
+		s.Detached(in, cfg, time.Since(start))
 	}
 	return nil
 }

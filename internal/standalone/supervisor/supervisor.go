@@ -29,7 +29,7 @@ type Supervisor struct {
 	// Out receives the progress, and Err the warnings.
 	Out, Err io.Writer
 	// Detached is called when an agent that was started in the background is ready.
-	Detached func(in *instance.Instance, manifestDir string, took time.Duration)
+	Detached func(in *instance.Instance, cfg nodeconfig.Config, took time.Duration)
 }
 
 // Prepare waits until an agent for cfg can start. If the node has an agent that keeps running, it
