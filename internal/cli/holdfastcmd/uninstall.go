@@ -32,7 +32,8 @@ those manifests, and gives that data to claims of the same name.
 With --purge, the next node starts empty: the command also erases the manifests,
 image archives, snapshots, encryption key and data of claims that are in the root
 directory, and then removes the directory if it is empty. It erases nothing
-outside that directory, follows no symlink, and stops at a mount point.
+outside that directory, follows no symlink, and stops at a mount point. It retains
+disk-records, which tells the next node which disks contain data.
 
 A systemd unit that runs the node is stopped, and disabled unless its settings
 now select another root directory.`,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -60,7 +61,12 @@ func PurgeWithoutNode(root string) error {
 		return err
 	}
 	if len(paths) > 0 {
-		return fmt.Errorf("%s has no node, so --purge erases nothing there; if these are left from a node, remove them manually: %s", root, strings.Join(paths, ", "))
+		advice := "if these are left from a node, remove them manually: " + strings.Join(paths, ", ")
+		records := (&instance.Instance{Root: root}).DiskRecordsDir()
+		if _, err := os.Lstat(records); err == nil {
+			advice += "; keep " + records + ", as a purge does, because it tells the next node which disks contain data"
+		}
+		return fmt.Errorf("%s has no node, so --purge erases nothing there; %s", root, advice)
 	}
 
 	err = unix.Rmdir(root)
