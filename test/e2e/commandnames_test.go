@@ -79,6 +79,7 @@ func TestCommandNames(t *testing.T) {
 			{"wait NAME", [3]result{{has: "blog is Good"}, {has: "blog is Good", lacks: "wiki"}, {has: "blog is Good"}}},
 			{"logs NAME --follow=false", [3]result{{has: "cache-", lacks: "wiki-"}, onlyCache, onlyCache}},
 			{"top pods NAME", [3]result{{has: "cache-", lacks: "wiki-"}, onlyCache, onlyCache}},
+			{"top NAME", [3]result{{has: "cache-", lacks: "wiki-"}, onlyCache, onlyCache}},
 			{"update NAME --dry-run", [3]result{{has: "No tag has moved"}, tooLittle("update"), tooLittle("update")}},
 			{"rollback NAME", [3]result{{code: 1, has: "no earlier revision"}, tooLittle("rollback"), tooLittle("rollback")}},
 			{"pause NAME", [3]result{{has: "blog is paused"}, tooLittle("pause"), tooLittle("pause")}},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -43,26 +44,57 @@ type topFlags struct {
 // showReport sorts and writes a report.
 type showReport func(io.Writer, *top.Report) error
 
+// newTop returns "top", which is "top pods" under a shorter name, and has the subcommands.
 func newTop(g *global) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "top",
-		Short: "Show the resource usage of nodes, pods and volumes",
-		Long: `Shows the current usage of nodes, pods and volumes, as their kubelets report it.
+	cmd := newTopPods(g)
+	cmd.Use = "top [APP | WORKLOAD | POD]"
+	cmd.Aliases = nil
+	cmd.Short = "Show the resource usage of nodes, pods and volumes"
+	cmd.Long = `Shows the current usage of nodes, pods and volumes, as their kubelets report it.
 No add-on is needed. Holdfast's metrics server, which "holdfast up" includes,
 adds the columns for requests, limits, growth and history.
 
+With a name or a flag in place of a subcommand, it is "holdfast top pods".
+
 It queries this host's node, or the cluster that --kubeconfig or $KUBECONFIG
 selects. A cluster's nodes are queried through the API, which requires the
-permission "get" on "nodes/proxy".`,
-		Example: `  holdfast top nodes
+permission "get" on "nodes/proxy".`
+	cmd.Example = `  holdfast top shop
+  holdfast top deployment/db
+  holdfast top nodes
   holdfast top pods -A --sort-by memory --window 1h
   holdfast top pods -A --by namespace
-  holdfast top volumes -A --sort-by full --watch`,
-		Args: cli.NoCommand,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+  holdfast top volumes -A --sort-by full --watch`
+
+	showPods := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 && givenFlag(cmd) == "" {
+			return cmd.Help()
+		}
+		return showPods(cmd, args)
 	}
-	cmd.AddCommand(newTopNodes(g), newTopPods(g), newTopVolumes(g))
+
+	for _, sub := range []*cobra.Command{newTopNodes(g), newTopPods(g), newTopVolumes(g)} {
+		// Cobra gives the flags before a subcommand to its parent, where they would have no effect.
+		sub.PreRunE = func(*cobra.Command, []string) error {
+			if name := givenFlag(cmd); name != "" {
+				return fmt.Errorf("--%s must come after %q", name, sub.Name())
+			}
+			return nil
+		}
+		cmd.AddCommand(sub)
+	}
 	return cmd
+}
+
+// givenFlag returns the name of one of the command's own flags that the command line sets, or "".
+func givenFlag(cmd *cobra.Command) (name string) {
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Changed {
+			name = f.Name
+		}
+	})
+	return name
 }
 
 func newTopNodes(g *global) *cobra.Command {

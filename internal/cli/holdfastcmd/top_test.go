@@ -78,7 +78,11 @@ func TestTopRejects(t *testing.T) {
 		"top pods --by workload --sort-by storage": "want one of name, cpu, memory",
 		"top pods -n web -A":                       "[namespace all-namespaces]",
 		"top nodes a b":                            "at most 1 arg",
-		"top disks":                                `"disks" is not a command of top`,
+		"top db":                                   "no Holdfast instance here",
+		"top deployment/db -n web":                 "no Holdfast instance here",
+		"top -A":                                   "no Holdfast instance here",
+		"top db --by workload":                     `omit the name "db"`,
+		"top -n web pods":                          `--namespace must come after "pods"`,
 		"top nodes":                                "no Holdfast instance here",
 	} {
 		cmd := newCommand()
