@@ -35,6 +35,9 @@ spec:
         ` + readiness + `
         {{- end }}
         env: [{name: V, value: {{ .Values.version | default "first" }} }]
+        {{- if .Values.claim }}
+        volumeMounts: [{name: data, mountPath: /data}]
+        {{- end }}
         {{- with .Values.command }}
         command: {{ toJson . }}
         {{- end }}
