@@ -89,7 +89,7 @@ func TestParseCommandLineFindsMistakes(t *testing.T) {
 		"--root-dir VAR kubectl get pods":  true,
 		"stop":                             false,
 		"stop a b":                         false,
-		"stpo VAR":                         false,
+		"halt VAR":                         false,
 		"image frobnicate":                 false,
 		"status --frobnicate":              false,
 		"status -o xml":                    false,

@@ -244,11 +244,11 @@ func resticFlagsOf(settings nodeconfig.Backups) string {
 // copyCommand returns the command that copies files of the selected repository into the new directory DIR.
 // args are a result of [restic.CopyArgs].
 func (f *repositoryFlags) copyCommand(in *instance.Instance, args []string) string {
-	command := in.Command() + " restic" + f.resticFlags
+	words := []string{in.Command() + " restic" + f.resticFlags}
 	for _, arg := range args {
-		command += " " + shellword.Quote(arg)
+		words = append(words, shellword.Quote(arg))
 	}
-	return command + " --target DIR"
+	return strings.Join(append(words, "--target DIR"), " ")
 }
 
 // copyVolumeCommand is copyCommand for all files of a volume.
