@@ -249,7 +249,9 @@ func TestSharedFields(t *testing.T) {
 	t.Run("an empty value yields to another manager", func(t *testing.T) {
 		const address = "{.subsets[*].addresses[*].ip}"
 		endpoints := func(version, subsets string) string {
-			return "{apiVersion: v1, kind: Endpoints, metadata: {name: leader, labels: {version: " + version + "}}, subsets: " + subsets + "}"
+			// When the endpoints controller starts, it deletes the Endpoints without a Service, unless they have this annotation.
+			const election = "annotations: {control-plane.alpha.kubernetes.io/leader: one}"
+			return "{apiVersion: v1, kind: Endpoints, metadata: {name: leader, " + election + ", labels: {version: " + version + "}}, subsets: " + subsets + "}"
 		}
 		subsets := func(ip string) string { return "[{addresses: [{ip: " + ip + "}], ports: [{port: 5432}]}]" }
 		c, r := newCluster(t, cfg), start(t, cfg)
