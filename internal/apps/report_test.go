@@ -55,6 +55,7 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	follow(c, c.input, "web")
 	wantHint("revision 3 has been applied since, and is on trial")
 
+	c.cfg.Automatic = true
 	a.Fail()
 	wantHint("revision 3 has been applied since, and has failed too")
 
