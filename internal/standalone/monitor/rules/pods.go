@@ -36,8 +36,11 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 
 	failing := affected(causes)
 	usage := e.podUsage()
+	// The newest pod stands for its workload, because it shows the effect of the latest edit.
+	newestFirst := slices.Clone(e.Pods)
+	slices.SortStableFunc(newestFirst, func(a, b *v1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
 	var found []health.Problem
-	for _, pod := range e.Pods {
+	for _, pod := range newestFirst {
 		name := health.Pod(pod.Namespace, pod.Name)
 		problems := e.diagnose(pod, reported[name], failing)
 		problems = append(problems, e.usageProblems(pod, usage[name], problems)...)

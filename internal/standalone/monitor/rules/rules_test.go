@@ -250,6 +250,16 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 	}
 }
 
+func TestNewestPodStandsForItsWorkload(t *testing.T) {
+	createdAt := func(clock string) string { return ofWeb + ", creationTimestamp: " + at(clock) }
+	in := input(t, deployment(""), replicaSet,
+		pod("a", createdAt("01:00"), crashing), pod("b", createdAt("03:00"), crashing), pod("c", createdAt("02:00"), crashing))
+	problems := expect(t, in, "error CrashLoop Deployment ns/web: container c exited with code 2, 3 restarts (3 pods)")
+	if got := problems[0].Pod; got != "b" {
+		t.Errorf("got the pod %q, want b", got)
+	}
+}
+
 func TestReportedProblemExplainsAnUnreadyPod(t *testing.T) {
 	in := input(t, deployment(""), replicaSet, pod("a", ofWeb, unready("11:00")), pod("b", "", unready("11:00")))
 	in.Reported = []health.Problem{
