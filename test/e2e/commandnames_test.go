@@ -109,7 +109,7 @@ func TestCommandNames(t *testing.T) {
 		draft := t.TempDir()
 		n.mustShell("cp " + dir + "/* " + draft + "; sed -i s/serve/sleep/ " + draft + "/web.yaml")
 		n.wantResult("diff "+dir, 0, "3 objects unchanged")
-		n.wantResult("diff "+draft, 1, "Application blog:\nUPDATE     Deployment default/blog", "2 objects unchanged")
+		n.wantResult("diff "+draft, 1, "Application blog:\nUPDATE     Deployment default/blog", "Compared as the node's directory blog.\n2 objects unchanged")
 		for _, path := range []string{dir, draft} {
 			n.wantResult("check "+path, 0, "Application blog: 3 objects")
 		}

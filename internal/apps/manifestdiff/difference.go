@@ -5,11 +5,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
+// WholeDirectory is the name of the manifest directory itself.
+const WholeDirectory = "."
+
 // A Difference compares manifests with a node's applied state.
 type Difference struct {
 	Node    string   `json:"node"`
 	Running bool     `json:"running"` // whether the node is running
 	Changes []Change `json:"changes"` // sorted by object
+	// Replaces is set if a directory is compared. It is the node's subdirectory for which that stands, or
+	// [WholeDirectory].
+	Replaces string `json:"replaces,omitempty"`
 	// Problems are the problems of the documents that would be rejected.
 	Problems []health.Problem      `json:"faults"`
 	Ignored  []control.IgnoredFile `json:"ignored"`

@@ -60,6 +60,13 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 	for _, i := range d.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
+	switch d.Replaces {
+	case "":
+	case manifestdiff.WholeDirectory:
+		fmt.Fprintln(w, "Compared as the whole manifest directory. To compare less, name files.")
+	default:
+		fmt.Fprintf(w, "Compared as the node's directory %s.\n", cli.Visible(d.Replaces))
+	}
 	line := count(unchanged, "object") + " unchanged"
 	if erasing > 0 {
 		line += "; data is erased by " + count(erasing, "change")

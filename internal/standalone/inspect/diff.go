@@ -104,9 +104,14 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 			problems = append(problems, prediction.Problems...)
 		}
 	}
+	replaces := p.place
+	if p.isWhole && len(c.Paths) > 0 {
+		replaces = manifestdiff.WholeDirectory
+	}
 	return manifestdiff.Difference{
 		Node:     complete.NodeName,
 		Running:  running,
+		Replaces: replaces,
 		Changes:  changes,
 		Problems: appstatus.ExplainStoppedHolders(ManifestProblems(mergeProblems(problems, invalid)), report.Applications),
 		Ignored:  ignoredFiles(set.Ignored),

@@ -64,6 +64,14 @@ func TestDirectoryOfAnApplication(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// Each application here has the name of its directory, unless the whole manifest directory is compared.
+			want := tc.applications
+			if strings.HasPrefix(tc.changes, "add a of a") {
+				want = manifestdiff.WholeDirectory
+			}
+			if difference.Replaces != want {
+				t.Errorf("diff: replaces %q, want %q", difference.Replaces, want)
+			}
 			var changes []string
 			for _, c := range difference.Changes {
 				if c.Action != manifestdiff.Unchanged {
