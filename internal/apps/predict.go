@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
-// A Prediction is a change of one application that the node would hold, or that the API would reject.
+// A Prediction is a change of one application that the node would hold, or that would not take effect in full.
 type Prediction struct {
 	Problems []manifest.Problem
 	// Blocked are the objects that would be left as they are.
@@ -65,6 +65,14 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*
 				return nil, fmt.Errorf("check %s: %w", app.Name, err)
 			}
 			predictions = append(predictions, rejected...)
+
+			conflicts, err := cluster.CheckNewServices(ctx, edit)
+			if err != nil {
+				return nil, fmt.Errorf("check %s: %w", app.Name, err)
+			}
+			if problems := edit.PortProblems(conflicts, released); len(problems) > 0 {
+				predictions = append(predictions, Prediction{Problems: problems})
+			}
 		}
 
 		problems, err := predictHold(ctx, cluster, dataEdit(app, records[app.Name], edit))

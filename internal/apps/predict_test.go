@@ -1,9 +1,17 @@
 package apps
 
 import (
+	"context"
+	"strings"
 	"testing"
 
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
+
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 func TestPredictionKnowsGoodFiles(t *testing.T) {
@@ -16,5 +24,22 @@ func TestPredictionKnowsGoodFiles(t *testing.T) {
 		if got := dataEdit(source, c.apps["web"].Record, rollout.Edit{}).Restores; got != want {
 			t.Errorf("%s: restores good files: got %t, want %t", version, got, want)
 		}
+	}
+}
+
+func TestPredictionOfANewServiceOnATakenPort(t *testing.T) {
+	cluster := &rollout.Cluster{
+		Client: fake.NewClientset(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}}),
+		PortConflicts: func(_ context.Context, requests []hostport.Request) ([]hostport.Conflict, error) {
+			return []hostport.Conflict{{Request: requests[0], Holder: health.Object{Kind: "Service", Namespace: "default", Name: "shop"}}}, nil
+		},
+	}
+	desired := inputOf(t, "cache=Service/cache@8081").applications[0].Documents
+	got, err := Predict(t.Context(), cluster, nil, nil, desired, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(got) != 1 || len(got[0].Blocked) > 0 || !strings.Contains(got[0].Problems[0].Message, "Service default/shop") {
+		t.Errorf("got %+v, want a problem that names the holder, and holds nothing", got)
 	}
 }

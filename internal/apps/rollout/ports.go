@@ -45,11 +45,21 @@ func (c *Cluster) ReleasedPorts(e Edit) []hostport.Request {
 // CheckPorts returns the conflicts of the ports that an edit adds. The holders would retain those ports, so the
 // application would give up its old ports and get no new ones.
 func (c *Cluster) CheckPorts(ctx context.Context, e Edit) ([]hostport.Conflict, error) {
-	added := c.AddedPorts(e)
-	if len(added) == 0 || c.PortConflicts == nil {
+	return c.conflictsOf(ctx, e, c.AddedPorts(e))
+}
+
+// CheckNewServices returns the conflicts that [Cluster.CheckPorts] omits for a new application. They hold no edit,
+// but its Services wait for those ports.
+func (c *Cluster) CheckNewServices(ctx context.Context, e Edit) ([]hostport.Conflict, error) {
+	return c.conflictsOf(ctx, e, slices.DeleteFunc(c.PortRequests(e.After), func(r hostport.Request) bool { return !r.IsService() }))
+}
+
+// conflictsOf returns the conflicts of some of an edit's requests with holders outside the application.
+func (c *Cluster) conflictsOf(ctx context.Context, e Edit, requests []hostport.Request) ([]hostport.Conflict, error) {
+	if len(requests) == 0 || c.PortConflicts == nil {
 		return nil, nil
 	}
-	conflicts, err := c.PortConflicts(ctx, added)
+	conflicts, err := c.PortConflicts(ctx, requests)
 	if err != nil {
 		return nil, fmt.Errorf("check the host's ports: %w", err)
 	}
