@@ -72,6 +72,7 @@ func TestChoose(t *testing.T) {
 		{"an earlier time", nil, Query{At: hour(1).Add(time.Minute)}, "a1"},
 		{"too early", nil, Query{At: hour(0)}, "no backup is as old"},
 		{"before a claim was renamed", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, "the first backup of m/db"},
+		{"the remedy for that time", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, " ID:/holdfast/claims/OLD "},
 		{"the clock was set back", run("a", "s", 3, 0, "n/db:u:d3"), Query{}, "a3"},
 		{"a blank replacement", run("b", "t", 1, 3), Query{}, "--node a --at"},
 		{"its name is ambiguous too", run("b", "t", 1, 3), Query{Node: "edge", At: hour(9)}, "--node a --at"},

@@ -127,14 +127,22 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 
 // copyHint returns the remedy if the volumes of a query were backed up under other names.
 func (q Query) copyHint() string {
+	snapshot := "latest"
+	if !q.At.IsZero() {
+		snapshot = "ID"
+	}
+
 	var hints []string
 	if slices.ContainsFunc(q.Claims, func(name string) bool { return !path.IsAbs(name) }) {
-		hints = append(hints, "to fill a claim from the backup of another, run "+
-			`"holdfast restic dump --path /holdfast/claims/OLD latest:/holdfast/claims/OLD / | holdfast volume import NEW", with each name as NAMESPACE/NAME`)
+		hints = append(hints, "to fill a claim from the backup of another, stop its application and run "+
+			`"holdfast restic dump --path /holdfast/claims/OLD `+snapshot+`:/holdfast/claims/OLD / | holdfast volume import --overwrite NEW", with each name as NAMESPACE/NAME`)
 	}
 	if slices.ContainsFunc(q.Claims, path.IsAbs) {
-		hints = append(hints, "to copy a directory that has moved out of its last backup, run "+
-			`"holdfast restic restore --path /holdfast/host/OLD latest:/holdfast/host/OLD --target DIR", with its former path in place of /OLD`)
+		hints = append(hints, "to copy a directory that has moved out of a backup, run "+
+			`"holdfast restic restore --path /holdfast/host/OLD `+snapshot+`:/holdfast/host/OLD --target DIR", with its former path in place of /OLD`)
+	}
+	if !q.At.IsZero() {
+		hints = append(hints, `"holdfast restic snapshots" lists the ID of each backup with its time and path`)
 	}
 	return strings.Join(hints, "; ")
 }
