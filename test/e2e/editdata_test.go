@@ -179,4 +179,21 @@ func TestRestoreRetainsPause(t *testing.T) {
 		n.holdfast("resume", name)
 		n.waitForApp(name, "Value:waiting")
 	}
+
+	n.subtest("a stopped workload", func(*testing.T) {
+		n.write("pair.yaml", withoutTrial(demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, mountsClaim("db"))+
+			claimOf("db", "4Mi")+demoWorkload("Deployment", "web", "", demoImage, "serve", "", "")))
+		n.holdfast("wait", "pair")
+		n.demo("deployment/db", "write", "/data/note", "precious")
+		later := filepath.Join(t.TempDir(), "later.tar.zst")
+		n.holdfast("backup", "--volumes", later)
+		n.demo("deployment/db", "write", "/data/note", "damaged")
+		n.holdfast("stop", "pair/web")
+
+		n.wantOutput(n.mustShell("holdfast restore --overwrite --application pair "+later+" 2>&1"), "Deployment default/web was stopped")
+		n.awaitNote("default", "db")
+		n.prints("chart db plain", "get", "deployments", "-o", "jsonpath={.items[*].metadata.name}")
+		n.holdfast("start", "pair")
+		n.waitForApp("web")
+	})
 }

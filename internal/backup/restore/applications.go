@@ -173,8 +173,13 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 	f.Progress.Step("starting application " + app.Name)
 	start := agent.StartApplication
 	if app.State == appstatus.Paused {
-		f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s".`, app.Name, f.command("resume", app.Name)))
 		start = agent.StartApplicationPaused
+		for _, workload := range app.StoppedWorkloads {
+			f.Progress.Step(fmt.Sprintf(`%s was stopped, and stays so until "%s".`, workload, f.command("start", app.Name)))
+		}
+		if len(app.StoppedWorkloads) == 0 {
+			f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s".`, app.Name, f.command("resume", app.Name)))
+		}
 	}
 	if err := start(ctx, app.Name); err != nil {
 		return fmt.Errorf(`start application %s: %w: run "%s"`, app.Name, err, f.command("start", app.Name))
