@@ -53,3 +53,19 @@ func TestDownloadsNameTheirApplications(t *testing.T) {
 		t.Errorf("got -, want +:\n%s", diff)
 	}
 }
+
+func TestLoadedImageEndsItsPull(t *testing.T) {
+	c := New(Config{})
+	c.apps = running(t, "web=Deployment/web@v1 db=Deployment/db@v1").apps
+	var canceled []string
+	for name, a := range c.apps {
+		a.forward = &check{cancel: func() { canceled = append(canceled, name) }}
+		defer c.awaited.add(name, pinning.Request{Container: v1.Container{Image: name + ":2"}})()
+	}
+
+	c.OnImagesImported([]string{"docker.io/library/web:2"})
+	c.noteImports()
+	if diff := cmp.Diff(canceled, []string{"web"}); diff != "" {
+		t.Errorf("canceled checks: got -, want +:\n%s", diff)
+	}
+}

@@ -38,6 +38,25 @@ func serverImages(docs ...manifest.Document) []rollout.Image {
 	return images
 }
 
+// desiredImages returns [control.Application.DesiredImages].
+func (a *application) desiredImages() []string {
+	names := sets.New[string]()
+	for _, d := range a.allDocuments() {
+		for _, image := range rollout.ImagesOf(d) {
+			names.Insert(image.Container.Image)
+		}
+	}
+	if a.Rollback != nil {
+		if left := a.Numbered(a.Rollback.Number); left != nil {
+			for _, pin := range left.Images {
+				written, _, _ := strings.Cut(pin, "@")
+				names.Insert(written)
+			}
+		}
+	}
+	return sets.List(names)
+}
+
 // refreshPins drops the pins of the images that a plan removes, and resolves the tags in p.refresh.
 func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem {
 	var pins revision.Pins
@@ -277,7 +296,7 @@ type imports struct {
 	refs []string
 }
 
-// OnImagesImported repeats failed pulls at once, and makes a revision of each moved tag. It never blocks.
+// OnImagesImported repeats failed and running pulls at once, and makes a revision of each moved tag. It never blocks.
 func (c *Controller) OnImagesImported(refs []string) {
 	c.imports.mu.Lock()
 	defer c.imports.mu.Unlock()
@@ -294,10 +313,16 @@ func (c *Controller) noteImports() {
 		return
 	}
 
+	isImported := func(image string) bool {
+		return slices.ContainsFunc(refs, func(ref string) bool { return pinning.SameImage(image, ref) })
+	}
 	for _, a := range c.apps {
 		a.onInputChanged()
+		if slices.ContainsFunc(c.awaited.of(a.name), isImported) {
+			a.dropChecks() // their pull may wait long for a registry that does not respond
+		}
 		for _, tag := range a.pinnedTags() {
-			if slices.ContainsFunc(refs, func(ref string) bool { return pinning.SameImage(tag, ref) }) {
+			if isImported(tag) {
 				a.Imported = sets.List(sets.New(a.Imported...).Insert(tag))
 				drop(&a.forward)
 			}

@@ -236,9 +236,14 @@ func (a *application) rolledBackProblem() health.Problem {
 
 // failureProblem returns an error for a failure, which is nil for a rollback that the owner has requested.
 func (a *application) failureProblem(code health.Code, what string, f *rollout.Failure) health.Problem {
-	f = cmp.Or(f, &rollout.Failure{Message: "you have requested that"})
+	message := what + " at your request"
+	if f == nil {
+		f = &rollout.Failure{}
+	} else {
+		message = what + ": " + f.Message
+	}
 	at := a.placeOf(f.Object)
-	p := at.Problem("", "", what+": "+f.Message, "")
+	p := at.Problem("", "", message, "")
 	p.Code = code
 	p.Severity = health.Error
 	p.Object = cmp.Or(f.Object, p.Object)
@@ -319,6 +324,7 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.Pending = a.source.Settling || (state == revision.Good && a.progress.Applying)
 	}
 	view.Files = sets.List(files)
+	view.DesiredImages = a.desiredImages()
 
 	switch {
 	case state == revision.Paused && f.Stopping:

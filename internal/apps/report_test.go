@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +29,7 @@ func TestPlaceOfARequestedRollback(t *testing.T) {
 
 			problems := a.rolloutProblems(c.facts(a))
 			got := appstatus.Of(&control.Report{Problems: problems}, a.view(c.facts(a))).Problems
-			want := tc.want + `: the edit was rolled back: you have requested that`
+			want := tc.want + `: the edit was rolled back at your request`
 			if len(got) != 1 || got[0].Summary() != want {
 				t.Errorf("got %v, want %s", got, want)
 			}
@@ -128,5 +129,17 @@ func TestRollbackThatChangesNothing(t *testing.T) {
 	first.Images = []string{"v1@sha256:0"}
 	if a.IsEquivalent(&first) {
 		t.Error("a return to another image counts as no change")
+	}
+}
+
+func TestRolledBackImagesStayDesired(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	a.Active.Images = []string{"of-a-chart:2@sha256:2"}
+	a.Revert(a.Fallback, a.desired.Digest())
+
+	if got, want := a.view(c.facts(a)).DesiredImages, []string{"i", "of-a-chart:2"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -19,8 +19,8 @@ func newImagePrune(g *global) *cobra.Command {
 		Use:   "prune",
 		Short: "Remove the pulled images that nothing uses",
 		Long: `Removes the images that "holdfast image ls" lists as unused. An application
-uses the images of its applied revision, even while it is stopped, and those to
-which a rollback would return.
+uses the images of its applied revision, even while it is stopped, those of its
+last good revision, and those that its files name.
 
 An image that you have loaded may be in no registry, so only "holdfast image rm"
 removes it.`,
@@ -48,13 +48,7 @@ removes it.`,
 
 // imageUsers returns the applications and workloads that need each image, by its ID.
 func (s *imageStore) imageUsers(ctx context.Context, images []runtimehost.StoredImage) (map[string][]string, error) {
-	objects, err := listWorkloads(ctx, s.in)
-	if err != nil {
-		return nil, fmt.Errorf("cannot check which images are used: %w", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
-	defer cancel()
-	apps, err := s.node.Applications(ctx)
+	objects, apps, err := s.listUsers(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("cannot check which images are used: %w", err)
 	}

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +10,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
@@ -25,7 +26,8 @@ is removed. Built-in images, images from the images directory and images of
 running containers cannot be removed.
 
 A loaded image that a pod or workload needs for its next start is removed only
-with --force. For an image that was pulled, the command warns instead.`,
+with --force. For an image that was pulled, the command warns instead. It also
+warns if an application needs the image for its files or for a rollback.`,
 		Example: "  sudo holdfast image rm registry.example/app:1",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, names []string) error {
@@ -38,11 +40,11 @@ with --force. For an image that was pulled, the command warns instead.`,
 				return err
 			}
 			guard := workloads.ImageGuard{Pinned: runtimehost.PinnedReferences(images), Force: force}
-			guard.Objects, err = listWorkloads(cmd.Context(), s.in)
+			guard.Objects, guard.Applications, err = s.listUsers(cmd.Context())
 			if err != nil {
 				// Removing images may be what a node with a full disk needs to serve its API again.
 				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: cannot check which workloads need these images: %v\n", err)
-				guard.Objects = &workloads.Objects{}
+				guard.Objects = cmp.Or(guard.Objects, &workloads.Objects{})
 			}
 
 			var errs []error
@@ -58,18 +60,24 @@ with --force. For an image that was pulled, the command warns instead.`,
 	return cmd
 }
 
-func listWorkloads(ctx context.Context, in *instance.Instance) (*workloads.Objects, error) {
-	config, err := in.AdminConfig()
+// listUsers returns everything that can use an image.
+func (s *imageStore) listUsers(ctx context.Context) (*workloads.Objects, []control.Application, error) {
+	config, err := s.in.AdminConfig()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	return workloads.List(ctx, client, "")
+	objects, err := workloads.List(ctx, client, "")
+	if err != nil {
+		return nil, nil, err
+	}
+	apps, err := s.node.Applications(ctx)
+	return objects, apps, err
 }
 
 func (s *imageStore) remove(cmd *cobra.Command, name string, guard workloads.ImageGuard) error {

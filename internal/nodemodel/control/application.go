@@ -33,6 +33,9 @@ type Application struct {
 	LastGood int `json:"lastGood,omitempty"`
 	// Files are named as in problems.
 	Files []string `json:"files"`
+	// DesiredImages are the images that the files name, which the applied revision may lack. Those of a chart
+	// are known only if it was rolled back.
+	DesiredImages []string `json:"desiredImages,omitempty"`
 
 	Workloads []health.Object `json:"workloads,omitempty"`
 	Services  []health.Object `json:"services,omitempty"`

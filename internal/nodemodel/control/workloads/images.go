@@ -14,7 +14,8 @@ import (
 
 // An ImageGuard prevents the removal of an image from leaving a workload unable to start.
 type ImageGuard struct {
-	Objects *Objects
+	Objects      *Objects
+	Applications []control.Application
 	// Pinned lists the names and digests of the images that are exempt from garbage collection. Those
 	// are mostly images that were loaded from a file, so the node may be unable to pull them again.
 	Pinned []string
@@ -23,11 +24,11 @@ type ImageGuard struct {
 }
 
 // Check returns an error if the image with the fully qualified name ref must not be removed. Otherwise
-// it returns a warning if a pod or workload uses the image, or "".
+// it returns a warning if a pod, workload or application uses the image, or "".
 func (g ImageGuard) Check(ref string) (warning string, err error) {
 	users := g.Objects.imageUsers(ref)
 	if len(users) == 0 {
-		return "", nil
+		return g.applicationWarning(ref), nil
 	}
 	if !slices.Contains(g.Pinned, ref) {
 		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", users[0], ref), nil
@@ -42,6 +43,20 @@ func (g ImageGuard) Check(ref string) (warning string, err error) {
 	default:
 		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", users[firstActive])
 	}
+}
+
+// applicationWarning returns a warning if an application needs an image that none of its present workloads names.
+func (g ImageGuard) applicationWarning(ref string) string {
+	hasName := func(pin string) bool {
+		written, _, _ := strings.Cut(pin, "@")
+		return pinMatches(written, []string{ref})
+	}
+	for _, app := range g.Applications {
+		if slices.ContainsFunc(neededImages(app), hasName) {
+			return fmt.Sprintf("application %s needs %s for its files or for a rollback, so it must be pulled or loaded again", app.Name, ref)
+		}
+	}
+	return ""
 }
 
 // An imageUser is a workload or pod that names an image.

@@ -17,7 +17,7 @@ import (
 func UsersOfImage(refs []string, objects *Objects, apps []control.Application) []string {
 	names := sets.New[string]()
 	for _, app := range apps {
-		if slices.ContainsFunc(control.ImagesInUse([]control.Application{app}), func(pin string) bool { return pinMatches(pin, refs) }) {
+		if slices.ContainsFunc(neededImages(app), func(pin string) bool { return pinMatches(pin, refs) }) {
 			names.Insert(app.Name)
 		}
 	}
@@ -47,6 +47,11 @@ func UsersOfImage(refs []string, objects *Objects, apps []control.Application) [
 		}
 	}
 	return sets.List(names)
+}
+
+// neededImages returns the images that an application needs to start, to roll back, or to apply its files.
+func neededImages(app control.Application) []string {
+	return slices.Concat(control.ImagesInUse([]control.Application{app}), app.DesiredImages)
 }
 
 // pinMatches reports whether an image of a [control.Revision] is the image with refs.

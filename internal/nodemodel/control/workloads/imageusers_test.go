@@ -24,7 +24,7 @@ func TestUsersOfImage(t *testing.T) {
 		pod("waits", "db:6", "", v1.PodPending),
 		pod("ended", "db:7", repository+"@sha256:7", v1.PodSucceeded),
 	}}
-	apps := []control.Application{{Name: "shop", Revision: 3, LastGood: 1, Stopped: true, History: []control.Revision{
+	apps := []control.Application{{Name: "shop", Revision: 3, LastGood: 1, Stopped: true, DesiredImages: []string{"db:8"}, History: []control.Revision{
 		{Number: 1, Outcome: "Good", Images: []string{"db:1@sha256:1"}},
 		{Number: 2, Outcome: "Good", Images: []string{"db:1@sha256:2"}},
 		{Number: 3, Outcome: "Good", Images: []string{"db:3@sha256:3", "db:cron"}},
@@ -40,9 +40,17 @@ func TestUsersOfImage(t *testing.T) {
 		repository + "@sha256:5": "pod/runs",
 		repository + ":6":        "pod/waits",
 		repository + "@sha256:7": "",
+		repository + ":8":        "shop",
 	} {
 		if got := strings.Join(UsersOfImage([]string{ref, ""}, objects, apps), " "); got != want {
 			t.Errorf("%s: got %q, want %q", ref, got, want)
+		}
+	}
+
+	guard := ImageGuard{Objects: &Objects{}, Applications: apps}
+	for tag, isNeeded := range map[string]bool{"1": true, "3": true, "4": false, "8": true} {
+		if warning, err := guard.Check(repository + ":" + tag); err != nil || strings.Contains(warning, "application shop") != isNeeded {
+			t.Errorf("removal of the tag %s: got %q and %v, want a warning: %t", tag, warning, err, isNeeded)
 		}
 	}
 
