@@ -47,7 +47,8 @@ func TestDownWithHungManifests(t *testing.T) {
 	n.running("web-edge-1")
 	fs := hangingfs.Mount(t, n.root+"/manifests")
 	fs.Hang()
-	fs.AwaitAsked(t)
+	// A pending request could be that of any process on the host. This command makes the agent scan the directory.
+	n.exits(124, "wait", "--timeout", "5s")
 	n.wantOutput(n.holdfast("down"), "the agent did not stop", "web")
 }
 
