@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A Prediction is a change of one application that the node would hold, or that would not take effect in full.
@@ -27,6 +28,8 @@ type Prediction struct {
 	Problems []manifest.Problem
 	// Blocked are the objects that would be left as they are.
 	Blocked []manifest.Key
+	// Warnings are about objects that would be applied, but would not work.
+	Warnings []manifest.Problem
 }
 
 // SavedRecords returns the records that a Controller has saved in its [Config.StateDir], by application.
@@ -70,8 +73,10 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*
 			if err != nil {
 				return nil, fmt.Errorf("check %s: %w", app.Name, err)
 			}
-			if problems := edit.PortProblems(conflicts, released); len(problems) > 0 {
-				predictions = append(predictions, Prediction{Problems: problems})
+			for _, p := range edit.PortProblems(conflicts, released) {
+				p.Code = health.ServicePortInUse
+				p.Severity = health.Warning
+				predictions = append(predictions, Prediction{Warnings: []manifest.Problem{p}})
 			}
 		}
 

@@ -39,7 +39,7 @@ func TestPredictionOfANewServiceOnATakenPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(got) != 1 || len(got[0].Blocked) > 0 || !strings.Contains(got[0].Problems[0].Message, "Service default/shop") {
-		t.Errorf("got %+v, want a problem that names the holder, and holds nothing", got)
+	if len(got) != 1 || len(got[0].Problems) > 0 || !strings.Contains(got[0].Warnings[0].Message, "Service default/shop") {
+		t.Errorf("got %+v, want only a warning that names the holder", got)
 	}
 }

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -40,6 +41,11 @@ func TestEditTakesNoPortFromAnotherApplication(t *testing.T) {
 	draft := t.TempDir() + "/wiki.yaml"
 	writeFile(t, draft, withHostPort("wiki", 82)+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: wiki, namespace: prod}}\n")
 	n.awaitOutput("diff "+draft, conflict, `namespace "prod" does not exist`)
+	// A new application's Service is applied, and waits for its port.
+	writeFile(t, draft, publishedApp("wiki", "wiki", 82))
+	if out := n.wantResult("diff "+draft, 1, "Warning: ", conflict); strings.Contains(out, "Rejected:") {
+		t.Errorf("want only a warning:\n%s", out)
+	}
 	n.write("wiki.yaml", withHostPort("wiki", 82))
 	n.awaitState("wiki", "Held", conflict)
 	n.remove("wiki.yaml")

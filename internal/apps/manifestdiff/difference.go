@@ -17,7 +17,9 @@ type Difference struct {
 	// [WholeDirectory].
 	Replaces string `json:"replaces,omitempty"`
 	// Problems are the problems of the documents that would be rejected.
-	Problems []health.Problem      `json:"faults"`
+	Problems []health.Problem `json:"faults"`
+	// Warnings are about objects that would be applied, but would not work.
+	Warnings []health.Problem      `json:"warnings,omitempty"`
 	Ignored  []control.IgnoredFile `json:"ignored"`
 
 	// Applications are those that the node would have.

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 )
 
-// PrintDiff writes each changed object with its fields, then the documents that would be rejected.
-// The wide format includes unchanged objects.
+// PrintDiff writes each changed object with its fields, then the documents that would be rejected, and
+// the warnings. The wide format includes unchanged objects.
 func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error {
 	if done, err := format.Data(w, d); done {
 		return err
@@ -56,6 +56,9 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 		if f.Hint != "" {
 			fmt.Fprintf(w, "      %s\n", f.Hint)
 		}
+	}
+	for _, p := range d.Warnings {
+		fmt.Fprintln(w, "Warning: "+lineWithHint(p))
 	}
 	for _, i := range d.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)

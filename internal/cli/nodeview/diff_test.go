@@ -27,6 +27,7 @@ func TestPrintDiff(t *testing.T) {
 			}},
 		},
 		Problems: []health.Problem{{File: "bad.yaml", Line: 2, Message: "invalid", Hint: "fix it"}},
+		Warnings: []health.Problem{{File: "new.yaml", Line: 7, Message: "port 80 is taken", Hint: "free it"}},
 		Ignored:  []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
 	}
 	const body = `
@@ -41,6 +42,7 @@ UPDATE     Pod default/web  (web.yaml:1): the pod is recreated
 Rejected:
   bad.yaml:2: invalid
       fix it
+Warning: new.yaml:7: port 80 is taken; free it
 x.txt: ignored: no manifest
 `
 	for name, test := range map[string]struct {

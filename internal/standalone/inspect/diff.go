@@ -94,6 +94,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, report.Problems)
 	problems := slices.Concat(p.rejected, set.Problems)
+	var warnings []health.Problem
 	if report.Ready {
 		predictions, err := predict(ctx, in, settings, applied, set.Documents, others)
 		if err != nil {
@@ -102,6 +103,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 		for _, prediction := range predictions {
 			noteHeld(changes, prediction.Blocked)
 			problems = append(problems, prediction.Problems...)
+			warnings = append(warnings, prediction.Warnings...)
 		}
 	}
 	replaces := p.place
@@ -114,6 +116,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 		Replaces: replaces,
 		Changes:  changes,
 		Problems: appstatus.ExplainStoppedHolders(ManifestProblems(mergeProblems(problems, invalid)), report.Applications),
+		Warnings: appstatus.ExplainStoppedHolders(warnings, report.Applications),
 		Ignored:  ignoredFiles(set.Ignored),
 
 		Applications: applications,
