@@ -92,7 +92,8 @@ func sharedPorts(docs []manifest.Document) []health.Problem {
 			port := hostPort{service.Spec.LoadBalancerIP, p.Protocol, p.Port}
 			if other, taken := first[port]; taken && other != d.Key {
 				warnings = append(warnings, warn(d, fmt.Sprintf("spec.ports[%d].port", i),
-					fmt.Sprintf("%s also publishes port %d on the host, and only one Service can get it", other, p.Port), "choose another port")...)
+					fmt.Sprintf("%s also publishes port %d on the host, and only one Service can get it", other, p.Port),
+					"give the newer of the two another port")...)
 				continue
 			}
 			first[port] = d.Key
