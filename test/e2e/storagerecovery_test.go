@@ -82,7 +82,7 @@ func TestDiskAfterRestoreAndReinstall(t *testing.T) {
 	n.awaitProblem(health.VolumeHeld, "")
 
 	t.Log("its owner does, even after a reinstallation, and although a spare disk fits better")
-	n.holdfast("uninstall", "--yes")
+	n.wantOutput(n.holdfast("uninstall", "--yes"), "no disk was wiped; "+n.root+"/disk-records tells the next node")
 	link(spare, "spare")
 	n.up()
 	n.disk(spare, lifecycle.StateOffered)

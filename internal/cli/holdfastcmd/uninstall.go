@@ -3,7 +3,6 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -102,9 +101,6 @@ func (f *uninstallFlags) run(cmd *cobra.Command, in *instance.Instance) error {
 	step("The node is gone.")
 	for _, path := range retained {
 		step("Kept: " + path)
-	}
-	if records := in.DiskRecordsDir(); f.purge && slices.Contains(retained, records) {
-		notes = append(notes, records+" tells the next node which disks contain data")
 	}
 	for _, note := range notes {
 		step("Note: " + note)

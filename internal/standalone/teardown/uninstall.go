@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -76,6 +77,9 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (r
 		}
 	}
 	remaining, err := removeEmptyDirs(in.Root)
+	if records := in.DiskRecordsDir(); slices.Contains(remaining, records) {
+		notes = append(notes, "no disk was wiped; "+records+" tells the next node which disks contain data")
+	}
 	return append(retained, remaining...), notes, err
 }
 
@@ -148,9 +152,6 @@ func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.
 	notes = gate.Release(ctx)
 	for _, pool := range gate.PoolsWithData() {
 		notes = append(notes, "the data of the directory volumes in "+pool+" is kept, and the next node gives it to claims of the same name; remove it manually if it is no longer needed")
-	}
-	if len(last.Disks.StorageClassMap) > 0 {
-		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them contain data")
 	}
 	return notes
 }
