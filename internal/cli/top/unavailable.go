@@ -14,12 +14,17 @@ import (
 func (s *Source) whyUnavailable(ctx context.Context) string {
 	const name = "v1beta1.metrics.k8s.io"
 	var service struct {
+		Spec   struct{ Service struct{ Namespace string } }
 		Status struct{ Conditions []metav1.Condition }
 	}
 	data, err := s.api.RESTClient().Get().AbsPath("/apis/apiregistration.k8s.io/v1/apiservices", name).SetHeader("Accept", "application/json").DoRaw(ctx)
 	if err == nil && json.Unmarshal(data, &service) == nil {
 		for _, c := range service.Status.Conditions {
-			if c.Reason == "FailedDiscoveryCheck" && strings.HasSuffix(c.Message, ": 401") {
+			switch {
+			case c.Reason == "EndpointsNotFound", c.Reason == "MissingEndpoints":
+				return "no pod of the metrics server is ready; a new one becomes ready after its first scrapes, " +
+					`and "kubectl get pods --namespace ` + service.Spec.Service.Namespace + `" shows whether it runs`
+			case c.Reason == "FailedDiscoveryCheck" && strings.HasSuffix(c.Message, ": 401"):
 				return "the metrics server rejects the certificate of the API server's front proxy; see its log, and check that " +
 					"kube-apiserver's --proxy-client-cert-file is valid for --requestheader-client-ca-file and --requestheader-allowed-names"
 			}

@@ -11,19 +11,20 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-func TestScrapesExplainsARejectedAggregator(t *testing.T) {
+func TestScrapesExplainsAnUnavailableAPI(t *testing.T) {
 	for _, test := range []struct {
-		code        int
-		probe, want string
+		code                int
+		reason, probe, want string
 	}{
-		{http.StatusServiceUnavailable, "bad status from https://10.0.0.1:10250/apis/metrics.k8s.io/v1beta1: 401", "--proxy-client-cert-file"},
-		{http.StatusServiceUnavailable, "dial tcp 10.0.0.1:401: i/o timeout", "down or not ready"},
-		{http.StatusUnauthorized, "", "the server's own words"}, // before the next probe
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "bad status from https://10.0.0.1:10250/apis/metrics.k8s.io/v1beta1: 401", "--proxy-client-cert-file"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "dial tcp 10.0.0.1:401: i/o timeout", "down or not ready"},
+		{http.StatusServiceUnavailable, "MissingEndpoints", "", `"kubectl get pods --namespace metrics"`},
+		{http.StatusUnauthorized, "Passed", "", "the server's own words"}, // before the next probe
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			if strings.Contains(r.URL.Path, "/apiservices/") {
-				fmt.Fprintf(w, `{"status":{"conditions":[{"reason":"FailedDiscoveryCheck","message":%q}]}}`, test.probe)
+				fmt.Fprintf(w, `{"spec":{"service":{"namespace":"metrics"}},"status":{"conditions":[{"reason":%q,"message":%q}]}}`, test.reason, test.probe)
 				return
 			}
 			w.WriteHeader(test.code)
