@@ -64,6 +64,15 @@ func TestRestoreHints(t *testing.T) {
 		n.readsNote("deployment/vault", "good")
 	})
 
+	n.subtest("a claim has another name than in the backup", func(t *testing.T) {
+		n.write("renamed.yaml", claimOf("renamed", "10Mi"))
+		out, _ := n.try("restore", "--latest", "--claim", "renamed")
+		command, _, _ := strings.Cut(printedCommand(t, out, `stop its application and run "`), `"`)
+		n.awaitOutput("kubectl get pvc -o name", "renamed")
+		n.mustShell(strings.NewReplacer("OLD", "default/vault", "NEW", "default/renamed").Replace(command))
+		n.wantOutput(read(t, n.disk("default/renamed", lifecycle.StateBound).Path+"/note"), "good")
+	})
+
 	n.subtest("a directory has moved", func(t *testing.T) {
 		moved := t.TempDir()
 		n.holdfast("stop", "vault")

@@ -134,7 +134,7 @@ func (q Query) copyHint() string {
 
 	var hints []string
 	if slices.ContainsFunc(q.Claims, func(name string) bool { return !path.IsAbs(name) }) {
-		hints = append(hints, "to fill a claim from the backup of another, stop its application and run "+
+		hints = append(hints, "to replace the files of a claim with the backup of another, stop its application and run "+
 			`"holdfast restic dump --path /holdfast/claims/OLD `+snapshot+`:/holdfast/claims/OLD / | holdfast volume import --overwrite NEW", with each name as NAMESPACE/NAME`)
 	}
 	if slices.ContainsFunc(q.Claims, path.IsAbs) {
