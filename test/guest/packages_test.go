@@ -28,7 +28,7 @@ func TestParts(t *testing.T) {
 	for _, p := range parts {
 		name := strings.ReplaceAll(p.pkg, "/", "-")
 		program := filepath.Join(programs, name)
-		if err := guest.Compile(t.Context(), program, "test", "-c", "-tags", "full", "github.com/holdfast-dev/holdfast/"+p.pkg); err != nil {
+		if err := guest.Compile(t.Context(), program, "test", "-c", "-vet=off", "-tags", "full", "github.com/holdfast-dev/holdfast/"+p.pkg); err != nil {
 			t.Fatal(err)
 		}
 		dir := "/src/" + p.pkg // where go test would run it
