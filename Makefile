@@ -134,8 +134,9 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-# What each layer of the full tier needs.
-LAYERS            := unit integration+lifetime+guest e2e
+# The layers of the full tier, and what each needs. The guest runs alone, because its programs miss their timeouts
+# if it has less than a core.
+LAYERS            := unit integration+lifetime guest e2e
 needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.6.0)
 needs-lifetime    := build $(RELEASES)
 needs-guest       := build images $(NFPM)
