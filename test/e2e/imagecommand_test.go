@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -104,6 +105,57 @@ func TestImagePrune(t *testing.T) {
 	if out := n.holdfast("image", "ls"); strings.Contains(out, image) || !strings.Contains(out, demoImage) {
 		t.Errorf("want only the built-in images:\n%s", out)
 	}
+}
+
+// TestImageOfARolledBackEdit edits a tag while the registry does not respond, loads that image, and rolls back.
+func TestImageOfARolledBackEdit(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	requested := make(chan struct{}, 1)
+	silent := w.host.newServer(t, "127.0.0.1:5000", http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		select {
+		case requested <- struct{}{}:
+		default:
+		}
+		<-req.Context().Done()
+	}))
+	silent.Start()
+	defer silent.CloseClientConnections()
+
+	n := w.startNode(t)
+	const older, newer = "127.0.0.1:5000/web:1", "127.0.0.1:5000/web:2"
+	files := map[string]ociimage.File{"/demo": {Mode: 0o755, Content: readBytes(t, filepath.Join(binDir, "runtime", "demo"))}}
+	load := func(ref string) {
+		file := filepath.Join(t.TempDir(), "web.tar")
+		image := ociimage.Image{Refs: []string{ref}, Files: files, Entrypoint: []string{"/demo"}, Env: []string{"IMAGE=" + ref}}
+		writeFile(t, file, string(archiveOf(t, image)))
+		n.holdfast("image", "load", file)
+	}
+	load(older)
+	n.write("web.yaml", demoWorkload("Deployment", "web", "", older, "serve", "", ""))
+	n.holdfast("wait", "web")
+
+	n.write("web.yaml", demoWorkload("Deployment", "web", "", newer, "serve", "", ""))
+	n.eventually("the pull begins", func() error {
+		if len(requested) == 0 {
+			return errors.New("the registry has had no request")
+		}
+		return nil
+	})
+	load(newer)
+	n.waitForApp("web", newer)
+	n.waitForTrials()
+
+	n.holdfast("rollback", "web")
+	n.waitForApp("web", older)
+	n.eventually("no pod uses the newer image", func() error {
+		if pods := n.kubectl("get", "pods", "-o", "jsonpath={..image}"); strings.Contains(pods, newer) {
+			return fmt.Errorf("got %s", pods)
+		}
+		return nil
+	})
+	n.mustShell("holdfast image ls | grep '^" + newer + " .* web$'")
+	n.wantResult("image rm "+newer, 0, "application web needs "+newer)
 }
 
 // A recordingRegistry holds app:1. It accepts a password, or an identity token in exchange for a bearer
