@@ -58,7 +58,9 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 	pod.Status.StartTime = new(metav1.NewTime(epoch))
 	ready := v1.PodCondition{Type: v1.PodReady, Status: v1.ConditionFalse, LastTransitionTime: metav1.NewTime(epoch)}
 	status := v1.ContainerStatus{Name: "c", ContainerID: name + "-run"}
-	exit := &v1.ContainerStateTerminated{ExitCode: 1, StartedAt: metav1.NewTime(now)}
+	exit := &v1.ContainerStateTerminated{ExitCode: 1, StartedAt: metav1.NewTime(now), FinishedAt: metav1.NewTime(now)}
+	earlier := metav1.NewTime(epoch.Add(-time.Minute))
+	earlierExit := &v1.ContainerStateTerminated{ExitCode: 143, StartedAt: earlier, FinishedAt: earlier}
 	switch state {
 	case "ready":
 		ready.Status = v1.ConditionTrue
@@ -72,6 +74,12 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 	case "lost":
 		exit.Reason = "Unknown"
 		status.State.Terminated = exit
+	case "stopped":
+		status.State.Terminated = earlierExit
+	case "ready after an earlier exit":
+		pod = podIn("ready after a crash", name, now)
+		pod.Status.ContainerStatuses[0].LastTerminationState.Terminated = earlierExit
+		return pod
 	case "ready after a reboot":
 		exit.Reason = "Unknown"
 		fallthrough

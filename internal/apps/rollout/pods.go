@@ -113,11 +113,11 @@ func mayFailProbe(pod *v1.Pod, s *v1.ContainerStatus) bool {
 	})
 }
 
-// hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed.
-func hasRestartedAfterCrash(pod *v1.Pod) bool {
+// hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed since a time.
+func hasRestartedAfterCrash(pod *v1.Pod, since time.Time) bool {
 	for _, status := range containerStatuses(pod) {
 		exit := status.LastTerminationState.Terminated
-		if exit != nil && !diagnosis.WasLost(exit) {
+		if exit != nil && !diagnosis.WasLost(exit) && !exit.FinishedAt.Time.Before(since) {
 			return true
 		}
 	}

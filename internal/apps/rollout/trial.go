@@ -35,6 +35,8 @@ type Trial struct {
 	Seamless bool `json:"seamless,omitempty"`
 	// Healthy is set while all workloads are ready, and no new container has crashed.
 	Healthy bool `json:"healthy,omitempty"`
+	// Crashed is set while a new container has crashed.
+	Crashed bool `json:"crashed,omitempty"`
 	// Failure is set from the verdict Failed until the workloads have recovered.
 	Failure *Failure `json:"failure,omitempty"`
 
@@ -48,6 +50,8 @@ type Trial struct {
 	// firstObserved is when this process first observed the trial, and wasHealthy is what Healthy was then.
 	firstObserved time.Time
 	wasHealthy    bool
+	// crashesSince is the time from which the end of a container's run counts as a crash.
+	crashesSince time.Time
 }
 
 // A Member is a workload that an edit concerns.
@@ -119,6 +123,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 	if previous != nil {
 		// A rollback undoes both edits, so whatever the first did to data still counts.
 		t.Ran = previous.Ran
+		t.Crashed = previous.Crashed
 		for _, m := range previous.Members {
 			t.Members = append(t.Members, new(*m))
 		}

@@ -83,6 +83,9 @@ func (t *Trial) Interval() time.Duration {
 
 // observe advances the clocks and returns the verdict.
 func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
+	if t.firstObserved.IsZero() {
+		t.startObserving(s.now)
+	}
 	t.noteStarts(s)
 
 	var failure, inherited *Failure
@@ -107,7 +110,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		crashed = crashed || !m.clocks.crashedSince.IsZero()
 		for _, pod := range w.current {
 			restarts += restartsOf(pod)
-			crashed = crashed || (hasRestartedAfterCrash(pod) && !slices.Contains(m.Pods, pod.UID))
+			crashed = crashed || (hasRestartedAfterCrash(pod, t.crashesSince) && !slices.Contains(m.Pods, pod.UID))
 		}
 	}
 	failure = cmp.Or(t.observeRejection(s, p, ready), failure)
@@ -173,36 +176,48 @@ func (t *Trial) observeRejection(s *Snapshot, p Progress, ready bool) *Failure {
 	return nil
 }
 
-// noteHealth updates Healthy. After a restart of the node, pods have some time to become ready again.
-func (t *Trial) noteHealth(now time.Time, ready, crashed bool) {
-	if t.firstObserved.IsZero() {
-		t.firstObserved = now
-		t.wasHealthy = t.Healthy
+// startObserving precedes this process's first observation. A container that has ended without being seen to
+// crash was probably stopped with the node, as by a reboot. If it does crash, its next run shows that.
+func (t *Trial) startObserving(now time.Time) {
+	t.firstObserved = now
+	t.wasHealthy = t.Healthy
+	if t.Crashed {
+		return
 	}
+
+	t.crashesSince = now.Truncate(time.Second) // the precision of the API
+	for _, m := range t.Members {
+		m.clocks.lastPause = now
+	}
+}
+
+// noteHealth updates Healthy and Crashed. After a restart of the node, pods have some time to become ready again.
+func (t *Trial) noteHealth(now time.Time, ready, crashed bool) {
 	returning := t.wasHealthy && now.Sub(t.firstObserved) < settleTime
 	t.Healthy = (ready || returning) && !crashed
+	t.Crashed = crashed
 }
 
 // awaitsSibling reports whether a workload may be crashing only because another workload of the edit is
 // still starting. That workload has a deadline of its own.
 func (t *Trial) awaitsSibling(m *Member, w *workload, s *Snapshot) bool {
-	return !m.isReady(w) && w.hasCrashed() && !s.symptomOf(w).cannotStart() && t.hasStartingPod(s)
+	return !m.isReady(w) && w.hasCrashed(t.crashesSince) && !s.symptomOf(w).cannotStart() && t.hasStartingPod(s)
 }
 
 // hasStartingPod reports whether a workload is not ready, although nothing of it has failed.
 func (t *Trial) hasStartingPod(s *Snapshot) bool {
 	for m, w := range t.servers(s) {
 		isStarting := m.refusal != nil || slices.ContainsFunc(w.current, isUnready)
-		if !m.isReady(w) && isStarting && !w.hasCrashed() && s.symptomOf(w).state == starting {
+		if !m.isReady(w) && isStarting && !w.hasCrashed(t.crashesSince) && s.symptomOf(w).state == starting {
 			return true
 		}
 	}
 	return false
 }
 
-// hasCrashed reports whether a container of the present template has crashed.
-func (w *workload) hasCrashed() bool {
-	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod) || diagnose(pod).state == crashed })
+// hasCrashed reports whether a container of the present template is down after a crash, or has crashed since a time.
+func (w *workload) hasCrashed(since time.Time) bool {
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod, since) || diagnose(pod).state == crashed })
 }
 
 // isReady reports whether a workload has as many ready pods as before the edit, and at least one. If an

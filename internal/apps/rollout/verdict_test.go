@@ -155,6 +155,10 @@ func TestHealthyAfterReboot(t *testing.T) {
 		"does not come back":  {"ready", []phase{{"slow", 2 * settleTime, ""}}, false},
 		"crashes":             {"ready", []phase{{"crashing", moment, ""}}, false},
 		"ready after a crash": {"ready", []phase{{"ready after a crash", moment, ""}}, false},
+
+		"stopped in order":     {"ready", []phase{{"stopped", moment, ""}, {"ready after an earlier exit", moment, ""}}, true},
+		"stopped at its start": {"slow", []phase{{"ready after an earlier exit", moment, ""}}, true},
+		"crashed before that":  {"ready after a crash", []phase{{"ready after an earlier exit", moment, ""}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
