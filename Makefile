@@ -142,7 +142,7 @@ needs-lifetime    := build $(RELEASES)
 needs-guest       := build images $(NFPM)
 needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
 
-test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over two hours on two cores (root; LAYERS=, RESUME=1)
+test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over three hours on two cores (root; LAYERS=, RESUME=1)
 	@./test/runner/run $(LAYERS)
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
