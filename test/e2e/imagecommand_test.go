@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/registry"
@@ -111,12 +112,9 @@ func TestImagePrune(t *testing.T) {
 func TestImageOfARolledBackEdit(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)
-	requested := make(chan struct{}, 1)
+	var requested atomic.Bool
 	silent := w.host.newServer(t, "127.0.0.1:5000", http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
-		select {
-		case requested <- struct{}{}:
-		default:
-		}
+		requested.Store(true)
 		<-req.Context().Done()
 	}))
 	silent.Start()
@@ -137,7 +135,7 @@ func TestImageOfARolledBackEdit(t *testing.T) {
 
 	n.write("web.yaml", demoWorkload("Deployment", "web", "", newer, "serve", "", ""))
 	n.eventually("the pull begins", func() error {
-		if len(requested) == 0 {
+		if !requested.Load() {
 			return errors.New("the registry has had no request")
 		}
 		return nil

@@ -35,7 +35,8 @@ type Trial struct {
 	Seamless bool `json:"seamless,omitempty"`
 	// Healthy is set while all workloads are ready, and no new container has crashed.
 	Healthy bool `json:"healthy,omitempty"`
-	// Crashed is set while a new container has crashed.
+	// Crashed is set if a new container was seen to crash. By it, the next agent tells a crash from a stop of the
+	// node: a container's status looks the same after both.
 	Crashed bool `json:"crashed,omitempty"`
 	// Failure is set from the verdict Failed until the workloads have recovered.
 	Failure *Failure `json:"failure,omitempty"`
