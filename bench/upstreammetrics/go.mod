@@ -1,7 +1,7 @@
 // The upstream metrics server with its own pins, for `bench/run metrics` alone.
 module github.com/holdfast-dev/holdfast/bench/upstreammetrics
 
-go 1.26.4
+go 1.26.8
 
 tool sigs.k8s.io/metrics-server/cmd/metrics-server
 

@@ -10,15 +10,3 @@ GO-2025-3547:
   reason: >-
     CVE-2024-7598 lets the pods of a namespace that is being deleted outlive its NetworkPolicies. The namespace
     controller of Kubernetes 1.37, which the embedded API runs, deletes other objects only when no pod is left.
-
-# Remove these when go.mod has etcd 3.7.1.
-GO-2026-6107:
-  fixedIn: v3.7.1
-  reason: >-
-    CVE-2026-73500 needs a TLS listener of etcd. The embedded etcd listens only on a Unix socket, without TLS,
-    and has no peers.
-GO-2026-6114:
-  fixedIn: v3.7.1
-  reason: >-
-    CVE-2026-73499 lets a user of etcd watch keys that etcd's roles deny. The embedded etcd has no users or roles,
-    and its clients may read every key.

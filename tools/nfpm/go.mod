@@ -1,6 +1,6 @@
 module github.com/holdfast-dev/holdfast/tools/nfpm
 
-go 1.26.4
+go 1.26.8
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

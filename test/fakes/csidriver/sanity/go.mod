@@ -1,6 +1,6 @@
 module github.com/holdfast-dev/holdfast/test/fakes/csidriver/sanity
 
-go 1.26.0
+go 1.26.8
 
 tool github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
 
