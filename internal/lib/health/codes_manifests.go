@@ -26,4 +26,6 @@ const (
 	RolledBack Code = "RolledBack"
 	// RolloutFailed means that an edit does not work and is not rolled back, usually because it may have changed data.
 	RolloutFailed Code = "RolloutFailed"
+	// SecretFileReadable means that every user of the host can read a file that contains a Secret in plain text.
+	SecretFileReadable Code = "SecretFileReadable"
 )

@@ -122,6 +122,7 @@ var knownCodes = []Code{
 	RuntimeDown,
 	ScheduleMissed,
 	ScrapeFailing,
+	SecretFileReadable,
 	SecretModified,
 	ServicePortInUse,
 	ServiceRangeOverlaps,
