@@ -66,9 +66,9 @@ type Request struct {
 // IsService reports whether the owner is a Service.
 func (r Request) IsService() bool { return r.Owner.Kind == "Service" }
 
-// IsAllied reports whether two requests lead to the same pods: they have one owner, or one of them is of a
+// HasSameBackends reports whether two requests lead to the same pods: they have one owner, or one of them is of a
 // Service that selects the pods of the other.
-func (r Request) IsAllied(other Request) bool {
+func (r Request) HasSameBackends(other Request) bool {
 	return r.Owner == other.Owner || r.selects(other) || other.selects(r)
 }
 
@@ -81,7 +81,7 @@ func (r Request) selects(pods Request) bool {
 func (r Request) Displaces(holder Request) bool {
 	// A Service on all addresses leaves out a single address that is taken.
 	canShare := r.IsService() && r.IsWildcard() && !holder.IsWildcard()
-	return r.Overlaps(holder.Port) && !r.IsAllied(holder) && !canShare
+	return r.Overlaps(holder.Port) && !r.HasSameBackends(holder) && !canShare
 }
 
 // OfPod returns the requests of a pod, or of the pod template of owner.

@@ -52,9 +52,9 @@ type Registry struct {
 
 	mu    sync.Mutex // guards the fields below
 	holds []Hold     // replaced, never modified
-	// sightings last until their requests are granted. The proxy sees the Service of a held edit only once the
+	// observations last until their requests are granted. The proxy sees the Service of a held edit only once the
 	// process has gone, and the Service must still borrow the port.
-	sightings []sighting
+	observations []observation
 	// reservations is nil until Reserve has been called.
 	reservations *[]hostport.Reservation
 	subscribers  []notify.Signal
@@ -119,10 +119,10 @@ func (r *Registry) Update(decide func([]Hold) []Hold) {
 	defer r.mu.Unlock()
 	holds := decide(slices.Clone(r.holds))
 	for i, h := range holds {
-		isAfterProcess := slices.ContainsFunc(r.sightings, func(s sighting) bool { return h.Concerns(s.Request) })
+		isAfterProcess := slices.ContainsFunc(r.observations, func(s observation) bool { return h.Concerns(s.Request) })
 		holds[i].Borrowed = h.Borrowed || (isAfterProcess && h.IsService())
 	}
-	r.sightings = slices.DeleteFunc(r.sightings, func(s sighting) bool {
+	r.observations = slices.DeleteFunc(r.observations, func(s observation) bool {
 		return slices.ContainsFunc(holds, func(h Hold) bool { return h.Concerns(s.Request) })
 	})
 	r.setLocked(holds)
@@ -174,8 +174,8 @@ func (r *Registry) Conflicts(ctx context.Context, requests []hostport.Request) (
 	return slices.Concat(conflicts(holds, requests), listeners, r.noteListeners(requests, listeners)), nil
 }
 
-// A sighting is the last time that an edit met a process on its port.
-type sighting struct {
+// An observation is the last time that an edit met a process on its port.
+type observation struct {
 	hostport.Conflict
 	at time.Time
 }
@@ -190,15 +190,15 @@ func (r *Registry) noteListeners(requests []hostport.Request, listeners []hostpo
 			continue
 		}
 		own := Hold{Request: request}
-		last := slices.IndexFunc(r.sightings, func(s sighting) bool { return own.Concerns(s.Request) })
+		last := slices.IndexFunc(r.observations, func(s observation) bool { return own.Concerns(s.Request) })
 		now := slices.IndexFunc(listeners, func(c hostport.Conflict) bool { return own.Concerns(c.Request) })
 		switch {
 		case now >= 0 && last >= 0:
-			r.sightings[last] = sighting{listeners[now], time.Now()}
+			r.observations[last] = observation{listeners[now], time.Now()}
 		case now >= 0:
-			r.sightings = append(r.sightings, sighting{listeners[now], time.Now()})
-		case last >= 0 && time.Since(r.sightings[last].at) < restartTime:
-			conflict := r.sightings[last].Conflict
+			r.observations = append(r.observations, observation{listeners[now], time.Now()})
+		case last >= 0 && time.Since(r.observations[last].at) < restartTime:
+			conflict := r.observations[last].Conflict
 			conflict.Closed = true
 			recent = append(recent, conflict)
 		}

@@ -210,11 +210,11 @@ func TestServiceOfAHeldEditBorrowsThePort(t *testing.T) {
 	}
 
 	testkit.Must(t, listener.Close())
-	r.sightings[0].at = time.Now().Add(time.Hour)
+	r.observations[0].at = time.Now().Add(time.Hour)
 	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 1 || !found[0].Closed {
 		t.Errorf("during a restart: got %v, %v, want a conflict with a closed port", found, err)
 	}
-	r.sightings[0].at = time.Now().Add(-restartTime)
+	r.observations[0].at = time.Now().Add(-restartTime)
 	if found, err := r.Conflicts(t.Context(), []hostport.Request{request}); len(found) != 0 {
 		t.Errorf("later: got %v, %v, want no conflict", found, err)
 	}

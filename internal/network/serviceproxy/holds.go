@@ -82,7 +82,7 @@ func (c candidate) rivals(all []candidate, holds []portregistry.Hold) (occupants
 		return nil, false
 	}
 	for i, h := range holds {
-		if !h.Overlaps(c.hold.Port) || h.IsAllied(c.hold.Request) {
+		if !h.Overlaps(c.hold.Port) || h.HasSameBackends(c.hold.Request) {
 			continue
 		}
 		isAwaited := h.Application != "" && !slices.ContainsFunc(all, func(o candidate) bool { return o.rank == i })

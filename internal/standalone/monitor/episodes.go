@@ -41,13 +41,13 @@ type episode struct {
 	Returned time.Time `json:"returned,omitzero"`
 
 	firstSeen time.Time // the start of the span that confirms the problem; zero for an episode of the last process
-	reported  time.Time // the Since that the problem's component gave at the last sighting
+	reported  time.Time // the Since that the problem's component gave at the last observation
 }
 
 // began returns when the latest occurrence of the problem began.
 func (e *episode) began() time.Time { return cmp.Or(e.Returned, e.Since) }
 
-// see records a sighting, and reports whether the episode must be saved. A new message alone is no reason
+// see records an observation, and reports whether the episode must be saved. A new message alone is no reason
 // for that, because the numbers in messages change too often.
 func (e *episode) see(p health.Problem, now time.Time) (changed bool) {
 	changed = p.IsError() && !e.IsError()
@@ -76,7 +76,7 @@ func (e *episode) see(p health.Problem, now time.Time) (changed bool) {
 	return changed
 }
 
-// confirms reports whether a sighting calls for an alert.
+// confirms reports whether an observation calls for an alert.
 func (e *episode) confirms(p health.Problem, now time.Time) bool {
 	if p.Code == health.StatusIncomplete {
 		// An evaluation that fails now and then, as on a busy host, hides nothing. Failures in a row are an error.

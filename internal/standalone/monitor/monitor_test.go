@@ -381,7 +381,7 @@ func TestSinceAndConfirmation(t *testing.T) {
 	for name, tc := range map[string]struct{ file, reported, since, confirmed string }{
 		"a crash loop":                  {"", "0113", "0000", "nyyy"},
 		"a return":                      {"", "00.334", "00.333", "ny.yyy"},
-		"two single sightings":          {"", "0......7", "0......7", "n......n"},
+		"two single observations":       {"", "0......7", "0......7", "n......n"},
 		"another edit fails later":      {"a.yaml", "00..444", "00..444", "ny..yyy"},
 		"another edit fails in between": {"a.yaml", "0022", "0022", "nyyy"},
 		"the message keeps changing":    {"a.yaml", "012", "012", "nyy"},

@@ -37,7 +37,7 @@ type scanner struct {
 	cache      map[string]cached                          // by path relative to the directory
 	// unterminated tracks the files without a final newline. The key is the path relative to the
 	// directory, or the absolute path for the input of a build.
-	unterminated map[string]sighting
+	unterminated map[string]observation
 
 	kustomize      BuildFunc         // may be nil
 	buildCache     map[string]*build // by directory
@@ -49,7 +49,7 @@ func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
 		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
-		cache: map[string]cached{}, unterminated: map[string]sighting{},
+		cache: map[string]cached{}, unterminated: map[string]observation{},
 	}
 }
 
@@ -128,7 +128,7 @@ func (s *scanner) traverse() scanResult {
 	}
 	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
-	maps.DeleteFunc(s.unterminated, func(name string, _ sighting) bool { return !r.has(name) })
+	maps.DeleteFunc(s.unterminated, func(name string, _ observation) bool { return !r.has(name) })
 	return r
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
-// A sighting records when a version of a file without a final newline was first seen.
-type sighting struct {
+// An observation records when a version of a file without a final newline was first seen.
+type observation struct {
 	version fingerprint
 	since   time.Time
 }
@@ -29,7 +29,7 @@ func (s *scanner) unfinished(name string, version fingerprint, modified time.Tim
 	}
 	seen, ok := s.unterminated[name]
 	if !ok || seen.version != version {
-		seen = sighting{version: version, since: time.Now()}
+		seen = observation{version: version, since: time.Now()}
 		// An old file is not being written.
 		if age := time.Since(modified); age > s.settle {
 			seen.since = seen.since.Add(-s.settle)
