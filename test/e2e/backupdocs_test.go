@@ -31,8 +31,13 @@ func (n *node) mustShell(script string) string {
 	return out
 }
 
-// plannedMove is the section of docs/recover/restore.md that TestPlannedMove runs.
-const plannedMove = "A planned move to a new host"
+// Sections of docs/recover/restore.md with commands that need scheduled backups.
+const (
+	// newHostRecipe has four blocks: the old host's stop, a restore from the repository, a restore from a file, and the start.
+	newHostRecipe = "A move or a lost host"
+	// oneFileRecipe is run by TestDataRecipes.
+	oneFileRecipe = "One file"
+)
 
 var restorePageBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```")
 
@@ -58,7 +63,7 @@ func TestBackupPage(t *testing.T) {
 
 	before := map[string]func(){
 		"One claim": func() { writeFile(t, file("notes"), "a mistake") },
-		"Disaster recovery": func() {
+		newHostRecipe: func() {
 			n.holdfast("uninstall", "--yes")
 			if err := errors.Join(os.RemoveAll(n.root), os.Mkdir(n.root, 0o755)); err != nil {
 				t.Fatal(err)
@@ -70,14 +75,18 @@ func TestBackupPage(t *testing.T) {
 	text := read(t, "../../docs/backup/files.md") + read(t, "../../docs/recover/restore.md")
 	for section := range strings.SplitSeq(text, "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
-		if title == plannedMove {
+		if title == oneFileRecipe {
 			continue
 		}
 		if prepare := before[title]; prepare != nil {
 			prepare()
 		}
+		blocks := restorePageBlock.FindAllStringSubmatch(section, -1)
+		if title == newHostRecipe {
+			blocks = blocks[2:] // TestPlannedMove runs the first two.
+		}
 		script := "export XDG_CACHE_HOME=/mnt/usb/cache\n"
-		for _, block := range restorePageBlock.FindAllStringSubmatch(section, -1) {
+		for _, block := range blocks {
 			script += block[1]
 			scripts++
 		}
@@ -93,15 +102,15 @@ func TestBackupPage(t *testing.T) {
 	n.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout="+waitTimeout.String())
 }
 
-// TestPlannedMove runs the first block of its section on one host, and the second on another.
+// TestPlannedMove stops a node on one host, and restores it from the repository on another.
 func TestPlannedMove(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
-	_, section, _ := strings.Cut(read(t, "../../docs/recover/restore.md"), "\n## "+plannedMove+"\n")
+	_, section, _ := strings.Cut(read(t, "../../docs/recover/restore.md"), "\n## "+newHostRecipe+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := restorePageBlock.FindAllStringSubmatch(section, -1)
-	if len(blocks) != 2 {
-		t.Fatalf("found %d blocks of commands, want 2", len(blocks))
+	if len(blocks) != 4 {
+		t.Fatalf("found %d blocks of commands, want 4", len(blocks))
 	}
 
 	repo := newRepository(t)
@@ -138,7 +147,7 @@ func TestPlannedMove(t *testing.T) {
 	writeFile(t, credentials, "RESTIC_PACK_SIZE=16\n")
 	paths := strings.NewReplacer("s3:https://s3.example.com/edge-1", repo.dir, "/etc/holdfast/backup-password", password,
 		"/etc/holdfast/backup.env", credentials, "/var/lib/holdfast", moved.root)
-	out := moved.mustShell(paths.Replace(blocks[1][1]))
+	out := moved.mustShell(paths.Replace(blocks[1][1] + blocks[3][1]))
 	in := moved.openInstance()
 	moved.instances[in.ID] = in
 

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// TestDataRecipes follows docs/change/data.md. Both tags of PostgreSQL are the host's version.
+// TestDataRecipes follows docs/change/data.md, and the recipe for one file in docs/recover/restore.md.
+// Both tags of PostgreSQL are the host's version.
 func TestDataRecipes(t *testing.T) {
 	t.Parallel()
 	const page = "change/data.md"
@@ -41,7 +42,7 @@ func TestDataRecipes(t *testing.T) {
 
 	const rules = "/var/lib/postgresql/data/pg_hba.conf"
 	r.kubectl("exec", "deployment/db", "--", "sh", "-c", "echo damaged >"+rules)
-	oneFile := strings.Join(r.section(page, "Getting one file back"), "\n")
+	oneFile := strings.Join(r.section("recover/restore.md", oneFileRecipe), "\n")
 	r.wantOutput(r.mustShell(oneFile), "in snapshot")
 	r.fails("set +e\n"+strings.Replace(oneFile, "db/pg_hba.conf", "db/mistyped", 1), "not found")
 	r.wantOutput(r.kubectl("exec", "deployment/db", "--", "cat", rules), "trust")
@@ -73,8 +74,8 @@ func TestDataRecipes(t *testing.T) {
 	r.wantOutput(r.holdfast("restart", "db"), "is being deleted", "holdfast disks undelete")
 }
 
-// TestRemovalRecipe runs the commands of docs/change/pruning.md as scripts, so "disks undelete" and "disks wipe" may
-// start before the provisioner has noticed that the claim is gone.
+// TestRemovalRecipe runs the commands for a removal in docs/change/applications.md as scripts, so "disks undelete" and
+// "disks wipe" may start before the provisioner has noticed that the claim is gone.
 func TestRemovalRecipe(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
@@ -82,7 +83,7 @@ func TestRemovalRecipe(t *testing.T) {
 	findData := "find " + r.root + " -name note"
 	r.wantOutput(r.mustShell(findData+" -print -quit"), "/note")
 
-	script := strings.Join(r.blocks("change/pruning.md"), "\n")
+	script := strings.Join(r.section("change/applications.md", "Removing an application"), "\n")
 	r.mustShell(strings.NewReplacer("sudo ", "", "disks wipe", "disks wipe --yes").Replace(script))
 	r.eventually("the data is erased", func() error {
 		left, err := r.shell(findData)
