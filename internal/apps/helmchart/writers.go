@@ -110,13 +110,9 @@ func (c *Controller) Replaces(ctx context.Context, release types.NamespacedName,
 	}
 
 	for i, r := range slices.Backward(h) {
-		stored, err := op.contentOf(ctx, r)
+		keys, err := op.keysOf(ctx, r)
 		if err != nil {
 			return false, err
-		}
-		keys, err := stored.keys(release.Namespace)
-		if err != nil {
-			return false, fmt.Errorf("decode release %s: %w", release, err)
 		}
 		hasAdded := slices.Contains(keys, added)
 		if i == len(h)-1 && !hasAdded {
@@ -147,4 +143,41 @@ func (c *Controller) Upcoming(ctx context.Context, release types.NamespacedName,
 		return nil, fmt.Errorf("decode %s of release %s: %w", key, release, err)
 	}
 	return d.Object, nil
+}
+
+// HasBoth reports whether two objects are together in the newest revision of a release, or in its deployed revision.
+// The two revisions differ during an upgrade or a rollback. HasBoth is safe for concurrent use.
+func (c *Controller) HasBoth(ctx context.Context, release types.NamespacedName, a, b manifest.Key) (bool, error) {
+	op := &operation{Controller: c, release: release}
+	h, err := op.reread(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	for _, r := range slices.Backward(h) {
+		if r.number != h.last().number && r.status != statusDeployed {
+			continue
+		}
+		keys, err := op.keysOf(ctx, r)
+		if err != nil {
+			return false, err
+		}
+		if slices.Contains(keys, a) && slices.Contains(keys, b) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// keysOf returns the keys of the objects of a revision.
+func (o *operation) keysOf(ctx context.Context, r revision) ([]manifest.Key, error) {
+	stored, err := o.contentOf(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := stored.keys(o.release.Namespace)
+	if err != nil {
+		return nil, fmt.Errorf("decode release %s: %w", o.release, err)
+	}
+	return keys, nil
 }

@@ -7,7 +7,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -42,6 +41,13 @@ func TestSecondPod(t *testing.T) {
 		"a copy of one that shares":   {files: []string{database("db", sharing), database("copy")}, second: "copy-1", want: starts},
 		"a worker":                    {files: []string{database("db"), database("copy", asWorker)}, second: "copy-1", want: starts},
 		"a copy on another claim":     {files: []string{database("db"), database("copy", onAlias)}, second: "copy-1", want: starts},
+		"two workloads of a chart":    {chart: []string{database("db"), database("copy")}, second: "copy-1", want: starts},
+		"a copy of a chart's server":  {chart: []string{database("db")}, files: []string{database("copy")}, second: "copy-1", want: isCopy},
+		"the same if the chart shares": {
+			chart: []string{database("db")}, chartShares: true, files: []string{database("copy")}, second: "copy-1", want: starts,
+		},
+		"a copy with Helm's annotations":  {chart: []string{database("db")}, objects: []string{database("copy", exported)}, second: "copy-1", want: isCopy},
+		"two files exported from a chart": {files: []string{database("db", exported), database("copy", exported)}, second: "copy-1", want: isCopy},
 		"two claims on one directory": {
 			files: []string{database("db"), database("copy", onAlias)}, objects: []string{volumeOf("data"), volumeOf("alias")}, second: "copy-1", want: isCopy,
 		},
@@ -58,7 +64,7 @@ func TestSecondPod(t *testing.T) {
 				n.install(text)
 			}
 			if tc.chartShares {
-				n.declared.Releases[shop][poddata.SharingAnnotation] = "true"
+				n.shareChart()
 			}
 			n.run("db-0")
 			n.want(n.pod(tc.second), tc.want)
@@ -66,7 +72,7 @@ func TestSecondPod(t *testing.T) {
 	}
 }
 
-func TestEarlierWorkloadKeepsItsPlace(t *testing.T) {
+func TestOriginalKeepsItsReservation(t *testing.T) {
 	n := newNode(t)
 	n.write(database("copy", asWorker)) // it is older, and has had the data for another program
 	worker := n.run("copy-0")
@@ -98,7 +104,18 @@ func TestEarlierWorkloadKeepsItsPlace(t *testing.T) {
 	n.want(back, starts)
 }
 
-func TestDeletedWorkloadHasNoPlace(t *testing.T) {
+func TestWorkloadsOfAChartRestartIndependently(t *testing.T) {
+	n := newNode(t)
+	n.install(database("api"))
+	n.install(database("worker"))
+	n.end(n.run("api-0"))
+	worker := n.run("worker-0") // despite the reservation of api
+
+	worker.Terminating = true
+	n.run("api-1")
+}
+
+func TestDeletedWorkloadHasNoReservation(t *testing.T) {
 	n := newNode(t)
 	d := n.create(database("db"))
 	old := n.run("db-0")
@@ -120,11 +137,20 @@ func TestRemovedCopyDoesNotStart(t *testing.T) {
 	n.want(second, isCopy)
 }
 
-func TestFirstReplicaKeepsItsPlace(t *testing.T) {
+func TestFirstReplicaHasPrecedence(t *testing.T) {
 	n := newNode(t)
 	n.write(database("db", asStatefulSet, twice))
 	n.want(n.pod("db-1"), isReplica)
 	n.run("db-0")
+}
+
+func TestScaledDownSetDoesNotDeadlock(t *testing.T) {
+	n := newNode(t)
+	n.write(database("db", asStatefulSet, twice, onNFS))
+	second := n.run("db-1")
+	n.write(database("db", asStatefulSet, onNFS))
+	n.want(n.pod("db-0"), waits)
+	n.wantEvicted(second, true)
 }
 
 // TestPredecessor changes the workload "old", whose pod runs, and then checks a pod of another program on its data.
@@ -207,33 +233,78 @@ func TestOutdatedPodStaysAway(t *testing.T) {
 	}
 }
 
+// TestRollout edits a workload in a file, and in a chart. The two must behave alike.
 func TestRollout(t *testing.T) {
+	exportedStrategy := withSpec("strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 25%, maxUnavailable: 25%}}")
+	perPod := []string{"mountPath: /v", "mountPath: /v, subPathExpr: $(NAME)"}
 	for name, tc := range map[string]struct {
 		variants [][]string
 		// want is the outcome for each new pod in turn.
 		want    []outcome
 		evicted bool
 	}{
-		"the owner's rolling update":  {[][]string{rolling}, []outcome{starts}, false},
-		"the same with two replicas":  {[][]string{rolling, twice}, []outcome{starts, isReplica}, true},
-		"two replicas":                {[][]string{twice}, []outcome{waits}, true},
-		"two replicas that share":     {[][]string{twice, sharing}, []outcome{starts, starts}, false},
-		"one replica on NFS":          {[][]string{onNFS}, []outcome{waits}, true},
+		"a rolling update":            {[][]string{rolling}, []outcome{waits}, true},
+		"an exported strategy":        {[][]string{exportedStrategy}, []outcome{waits}, true},
+		"a subPathExpr":               {[][]string{rolling, perPod}, []outcome{waits}, true},
+		"a template that shares":      {[][]string{rolling, podsShare}, []outcome{starts}, false},
+		"two replicas":                {[][]string{rolling, twice}, []outcome{waits}, true},
+		"two replicas that share":     {[][]string{twice, podsShare}, []outcome{starts, starts}, false},
+		"one replica on NFS":          {[][]string{rolling, onNFS}, []outcome{waits}, true},
 		"two replicas on NFS":         {[][]string{onNFS, twice}, []outcome{starts, starts}, false},
 		"a StatefulSet":               {[][]string{twice, asStatefulSet}, []outcome{isReplica}, true},
 		"a StatefulSet with OnDelete": {[][]string{twice, asStatefulSet, withSpec("updateStrategy: {type: OnDelete}")}, []outcome{isReplica}, false},
 	} {
+		for source, apply := range map[string]func(*node, string){"file": (*node).write, "chart": (*node).install} {
+			t.Run(name+" in a "+source, func(t *testing.T) {
+				n := newNode(t)
+				apply(n, database("db", tc.variants...))
+				old := n.run("db-0")
+				apply(n, database("db", append(tc.variants, inVersion2)...))
+				for i, want := range tc.want {
+					n.want(n.pod("db-"+string(rune('1'+i))), want)
+				}
+				n.wantEvicted(old, tc.evicted)
+			})
+		}
+	}
+}
+
+func TestSuccessorOverlaps(t *testing.T) {
+	for name, tc := range map[string]struct {
+		prepare func(n *node, version []string)
+		want    outcome
+	}{
+		"the workload shares":            {func(n *node, v []string) { n.write(database("db", rolling, sharing, v)) }, starts},
+		"the chart shares":               {func(n *node, v []string) { n.shareChart(); n.install(database("db", rolling, v)) }, waits},
+		"the chart's replicas share":     {func(n *node, v []string) { n.shareChart(); n.install(database("db", rolling, twice, v)) }, starts},
+		"the rule is off":                {func(n *node, v []string) { n.arbiter.cfg.Enforced = new(false); n.write(database("db", rolling, v)) }, starts},
+		"it was created through the API": {func(n *node, v []string) { n.create(database("db", rolling, v)) }, starts},
+	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
-			n.write(database("db", tc.variants...))
+			n.create(claim("data", "ReadWriteMany", ""))
+			tc.prepare(n, []string{"db:1", "db:0"})
 			old := n.run("db-0")
-			n.write(database("db", append(tc.variants, inVersion2)...))
-			for i, want := range tc.want {
-				n.want(n.pod("db-"+string(rune('1'+i))), want)
-			}
-			n.wantEvicted(old, tc.evicted)
+			tc.prepare(n, inVersion2)
+			n.want(n.pod("db-1"), tc.want)
+			n.wantEvicted(old, tc.want == waits)
 		})
 	}
+}
+
+// TestDuringAnOutage checks pods before the applications have been read.
+func TestDuringAnOutage(t *testing.T) {
+	n := newNode(t)
+	n.write(database("db"))
+	n.declared = nil
+	old := n.run("db-0")
+
+	next := n.pod("db-1")
+	if wait, err := n.arbiter.Check(t.Context(), succession.Candidate{Writer: *next, Others: []succession.Writer{*old}}); wait != nil || err == nil {
+		t.Errorf("next to a running pod: got %v and %v, want only an error", wait, err)
+	}
+	old.Terminating = true
+	n.want(next, waits)
 }
 
 func TestReplacedPodIsAwaitedWithoutTheRule(t *testing.T) {
@@ -274,11 +345,25 @@ func TestWarnings(t *testing.T) {
 		"replicas made through the API": {func(n *node) { n.create(database("db", twice)); n.run("db-0"); n.run("db-1") }, 1},
 		"a replica that waits":          {func(n *node) { n.write(database("db", twice)); n.run("db-0"); n.pod("db-1") }, 0},
 		"replicas that share":           {func(n *node) { n.write(database("db", twice, sharing)); n.run("db-0"); n.run("db-1") }, 0},
-		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)); n.run("db-0"); n.run("db-1") }, 0},
-		"the owner's rolling update":    {func(n *node) { n.write(database("db", rolling)) }, 1},
-		"a rolling update that shares":  {func(n *node) { n.write(database("db", rolling, sharing)) }, 0},
-		"a chart's rolling update":      {func(n *node) { n.install(database("db", rolling)) }, 0},
-		"the same without the rule":     {func(n *node) { n.install(database("db", rolling)); n.arbiter.cfg.Enforced = new(false) }, 1},
+		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)); n.run("db-0"); n.run("db-1") }, 1},
+		"replicas on ReadWriteMany": {func(n *node) {
+			n.create(claim("data", "ReadWriteMany", ""))
+			n.install(database("db", twice))
+			n.run("db-0")
+			n.run("db-1")
+		}, 1},
+		"replicas whose chart shares": {func(n *node) { n.shareChart(); n.install(database("db", twice, onNFS)); n.run("db-0"); n.run("db-1") }, 0},
+		"two workloads of a chart": {func(n *node) {
+			n.install(database("api"))
+			n.install(database("worker"))
+			n.run("api-0")
+			n.run("worker-0")
+		}, 0},
+		"a rolling update":             {func(n *node) { n.write(database("db", rolling)) }, 0},
+		"the same through the API":     {func(n *node) { n.create(database("db", rolling)) }, 1},
+		"a rolling update that shares": {func(n *node) { n.create(database("db", rolling, sharing)) }, 0},
+		"a chart's rolling update":     {func(n *node) { n.install(database("db", rolling)) }, 0},
+		"the same without the rule":    {func(n *node) { n.install(database("db", rolling)); n.arbiter.cfg.Enforced = new(false) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
@@ -300,6 +385,8 @@ func TestAdoption(t *testing.T) {
 		"replicas made through the API": {func(n *node) { n.create(database("db", twice)) }, true},
 		"replicas":                      {func(n *node) { n.write(database("db", twice)) }, false},
 		"replicas in a chart":           {func(n *node) { n.install(database("db", twice)) }, false},
+		"two workloads of a chart":      {func(n *node) { n.install(database("api")); n.install(database("worker")) }, true},
+		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)) }, true},
 		"scaled with kubectl":           {func(n *node) { n.write(database("db")); n.create(database("db", twice)) }, false},
 		"a stopped copy":                {func(n *node) { n.write(database("db")); n.write(database("copy")); n.stop("copy") }, false},
 	} {
@@ -314,7 +401,7 @@ func TestAdoption(t *testing.T) {
 			for _, w := range n.warnings() {
 				warns = warns || w.Field == "oneWriter"
 			}
-			if got := n.arbiter.enforces(); got != tc.want || warns == tc.want {
+			if got := n.arbiter.Enforces(); got != tc.want || warns == tc.want {
 				t.Errorf("got %t and a warning: %t, want %t", got, warns, tc.want)
 			}
 		})

@@ -1,22 +1,37 @@
-// Package writers is the rule of one writer, as the policy of the kubelet's gate; see package succession.
+// Package writers keeps two processes from writing the same files. It is the policy of the kubelet's gate, which
+// delays the start of pods; see package succession. There are two rules.
 //
-// Any pod waits for its predecessors: the pods with its data that are being removed, or whose workload no longer
-// writes that data. A server of an application also waits while another pod runs the same program on the same
-// data, unless the owner has declared sharing. A server is a Deployment, a StatefulSet, a DaemonSet, or a static pod
-// that always restarts.
+// The predecessor rule is for every pod. A pod waits for the pods with its data that are being removed, or whose
+// workload no longer writes that data.
 //
-// A workload that has started on some data has a place there. It keeps the place between two of its pods, and
-// while its application is stopped, until its files no longer write the data.
+// The one-writer rule is for the servers of applications, on a node with the setting oneWriter. A server is a
+// Deployment, a StatefulSet, a DaemonSet, or a static pod that always restarts. Its pod waits while another pod of
+// the same workload has its data, or a copy does. A copy is another workload that runs the same program.
 //
-// No rollout deadlocks. A controller may retain an old pod until the new pod is ready, so a pod that waits for an
-// outdated pod deletes it, and an outdated pod never starts before a present one. A workload that waits for
-// another has no place, so waits for places form no cycle.
+// Only the annotation holdfast.dev/shares-data declares that a program can share its files. An update strategy or
+// an access mode does not, because manifests inherit those from templates and exports. The exemptions are:
 //
-//	arbiter.go       the Arbiter, and whether a node applies the rule
-//	predecessor.go   the rule for all pods; server.go: the rule for servers
-//	workload.go      what the API and the active revisions say of a workload
-//	places.go        the places, and their file
-//	predict.go       the rule for workloads that do not run yet; warnings.go: for pods that it has not stopped
+//	                                        single replica   several   copy
+//	                                        and successor    replicas
+//	annotation on the workload or template  run              run       runs
+//	annotation on the HelmChart             wait             run       runs
+//	ReadWriteMany claim or network volume   wait             warning   waits
+//	both workloads are in one chart                                    runs
+//
+// A workload that has started on some data has a reservation of it. The reservation lasts between two of its pods,
+// and while its application is stopped, until its manifest no longer writes the data.
+//
+// No rollout deadlocks. A controller may keep an old pod until the new pod is ready, so the node deletes an outdated
+// pod that a newer pod waits for, and an outdated pod never starts before a current pod. A workload that waits for
+// another workload has no reservation, so the waits for reservations form no cycle.
+//
+//	arbiter.go        the Arbiter: it observes, decides, and applies the decision
+//	observe.go        reads the facts from the API and from the active revisions
+//	facts.go          the input of the decision; server.go: the pods that a workload asks for
+//	decide.go         both rules, as a pure function; waits.go: their messages
+//	reservations.go   the state file
+//	adoption.go       whether an upgraded node turns the one-writer rule on
+//	predict.go        the one-writer rule for manifests; warnings.go: for the pods that it has not stopped
 //
 // The package starts no goroutine.
 package writers

@@ -34,6 +34,8 @@ var (
 	onNFS         = []string{"persistentVolumeClaim: {claimName: data}", "nfs: {server: nas, path: /db}"}
 	sharing       = []string{"metadata: {", `metadata: {annotations: {holdfast.dev/shares-data: "true"}, `}
 	silenced      = []string{"metadata: {", "metadata: {annotations: {holdfast.dev/silence: RolloutSharesData}, "}
+	podsShare     = []string{"metadata: {labels", `metadata: {annotations: {holdfast.dev/shares-data: "true"}, labels`}
+	exported      = []string{"metadata: {", "metadata: {annotations: {meta.helm.sh/release-name: shop, meta.helm.sh/release-namespace: default}, "}
 	rolling       = withSpec("strategy: {type: RollingUpdate}")
 	twice         = withSpec("replicas: 2")
 	parked        = withSpec("replicas: 0")
@@ -84,6 +86,8 @@ type node struct {
 	// pruned are the names of the workloads that have left the files, and upcoming is what Helm is about to write.
 	pruned   []string
 	upcoming map[string]runtime.Object
+	// rendered are the names of the workloads in the release shop.
+	rendered []string
 }
 
 func newNode(t *testing.T) *node {
@@ -113,6 +117,10 @@ func (n *node) start(cfg Config) {
 func (n *node) Replaces(_ context.Context, _ types.NamespacedName, added, removed manifest.Key) (bool, error) {
 	obj, isChanged := n.upcoming[removed.Name]
 	return isChanged && obj == nil && added.Name != removed.Name, nil
+}
+
+func (n *node) HasBoth(_ context.Context, _ types.NamespacedName, a, b manifest.Key) (bool, error) {
+	return slices.Contains(n.rendered, a.Name) && slices.Contains(n.rendered, b.Name), nil
 }
 
 func (n *node) Upcoming(_ context.Context, _ types.NamespacedName, key manifest.Key) (runtime.Object, error) {
@@ -146,9 +154,12 @@ func (n *node) write(text string) {
 
 // install applies an object of the release shop, whose change is not finished.
 func (n *node) install(text string) {
-	const annotations = "metadata: {annotations: {meta.helm.sh/release-name: shop, meta.helm.sh/release-namespace: default}, "
-	n.create(strings.Replace(text, "metadata: {", annotations, 1))
+	d := n.create(strings.Replace(text, exported[0], exported[1], 1))
+	n.rendered = append(n.rendered, d.Key.Name)
 }
+
+// shareChart declares sharing on the HelmChart of the release shop.
+func (n *node) shareChart() { n.declared.Releases[shop][poddata.SharingAnnotation] = "true" }
 
 // stop deletes a Deployment and its pods, and leaves its file.
 func (n *node) stop(name string) {
@@ -188,6 +199,7 @@ func (n *node) pod(name string) *succession.Writer {
 		}
 		_ = n.client.Tracker().Add(set) // it may exist
 		pod.Spec = d.Spec.Template.Spec
+		pod.Annotations = d.Spec.Template.Annotations
 		pod.Labels = map[string]string{appsv1.DefaultDeploymentUniqueLabelKey: hash}
 		pod.OwnerReferences = ownedBy(set, "ReplicaSet")
 	}
@@ -241,7 +253,7 @@ func (n *node) want(pod *succession.Writer, want outcome) {
 		got = starts
 		pod.Started = true
 		n.arbiter.Started(n.Context(), *pod)
-	case wait.Lasting && wait.Hint == replicaHint:
+	case wait.Lasting && wait.Hint == hintReplicas:
 		got = isReplica
 	case wait.Lasting && strings.HasSuffix(wait.Hint, poddata.SharingRemedy):
 		got = isCopy

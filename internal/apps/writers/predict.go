@@ -2,9 +2,7 @@ package writers
 
 import (
 	"fmt"
-	"slices"
 
-	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
@@ -17,8 +15,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// Predict returns a warning for each workload among docs whose pods would wait, or whose rollout would give
-// its data a second writer. It needs neither a node nor images.
+// A Conflict is a workload whose pods would wait while those of another workload run.
+type Conflict struct {
+	Workload, Other workload.Key
+	Data            poddata.Location
+}
+
+// Cause says why the pods of the workload wait.
+func (c Conflict) Cause() string {
+	return fmt.Sprintf("%s uses %s with the same program, and %s", c.Other, c.Data, danger)
+}
+
+// Remedy says how to end the conflict.
+func (c Conflict) Remedy() string {
+	return fmt.Sprintf("give %s a volume of its own, or mount the volume with readOnly; if it replaces %s, remove %[2]s; or, %s",
+		c.Workload.Name, c.Other.Name, poddata.SharingRemedy)
+}
+
+// Conflicts returns the pairs of declared servers that the one-writer rule does not let run together. It lists each
+// pair in both directions. dirs may be nil.
+func Conflicts(declared *Declarations, dirs poddata.Directories) []Conflict {
+	p := prediction{dirs: dirs}
+	for _, key := range sortedKeys(declared.Workloads) {
+		if d := declared.Workloads[key]; !poddata.DeclaresSharing(declared.Releases[d.Release]) {
+			p.addServer(d.Object, d.Release)
+		}
+	}
+
+	var conflicts []Conflict
+	for _, s := range p.servers {
+		conflicts = append(conflicts, p.copies(s, p.servers)...)
+	}
+	return conflicts
+}
+
+// Predict returns a warning for each workload among docs whose pods would wait, or whose replicas would all write
+// the same data. It needs neither a node nor images. docs are the documents of files, and not those of charts.
 func Predict(docs []manifest.Document) []health.Problem {
 	p := prediction{dirs: poddata.Directories{}}
 	byKey := map[workload.Key]manifest.Document{}
@@ -29,48 +61,44 @@ func Predict(docs []manifest.Document) []health.Problem {
 	p.locateClaims()
 
 	var warnings []health.Problem
-	for _, c := range p.conflicts() {
-		d := byKey[c.key]
-		if c.first == c.key {
-			warnings = append(warnings, d.Warning(health.DataInUse, "spec.replicas",
-				fmt.Sprintf("only one replica would run, because all would write %s, and %s", c.data, danger), replicaHint))
-		} else {
-			warnings = append(warnings, d.Warning(health.DataInUse, "",
-				fmt.Sprintf("it and %s would run the same program on %s, so only one of them would start: %s", c.first, c.data, danger),
-				"give the newer of the two a volume of its own, or remove one; or, "+poddata.SharingRemedy))
-		}
-	}
-
-	for _, s := range p.servers {
+	for i, s := range p.servers {
 		d := byKey[s.key]
-		deployment, isDeployment := d.Object.(*appsv1.Deployment)
-		if !isDeployment || poddata.DefaultsToRecreate(d.Written) || p.maxReplicas[s.key] > 0 {
-			continue
-		}
-		if w := surgeWarning(deployment); w != nil {
-			warnings = append(warnings, d.Warning(w.Code, w.Field, w.Message, w.Hint))
+		copies := p.copies(s, p.servers[:i])
+		exclusive, multiWriter := p.dataOfReplicas(s)
+		switch {
+		case len(copies) > 0:
+			warnings = append(warnings, d.Warning(health.DataInUse, "",
+				fmt.Sprintf("it and %s would run the same program on %s, so only one of them would start: %s", copies[0].Other, copies[0].Data, danger),
+				"give the newer of the two a volume of its own, or remove one; or, "+poddata.SharingRemedy))
+		case len(exclusive) > 0:
+			warnings = append(warnings, d.Warning(health.DataInUse, "spec.replicas",
+				fmt.Sprintf("only one replica would run, because all would write %s, and %s", exclusive[0], danger), hintReplicas))
+		case len(multiWriter) > 0:
+			warnings = append(warnings, d.Warning(health.RolloutSharesData, "spec.replicas",
+				fmt.Sprintf("all replicas would write %s at the same time, and %s", multiWriter[0], danger), hintReplicas))
 		}
 	}
 	return warnings
 }
 
-// A prediction applies the rule for servers to objects instead of pods.
+// A prediction applies the one-writer rule to objects instead of pods.
 type prediction struct {
 	// servers are those that do not declare sharing. A workload may be there in several versions.
-	servers     []server
+	servers     []predictedServer
 	maxReplicas map[workload.Key]int32 // of autoscalers
 	claims      []*v1.PersistentVolumeClaim
 	volumes     []*v1.PersistentVolume
 	dirs        poddata.Directories
 }
 
-// A conflict is a workload that would wait for first, which is the workload itself if it has several replicas.
-type conflict struct {
-	key, first workload.Key
-	data       poddata.Location
+type predictedServer struct {
+	server
+	release types.NamespacedName
+	// allPrograms caches [server.programs], because each server is compared with all others.
+	allPrograms []poddata.Program
 }
 
-// add records an object, which may be nil or of any kind.
+// add records an object of any kind that no chart has rendered.
 func (p *prediction) add(obj runtime.Object) {
 	scales := func(namespace, kind, name string, replicas int32) {
 		if p.maxReplicas == nil {
@@ -88,18 +116,15 @@ func (p *prediction) add(obj runtime.Object) {
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		scales(obj.Namespace, obj.Spec.ScaleTargetRef.Kind, obj.Spec.ScaleTargetRef.Name, obj.Spec.MaxReplicas)
 	default:
-		if s := serverOf(obj); s.replicas > 0 && !declaresSharing(obj) {
-			p.servers = append(p.servers, s)
-		}
+		p.addServer(obj, types.NamespacedName{})
 	}
 }
 
-// declaresSharing reports whether a workload or its pod template declares sharing. obj may be nil.
-func declaresSharing(obj runtime.Object) bool {
-	if template, _ := workload.Template(obj); template != nil && poddata.DeclaresSharing(template.Annotations) {
-		return true
+// addServer records an object if it is a server to which the rule applies. obj may be nil.
+func (p *prediction) addServer(obj runtime.Object, release types.NamespacedName) {
+	if s := serverOf(obj); s.replicas > 0 && !declaresSharing(obj) {
+		p.servers = append(p.servers, predictedServer{server: s, release: release, allPrograms: s.programs()})
 	}
-	return obj != nil && poddata.DeclaresSharing(metaOf(obj).GetAnnotations())
 }
 
 // locateClaims finds the directories of the claims that name their volume, or that a volume names.
@@ -116,45 +141,46 @@ func (p *prediction) locateClaims() {
 	}
 }
 
-// conflicts returns at most one conflict for each server.
-func (p *prediction) conflicts() []conflict {
-	programs := make([][]poddata.Program, len(p.servers))
-	var conflicts []conflict
+// conflicts returns all reasons for which a pod would wait. A server whose replicas would wait for each other is in
+// conflict with itself.
+func (p *prediction) conflicts() []Conflict {
+	var conflicts []Conflict
 	for i, s := range p.servers {
-		programs[i] = s.programs()
-		if len(programs[i]) == 0 {
-			continue
-		}
-
-		found := p.amongReplicas(s)
-		for j, earlier := range p.servers[:i] {
-			if same := p.dirs.Duplicates(programs[i], programs[j]); len(same) > 0 && earlier.key != s.key {
-				found = &conflict{key: s.key, first: earlier.key, data: same[0].Data}
-				break
-			}
-		}
-		if found != nil {
-			conflicts = append(conflicts, *found)
+		conflicts = append(conflicts, p.copies(s, p.servers[:i])...)
+		if exclusive, _ := p.dataOfReplicas(s); len(exclusive) > 0 {
+			conflicts = append(conflicts, Conflict{Workload: s.key, Other: s.key, Data: exclusive[0]})
 		}
 	}
 	return conflicts
 }
 
-// amongReplicas returns the conflict between the replicas of a server, or nil.
-func (p *prediction) amongReplicas(s server) *conflict {
+// copies returns a conflict for each of the others that runs a program of s on the same data; see [facts.checkCopy].
+func (p *prediction) copies(s predictedServer, others []predictedServer) []Conflict {
+	var conflicts []Conflict
+	for _, other := range others {
+		sameChart := s.release.Name != "" && s.release == other.release
+		if other.key == s.key || sameChart {
+			continue
+		}
+		if same := p.dirs.Duplicates(s.allPrograms, other.allPrograms); len(same) > 0 {
+			conflicts = append(conflicts, Conflict{Workload: s.key, Other: other.key, Data: same[0].Data})
+		}
+	}
+	return conflicts
+}
+
+// dataOfReplicas returns the data that all replicas of a server would write, split by [isMultiWriter].
+func (p *prediction) dataOfReplicas(s predictedServer) (exclusive, multiWriter []poddata.Location) {
 	if max(s.replicas, p.maxReplicas[s.key]) < 2 {
-		return nil
+		return nil, nil
 	}
 	replica := func(i int32) []poddata.Program { return poddata.Programs(s.key.Namespace, s.spec(i)) }
-	for _, program := range p.dirs.Duplicates(replica(1), replica(0)) {
-		var claim *v1.PersistentVolumeClaim
-		name, _, _ := program.Data.Claim()
-		if i := slices.IndexFunc(p.claims, func(c *v1.PersistentVolumeClaim) bool { return c.Namespace == name.Namespace && c.Name == name.Name }); i >= 0 {
-			claim = p.claims[i]
-		}
-		if !isForReplicas(p.dirs.Resolve(program.Data), claim) {
-			return &conflict{key: s.key, first: s.key, data: program.Data}
+	for _, data := range dataOf(p.dirs.Duplicates(replica(1), replica(0))) {
+		if isMultiWriter(data, p.dirs, p.claims) {
+			multiWriter = append(multiWriter, data)
+		} else {
+			exclusive = append(exclusive, data)
 		}
 	}
-	return nil
+	return exclusive, multiWriter
 }

@@ -4,6 +4,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 func TestPredict(t *testing.T) {
@@ -19,16 +23,16 @@ func TestPredict(t *testing.T) {
 		"two replicas":                   {[]string{database("db", twice)}, "db DataInUse spec.replicas"},
 		"an autoscaler":                  {[]string{database("db"), autoscaler}, "db DataInUse spec.replicas"},
 		"replicas that share":            {[]string{database("db", twice, sharing)}, ""},
-		"replicas on ReadWriteMany":      {[]string{database("db", twice), claim("data", "ReadWriteMany", "")}, ""},
-		"replicas on NFS":                {[]string{database("db", twice, onNFS)}, ""},
+		"replicas on ReadWriteMany":      {[]string{database("db", twice), claim("data", "ReadWriteMany", "")}, "db RolloutSharesData spec.replicas"},
+		"the same with sharing":          {[]string{database("db", twice, podsShare), claim("data", "ReadWriteMany", "")}, ""},
+		"one replica on ReadWriteMany":   {[]string{database("db"), claim("data", "ReadWriteMany", "")}, ""},
+		"replicas on NFS":                {[]string{database("db", twice, onNFS)}, "db RolloutSharesData spec.replicas"},
 		"replicas with their own claims": {[]string{database("db", twice, asStatefulSet, ownClaims)}, ""},
 		"a copy":                         {[]string{database("db"), database("copy", inVersion2)}, "copy DataInUse "},
 		"a parked copy":                  {[]string{database("db"), database("copy", parked)}, ""},
 		"a worker":                       {[]string{database("db"), database("copy", asWorker)}, ""},
 		"two claims on one directory":    {[]string{database("db"), database("copy", onAlias), volumeOf("data"), volumeOf("alias")}, "copy DataInUse "},
-		"a rolling update":               {[]string{database("db", rolling)}, "db RolloutSharesData spec.strategy"},
-		"a rolling update that shares":   {[]string{database("db", rolling, silenced)}, ""},
-		"no surge":                       {[]string{database("db", withSpec("strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}"))}, ""},
+		"a rolling update":               {[]string{database("db", rolling)}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := ""
@@ -39,5 +43,32 @@ func TestPredict(t *testing.T) {
 				t.Errorf("(-got +want):\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestConflicts(t *testing.T) {
+	var file types.NamespacedName
+	other := types.NamespacedName{Namespace: "default", Name: "other"}
+	shared := types.NamespacedName{Namespace: "default", Name: "shared"}
+	for name, tc := range map[string]struct {
+		releases [2]types.NamespacedName
+		want     int
+	}{
+		"two files":           {[2]types.NamespacedName{file, file}, 2},
+		"a file and a chart":  {[2]types.NamespacedName{file, shop}, 2},
+		"two charts":          {[2]types.NamespacedName{shop, other}, 2},
+		"one chart":           {[2]types.NamespacedName{shop, shop}, 0},
+		"a chart that shares": {[2]types.NamespacedName{file, shared}, 0},
+	} {
+		declared := &Declarations{
+			Workloads: map[workload.Key]Declaration{},
+			Releases:  map[types.NamespacedName]map[string]string{shared: {poddata.SharingAnnotation: "true"}},
+		}
+		for i, d := range parse(t, database("api", twice), database("worker")) {
+			declared.Workloads[serverOf(d.Object).key] = Declaration{Document: d, Release: tc.releases[i]}
+		}
+		if got := Conflicts(declared, nil); len(got) != tc.want {
+			t.Errorf("%s: got %v, want %d conflicts", name, got, tc.want)
+		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -19,19 +18,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
-// Warnings reports the data that has two writers, or will have in a rollout, because the rule does not apply.
+// Warnings reports the data that has two writers, or will have in a rollout, without a declaration of sharing.
 // live has the objects in the API, and pods are the node's. With an error, some warnings may be missing.
 func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Objects, pods []*v1.Pod) ([]health.Problem, error) {
-	q := a.newQuery()
-	if q.declared == nil {
+	r := a.newReader()
+	if r.declared == nil {
 		return nil, nil
 	}
-	q.addAll(live)
+	r.preload(live)
 
-	running, errRunning := q.runningWarnings(ctx, pods)
-	rollouts, errRollouts := q.rolloutWarnings(ctx, live)
+	running, errRunning := a.runningWarnings(ctx, r, pods)
+	rollouts, errRollouts := a.rolloutWarnings(ctx, r, live)
 	warnings := slices.Concat(running, rollouts)
-	if first := a.state.adoption().DeclinedFor; first != "" && a.cfg.Enforced == nil {
+	if first := a.store.adoption().DeclinedFor; first != "" && a.cfg.Enforced == nil {
 		warnings = append(warnings, health.Problem{
 			Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Node(node), Field: "oneWriter",
 			Message: "the node lets two servers start on the same data, because " + first + " did so when the node was upgraded",
@@ -41,8 +40,8 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 	return warnings, errors.Join(errRunning, errRollouts)
 }
 
-// runningWarnings reports each workload that has a running pod with the program and data of another server.
-func (q query) runningWarnings(ctx context.Context, pods []*v1.Pod) ([]health.Problem, error) {
+// runningWarnings reports each workload that has a running pod with the program and data of another pod.
+func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod) ([]health.Problem, error) {
 	var servers []succession.Writer
 	var programs [][]poddata.Program
 	for _, pod := range pods {
@@ -55,7 +54,8 @@ func (q query) runningWarnings(ctx context.Context, pods []*v1.Pod) ([]health.Pr
 		}
 	}
 
-	directories := sync.OnceValues(func() (poddata.Directories, error) { return q.Directories(ctx) })
+	// Most nodes have no two pods with the same program, and never list their volumes for this.
+	directories := sync.OnceValues(func() (poddata.Directories, error) { return a.Directories(ctx) })
 	reported := map[workload.Key]bool{}
 	var warnings []health.Problem
 	for i, w := range servers {
@@ -68,11 +68,15 @@ func (q query) runningWarnings(ctx context.Context, pods []*v1.Pod) ([]health.Pr
 			if err != nil {
 				return warnings, err
 			}
-			same, err := q.undeclared(ctx, w, other, dirs, dirs.Duplicates(programs[i], programs[j]))
+			same := dirs.Duplicates(programs[i], programs[j])
+			if len(same) == 0 {
+				continue
+			}
+			needsWarning, err := r.needsWarning(ctx, w, other)
 			if err != nil {
 				return warnings, err
 			}
-			if len(same) > 0 {
+			if needsWarning {
 				reported[w.Workload] = true
 				warnings = append(warnings, health.Problem{
 					Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Pod(w.Pod.Namespace, w.Name),
@@ -85,61 +89,55 @@ func (q query) runningWarnings(ctx context.Context, pods []*v1.Pod) ([]health.Pr
 	return warnings, nil
 }
 
-// undeclared returns the programs of two pods for which the owner has not declared sharing.
-func (q query) undeclared(ctx context.Context, a, b succession.Writer, dirs poddata.Directories, same []poddata.Program) ([]poddata.Program, error) {
-	if len(same) == 0 {
-		return nil, nil
+// needsWarning reports whether to warn of two pods that run the same program on the same data.
+func (r reader) needsWarning(ctx context.Context, a, b succession.Writer) (bool, error) {
+	first, err := r.workloadOf(ctx, a)
+	if err != nil {
+		return false, err
 	}
-	for _, pod := range []succession.Writer{a, b} {
-		if w, err := q.workloadOf(ctx, pod); w.shares || err != nil {
-			return nil, err
-		}
+	second, err := r.workloadOf(ctx, b)
+	if err != nil {
+		return false, err
 	}
+
 	switch {
-	case a.Workload != b.Workload:
-		return same, nil
-	case !hasSameTemplate(a.Pod, b.Pod):
-		return nil, nil // see rolloutWarnings
+	case first.allowsCopies(), second.allowsCopies():
+		return false, nil
+	case a.Workload == b.Workload:
+		// The rollout of a single replica has a warning of its own; see rolloutWarnings.
+		return first.isReplicated() || hasSameTemplate(a.Pod, b.Pod), nil
 	default:
-		return q.exclusive(ctx, dirs, same)
+		sameChart, err := r.inOneChart(ctx, first, second)
+		return !sameChart, err
 	}
 }
 
-// rolloutWarnings reports the Deployments whose next rollout would start a pod beside its predecessor.
-func (q query) rolloutWarnings(ctx context.Context, live *workloads.Objects) ([]health.Problem, error) {
+// rolloutWarnings reports the Deployments with one replica whose next rollout would start a pod next to its
+// predecessor, because the one-writer rule does not apply to them.
+func (a *Arbiter) rolloutWarnings(ctx context.Context, r reader, live *workloads.Objects) ([]health.Problem, error) {
 	var warnings []health.Problem
 	for _, d := range live.Deployments {
 		object := workloads.Ref(kindDeployment, d)
-		scales := func(a *autoscalingv2.HorizontalPodAutoscaler) bool { return workloads.TargetOf(a) == object }
-		p := surgeWarning(d)
-		if p == nil || slices.ContainsFunc(live.Autoscalers, scales) {
+		scales := func(h *autoscalingv2.HorizontalPodAutoscaler) bool { return workloads.TargetOf(h) == object }
+		isSingle := ptr.Deref(d.Spec.Replicas, 1) == 1 && !slices.ContainsFunc(live.Autoscalers, scales)
+		data := poddata.Written(d.Namespace, &d.Spec.Template.Spec)
+		if !isSingle || !poddata.Surges(d) || len(data) == 0 {
 			continue
 		}
-		w, err := q.workload(ctx, serverOf(d).key)
+
+		w, err := r.workload(ctx, serverOf(d).key)
 		if err != nil {
 			return warnings, err
 		}
-		isPrevented := q.enforces() && w.ofApplication && !w.surges()
-		if !w.shares && !isPrevented {
-			p.Object = object
-			warnings = append(warnings, *p)
+		if isPrevented := a.Enforces() && w.managed; isPrevented || w.allowsOverlap() {
+			continue
 		}
+		warnings = append(warnings, health.Problem{
+			Code: health.RolloutSharesData, Severity: health.Warning, Object: object, Field: "spec.strategy",
+			Message: "a rolling update starts the new pod while the old pod still writes " + string(data[0]) + ", which can destroy a database",
+			Hint: `set "strategy: {type: Recreate}"; or, if the program can share its files, add the annotation ` +
+				poddata.SharingAnnotation + `: "true" to the Deployment or its pod template`,
+		})
 	}
 	return warnings, nil
-}
-
-// surgeWarning returns a warning, without its object, if the strategy of a Deployment gives the data of its one
-// replica a second writer. Otherwise it returns nil. d has the API's defaults.
-func surgeWarning(d *appsv1.Deployment) *health.Problem {
-	data := poddata.Written(d.Namespace, &d.Spec.Template.Spec)
-	if ptr.Deref(d.Spec.Replicas, 1) != 1 || !poddata.Surges(d) || len(data) == 0 {
-		return nil
-	}
-	return &health.Problem{
-		Code:     health.RolloutSharesData,
-		Severity: health.Warning,
-		Field:    "spec.strategy",
-		Message:  "a rolling update starts the new pod while the old pod still writes " + string(data[0]) + ", which can destroy a database",
-		Hint:     `set "strategy: {type: Recreate}"; or, ` + poddata.SharingRemedy,
-	}
 }

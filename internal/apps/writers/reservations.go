@@ -1,0 +1,104 @@
+package writers
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
+)
+
+const formatVersion = 1
+
+// A reservation records that a pod of a workload has started on some data.
+type reservation struct {
+	Workload workload.Key     `json:"workload"`
+	Data     poddata.Location `json:"data"`
+}
+
+type reservations []reservation
+
+// missing returns the part of data that a workload has not reserved.
+func (all reservations) missing(key workload.Key, data []poddata.Location) []poddata.Location {
+	return slices.DeleteFunc(slices.Clone(data), func(l poddata.Location) bool { return all.has(key, l) })
+}
+
+func (all reservations) has(key workload.Key, data poddata.Location) bool {
+	return slices.Contains(all, reservation{key, data})
+}
+
+// record is the content of the state file.
+type record struct {
+	Version int `json:"version"`
+	adoption
+	Reservations reservations `json:"places,omitempty"`
+}
+
+// A store is the record and its file. A start needs no successful write, so an error of the file is only logged.
+// Without the file there is still only one writer, but it may be the copy instead of the original.
+type store struct {
+	path string
+	log  *slog.Logger
+
+	mu     sync.Mutex // guards the field below, and the file
+	record record
+}
+
+func loadStore(path string, log *slog.Logger) (*store, error) {
+	r, err := statefile.Load[record](path, formatVersion)
+	switch {
+	case errors.Is(err, statefile.ErrNewer):
+		return nil, err
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		log.Warn("cannot read which workloads write which data", "err", err)
+	}
+	r.Version = formatVersion
+	return &store{path: path, log: log, record: r}, nil
+}
+
+func (s *store) saveLocked() {
+	if err := statefile.Save(s.path, s.record); err != nil {
+		s.log.Warn("cannot save which workloads write which data", "err", err)
+	}
+}
+
+func (s *store) adoption() adoption {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.record.adoption
+}
+
+func (s *store) setAdoption(result adoption) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.record.adoption = result
+	s.saveLocked()
+}
+
+// reservations returns a copy of all reservations.
+func (s *store) reservations() reservations {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.record.Reservations)
+}
+
+// update removes some reservations, and then adds others. It writes the file only if that changes anything.
+func (s *store) update(removed, added []reservation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	all := slices.DeleteFunc(slices.Clone(s.record.Reservations), func(r reservation) bool { return slices.Contains(removed, r) })
+	for _, r := range added {
+		if !slices.Contains(all, r) {
+			all = append(all, r)
+		}
+	}
+	if !slices.Equal(all, s.record.Reservations) {
+		s.record.Reservations = all
+		s.saveLocked()
+	}
+}
