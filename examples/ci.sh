@@ -12,9 +12,7 @@ export KUBECONFIG HOLDFAST_ROOT_DIR=$root
 as_root() { sudo holdfast --root-dir "$root" "$@"; }
 
 finish() {
-  set +e # a log that cannot be saved must not prevent the cleanup
-  mkdir -p "$logs"
-  as_root status -o wide >"$logs/status.txt" 2>&1
+  set +e # a log that cannot be saved must not prevent the cleanup  as_root status -o wide >"$logs/status.txt" 2>&1
   holdfast kubectl events -A >"$logs/events.txt" 2>&1
   sudo tar -c -C "$root/logs" --exclude ./containers . | tar -x -C "$logs"
   rm "$KUBECONFIG"
@@ -22,7 +20,16 @@ finish() {
 }
 trap finish EXIT
 
-as_root up --detach --api-port 0 --kubelet-port 0
+mkdir -p "$logs"
+cat >"$logs/node.yaml" <<END
+apiVersion: holdfast.dev/v1alpha1
+kind: NodeConfiguration
+disks:
+  directoryClassMap:
+    local-path: {aliases: [standard]} # the name of kind's storage class
+END
+
+as_root up --detach --config "$PWD/$logs/node.yaml" --api-port 0 --kubelet-port 0
 as_root kubeconfig >"$KUBECONFIG"
 docker save "$image" | as_root image load
 holdfast helm install app "$chart" --wait --timeout 5m

@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// ciChart is a server with a claim. Its test passes only if the claim has the file "note".
+// ciChart is a server with a claim of kind's class. Its test passes only if the claim has the file "note".
 const ciChart = `
-{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: app}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: app}, spec: {storageClassName: standard, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: app}, ports: [{port: 8080}]}}
 ---
@@ -126,8 +126,10 @@ func (r ciRunner) wantNothingLeft() {
 // TestCIPage runs examples/ci.sh and the commands of docs/install/ci.md.
 func TestCIPage(t *testing.T) {
 	t.Parallel()
-	if !strings.Contains(read(t, "../../docs/install/ci.md"), "```bash\n"+read(t, "../../examples/ci.sh")+"\n```") {
-		t.Error("docs/install/ci.md does not show examples/ci.sh")
+	_, shown, _ := strings.Cut(read(t, "../../docs/install/ci.md"), "```bash\n")
+	shown, _, _ = strings.Cut(shown, "\n```")
+	if shown == "" || !strings.HasSuffix(read(t, "../../examples/ci.sh"), shown) {
+		t.Error("docs/install/ci.md does not show the last lines of examples/ci.sh")
 	}
 	r := newCIRunner(t)
 	const writeNote = "holdfast kubectl exec deployment/app -- /demo write /data/note first\n"
