@@ -90,13 +90,14 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestIndex checks that the manual's index links to every page.
+// TestIndex checks that the manual's index links to every page, except those that only point to a new place.
 func TestIndex(t *testing.T) {
 	const index = "docs/README.md"
 	all := pages(t)
-	for name := range all {
+	for name, text := range all {
 		page, inManual := strings.CutPrefix(name, "docs/")
-		if inManual && name != index && !strings.Contains(all[index], "("+page+")") {
+		moved := strings.HasPrefix(text, "# Moved\n")
+		if inManual && name != index && !moved && !strings.Contains(all[index], "("+page+")") {
 			t.Errorf("%s does not link to %s", index, name)
 		}
 	}
@@ -108,6 +109,33 @@ func TestPagesNamedInCode(t *testing.T) {
 	for _, name := range regexp.MustCompile(`\bdocs/[a-z0-9/-]+\.md`).FindAllString(sources(t), -1) {
 		if _, ok := all[name]; !ok {
 			t.Errorf("the code names %s, which does not exist", name)
+		}
+	}
+}
+
+// TestPagesNamedByReleases checks the pages that the messages, units and charts of releases since 0.4.0 name.
+// If one of them moves, leave a page with the title "Moved" in its place.
+func TestPagesNamedByReleases(t *testing.T) {
+	all := pages(t)
+	for _, target := range []string{
+		"cluster/install.md",
+		"cluster/metrics-server.md",
+		"cluster/migration.md",
+		"cluster/provisioner.md",
+		"deploy/gateway-api.md",
+		"install/from-compose.md",
+		"install/operations.md",
+		"reference/configuration.md",
+		"reference/file-formats.md",
+		"reference/metrics-server.md",
+		"reference/provisioner.md#renamed-nodes",
+		"reference/volumes.md",
+		"watch/prometheus.md",
+	} {
+		name, anchor, _ := strings.Cut(target, "#")
+		page, exists := all["docs/"+name]
+		if !exists || (anchor != "" && !hasAnchor(page, anchor)) {
+			t.Errorf("a release names docs/%s, which does not exist", target)
 		}
 	}
 }
@@ -346,8 +374,8 @@ func TestConformanceTotals(t *testing.T) {
 	if len(totals) != 5 {
 		t.Fatalf("found %d totals, want one for each of the five suites", len(totals))
 	}
-	cluster, kubeadm, node := totals[0], totals[1], totals[4]
-	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": {cluster, kubeadm, node}} {
+	kubeadm := totals[1]
+	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": {kubeadm}} {
 		for _, total := range totals {
 			if want := total[2] + " of " + total[1]; !strings.Contains(read(t, name), want) {
 				t.Errorf("%s does not say %q", name, want)

@@ -34,6 +34,22 @@ setpriv --reuid 65534 --regid 65534 --clear-groups sh -ec "
 mkdir -p $volume; mv _data $volume
 `
 
+// queryOnce replaces "docker compose run --rm web psql", as the page's table describes.
+const queryOnce = `holdfast run -f - <<END
+apiVersion: v1
+kind: Pod
+metadata: {generateName: run-, namespace: shop}
+spec:
+  restartPolicy: Never
+  containers:
+  - name: run
+    image: shop:1
+    command: [psql, -h, db, -U, postgres, -c, "select * from orders"]
+    env:
+    - {name: PGPASSWORD, valueFrom: {secretKeyRef: {name: env, key: DB_PASSWORD}}}
+END
+`
+
 // addShop creates what the page's reader has: the images, built from the host's PostgreSQL and BusyBox,
 // and the files of the stopped Compose project.
 func (r reader) addShop() {
@@ -84,7 +100,7 @@ func (r reader) followComposeRecipes(w *isolatedHost) {
 	r.mustShell(r.section(page, "Change a setting")[0])
 	r.awaitText(settings, "Tea shop currency=EUR")
 
-	r.wantOutput(r.mustShell(r.section(page, "Run a command once")[0]), "teapot")
+	r.wantOutput(r.mustShell(queryOnce), "teapot")
 
 	publish := r.section(page, "Publish a port")
 	writeFile(r.t, r.root+"/manifests/shop/shop.conf", "currency=CHF\n")
@@ -132,13 +148,15 @@ func TestFromCompose(t *testing.T) {
 
 	r.followComposeRecipes(w)
 
-	runSection("Back it up")
+	// The page's table has the backup, the update and its undoing.
+	runCommands := func(script string) { r.mustShell(r.blocksIn("```sh\n" + script + "\n```")[0]) }
+	runCommands("holdfast backup --now")
 	r.wantBackupProblems()
-	runSection("Update it")
+	runCommands("docker save shop:2 | holdfast image load\nsed -i 's/shop:1/shop:2/' /var/lib/holdfast/manifests/shop/web.yaml\nholdfast wait shop")
 	r.kubectl("-n", "shop", "exec", "deployment/db", "--", "psql", "-c", "update orders set item = 'migrated'")
 	writeFile(t, r.home+"/srv/shop/uploads/photo", "resized")
 	r.awaitText(site, "shop:2 migrated resized")
 
-	runSection("Undo the update")
+	runCommands("holdfast rollback shop\nholdfast restore --application shop --latest --overwrite")
 	r.awaitText(site, "shop:1 teapot sunset")
 }

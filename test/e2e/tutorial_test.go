@@ -145,12 +145,15 @@ func TestGettingStarted(t *testing.T) {
 		{"Break the manifest", `did you mean "image"`},
 		{"Break the application", "rolled back"},
 		{"Lose the data", "precious"},
-		{"Run your own image", "myapp:1"},
 	} {
 		if err := containsAll(r.follow(r.tutorial(step.section)), step.want); err != nil {
 			t.Fatalf("%s: %v", step.section, err)
 		}
 	}
+
+	// The first of the page's next steps is an image that is in no registry.
+	r.mustShell(r.paths.Replace("docker save myapp:1 | holdfast image load"))
+	r.mustShell("sed -i 's|holdfast.local/demo:latest|myapp:1|; /args:/d' " + r.root + "/manifests/myapp.yaml")
 	r.awaitText("curl localhost:8090", "my application")
 	r.awaitText("holdfast backup "+r.home+"/later.tar.gz", "keep a copy of each: docker.io/library/myapp:1\n")
 	if err := containsAll(r.follow(r.tutorial("Clean up")), "deleted"); err != nil {

@@ -1,5 +1,5 @@
 # The names are those of upstream's chart, local-static-provisioner, except where
-# a comment says "Holdfast only". docs/reference/provisioner.md explains the settings.
+# a comment says "Holdfast only". docs/cluster/provisioner.md explains the settings.
 
 # One entry per storage class of disks. All keys but name, storageClass, reclaimPolicy and
 # allowedTopologies go into the provisioner's storageClassMap as they are.

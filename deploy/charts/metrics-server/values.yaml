@@ -1,5 +1,5 @@
 # The names and defaults are those of upstream's chart, metrics-server, except where
-# a comment says otherwise. docs/reference/metrics-server.md explains the flags.
+# a comment says otherwise. docs/cluster/metrics-server.md explains the flags.
 
 # "make images" builds this image.
 image:

@@ -14,7 +14,7 @@ import (
 
 const (
 	recordFile = "volume.json"
-	// recordVersion is the format of the files in this package; docs/reference/file-formats.md
+	// recordVersion is the format of the files in this package; internal/FORMATS.md
 	// describes them.
 	recordVersion = 1
 )

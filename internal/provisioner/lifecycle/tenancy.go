@@ -259,7 +259,7 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 // OldNodeNameError returns the error for a volume whose PV was created under an earlier name of the node.
 func OldNodeNameError(pv *v1.PersistentVolume) error {
 	return fmt.Errorf("its PersistentVolume %s was created for another node name, and may have a claim's data; "+
-		`recreate the PersistentVolume for this node: see "Renamed nodes" in docs/reference/provisioner.md`, pv.Name)
+		`recreate the PersistentVolume for this node: see "Renamed nodes" in docs/cluster/provisioner.md`, pv.Name)
 }
 
 // isNewerThan reports whether pv, the record's own PV, is in a state that the record has already

@@ -25,7 +25,7 @@ func (r *Reconciler) withdrawFromOldNode(ctx context.Context, rec lifecycle.Reco
 	for _, name := range localpv.CreatorNames(pv) {
 		_, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
 		if err == nil {
-			return fmt.Errorf(`its PersistentVolume %s belongs to Node %s; if that is this host's old name, follow "Renamed nodes" in docs/reference/provisioner.md; `+
+			return fmt.Errorf(`its PersistentVolume %s belongs to Node %s; if that is this host's old name, follow "Renamed nodes" in docs/cluster/provisioner.md; `+
 				"do not delete the Node first, because node cleanup would then delete its bound claims", pv.Name, name)
 		}
 		if !apierrors.IsNotFound(err) {

@@ -27,7 +27,7 @@ const (
 	upstreamImage = "holdfast.local/upstream:absent"
 )
 
-// TestCluster migrates each component as docs/reference/addons.md describes for plain manifests: from
+// TestCluster migrates each component as docs/cluster/addon-migration.md describes for plain manifests: from
 // upstream's objects with only the image changed, to Holdfast's manifests.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "kubectl", "helm", "loop", "mkfs.ext4")

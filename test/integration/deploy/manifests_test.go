@@ -269,11 +269,11 @@ func permissions(t *testing.T, manifest string) sets.Set[string] {
 	return granted
 }
 
-// TestRBAC checks that the roles are upstream's plus exactly the table in docs/reference/addons.md, and that
+// TestRBAC checks that the roles are upstream's plus exactly the table in docs/cluster/install.md, and that
 // base and chart agree.
 func TestRBAC(t *testing.T) {
 	testenv.Need(t, "helm", "kubectl")
-	page, err := os.ReadFile("../../../docs/reference/addons.md")
+	page, err := os.ReadFile("../../../docs/cluster/install.md")
 	testkit.Must(t, err)
 	for _, s := range systems {
 		t.Run(s.base, func(t *testing.T) {

@@ -35,7 +35,7 @@ type csiCase struct {
 	block bool
 	run   func(*csiVolume)
 	// calls are those of the upstream kubelet. holdfast is set where Holdfast's differ, for a reason
-	// that docs/compatibility.md gives.
+	// that test/compat.tsv gives.
 	calls, holdfast string
 	// collapse counts consecutive calls of one method once, where their number depends on timing.
 	collapse bool
