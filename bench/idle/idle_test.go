@@ -86,8 +86,10 @@ func TestHourlyWorkCountsOnceAnHour(t *testing.T) {
 		hourly.counts[writtenBytes] += 2 << 20
 
 		r := results{costs: []cost{steady, hourly}}
-		if got, want := r.headlines(), "1.5 % of one core, and writes 72 MiB a day"; !strings.Contains(got, want) {
-			t.Errorf("a period of %v: no %q in:\n%s", period, want, got)
+		for _, want := range []string{"| 1.50 % |\n", "| 72.0 MiB |\n"} {
+			if got := r.table(); !strings.Contains(got, want) {
+				t.Errorf("a period of %v: no %q in:\n%s", period, want, got)
+			}
 		}
 		if got, want := r.table(), "| | 0 pods | 30 pods | 30 pods in use |\n"; !strings.HasPrefix(got, want) {
 			t.Errorf("the table does not start with %q:\n%s", want, got)

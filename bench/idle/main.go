@@ -62,7 +62,7 @@ func run(ctx context.Context) error {
 	defer stop()
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure, beside its directory runtime")
-	flag.BoolVar(&o.docs, "docs", false, "write the tables into README.md and docs/performance.md")
+	flag.BoolVar(&o.docs, "docs", false, "write the table into docs/performance.md")
 	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
 	flag.DurationVar(&o.cpuPeriod, "cpu-period", 4*time.Minute, "for how much of the idle period the CPU is measured; an idle Go process collects garbage every two minutes")
@@ -100,10 +100,7 @@ func run(ctx context.Context) error {
 	if len(r.costs) > 0 {
 		text += fmt.Sprintf("\nWhile the CPU was measured, the whole host with these nodes used %.2f cores.\n", r.busy)
 	}
-	if err := table.Finish(text); err != nil || !o.docs {
-		return err
-	}
-	return page.Replace("README.md", "idle", r.headlines())
+	return table.Finish(text)
 }
 
 func measure(ctx context.Context, o options) (r results, err error) {

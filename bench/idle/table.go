@@ -89,21 +89,6 @@ func (r results) table() string {
 	)
 }
 
-// headlines returns the README's sentences about what was measured.
-func (r results) headlines() string {
-	var b strings.Builder
-	if c, ok := r.cost(inUseCase()); ok {
-		b.WriteString("A [node in use](docs/performance.md#idle-node) has 30 pods, git, a chart, an operator, and an hourly Job and backup.\n")
-		fmt.Fprintf(&b, "That node uses **%.0f MiB of anonymous memory and %.1f %% of one core, and writes %.0f MiB a day**, without its two daily snapshots.\n",
-			c.memory/(1<<20), percent*c.perSecond(cpuSeconds), mibPerDay*c.perSecond(writtenBytes))
-		fmt.Fprintf(&b, "The pods' logs add %.0f MiB a day at the block device.\n", mibPerDay*c.perSecond(logWrittenBytes))
-	}
-	if limit := r.limitRow().cell(idleCase{pods: manyPods}); limit != "" {
-		fmt.Fprintf(&b, "An idle node with %d pods works under a memory limit of %s, which includes the pods and the page cache.\n", manyPods, limit)
-	}
-	return b.String()
-}
-
 func format(cases []idleCase, rows ...row) string {
 	var b strings.Builder
 	b.WriteString("| |")

@@ -60,7 +60,7 @@ func TestTables(t *testing.T) {
 		"| CPU of `kubectl apply`, 40 CRDs | 0.20 s | – |",
 		"| cold start → ready | 2.0 s | – |",
 		"| cold start → a pod's first response | 4.0 s | – |",
-		"| 20 pods at once → all run | 3.0 s | – |",
+		"| 20 pods together → all run | 3.0 s | – |",
 		"| host CPU per pod started | 200 ms | – |",
 		"Podman failed: 250 pods: no free address",
 		"| shims | 0 (0 %) | 10 | 110 | 250 |\n| agent | 50 (1.0 %) | 50 | 50 | 50 |",
@@ -85,7 +85,7 @@ func TestHeadlinesOmitWhatWasNotMeasured(t *testing.T) {
 	}
 }
 
-// The README's sentence must hold for every row below it, not only for the best.
+// The README's sentence must hold for every number of pods, not only for the best.
 func TestHeadlinesGiveTheRangeOfTheTable(t *testing.T) {
 	at := func(pods int, memory int64, cpu time.Duration) sample {
 		return sample{pods, time.Minute, map[string]usage{agent: {Memory: memory << 20, CPU: cpu}}}

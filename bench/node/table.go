@@ -92,7 +92,7 @@ func crunBursts(r *result) []burst {
 }
 
 func burstTimeRow() row {
-	label := fmt.Sprintf("%d pods at once → all run", burstSize)
+	label := fmt.Sprintf("%d pods together → all run", burstSize)
 	return burstRow(label, "s", time.Second, defaultBursts, func(b burst) time.Duration { return b.Took })
 }
 
@@ -168,10 +168,13 @@ func (r *results) headlines() string {
 		fmt.Fprintf(&b, "For the same pods, Holdfast needs **%s of the memory** of upstream's components, and **%s of their idle CPU**.\n\n", memoryShare, cpuShare)
 	}
 	fmt.Fprintf(&b, "![Memory of the node by number of pods](%s)\n\n", chartFile)
-	b.WriteString(r.table(slices.Concat(memory, cpu, []row{responseRow(), burstTimeRow(), startCPURow()}), false))
+	b.WriteString(r.table(slices.Concat(largest(memory), largest(cpu), []row{responseRow()}), false))
 	fmt.Fprintf(&b, "\nMeasured with %s on %d cores.\n", r.Contenders[0].Version, r.Machine.Cores)
 	return b.String()
 }
+
+// largest returns only the last of rows, which is that of the most pods.
+func largest(rows []row) []row { return rows[max(0, len(rows)-1):] }
 
 // shareOfUpstream returns the range of Holdfast's values in percent of upstream's, such as "20 to 27 %".
 // It returns false unless both have a value in every row.
