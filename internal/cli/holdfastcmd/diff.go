@@ -34,7 +34,7 @@ If you name a directory, diff shows the objects that are missing from it as
 removed: those of its application, or all if it stands for the whole manifest
 directory. If you name files, diff compares only the objects in those files.
 Without arguments, diff compares the node's own manifest directory, which shows
-the edits that are not applied. The applied objects of an invalid file are retained.
+the edits that are not applied. The applied objects of an invalid file are kept.
 
 ` + directoryHelp + `
 

@@ -20,7 +20,7 @@ func newHelm(g *global) *cobra.Command {
 before "helm".
 
 Change a release that has a HelmChart file by editing or removing that file,
-which retains its claims. "helm uninstall" deletes them, and erases their data.`,
+which keeps its claims. "helm uninstall" deletes them, and erases their data.`,
 		Example: `  holdfast helm list -A
   holdfast helm history -n shop shop
   holdfast helm show values oci://quay.io/jetstack/charts/cert-manager`,

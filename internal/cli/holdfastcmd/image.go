@@ -185,9 +185,9 @@ func newImageList(g *global) *cobra.Command {
 		Aliases: []string{"list"},
 		Short:   "List the node's images",
 		Long: `Lists the images of the node's container runtime, and the applications, workloads
-and pods that use each. A retained image is exempt from garbage collection and
-from "holdfast image prune": it is built in, was loaded, or comes from the images
-directory. In JSON, that is the key "pinned".`,
+and pods that use each. The column RETAINED marks an image that is exempt from
+garbage collection and from "holdfast image prune": it is built in, was loaded, or
+comes from the images directory. In JSON, that is the key "pinned".`,
 		Example: "  sudo holdfast image ls\n  sudo holdfast image ls -o wide",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -27,7 +27,7 @@ anything, and is undone if the node does not become ready.
 
 It works with holdfast_VERSION_ARCH.bin from "make packages", which carries its
 container runtime. The flags that configure the node are checked, and saved in
-HOLDFAST_ARGS in /etc/default/holdfast beside those that are there. If they give
+HOLDFAST_ARGS in /etc/default/holdfast with those that are already there. If they give
 the node a manifest repository, the command also waits for its first fetch, and
 exits as "holdfast sources fetch" does.`,
 		Example: "  sudo ./holdfast_VERSION_amd64.bin install\n  sudo ./holdfast_VERSION_amd64.bin install --no-start\n" +

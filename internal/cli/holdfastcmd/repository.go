@@ -101,9 +101,9 @@ func newSourcesForget(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget",
 		Short: "Remove the objects of a repository that is no longer configured",
-		Long: `A node retains the last revision of a repository that its settings no longer
+		Long: `A node keeps the last revision of a repository that its settings no longer
 name. This command deletes that revision, so its objects are pruned like those
-of deleted files: claims and their data are retained. An object that the
+of deleted files: claims and their data are kept. An object that the
 manifest directory also defines is taken over from there, without a restart.
 
 Without --yes, it lists the objects of the revision and changes nothing.`,

@@ -39,7 +39,7 @@ With an application's name, it begins to replace the application's pods. The new
 pods have the same images. The restart is checked and watched like an edit.
 
 With a pod's name, it stops that pod's containers gracefully and starts them
-again, init containers first. The pod retains its UID and its volumes. With a
+again, init containers first. The pod keeps its UID and its volumes. With a
 workload's name, it does that to each of its pods, without waiting for readiness.
 
 If that erases data in a VOLUME of an image, the command says so first. On a

@@ -36,7 +36,7 @@ names a file with the credentials of another storage.
 
 The files of a claim are in /holdfast/claims/NAMESPACE/NAME. To restore a whole
 claim or the node, use "holdfast restore", which stops the application and
-retains the data that it replaces. "holdfast restore --list" lists the backups.`,
+keeps the data that it replaces. "holdfast restore --list" lists the backups.`,
 		Example: `  holdfast restic snapshots --path /holdfast/claims/shop/db
   holdfast restic dump --path /holdfast/claims/shop/db latest /holdfast/claims/shop/db/shop.conf
   holdfast restic check --read-data`,

@@ -77,11 +77,11 @@ the trash.
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
 swaps it, and starts them again, while all others serve. A claim that is missing
-is created. If the backup lacks some of an application's volumes, the command
+is created. If the backup has only some of an application's volumes, the command
 names them first. If a volume has moved since, it also asks on a terminal.
 
 Data that is replaced goes to the trash, and --undo brings it back. If there is
-no room to retain it, the command says so first, and asks on a terminal.
+no space to keep it, the command says so first, and asks on a terminal.
 
 --partial restores what is readable of a damaged repository, names the rest, and
 exits with 1. It replaces only data that can stay in the trash. With --undo, it
@@ -125,10 +125,10 @@ an empty store and applies the manifest directory to it.`,
 	flags.BoolVar(&f.empty, "empty", false, "move the store aside and start with an empty one")
 	flags.BoolVar(&f.newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
 	flags.BoolVar(&f.overwrite, "overwrite", false, "replace the data that claims and host directories have by that of the backup")
-	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
+	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "keep the data that claims have, and restore only the other claims")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
 	flags.BoolVar(&f.undo, "undo", false, "bring back the data that the last restore or import has replaced")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased for lack of room, or only a part of an application is restored")
+	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased because the disk is too full, or only a part of an application is restored")
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME, or of this host directory; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim or host directory; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)

@@ -62,7 +62,7 @@ its exit code, and deletes it. Progress goes to standard error.
 If a node is running in the root directory, the workload runs there. Otherwise a
 temporary node is started under $TMPDIR or /var/tmp and removed afterwards. If
 --root-dir names an empty directory, or one from an earlier run, the node is
-started there and its images are retained; runs in one such directory are
+started there and its images are kept; runs in one such directory are
 serialized.
 
 FILE contains exactly one Pod or Job, which may have a generateName. It may also
@@ -95,7 +95,7 @@ last failed attempt, or:
   holdfast run -f job.yaml --timeout 10m --image-archive app.tar
   generate-pod | holdfast run -f - > output.txt
   holdfast run -f convert.yaml --stdin --raw < in.png > out.jpg
-  holdfast run -f test.yaml --root-dir /var/cache/ci-node   # retains the images
+  holdfast run -f test.yaml --root-dir /var/cache/ci-node   # keeps the images
   holdfast run -f web.yaml --wait=false                     # on a running node`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := cobra.NoArgs(cmd, args); err != nil {

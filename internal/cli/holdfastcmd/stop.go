@@ -19,9 +19,9 @@ func newStop(g *global) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "stop APP | WORKLOAD",
-		Short: "Stop an application or a workload, and retain its data",
+		Short: "Stop an application or a workload, and keep its data",
 		Long: `Removes the workloads of an application, and returns when their pods are gone.
-Its claims, Services and other objects are retained, and a Job runs to its end.
+Its claims, Services and other objects are kept, and a Job runs to its end.
 The application stays stopped, also after a reboot, until "holdfast start".
 
 With a workload's name, it removes only that workload. The others keep running,

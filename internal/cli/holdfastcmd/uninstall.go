@@ -24,7 +24,7 @@ func newUninstall(g *global) *cobra.Command {
 		Short: "Stop the node and remove everything that it created on this host",
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
-chains and cgroups. It empties the trash in the node's pools. It retains manifests,
+chains and cgroups. It empties the trash in the node's pools. It keeps manifests,
 snapshots, the data of claims, and what restores have replaced outside the pools
 (.holdfast-trash), and lists them. The next node in the same root directory runs
 those manifests, and gives that data to claims of the same name.
@@ -32,7 +32,7 @@ those manifests, and gives that data to claims of the same name.
 With --purge, the next node starts empty: the command also erases the manifests,
 image archives, snapshots, encryption key and data of claims that are in the root
 directory, and then removes the directory if it is empty. It erases nothing
-outside that directory, follows no symlink, and stops at a mount point. It retains
+outside that directory, follows no symlink, and stops at a mount point. It keeps
 disk-records, which tells the next node which disks contain data.
 
 A systemd unit that runs the node is stopped, and disabled unless its settings

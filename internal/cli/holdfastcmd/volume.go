@@ -75,7 +75,7 @@ wait for the import.
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
 goes to the trash, and "holdfast restore --undo" brings it back. If there is no
-room to retain it, the command says so first, and asks on a terminal.`,
+space to keep it, the command says so first, and asks on a terminal.`,
 		Example: `  holdfast volume import db db.tar.gz
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args: cobra.RangeArgs(1, 2),
@@ -120,7 +120,7 @@ room to retain it, the command says so first, and asks on a terminal.`,
 		},
 	}
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the data that the claim has, which goes to the trash")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before data is erased for lack of room")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before data is erased because the disk is too full")
 	return cmd
 }
 

@@ -47,7 +47,7 @@ command also warns if this host does not suit the configuration.
 
 A FILE is either a value for --config, or a systemd environment file whose
 variables contain flags. Given neither flags nor an environment file, the command
-reads a kubeadm node's: kubeadm-flags.env beside the configuration, which defaults
+reads a kubeadm node's: kubeadm-flags.env next to the configuration, which defaults
 to /var/lib/kubelet/config.yaml, and with it /etc/default/kubelet and
 /etc/sysconfig/kubelet.
 

@@ -63,7 +63,7 @@ func (o *options) addTo(f *pflag.FlagSet) {
 	f.DurationVar(&o.ClaimDelay, "pvc-deletion-delay", time.Minute, "how long a node must stay deleted before the claims on its volumes are deleted")
 	f.DurationVar(&o.Interval, "stale-pv-discovery-interval", 10*time.Second, "how often unbound volumes of deleted nodes are deleted")
 	f.DurationVar(&o.Resync, "resync", 10*time.Minute, "resync period of the informers")
-	f.IntVar(&o.Workers, "worker-threads", 10, "how many deletions run at once")
+	f.IntVar(&o.Workers, "worker-threads", 10, "how many deletions run at the same time")
 	f.StringVar(&o.ListenAddress, "listen-address", ":8080", "where metrics and /healthz are served; empty disables them")
 	f.StringVar(&o.MetricsPath, "metrics-path", "/metrics", "path of the metrics")
 	f.BoolVar(&o.DryRun, "dry-run", false, "log what would be deleted, and write nothing to the cluster")

@@ -54,7 +54,7 @@ func newUndelete(name string, client *controlsocket.Client) *cobra.Command {
 		Long: `Takes a directory volume out of the trash. NAME is its name, its path, or the
 NAMESPACE/NAME of the claim that had it.
 
-If the claim exists again and is bound, it gets the data at once; its pods must be
+If the claim exists again and is bound, it gets the data immediately; its pods must be
 stopped. Otherwise the data waits for the claim to be created.`,
 		Example: fmt.Sprintf("  %[1]s undelete default/db\n  %[1]s undelete default/db --claim default/db-yesterday", name),
 		Args:    cobra.ExactArgs(1),
