@@ -2,7 +2,7 @@ package health
 
 // Problems of encryption, the audit log and DNS forwarding.
 const (
-	// EncryptionKeyUnavailable means that the key file is missing or invalid, or lacks a key that
+	// EncryptionKeyUnavailable means that the key file is missing or invalid, or does not contain a key that
 	// Secrets are encrypted with.
 	EncryptionKeyUnavailable Code = "EncryptionKeyUnavailable"
 	// EncryptionIncomplete means that the node cannot finish encrypting, rotating or decrypting its

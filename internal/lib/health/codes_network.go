@@ -18,7 +18,7 @@ const (
 	LoadBalancerContested Code = "LoadBalancerContested"
 	// LoadBalancerIPUnavailable means that a LoadBalancer requests an address that the host does not have.
 	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
-	// LoadBalancerIPIgnored means that a LoadBalancer from before 0.3.0 is still served on all addresses.
+	// LoadBalancerIPIgnored means that a LoadBalancer that an older release created is still served on all addresses, although it requests one.
 	LoadBalancerIPIgnored Code = "LoadBalancerIPIgnored"
 	// NodePortUnrestricted means that clients can bypass a LoadBalancer's source ranges through its node port.
 	NodePortUnrestricted Code = "NodePortUnrestricted"

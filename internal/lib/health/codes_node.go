@@ -17,7 +17,7 @@ const (
 	// The DNS server is not running, or cannot be given its records.
 	DNSDown Code = "DNSDown"
 
-	// This start lacks a flag that the last one had.
+	// This start omits a flag that the last one had.
 	FlagOmitted Code = "FlagOmitted"
 
 	// A check of "holdfast doctor" fails.

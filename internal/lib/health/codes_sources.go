@@ -12,11 +12,11 @@ const (
 	ChecksSkipped Code = "ChecksSkipped"
 	// DataLeftBehind means that a recent edit has taken a claim, a host directory or a mounted key from the path where a workload had it.
 	DataLeftBehind Code = "DataLeftBehind"
-	// RevisionRejected means that the newest commit of the manifest repository lacks one of the node's paths, is too large, is not signed as required, or waits for a confirmation; the last good commit remains applied.
+	// RevisionRejected means that the newest commit of the manifest repository is missing one of the node's paths, is too large, is not signed as required, or waits for a confirmation; the last good commit remains applied.
 	RevisionRejected Code = "RevisionRejected"
 	// RepositoryUnreachable means that the manifest repository has not been fetched for three intervals, or never; the last good commit remains applied.
 	RepositoryUnreachable Code = "RepositoryUnreachable"
-	// RepositoryDetached means that the settings no longer name the manifest repository, whose objects are retained until `holdfast sources forget`.
+	// RepositoryDetached means that the settings no longer name the manifest repository, whose objects are kept until `holdfast sources forget`.
 	RepositoryDetached Code = "RepositoryDetached"
 	// ImageArchiveInvalid means that a file in the images directory cannot be imported.
 	ImageArchiveInvalid Code = "ImageArchiveInvalid"

@@ -10,7 +10,7 @@ const (
 	ProbeCannotRun Code = "ProbeCannotRun"
 	// ReadinessFlapping means that a running container has become unready three times within 15 minutes.
 	ReadinessFlapping Code = "ReadinessFlapping"
-	// OutOfMemory means that the kernel killed a container, or one of its processes, for lack of memory.
+	// OutOfMemory means that the kernel killed a container, or one of its processes, because memory ran out.
 	OutOfMemory Code = "OutOfMemory"
 	// ImagePullFailed means that a container's image is not on the node and cannot be pulled; it is a warning while a pull has had no response for 20 seconds.
 	ImagePullFailed Code = "ImagePullFailed"
@@ -20,7 +20,7 @@ const (
 	PodUnschedulable Code = "PodUnschedulable"
 	// PodNotReady means that a pod has not been ready for two minutes; it is an error after ten, or if its workload has no ready pod.
 	PodNotReady Code = "PodNotReady"
-	// LogFlood means that a container writes more in a minute than all of its log files retain.
+	// LogFlood means that a container writes more in a minute than all of its log files can contain.
 	LogFlood Code = "LogFlood"
 	// PodEvicted means that the node stopped a pod that exceeded a limit, or to relieve a shortage.
 	PodEvicted Code = "PodEvicted"
@@ -44,7 +44,7 @@ const (
 	ServiceWithoutEndpoints Code = "ServiceWithoutEndpoints"
 	// TargetPortMissing means that no pod of a Service has the port that its targetPort names.
 	TargetPortMissing Code = "TargetPortMissing"
-	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort, or that a pod refuses those to its host ports.
+	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort, or a pod refuses connections to its host ports.
 	TargetPortRefused Code = "TargetPortRefused"
 	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, has stalled, or has waited ten minutes for its controller.
 	ResourceNotReady Code = "ResourceNotReady"
@@ -52,7 +52,7 @@ const (
 	RenewalOverdue Code = "RenewalOverdue"
 	// IngressWithoutController means that no ingress controller serves an Ingress.
 	IngressWithoutController Code = "IngressWithoutController"
-	// IngressServiceMissing means that an Ingress leads to a Service that does not exist, or to a port that the Service lacks.
+	// IngressServiceMissing means that an Ingress leads to a Service that does not exist, or to a port that the Service does not have.
 	IngressServiceMissing Code = "IngressServiceMissing"
 	// IngressCertificateMissing means that the TLS Secret of an Ingress does not exist, or has no certificate.
 	IngressCertificateMissing Code = "IngressCertificateMissing"
