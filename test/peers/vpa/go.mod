@@ -11,7 +11,7 @@ require (
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
 	github.com/emicklei/go-restful/v3 v3.13.0 // indirect
 	github.com/fxamacker/cbor/v2 v2.9.1 // indirect
-	github.com/go-logr/logr v1.4.3 // indirect
+	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-openapi/jsonpointer v1.0.0 // indirect
 	github.com/go-openapi/jsonreference v1.0.0 // indirect
 	github.com/go-openapi/swag v0.27.1 // indirect
@@ -43,17 +43,17 @@ require (
 	github.com/stretchr/objx v0.5.3 // indirect
 	github.com/stretchr/testify v1.12.1 // indirect
 	github.com/x448/float16 v0.8.4 // indirect
-	go.opentelemetry.io/otel v1.44.0 // indirect
-	go.opentelemetry.io/otel/trace v1.44.0 // indirect
+	go.opentelemetry.io/otel v1.47.0 // indirect
+	go.opentelemetry.io/otel/trace v1.47.0 // indirect
 	go.yaml.in/yaml/v2 v2.4.4 // indirect
-	go.yaml.in/yaml/v3 v3.0.4 // indirect
-	golang.org/x/net v0.58.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
+	golang.org/x/net v0.64.0 // indirect
 	golang.org/x/oauth2 v0.36.0 // indirect
-	golang.org/x/sys v0.47.0 // indirect
-	golang.org/x/term v0.45.0 // indirect
-	golang.org/x/text v0.41.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/term v0.48.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 	golang.org/x/time v0.15.0 // indirect
-	google.golang.org/protobuf v1.36.12-0.20260120151049-f2248ac996af // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
 	gopkg.in/evanphx/json-patch.v4 v4.13.0 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/api v0.37.3 // indirect
@@ -72,3 +72,50 @@ require (
 )
 
 // Written by hack/align-module, so that Kubernetes' libraries are compiled only once.
+
+exclude github.com/fxamacker/cbor/v2 v2.9.6
+
+exclude (
+	github.com/go-openapi/jsonpointer v1.0.1
+	github.com/go-openapi/jsonpointer v1.0.2
+)
+
+exclude github.com/go-openapi/jsonreference v1.0.3
+
+exclude github.com/go-openapi/swag v0.29.2
+
+exclude github.com/go-openapi/swag/cmdutils v0.29.2
+
+exclude github.com/go-openapi/swag/conv v0.29.2
+
+exclude github.com/go-openapi/swag/fileutils v0.29.2
+
+exclude github.com/go-openapi/swag/jsonutils v0.29.2
+
+exclude github.com/go-openapi/swag/loading v0.29.2
+
+exclude github.com/go-openapi/swag/mangling v0.29.2
+
+exclude github.com/go-openapi/swag/netutils v0.29.2
+
+exclude github.com/go-openapi/swag/pools v0.29.2
+
+exclude github.com/go-openapi/swag/stringutils v0.29.2
+
+exclude github.com/go-openapi/swag/typeutils v0.29.2
+
+exclude github.com/go-openapi/swag/yamlutils v0.29.2
+
+exclude github.com/google/gnostic-models v0.7.1
+
+exclude github.com/prometheus/client_golang v1.24.1
+
+exclude github.com/prometheus/client_model v0.6.3
+
+exclude github.com/prometheus/common v0.70.1
+
+exclude github.com/prometheus/procfs v0.22.0
+
+exclude k8s.io/kube-openapi v0.0.0-20260821135717-be32def86098
+
+exclude k8s.io/utils v0.0.0-20260707023825-cf1189d6abe3
