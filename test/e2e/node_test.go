@@ -56,7 +56,7 @@ type node struct {
 // needNode skips t unless a node can run. test/runner/run counts such a skip as a failure.
 func needNode(t *testing.T) {
 	t.Helper()
-	testenv.Need(t, "root")
+	testenv.Need(t, "root", "runtime")
 	for _, bin := range []string{holdfastBin, kubectlBin, ctrBin} {
 		if _, err := os.Stat(bin); err != nil {
 			t.Skipf(`%v: run "make build bin/tools/kubectl" first`, err)

@@ -15,6 +15,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // statsPods are a pod with known usage of each resource and a pod that never starts. %[1]s is the
@@ -81,6 +83,7 @@ spec:
 // du.
 func TestStats(t *testing.T) {
 	t.Parallel()
+	testenv.Need(t, "disk")
 	dir := t.TempDir()
 	volumes := ""
 	for i := range 10 {

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"os"
 	"os/signal"
 	"testing"
 
@@ -9,8 +10,9 @@ import (
 )
 
 func TestHangupInterrupts(t *testing.T) {
+	// Under nohup the signal is ignored, and interruptible would leave it so. A handler ends that.
 	if signal.Ignored(unix.SIGHUP) {
-		t.Skip("SIGHUP is ignored")
+		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 	}
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())

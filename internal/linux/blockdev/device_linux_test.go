@@ -40,6 +40,7 @@ func TestScanAsBlkid(t *testing.T) {
 	tools := [][]string{{"mkfs.ext2", "-q"}, {"mkfs.ext3", "-q"}, {"mkfs.ext4", "-q"}, {"mkfs.xfs", "-q"}, {"mkfs.btrfs", "-q"}, {"mkswap"}, {"mkfs.minix"}}
 	for _, tool := range tools {
 		t.Run(tool[0], func(t *testing.T) {
+			testenv.Need(t, tool[0], "blkid")
 			path := testenv.LoopDevice(t, 320<<20)
 			d := open(t, path)
 			if got, err := d.Scan(); err != nil || !got.Blank() || d.Size != 320<<20 {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 func wantContent(t *testing.T, dir string, want map[string]string) {
@@ -28,7 +30,7 @@ func protect(t *testing.T, path string) {
 		err = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutable))
 	}
 	if err != nil {
-		t.Skipf("cannot make a file immutable: %v", err)
+		testenv.Lack(t, "immutable-files", err)
 	}
 	t.Cleanup(func() { must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags))) })
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // Size is the capacity in bytes that the filesystem reports, regardless of its contents.
@@ -46,6 +48,7 @@ func Mount(t testing.TB, dir string) *FS {
 // MountAs is like Mount, with the type that the mount table shows, such as fuse.sshfs.
 func MountAs(t testing.TB, dir, fsType string) *FS {
 	t.Helper()
+	testenv.Need(t, "root", "fuse")
 	f, err := mount(dir, fsType)
 	if err != nil {
 		t.Fatalf("mount a filesystem that can hang: %v", err)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -93,6 +94,9 @@ func Zram(t testing.TB, size int64) string {
 	dirs, err := filepath.Glob("/sys/block/zram*")
 	testkit.Must(t, err)
 	var dir string
+	// A device that holds the host's swap never becomes free.
+	swaps, _ := os.ReadFile("/proc/swaps") // a kernel without swap has no such file
+	dirs = slices.DeleteFunc(dirs, func(dir string) bool { return bytes.Contains(swaps, []byte("/"+filepath.Base(dir)+" ")) })
 	err = whileBusy(func() error {
 		err := os.ErrNotExist
 		for _, dir = range dirs {
@@ -104,7 +108,7 @@ func Zram(t testing.TB, size int64) string {
 		return err
 	})
 	if err != nil {
-		t.Fatalf("no unused zram device (modprobe zram): %v", err)
+		testenv.Lack(t, "zram", fmt.Errorf("no unused device (modprobe zram): %w", err))
 	}
 	t.Cleanup(func() { testkit.Must(t, whileBusy(func() error { return os.WriteFile(dir+"/reset", []byte("1"), 0) })) })
 	return "/dev/" + filepath.Base(dir)
@@ -199,6 +203,7 @@ func Fill(t testing.TB, path string) {
 // Run runs a program and returns its standard output, trimmed.
 func Run(t testing.TB, program string, args ...string) string {
 	t.Helper()
+	testenv.Need(t, program)
 	var stderr bytes.Buffer
 	cmd := exec.Command(program, args...) //nolint:noctx // it also runs in cleanups, when the test's context is done
 	cmd.Stderr = &stderr

@@ -44,6 +44,38 @@ func contains(path, text string) error {
 	return err
 }
 
+func canOpen(device string) error {
+	f, err := os.OpenFile(device, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// canMount requires the kernel to have a filesystem, and loads its module.
+func canMount(fsType string) error {
+	fd, err := unix.Fsopen(fsType, unix.FSOPEN_CLOEXEC)
+	if errors.Is(err, unix.ENODEV) {
+		return errors.New("the kernel has no " + fsType)
+	}
+	if err != nil {
+		return nil // a test that mounts has asked for root
+	}
+	return unix.Close(fd)
+}
+
+// tempDirIsNot requires the directory for temporary files to be on another type of filesystem than magic.
+func tempDirIsNot(magic int64, description string) error {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(os.TempDir(), &stat); err != nil {
+		return err
+	}
+	if int64(stat.Type) == magic {
+		return fmt.Errorf("%s is %s; set TMPDIR to a directory on a disk", os.TempDir(), description)
+	}
+	return nil
+}
+
 // cgroup2 requires the unified hierarchy: on a hybrid host the v2 tree has no controllers.
 func cgroup2() error {
 	var stat unix.Statfs_t

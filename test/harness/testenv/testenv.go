@@ -1,7 +1,7 @@
 // Package testenv gives tests access to root and real components, where the host has them.
 //
 // A test that needs something the host lacks is skipped, with the reason; test/runner/report turns
-// the skip into a failure unless test/runner/host-gaps.txt allows it. The environment variable
+// the skip into a failure unless test/runner/host-gaps.txt allows it, or the run is a plain "make test". The environment variable
 // HOLDFAST_REQUIRE (comma-separated) does the same for benchmarks. If HOLDFAST_LAYER is "unit",
 // every such test is skipped.
 package testenv
@@ -23,8 +23,8 @@ import (
 
 // Need skips t unless the host meets every named requirement, and fails t instead if
 // HOLDFAST_REQUIRE lists the missing one. A name is root, loop, runtime (the bundled container
-// runtime; see RuntimeDir), controlplane (see ControlPlane), one of Capabilities, or an executable
-// in PATH.
+// runtime; see RuntimeDir), controlplane (see ControlPlane), disk (for temporary files), fuse, one of Capabilities,
+// or an executable in PATH. For mkfs.xfs and mkfs.btrfs, the kernel must also support the filesystem.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -35,15 +35,19 @@ func Need(t testing.TB, names ...string) {
 		// part of the key of Go's test cache.
 		_ = os.Getenv("HOLDFAST_TEST_HOST")
 
-		err := has(name)
-		switch {
-		case err == nil:
-		case slices.Contains(required(), name):
-			t.Fatalf("needs %s, which HOLDFAST_REQUIRE promises: %v", name, err)
-		default:
-			t.Skipf("needs %s: %v", name, err)
+		if err := has(name); err != nil {
+			Lack(t, name, err)
 		}
 	}
+}
+
+// Lack is [Need] for a requirement that the test itself has found missing.
+func Lack(t testing.TB, name string, evidence error) {
+	t.Helper()
+	if slices.Contains(required(), name) {
+		t.Fatalf("needs %s, which HOLDFAST_REQUIRE promises: %v", name, evidence)
+	}
+	t.Skipf("needs %s: %v", name, evidence)
 }
 
 // Has reports whether the host meets every named requirement. It is for TestMain, which cannot call Need.
@@ -65,11 +69,21 @@ func has(name string) error {
 		// Root in an unprivileged container can create no mount, namespace or cgroup.
 		return effective(unix.CAP_SYS_ADMIN, "CAP_SYS_ADMIN")
 	case "loop":
-		_, err := os.Stat("/dev/loop-control")
-		return err
+		return canOpen("/dev/loop-control")
+	case "fuse":
+		return canOpen("/dev/fuse")
+	case "disk":
+		return tempDirIsNot(unix.TMPFS_MAGIC, "in memory")
+	case "mkfs.xfs", "mkfs.btrfs":
+		if _, err := exec.LookPath(name); err != nil {
+			return err
+		}
+		return canMount(strings.TrimPrefix(name, "mkfs."))
 	case "runtime":
-		_, err := runtimeDir()
-		return err
+		if _, err := runtimeDir(); err != nil {
+			return err
+		}
+		return tempDirIsNot(unix.OVERLAYFS_SUPER_MAGIC, "an overlay, which cannot hold the layers of containers")
 	case "controlplane":
 		_, err := controlPlane()
 		return err

@@ -19,7 +19,7 @@ func TestFreeze(t *testing.T) {
 	testenv.Need(t, "root")
 	m, err := New(Config{Parent: "/holdfast-freeze-" + number(int64(os.Getpid()))})
 	if err != nil {
-		t.Skipf("no cgroups: %v", err)
+		testenv.Lack(t, "cgroups", err)
 	}
 	if err := m.Freeze(t.Context(), "missing"); err != nil {
 		t.Errorf("a pod without a cgroup: %v", err)
@@ -83,7 +83,7 @@ func TestDestroyKillsFrozenProcess(t *testing.T) {
 	testenv.Need(t, "root")
 	m, err := New(Config{Parent: "/holdfast-frozen-" + number(int64(os.Getpid()))})
 	if err != nil {
-		t.Skipf("no cgroups: %v", err)
+		testenv.Lack(t, "cgroups", err)
 	}
 	group, err := m.Ensure(t.Context(), podWith("u", nothing))
 	if err != nil {

@@ -196,7 +196,7 @@ func TestRealHierarchies(t *testing.T) {
 	testenv.Need(t, "root")
 	m, err := New(Config{Parent: "/holdfast-test-" + number(int64(os.Getpid())), NodeMilliCPU: 2000})
 	if err != nil {
-		t.Skipf("no cgroups: %v", err)
+		testenv.Lack(t, "cgroups", err)
 	}
 	t.Cleanup(func() {
 		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {

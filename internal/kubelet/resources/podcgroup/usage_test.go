@@ -110,7 +110,7 @@ func TestRealUsage(t *testing.T) {
 	testenv.Need(t, "root")
 	m, err := New(Config{Parent: "/holdfast-usage-" + strconv.Itoa(os.Getpid()), PidsLimit: 50})
 	if err != nil {
-		t.Skipf("no cgroups: %v", err)
+		testenv.Lack(t, "cgroups", err)
 	}
 	t.Cleanup(func() {
 		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {
