@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
+	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 )
 
 // BinaryName is the name of restic in the directory of the bundled runtime.
@@ -190,7 +191,7 @@ func (c *Client) run(ctx context.Context, call call) error {
 	log.abort = func() { _ = cmd.Process.Kill() } // it fails only if restic has exited
 	cmd.Stderr = &lineWriter{handle: log.add}
 
-	err := onOwnThread(func() error {
+	err := osthread.Run(func() error {
 		if c.cfg.LowPriority {
 			lowerPriority()
 		}
@@ -240,24 +241,6 @@ func (c *Client) output(ctx context.Context, call call, into any) error {
 		return fmt.Errorf("decode the output of restic %s: %w", call.args[0], err)
 	}
 	return nil
-}
-
-// onOwnThread runs f on a thread that ends with it, so that f may change the thread's priority and
-// namespaces.
-func onOwnThread(f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() != os.Getpid() {
-			done <- f()
-			return
-		}
-		// The main thread never ends, and /proc/self describes it. While this goroutine occupies the main thread,
-		// the next attempt gets another thread.
-		defer runtime.UnlockOSThread()
-		done <- onOwnThread(f)
-	}()
-	return <-done
 }
 
 // lowerPriority makes the processes that this thread starts yield CPU and disks to all others. A

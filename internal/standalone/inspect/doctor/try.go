@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -16,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -47,8 +47,8 @@ func try(h Host) Tries {
 	}
 	t.Overlay = withScratchDir(filepath.Join(h.Root, "containerd"), tryOverlay)
 	t.CNIState = withScratchDir(cniStateDir, func(string) error { return nil })
-	t.Namespaces = inNamespaces(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, tryKernelMounts)
-	t.Network = inNamespaces(unix.CLONE_NEWNET, tryNetwork)
+	t.Namespaces = osthread.RunUnshared(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, tryKernelMounts)
+	t.Network = osthread.RunUnshared(unix.CLONE_NEWNET, tryNetwork)
 	if h.AppArmor {
 		t.AppArmor = tryOpen(filepath.Join(appArmorDir, ".replace"))
 	}
@@ -69,33 +69,6 @@ func withScratchDir(path string, use func(dir string) error) error {
 	return err
 }
 
-// inNamespaces calls f on a thread that has a private mount namespace, and the other new namespaces that
-// flags selects. The namespaces end with that thread.
-func inNamespaces(flags int, f func() error) error {
-	result := make(chan error)
-	go func() {
-		// The thread stays locked, so that it ends with the goroutine.
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// The main thread would not end, and /proc/self would show its namespaces. While this
-			// goroutine occupies the main thread, the second call gets another thread.
-			defer runtime.UnlockOSThread()
-			result <- inNamespaces(flags, f)
-			return
-		}
-		if err := unix.Unshare(flags | unix.CLONE_NEWNS); err != nil {
-			result <- fmt.Errorf("create namespaces: %w", err)
-			return
-		}
-		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-			result <- fmt.Errorf("change the propagation of mounts: %w", err)
-			return
-		}
-		result <- f()
-	}()
-	return <-result
-}
-
 // tryOverlay mounts an overlay in dir, and renames a file of its lower layer. That needs a whiteout and
 // extended attributes, which ZFS before 2.2 and some network filesystems lack.
 func tryOverlay(dir string) error {
@@ -107,7 +80,7 @@ func tryOverlay(dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "lower", "old"), nil, 0o600); err != nil {
 		return err
 	}
-	return inNamespaces(0, func() error {
+	return osthread.RunUnshared(0, func() error {
 		// The paths are relative, because the options cannot express every path. This thread has a working directory of its own.
 		if err := unix.Chdir(dir); err != nil {
 			return err
@@ -170,7 +143,7 @@ var (
 func tryRules(ctx context.Context, rules []iptablesRule) error {
 	ctx, cancel := context.WithTimeout(ctx, 12*probeTimeout) // loading modules is slow on a small host
 	defer cancel()
-	return inNamespaces(unix.CLONE_NEWNET, func() error {
+	return osthread.RunUnshared(unix.CLONE_NEWNET, func() error {
 		for _, rule := range rules {
 			// The process inherits the namespace of this thread.
 			if _, err := xtables.Run(ctx, rule.table, strings.Fields(rule.args)...); err != nil {
