@@ -214,7 +214,12 @@ type commands struct {
 	command func(name string, args ...string) utilexec.Cmd
 }
 
-func (c commands) Command(name string, args ...string) utilexec.Cmd { return c.command(name, args...) }
+// Command returns a command whose output is not translated, because its callers parse that output.
+func (c commands) Command(name string, args ...string) utilexec.Cmd {
+	cmd := c.command(name, args...)
+	cmd.SetEnv(append(os.Environ(), "LC_ALL=C"))
+	return cmd
+}
 
 // releaseDisk removes a local PersistentVolume's global mount, if there is one and no pod uses it.
 func (h *Host) releaseDisk(ctx context.Context, pv string) error {
@@ -234,7 +239,7 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 	if err := h.retryAfterDetach(ctx, target, func() error { return unmount(target) }); err != nil {
 		return err
 	}
-	return os.Remove(target) // an empty former mount point
+	return removeEmpty(target)
 }
 
 // topMountOn returns the topmost mount on path, or nil if there is none.

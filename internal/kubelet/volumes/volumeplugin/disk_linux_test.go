@@ -67,6 +67,9 @@ func fsOn(t *testing.T, device string) string {
 func TestDisk(t *testing.T) {
 	for _, fsType := range []string{"", "ext3", "ext4", "xfs", "btrfs"} {
 		t.Run("fsType "+fsType, func(t *testing.T) {
+			if fsType != "" {
+				testenv.Need(t, "mkfs."+fsType)
+			}
 			h, device := newDiskHost(t, 320<<20)
 			v := onDisk("pv-1", device)
 			v.FSType, v.MountOptions = fsType, []string{"noatime"}
@@ -352,7 +355,8 @@ func TestDiskBroken(t *testing.T) {
 		damage       func(*testing.T, string)
 		want         string
 	}{
-		{"superblock, so that its checksum is wrong", "ext4", damage(1024+0x200, 8), "if it is damaged, repair it with fsck.ext4 "},
+		// Old versions of blkid recognize this filesystem, and new ones do not.
+		{"superblock, so that its checksum is wrong", "ext4", damage(1024+0x200, 8), "repair it with fsck.ext4 "},
 		{"beyond automatic repair", "ext4", func(t *testing.T, device string) {
 			tool(t, "debugfs", "-w", "-R", "clri <2>", device) // the root directory
 			tool(t, "debugfs", "-w", "-R", "set_super_value state 0", device)
@@ -361,6 +365,7 @@ func TestDiskBroken(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
+			testenv.Need(t, "mkfs."+tt.fsType)
 			h, device := newDiskHost(t, 320<<20)
 			tool(t, "mkfs."+tt.fsType, "-q", device)
 			tt.damage(t, device)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -67,7 +68,10 @@ func testGrow(t *testing.T, fsType string) {
 // ext4 is left to TestGrowExt4, because growing it online requires CAP_SYS_RESOURCE.
 func TestGrow(t *testing.T) {
 	for _, fsType := range []string{"xfs", "btrfs"} {
-		t.Run(fsType, func(t *testing.T) { testGrow(t, fsType) })
+		t.Run(fsType, func(t *testing.T) {
+			testenv.Need(t, "mkfs."+fsType)
+			testGrow(t, fsType)
+		})
 	}
 }
 

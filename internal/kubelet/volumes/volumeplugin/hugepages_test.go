@@ -9,12 +9,16 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // The test needs no reserved huge pages, since hugetlbfs can be mounted without any.
 func TestHugePages(t *testing.T) {
 	h := newHost(t)
 	const page = 2 << 20
+	if _, err := os.Stat("/sys/kernel/mm/hugepages/hugepages-2048kB"); err != nil {
+		testenv.Lack(t, "hugepages", err)
+	}
 	v := volume(podvolumes.EmptyDir)
 	v.Medium, v.PageSize, v.SizeLimit = v1.StorageMediumHugePages, page, 3*page-1
 	path := setUp(t, h, v)

@@ -127,7 +127,12 @@ func (h *Host) usedByPods(dir string) (bool, error) {
 		return false, fmt.Errorf("find the users of %s: %w", dir, err)
 	}
 	for _, ref := range refs {
-		if strings.HasPrefix(ref, h.layout.Pods()+"/") && strings.Contains(ref, string(podvolumes.Local)) {
+		if !strings.HasPrefix(ref, h.layout.Pods()+"/") || !strings.Contains(ref, string(podvolumes.Local)) {
+			continue
+		}
+		// The table may still have a covered copy of a mount that has been removed; see copies_linux.go.
+		isMount, err := mounted(ref)
+		if isMount || err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return true, nil
 		}
 	}

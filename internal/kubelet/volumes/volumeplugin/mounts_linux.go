@@ -54,12 +54,21 @@ func mounted(path string) (bool, error) {
 		return false, err
 	}
 	defer closeFD(parent)
-	fd, err := openAt(parent, filepath.Base(path), unix.O_PATH|unix.O_NOFOLLOW, unix.RESOLVE_NO_XDEV)
+	isMount, err := mountedAt(parent, filepath.Base(path))
+	if err != nil {
+		return false, &fs.PathError{Op: "open", Path: path, Err: errors.Unwrap(err)}
+	}
+	return isMount, nil
+}
+
+// mountedAt is [mounted] for an entry of the directory open as parent.
+func mountedAt(parent int, name string) (bool, error) {
+	fd, err := openAt(parent, name, unix.O_PATH|unix.O_NOFOLLOW, unix.RESOLVE_NO_XDEV)
 	if errors.Is(err, unix.EXDEV) {
 		return true, nil
 	}
 	if err != nil {
-		return false, &fs.PathError{Op: "open", Path: path, Err: errors.Unwrap(err)}
+		return false, err
 	}
 	closeFD(fd)
 	return false, nil

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -190,13 +189,4 @@ func unmountNFS(ctx context.Context, dir string, timeout time.Duration) error {
 func inMountTable(path string) (bool, error) {
 	points, err := mountPoints()
 	return slices.Contains(points, path), err
-}
-
-// removeEmpty removes a former mount point, if it exists. It fails on a non-empty directory, whose
-// content would not be the pod's.
-func removeEmpty(dir string) error {
-	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
 }

@@ -53,7 +53,7 @@ type remover struct {
 // remove removes name from the directory open as parent.
 func (r *remover) remove(ctx context.Context, parent int, name, path string, depth int) error {
 	podvolumes.ReportProgress(ctx)
-	err := unix.Unlinkat(parent, name, 0)
+	err := unlinkAt(parent, name, 0)
 	switch {
 	case err == nil, errors.Is(err, unix.ENOENT):
 		return nil
@@ -95,7 +95,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 		return nil // not empty yet; another round follows
 	}
 
-	err = unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
+	err = unlinkAt(parent, name, unix.AT_REMOVEDIR)
 	if errors.Is(err, unix.EPERM) {
 		return immutableError(path)
 	}

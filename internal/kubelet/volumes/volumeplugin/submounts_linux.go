@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/mount-utils"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // A privileged pod can create mounts in its volume. With Bidirectional propagation they appear on the host and
@@ -41,20 +45,22 @@ func (h *Host) retryAfterDetach(ctx context.Context, dir string, do func() error
 // private first, because a bind mount of a host directory would propagate the unmount to that
 // directory.
 func detachBelow(ctx context.Context, dir string) (detached int, err error) {
+	// Without submounts dir is not opened, because it may be a file, or on a server that hangs.
 	points, err := mountPoints()
-	if err != nil {
+	if err != nil || len(topsBelow(points, dir)) == 0 {
 		return 0, err
 	}
-	tops := topsBelow(points, dir)
-	if len(tops) == 0 {
-		return 0, nil
-	}
-
 	fd, err := openAt(unix.AT_FDCWD, dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return 0, err
 	}
-	defer closeFD(fd)
+	file := os.NewFile(uintptr(fd), dir)
+	defer file.Close()
+
+	tops, err := mountsIn(file)
+	if err != nil || len(tops) == 0 {
+		return 0, err
+	}
 	if slices.Contains(points, dir) {
 		if err := makePrivate(fd, dir); err != nil {
 			return 0, err
@@ -71,13 +77,32 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 			}
 			detached++
 		}
-		points, err = mountPoints()
+		tops, err = mountsIn(file)
 		if err != nil {
 			return detached, err
 		}
-		tops = topsBelow(points, dir)
 	}
 	return detached, nil
+}
+
+// mountsIn returns the outermost mount points below an open directory. It omits the copies that a bind mount of the
+// root directory covers, which have the same paths.
+func mountsIn(dir *os.File) ([]string, error) {
+	id, err := filetree.MountID(dir)
+	if err != nil {
+		return nil, err
+	}
+	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	var points []string
+	for _, info := range infos {
+		if uint64(info.ParentID) == id {
+			points = append(points, info.MountPoint)
+		}
+	}
+	return topsBelow(points, dir.Name()), nil
 }
 
 // topsBelow returns the distinct, outermost mount points strictly below dir.

@@ -3,6 +3,7 @@ package volumeplugin
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -12,7 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// share makes a directory a shared mount, like the root filesystem under systemd.
+// share makes a directory a shared bind mount. If its parent is shared too, as under systemd and the test runner, the
+// kernel copies each mount in the directory to the mount that it covers.
 func share(t *testing.T, dir string) {
 	t.Helper()
 	testkit.Must(t, unix.Mount(dir, dir, "", unix.MS_BIND, ""))
@@ -105,7 +107,7 @@ func TestTearDownLeftOfLocal(t *testing.T) {
 		}
 	}
 	testkit.Must(t, h.TearDown(t.Context(), other, v.ID))
-	if points := mountsBelow(t, source); len(points) != 1 {
+	if points := slices.Compact(mountsBelow(t, source)); len(points) != 1 {
 		t.Errorf("on the host's directory there is mounted: %v", points)
 	}
 	if left := mountsBelow(t, string(h.layout)); len(left) > 0 {

@@ -94,8 +94,12 @@ func memory(size int64) podvolumes.Volume {
 	return v
 }
 
+// isTmpfs reports whether path is the mount point of a tmpfs.
 func isTmpfs(t *testing.T, path string) bool {
 	t.Helper()
+	if isMount, err := mounted(path); err != nil || !isMount {
+		return false
+	}
 	var stat unix.Statfs_t
 	if err := unix.Statfs(path, &stat); err != nil {
 		t.Fatal(err)
