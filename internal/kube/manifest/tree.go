@@ -213,33 +213,39 @@ func jsonTree(data []byte) (*value, []Problem) {
 	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data)), lines: lineStarts(data)}
 	b.dec.UseNumber()
 	v, err := b.value(0)
-	if err == nil {
-		if rest := bytes.TrimSpace(data[b.dec.InputOffset():]); len(rest) > 0 {
-			err = errors.New("text after the JSON value")
-		}
+	end := b.dec.InputOffset()
+	if err == nil && len(bytes.TrimSpace(data[end:])) == 0 {
+		return v, nil
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("unexpected end of input")
+
+	// The text of the decoder's errors depends on the Go release, and may quote a part of a secret.
+	at := b.nextOffset()
+	var cause string
+	_, isSyntax := errors.AsType[*json.SyntaxError](err)
+	switch {
+	case err == nil:
+		cause, at = "text after the JSON value", end
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), isSyntax && at == int64(len(data)):
+		cause = "unexpected end of input"
+	case isSyntax:
+		cause = "invalid character"
+	default:
+		cause = err.Error()
 	}
-	if err != nil {
-		line, col := b.position(b.dec.InputOffset())
-		cause := err.Error()
-		if strings.HasPrefix(cause, "invalid ") {
-			cause = "invalid character" // the parser quotes the character, which may be part of a secret
-		}
-		return nil, []Problem{{
-			Line: line, Column: col, Reason: ReasonSyntax,
-			Message: "not valid JSON: " + cause, Hint: jsonHint(err),
-		}}
-	}
-	return v, nil
+	line, col := b.position(at)
+	return nil, []Problem{{
+		Line: line, Column: col, Reason: ReasonSyntax,
+		Message: "not valid JSON: " + cause, Hint: jsonHint(data[:at], data[at:]),
+	}}
 }
 
-func jsonHint(err error) string {
-	switch message := err.Error(); {
-	case strings.Contains(message, "character '/'"), strings.Contains(message, "character '#'"):
+// jsonHint returns the remedy for an error between before and after.
+func jsonHint(before, after []byte) string {
+	startsWith := func(chars string) bool { return len(after) > 0 && strings.IndexByte(chars, after[0]) >= 0 }
+	switch {
+	case startsWith("/#"):
 		return "JSON has no comments; remove them, or use YAML"
-	case strings.Contains(message, "'}' looking for beginning of object key"), strings.Contains(message, "']' looking for beginning of value"):
+	case startsWith("}]") && bytes.HasSuffix(bytes.TrimSpace(before), []byte(",")):
 		return "remove the trailing comma"
 	default:
 		return "check brackets, commas and quotes near this line"
@@ -272,12 +278,14 @@ func (b *jsonBuilder) position(offset int64) (line, col int) {
 }
 
 // next returns the position at which the next token starts.
-func (b *jsonBuilder) next() (line, col int) {
+func (b *jsonBuilder) next() (line, col int) { return b.position(b.nextOffset()) }
+
+func (b *jsonBuilder) nextOffset() int64 {
 	off := b.dec.InputOffset()
 	for off < int64(len(b.data)) && strings.IndexByte(" \t\r\n,:", b.data[off]) >= 0 {
 		off++
 	}
-	return b.position(off)
+	return off
 }
 
 func (b *jsonBuilder) value(depth int) (*value, error) {
