@@ -312,6 +312,10 @@ func testWarnings(t *testing.T, s *Server) {
 	ingress := func(class string) string {
 		return `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, spec: {` + class + `defaultBackend: {service: {name: web, port: {number: 80}}}}}`
 	}
+	template := func(volume, mount string) string {
+		return `{apiVersion: v1, kind: PodTemplate, metadata: {name: web}, template: {spec: {volumes: [{name: v, ` + volume + `}],
+  containers: [{name: c, image: web, volumeMounts: [{name: v, mountPath: /v` + mount + `}]}]}}}`
+	}
 	for _, step := range []struct{ namespace, document, want string }{
 		{ns, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}`, `NetworkPolicy "deny" is not enforced`},
 		{ns, `{apiVersion: v1, kind: Service, metadata: {name: open}, spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]}}`, "do not apply to its node ports"},
@@ -319,6 +323,8 @@ func testWarnings(t *testing.T, s *Server) {
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: batch}, spec: {priorityLevelConfiguration: {name: low}}}`, `FlowSchema "batch" affects only aggregated API servers`},
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: low}, spec: {type: Limited, limited: {limitResponse: {type: Reject}}}}`, `PriorityLevelConfiguration "low" affects only`},
 		{ns, `{apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, metadata: {name: fast}, storageClassName: fast}`, "does not affect scheduling"},
+		{ns, template("emptyDir: {mode: 448}", ""), ""},
+		{ns, template("emptyDir: {}", ", bindMountOptions: [noexec]"), "template.spec.containers[0].volumeMounts[0].bindMountOptions: the API drops this field"},
 		{ns, ingress(""), "no IngressClass exists"},
 		{"", `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: traefik}, spec: {controller: traefik.io/ingress-controller}}`, ""},
 		{ns, ingress(""), ""},

@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/storage/value"
-	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -28,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
+	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 )
 
 // Config configures a Server.
@@ -88,15 +88,13 @@ type Config struct {
 	Preemption bool
 	// Security contains optional restrictions.
 	Security Security
+	// ExtendedPodFields is the argument of [podgates.Set]. It applies to the whole process.
+	ExtendedPodFields bool
 	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
 	// Log receives messages for the operator. Required.
 	Log *slog.Logger
 }
-
-// featureGates are the gates to enable beyond upstream's defaults. Without them the registries silently
-// drop fields that this node's kubelet implements.
-const featureGates = "ContainerStopSignals=true"
 
 const (
 	defaultListen = "127.0.0.1:6443"
@@ -186,7 +184,7 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
-	if err := utilfeature.DefaultMutableFeatureGate.Set(featureGates); err != nil {
+	if err := podgates.Set(cfg.ExtendedPodFields); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
 

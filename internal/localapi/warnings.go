@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/client-go/kubernetes"
@@ -14,7 +16,9 @@ import (
 	"k8s.io/kubernetes/pkg/apis/networking"
 	"k8s.io/kubernetes/pkg/apis/storage"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
+	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 )
 
 // warnings is an admission plugin that warns of objects that are stored but have
@@ -34,6 +38,32 @@ func (s *Server) ConnectNetwork(enforcesPolicies func() bool) { s.enforcesPolici
 
 func newWarnings(client kubernetes.Interface, enforcesPolicies func() bool) warnings {
 	return warnings{admission.NewHandler(admission.Create, admission.Update), client, enforcesPolicies}
+}
+
+// Admit warns of the fields of a pod or pod template that the registry drops, which it does before Validate.
+func (w warnings) Admit(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
+	kind := a.GetKind()
+	if a.GetSubresource() != "" || kind.Kind != "Pod" && workload.TemplatePath(kind.Kind) == "" {
+		return nil
+	}
+	if _, isCustom := a.GetObject().(runtime.Unstructured); isCustom {
+		return nil
+	}
+	obj, err := o.GetObjectConvertor().ConvertToVersion(a.GetObject(), kind.GroupVersion())
+	if err != nil {
+		return nil // the registry reports it
+	}
+
+	var dropped []podgates.Field
+	if pod, ok := obj.(*v1.Pod); ok && !metav1.HasAnnotation(pod.ObjectMeta, v1.MirrorPodAnnotationKey) {
+		dropped = podgates.Dropped(&pod.Spec, "spec")
+	} else if template, path := workload.Template(obj); template != nil {
+		dropped = podgates.Dropped(&template.Spec, path+".spec")
+	}
+	for _, field := range dropped {
+		warning.AddWarning(ctx, "", fmt.Sprintf("%s: %s; %s", field.Path, podgates.Message, field.Remedy))
+	}
+	return nil
 }
 
 func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {

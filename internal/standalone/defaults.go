@@ -48,6 +48,12 @@ func (e *environment) allowsOneWriter() *bool {
 	return e.cfg.OneWriter
 }
 
+// storesExtendedPodFields reports whether the API stores the fields of a pod that releases before 0.8.0 dropped. On an
+// upgraded node, that would replace the pods whose manifests have them.
+func (e *environment) storesExtendedPodFields() bool {
+	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.PodFieldDefaults)
+}
+
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:
 // it falls when a pod reads large files, yet can stay above the default threshold until the OOM killer runs.
 func (e *environment) memoryModel() hoststats.MemoryModel {

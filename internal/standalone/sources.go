@@ -30,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -268,6 +269,7 @@ func dirWarnings(set manifestdir.Set) []health.Problem {
 	}
 	for _, d := range set.Documents {
 		warnings = append(warnings, manifest.CheckCapabilities(d)...)
+		warnings = append(warnings, podgates.Warnings(d)...)
 	}
 	return warnings
 }

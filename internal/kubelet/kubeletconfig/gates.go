@@ -24,7 +24,7 @@ const gatePullRecords = "KubeletEnsureSecretPulledImages"
 // missingFeatures are the gates, off by default, of features that pods would rely on and that
 // Holdfast lacks.
 var missingFeatures = []string{
-	"AllAlpha", "H2CContainerProbe", "InPlacePodVerticalScalingMemoryBackedVolumes", "QOSReserved", "RuntimeClassInImageCriAPI", "VolumeBindMountOptions",
+	"AllAlpha", "InPlacePodVerticalScalingMemoryBackedVolumes", "QOSReserved", "RuntimeClassInImageCriAPI", "VolumeBindMountOptions",
 }
 
 // removedGates are patterns of the gates that distributions have set and that Kubernetes has since

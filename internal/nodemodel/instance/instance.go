@@ -56,8 +56,10 @@ const (
 	ApplicationDefaults = 3
 	// RestartDefaults is the generation of 0.6.0.
 	RestartDefaults = 4
-	// WriterDefaults is the generation since 0.7.0.
+	// WriterDefaults is the generation of 0.7.0.
 	WriterDefaults = 5
+	// PodFieldDefaults is the generation since 0.8.0.
+	PodFieldDefaults = 6
 )
 
 // HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
@@ -119,7 +121,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: WriterDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: PodFieldDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

@@ -153,6 +153,10 @@ type Config struct {
 	// default is true, but false on a node that had such pods when it was upgraded to 0.7.0.
 	OneWriter *bool `json:"oneWriter,omitempty"`
 
+	// ExtendedPodFields is whether the API stores httpGet.protocol, grpc.mode, emptyDir.mode and the users of a
+	// volume's files. The default is true for a node that 0.8.0 or later has created.
+	ExtendedPodFields *bool `json:"extendedPodFields,omitempty"`
+
 	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
 	// The default is true for a node that 0.6.0 or later has created.
 	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`

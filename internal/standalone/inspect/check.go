@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/pitfalls"
@@ -79,6 +80,9 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 	if err != nil {
 		return control.Check{}, err
 	}
+	if err := podgates.Set(true); err != nil { // as on a new node
+		return control.Check{}, err
+	}
 	parser := apikinds.NewParser()
 	set, files, err := manifestdir.Read(manifestdir.ReadConfig{
 		Paths:     cfg.Paths,
@@ -111,6 +115,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 	// Capabilities that have no effect are errors here. A node only warns of them, because it must not stop
 	// what runs.
 	for _, d := range set.Documents {
+		result.Warnings = append(result.Warnings, podgates.Warnings(d)...)
 		ineffective := manifest.CheckCapabilities(d)
 		if len(ineffective) > 0 && invalid[d.Key] == nil {
 			result.Documents--

@@ -4,6 +4,7 @@ package podadmit
 type rule struct {
 	whole       bool // nested fields need no rules of their own
 	unsupported bool // a pod that sets the field is rejected
+	ignored     bool // the field is not meant for the kubelet
 }
 
 // yes marks a supported field whose nested fields have their own rules.
@@ -14,7 +15,7 @@ var all = rule{whole: true}
 
 // ignored marks a field that belongs to the scheduler, the API server or a controller. The upstream
 // kubelet ignores it too.
-var ignored = rule{whole: true}
+var ignored = rule{whole: true, ignored: true}
 
 // no marks an unsupported field.
 var no = rule{whole: true, unsupported: true}
@@ -170,7 +171,7 @@ var fields = map[string]rule{
 	"hook.httpGet.host":        yes,
 	"hook.httpGet.scheme":      yes,
 	"hook.httpGet.httpHeaders": all,
-	"hook.httpGet.protocol":    no,
+	"hook.httpGet.protocol":    yes,
 	"hook.tcpSocket":           all, // accepted, but fails when run, as upstream
 	"hook.sleep":               all,
 }

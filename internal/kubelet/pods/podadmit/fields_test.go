@@ -110,7 +110,6 @@ func TestUnsupportedField(t *testing.T) {
 			change: func(s *v1.PodSpec) {
 				s.Containers[0].Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{HTTPGet: &v1.HTTPGetAction{Protocol: new(v1.HTTPProtocolHTTP2)}}}
 			},
-			want: "spec.containers[0].lifecycle.preStop.httpGet.protocol: ",
 		},
 		"user namespace": {change: func(s *v1.PodSpec) { s.HostUsers = new(false) }},
 		"host's users":   {change: func(s *v1.PodSpec) { s.HostUsers = new(true) }},

@@ -24,12 +24,16 @@ import (
 // be reused.
 const maxHookResponse = 10 << 10
 
-// hookClient returns the client for HTTP hooks. Like upstream's, it does not verify certificates:
-// the address is the pod's own.
-func hookClient() *http.Client {
+// hookClient returns a client for HTTP hooks, which speaks HTTP/2 without TLS if h2c is true. Like upstream's, it
+// does not verify certificates: the address is the pod's own.
+func hookClient(h2c bool) *http.Client {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(!h2c)
+	protocols.SetUnencryptedHTTP2(h2c)
 	return &http.Client{Transport: &http.Transport{
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
 		DisableKeepAlives: true,
+		Protocols:         protocols,
 	}}
 }
 
@@ -71,31 +75,30 @@ func (s *Syncer) httpHook(ctx context.Context, pod *v1.Pod, c *v1.Container, get
 	if err != nil {
 		return err
 	}
-	err = s.send(req)
-	if !isPlainHTTP(err) {
+	if get.Protocol != nil && *get.Protocol == v1.HTTPProtocolHTTP2 {
+		return sendHook(hookClient(true), req)
+	}
+	err = sendHook(s.cfg.HTTP, req)
+	if !errors.Is(err, http.ErrSchemeMismatch) {
 		return err
 	}
 	req = req.Clone(ctx)
 	req.URL.Scheme = "http"
 	req.Header.Del("Authorization") // never send credentials in plaintext
-	if err := s.send(req); err != nil {
+	if err := sendHook(s.cfg.HTTP, req); err != nil {
 		return err
 	}
 	s.events.warn(pod, reason.LifecycleHTTPFallback, "request to HTTPS lifecycle hook %s got HTTP response, retry with HTTP succeeded", req.URL.Host)
 	return nil
 }
 
-func (s *Syncer) send(req *http.Request) error {
-	resp, err := s.cfg.HTTP.Do(req)
+func sendHook(client doer, req *http.Request) error {
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxHookResponse))
 	return errors.Join(err, resp.Body.Close())
-}
-
-func isPlainHTTP(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "server gave HTTP response to HTTPS client")
 }
 
 func hookRequest(ctx context.Context, c *v1.Container, get *v1.HTTPGetAction, ips []string) (*http.Request, error) {

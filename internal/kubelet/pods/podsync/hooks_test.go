@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -105,6 +106,25 @@ func TestHooks(t *testing.T) {
 		w.wantRunning("")
 		w.wantWait("main", "PostStartHookError", `command ["hi"] exited with 1`)
 		w.wantEvents("Warning FailedPostStartHook PostStartHook failed", "Normal Killing FailedPostStartHook")
+	})
+	t.Run("postStart over HTTP/2 without TLS", func(t *testing.T) {
+		protocol := make(chan string, 1)
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { protocol <- r.Proto }))
+		server.Config.Protocols = new(http.Protocols)
+		server.Config.Protocols.SetHTTP1(true)
+		server.Config.Protocols.SetUnencryptedHTTP2(true)
+		server.Start()
+		defer server.Close()
+		address := server.Listener.Addr().(*net.TCPAddr)
+
+		w := newWorld(t, nil)
+		w.main().Lifecycle = &v1.Lifecycle{PostStart: &v1.LifecycleHandler{HTTPGet: &v1.HTTPGetAction{
+			Host: address.IP.String(), Port: intstr.FromInt(address.Port), Scheme: v1.URISchemeHTTP, Protocol: new(v1.HTTPProtocolHTTP2),
+		}}}
+		w.mustSync()
+		if got := <-protocol; got != "HTTP/2.0" {
+			t.Errorf("the hook used %s", got)
+		}
 	})
 	t.Run("postStart over HTTP", func(t *testing.T) {
 		requested := make(chan *http.Request, 1)

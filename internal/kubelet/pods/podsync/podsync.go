@@ -315,7 +315,7 @@ func (c Config) withDefaults() Config {
 		c.PrepareClaims = func(context.Context, *v1.Pod) error { return nil }
 	}
 	if c.HTTP == nil {
-		c.HTTP = hookClient()
+		c.HTTP = hookClient(false)
 	}
 
 	c.MountNotice = cmp.Or(c.MountNotice, 2*time.Second)
