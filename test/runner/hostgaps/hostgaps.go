@@ -74,7 +74,7 @@ func (t Table) Find(host, capability string) (Gap, bool) {
 	return Gap{}, false
 }
 
-var needs = regexp.MustCompile(`: needs (\S+): `)
+var needs = regexp.MustCompile(`: needs ((\S+): .*)`)
 
 // Missing extracts, from a skipped test's output, the capability that testenv.Need found missing.
 // It returns false if the test was skipped for another reason.
@@ -83,5 +83,13 @@ func Missing(output string) (string, bool) {
 	if match == nil {
 		return "", false
 	}
-	return match[1], true
+	return match[2], true
+}
+
+// Reason is like [Missing], but returns the capability together with the evidence that it is missing, or "".
+func Reason(output string) string {
+	if match := needs.FindStringSubmatch(output); match != nil {
+		return match[1]
+	}
+	return ""
 }

@@ -1,9 +1,14 @@
 // Command report reads the output of "go test -json", prints failures, counts and the slowest
 // tests, and fails if a test failed or was skipped without a listed reason.
 //
-// Its arguments are the table of host gaps and two files to which it appends: the failed tests with
-// their first messages, and, in the unit layer (HOLDFAST_LAYER=unit), the tests that were skipped
-// because they need root or a real component. The smoke layer runs those.
+// Its arguments are the table of host gaps and three files to which it appends:
+//
+//   - the failed tests, with their first messages
+//   - in the unit layer (HOLDFAST_LAYER=unit), the tests that were skipped because they need root or a real
+//     component; the smoke layer runs those
+//   - in other layers, what the host lacks, once for each test that was skipped for it
+//
+// If HOLDFAST_ALLOW_GAPS is set, the host may lack more than the table lists.
 //
 // If HOLDFAST_PASSED names a file, each test that passes is appended to it at once, so that an
 // interrupted run can be resumed.
@@ -43,22 +48,25 @@ func (k key) String() string {
 }
 
 func main() {
-	if len(os.Args) != 4 {
-		fmt.Fprintln(os.Stderr, "usage: go test -json ... | report host-gaps.txt failed.txt skipped.txt")
+	if len(os.Args) != 5 {
+		fmt.Fprintln(os.Stderr, "usage: go test -json ... | report host-gaps.txt failed.txt skipped.txt gaps.txt")
 		os.Exit(2)
 	}
-	if err := report(os.Args[1], os.Args[2], os.Args[3]); err != nil {
+	if err := report(os.Args[1], os.Args[2], os.Args[3], os.Args[4]); err != nil {
 		fmt.Fprintln(os.Stderr, "report:", err)
 		os.Exit(1)
 	}
 }
 
-func report(gaps, failed, deferred string) error {
-	table, err := hostgaps.Read(gaps)
+func report(tablePath, failed, deferred, gaps string) error {
+	table, err := hostgaps.Read(tablePath)
 	if err != nil {
 		return err
 	}
-	rule := skipRule{table: table, host: hostgaps.Any, unit: os.Getenv("HOLDFAST_LAYER") == "unit"}
+	rule := skipRule{
+		table: table, host: hostgaps.Any,
+		unit: os.Getenv("HOLDFAST_LAYER") == "unit", allowGaps: os.Getenv("HOLDFAST_ALLOW_GAPS") != "",
+	}
 	journal := io.Discard
 	if path := os.Getenv("HOLDFAST_PASSED"); path != "" {
 		f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
@@ -73,7 +81,7 @@ func report(gaps, failed, deferred string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(appendLines(failed, t.bad), appendLines(deferred, t.deferred)); err != nil {
+	if err := errors.Join(appendLines(failed, t.bad), appendLines(deferred, t.deferred), appendLines(gaps, t.gaps)); err != nil {
 		return err
 	}
 	if len(t.bad) > 0 {
@@ -97,9 +105,10 @@ func appendLines(path string, lines []string) error {
 
 // A skipRule decides which tests may be skipped.
 type skipRule struct {
-	table hostgaps.Table
-	host  string
-	unit  bool // this is the unit layer
+	table     hostgaps.Table
+	host      string
+	unit      bool // this is the unit layer
+	allowGaps bool // the host may lack what the table does not list
 }
 
 // evaluate returns the note to print for a skipped test, given its output, and whether the skip is
@@ -111,6 +120,8 @@ func (r skipRule) evaluate(output string) (note string, bad bool) {
 	}
 	gap, listed := r.table.Find(r.host, missing)
 	switch {
+	case ok && r.allowGaps:
+		return "", false
 	case !ok || !listed:
 		return fmt.Sprintf("SKIPPED, and no gap of host %s in the table", r.host), true
 	case gap.Instead == hostgaps.Guest:
@@ -150,6 +161,7 @@ type tally struct {
 	cached                  int      // packages whose results go test has reused
 	bad                     []string // failures and unlisted skips
 	deferred                []string // "PACKAGE TEST" of what the unit layer leaves to the smoke layer
+	gaps                    []string // the reason for each other skip that is allowed
 }
 
 type took struct {
@@ -273,7 +285,8 @@ func (t *tally) skip(k key) {
 		return // a package without tests
 	}
 	t.skipped++
-	note, bad := t.rule.evaluate(strings.Join(t.output[k], ""))
+	output := strings.Join(t.output[k], "")
+	note, bad := t.rule.evaluate(output)
 	if note != "" {
 		fmt.Fprintf(t.w, "%s: %s\n", note, k)
 	}
@@ -284,6 +297,8 @@ func (t *tally) skip(k key) {
 	case t.rule.unit:
 		top, _, _ := strings.Cut(k.test, "/")
 		t.deferred = append(t.deferred, k.pkg+" "+top)
+	default:
+		t.gaps = append(t.gaps, hostgaps.Reason(output))
 	}
 	delete(t.output, k)
 }

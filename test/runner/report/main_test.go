@@ -37,12 +37,14 @@ func TestRun(t *testing.T) {
 	}
 	table := hostgaps.Table{{Host: "vm", Capability: "quota", Instead: "guest", Reason: "x"}, {Host: "vm", Capability: "nfs", Instead: "nowhere", Reason: "too far"}}
 	for name, test := range map[string]struct {
-		in       string
-		host     string
-		unit     bool
-		failed   string // the expected contents of the failure list
-		deferred string
-		want     string
+		in        string
+		host      string
+		unit      bool
+		allowGaps bool
+		gaps      string
+		failed    string // the expected contents of the failure list
+		deferred  string
+		want      string
 	}{
 		"passed": {in: pass, want: "1 passed, 0 failed, 0 skipped\n"},
 		"failed": {in: pass + fail + end, failed: "p TestD\n", want: "1 passed, 1 failed, 0 skipped\n"},
@@ -50,26 +52,28 @@ func TestRun(t *testing.T) {
 			in:     says("=== RUN   TestD\n") + says("    x_test.go:3: got 1\n") + says("        and more\n") + strings.Repeat(says("    x.go:9: log\n"), 9) + fail,
 			failed: "p TestD\n    x_test.go:3: got 1\n" + strings.Repeat("    x.go:9: log\n", 4), want: "        and more\n",
 		},
-		"failed within":                   {in: above + end, failed: "p TestD/part\n", want: "0 passed, 2 failed"},
-		"failed, of two packages":         {in: fail + strings.ReplaceAll(exits, `"p"`, `"p/q"`), failed: "p TestD\np/q: failed outside of its tests\n"},
-		"does not build":                  {in: build, failed: "p [p.test]: does not build\n", want: "x.go:1: no such thing\n0 passed"},
-		"does not end":                    {in: hangs, failed: "p TestE: did not end\n", want: "panic: test timed out after 1s\n"},
-		"fails outside of tests":          {in: pass + exits, failed: "p: failed outside of its tests\n", want: "goleak: found unexpected goroutines\n"},
-		"the slowest":                     {in: slow + pass, want: "  70.1 s  q TestG\n   2.5 s  p TestF\n4 passed"},
-		"a package that ran":              {in: pass + done, want: "ok   p (0.0 s)\n1 passed"},
-		"an unchanged package":            {in: pass + `{"Action":"output","Package":"p","Output":"ok  \tp\t(cached)\n"}` + "\n" + done, want: "reused: 1\n1 passed"},
-		"progress":                        {in: slow + pass, want: "pass q TestG (70 s)\n  70.1 s"},
-		"left to the guest":               {in: skipped("quota"), want: "left to the guest, for want of quota: p TestB"},
-		"not run anywhere":                {in: skipped("nfs"), want: "not run, for want of nfs: too far: p TestB"},
-		"another kind of host":            {in: skipped("nfs"), host: "guest", failed: "p TestB: skipped\n", want: "SKIPPED"},
-		"an unlisted skip":                {in: skip, failed: "p TestB: skipped\n", want: "SKIPPED"},
-		"an unlisted skip of a real part": {in: strings.ReplaceAll(skip, "TestB", "TestB/part"), unit: true, deferred: "p TestB", want: "0 passed, 0 failed, 1 skipped"},
-		"another skip in the unit layer":  {in: lazy, unit: true, failed: "p TestC: skipped\n", want: "SKIPPED"},
-		"a line that is not test2json's":  {in: "go: no such tool\n" + pass, want: "go: no such tool"},
+		"failed within":                     {in: above + end, failed: "p TestD/part\n", want: "0 passed, 2 failed"},
+		"failed, of two packages":           {in: fail + strings.ReplaceAll(exits, `"p"`, `"p/q"`), failed: "p TestD\np/q: failed outside of its tests\n"},
+		"does not build":                    {in: build, failed: "p [p.test]: does not build\n", want: "x.go:1: no such thing\n0 passed"},
+		"does not end":                      {in: hangs, failed: "p TestE: did not end\n", want: "panic: test timed out after 1s\n"},
+		"fails outside of tests":            {in: pass + exits, failed: "p: failed outside of its tests\n", want: "goleak: found unexpected goroutines\n"},
+		"the slowest":                       {in: slow + pass, want: "  70.1 s  q TestG\n   2.5 s  p TestF\n4 passed"},
+		"a package that ran":                {in: pass + done, want: "ok   p (0.0 s)\n1 passed"},
+		"an unchanged package":              {in: pass + `{"Action":"output","Package":"p","Output":"ok  \tp\t(cached)\n"}` + "\n" + done, want: "reused: 1\n1 passed"},
+		"progress":                          {in: slow + pass, want: "pass q TestG (70 s)\n  70.1 s"},
+		"left to the guest":                 {in: skipped("quota"), gaps: "quota: user id is 7", want: "left to the guest, for want of quota: p TestB"},
+		"not run anywhere":                  {in: skipped("nfs"), gaps: "nfs: user id is 7", want: "not run, for want of nfs: too far: p TestB"},
+		"another kind of host":              {in: skipped("nfs"), host: "guest", failed: "p TestB: skipped\n", want: "SKIPPED"},
+		"an unlisted skip":                  {in: skip, failed: "p TestB: skipped\n", want: "SKIPPED"},
+		"an unlisted skip of a real part":   {in: strings.ReplaceAll(skip, "TestB", "TestB/part"), unit: true, deferred: "p TestB", want: "0 passed, 0 failed, 1 skipped"},
+		"a gap that is allowed":             {in: skip, allowGaps: true, gaps: "root: user id is 7", want: "0 passed, 0 failed, 1 skipped"},
+		"no gap, although gaps are allowed": {in: lazy, allowGaps: true, failed: "p TestC: skipped\n", want: "SKIPPED"},
+		"another skip in the unit layer":    {in: lazy, unit: true, failed: "p TestC: skipped\n", want: "SKIPPED"},
+		"a line that is not test2json's":    {in: "go: no such tool\n" + pass, want: "go: no such tool"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
-			rule := skipRule{table: table, host: "vm", unit: test.unit}
+			rule := skipRule{table: table, host: "vm", unit: test.unit, allowGaps: test.allowGaps}
 			if test.host != "" {
 				rule.host = test.host
 			}
@@ -82,6 +86,9 @@ func TestRun(t *testing.T) {
 			}
 			if deferred := strings.Join(got.deferred, "\n"); deferred != test.deferred {
 				t.Errorf("left to the smoke layer: %q, want %q", deferred, test.deferred)
+			}
+			if gaps := strings.Join(got.gaps, "\n"); gaps != test.gaps {
+				t.Errorf("gaps: %q, want %q", gaps, test.gaps)
 			}
 			if !strings.Contains(out.String(), test.want) {
 				t.Errorf("got %q, want %q in it", out.String(), test.want)
