@@ -3,13 +3,16 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.7.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.8.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
 	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
-# sudo resets PATH; go.dev's instructions install Go here.
-export PATH := $(PATH):/usr/local/go/bin
-GO          ?= $(or $(shell command -v go),/usr/local/go/bin/go)
+ifndef GO
+GO          := $(or $(shell ./hack/find-go),go)
+endif
+# Scripts run the same go.
+export PATH := $(if $(filter-out $(shell command -v go),$(filter /%,$(GO))),$(dir $(GO)):)$(PATH)
+export TMPDIR := $(shell ./hack/tmpdir)
 # What kubectl prints and sends as its version, in holdfast and alone. Not ":=":
 # only a build asks for it.
 KUBERNETES   = $(shell $(GO) list -m -f '{{.Version}}' k8s.io/kubernetes)
@@ -48,15 +51,19 @@ help: ## list the targets
 
 ## ---- for users
 
-up: deps $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
+up: deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
 	@command -v holdfast >/dev/null || ln -sfv $(abspath $(BIN))/holdfast $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: $(if $(AS_ROOT),deps-smoke $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector)
-	@./test/runner/run $(if $(filter-out 0,$(RACE)),unit,plain) smoke
+test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector; STRICT=1: a skipped test fails)
+	@./test/runner/run $(if $(filter-out 0,$(STRICT)),,--allow-gaps) $(if $(filter-out 0,$(RACE)),unit,plain) smoke
 
 deps: ## install the packages that a build and a node need
 	@./hack/deps
+
+# Later builds need little more than the first has left in Go's caches.
+check-host: deps
+	@[[ -e $(BIN)/holdfast || '$(CHECK_HOST)' == 0 ]] || ./hack/check-host
 
 deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench:
 	@./hack/deps $(@:deps-%=%)
@@ -68,12 +75,12 @@ build: $(programs) runtime ## build the programs in cmd/ and the runtime beside 
 
 # gRPC's trace pages use templates, beside which the linker drops no exported method:
 # a third of this program.
-$(BIN)/holdfast-kubelet: GOBUILD += -tags grpcnotrace
+$(BIN)/holdfast-kubelet: tags := grpcnotrace
 
 .PHONY: $(programs)
 $(programs):
 	@echo "Building $@$(if $(wildcard $(programs)),, (the first build compiles Kubernetes' libraries: 10 to 25 minutes on two cores))"
-	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
+	@CGO_ENABLED=0 ./hack/go-progress build $(if $(tags),-tags $(tags)) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
@@ -234,6 +241,9 @@ verify: $(LINT) $(BIN)/tools/deadcode ## check generated files, go.mod, formatti
 
 check: lint verify unit ## what to run before sending a change
 
+outdated: ## list the pinned modules that have a newer patch version
+	@./hack/outdated
+
 big: ## list the longest files and functions
 	@./hack/big
 
@@ -370,4 +380,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

@@ -29,7 +29,8 @@ out=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$out/cni" "$out.inputs/cni"
 GOFLAGS="$("$here/../hack/goflags") -buildvcs=false"
-export GOFLAGS CGO_ENABLED=0
+TMPDIR=$("$here/../hack/tmpdir")
+export GOFLAGS TMPDIR CGO_ENABLED=0
 
 if [ -n "${SYSROOT:-}" ]; then
 	triplet=$("$CC" -dumpmachine)
@@ -53,7 +54,7 @@ build() {
 	name=$1 module=$here/$2 package=$3 ldflags="-s -w ${4:-}" tags=${5:-}
 	[ -e "$out/$name" ] || echo "Building $name"
 
-	packages=$(go list -C "$module" -tags "$tags" -deps -export -f '{{.BuildID}} {{.Module}}' "$package")
+	packages=$("$here/../hack/go-progress" list -C "$module" -tags "$tags" -deps -export -f '{{.BuildID}} {{.Module}}' "$package")
 	inputs=$(echo "$packages $ldflags $GOFLAGS" | cat - "$out/runc.libraries" | sha256sum)
 	if [ -e "$out/$name" ] && [ "$inputs" = "$(cat "$out.inputs/$name" 2>/dev/null)" ]; then
 		return
