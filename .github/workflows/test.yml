@@ -22,17 +22,33 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
-          # Of all modules, this one needs the newest Go.
-          go-version-file: runtime/go.mod
+          go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
       - name: Lint, verify and test
         run: sudo -E env "PATH=$PATH" .ci/run
+      - name: Hand the caches back for saving
+        if: always()
+        run: sudo chown -R "$USER" "$(go env GOCACHE)" "$(go env GOMODCACHE)"
+
+  # Users build with either of the two supported Go releases. The job above has the older one.
+  newest-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v7
+        with:
+          go-version: stable
+          cache-dependency-path: "**/go.sum"
+      - run: sudo -E env "PATH=$PATH" make test STRICT=1
       - name: Hand the caches back for saving
         if: always()
         run: sudo chown -R "$USER" "$(go env GOCACHE)" "$(go env GOMODCACHE)"
@@ -56,11 +72,11 @@ jobs:
         - /lib/modules:/lib/modules:ro
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0 # earlier releases are built from their commits
-      - uses: mamba-org/setup-micromamba@v2 # for Traefik
+      - uses: mamba-org/setup-micromamba@v3 # for Traefik
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -78,13 +94,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
-          # Of all modules, this one needs the newest Go.
-          go-version-file: runtime/go.mod
+          go-version-file: go.mod
           cache: false
       # With systemd online, the package registers QEMU for arm64 binaries.
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq qemu-user-static
@@ -96,10 +111,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: stable
           cache: false
