@@ -86,7 +86,7 @@ stamp="-X $containerd/version.Version=$(version . $containerd)"
 trim="no_aufs no_btrfs no_devmapper no_zfs no_erofs no_tracing urfave_cli_no_docs"
 build containerd . $containerd/cmd/containerd "$stamp" "$trim"
 build containerd-shim-runc-v2 . ./shim "-buildid= $stamp" "$trim no_grpc"
-build ctr . $containerd/cmd/ctr "$stamp" "$trim"
+build ctr . ./ctr "$stamp" "$trim"
 
 runc=github.com/opencontainers/runc
 (

@@ -6,7 +6,8 @@
 // Everything it creates is below the instance's root directory (containerd/, cni/,
 // logs/containerd.log) or run directory, or is named after the instance ID, so other containerd,
 // Docker and CNI installations are never touched. The exception is libcni's result cache, whose
-// path is fixed; its file names include the network name, and thus the ID.
+// path is fixed; its file names include the network name, and thus the ID. Every containerd on a host
+// also shares one default AppArmor profile; see package apparmor.
 //
 // containerd outlives this process, because pods must survive when the agent is stopped, killed or
 // upgraded. It runs in its own session and logs to its own file. The next Run adopts it unless its
@@ -47,6 +48,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
 
@@ -283,12 +285,28 @@ func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 	if err := h.cfg.raiseOpenFiles(); err != nil {
 		h.cfg.Log.Warn("cannot raise the limit on open files that containers inherit", "err", err)
 	}
+	h.cfg.updateAppArmorProfile(ctx)
 	hash, err = h.cfg.write()
 	if err != nil {
 		return "", err
 	}
 	_, err = h.net().Ensure(ctx)
 	return hash, err
+}
+
+// updateAppArmorProfile replaces an outdated default profile. If it cannot, "holdfast doctor" and
+// "holdfast status" report the profile.
+func (c Config) updateAppArmorProfile(ctx context.Context) {
+	if !apparmor.Usable() || !apparmor.Outdated() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := apparmor.Replace(ctx, c.binary("ctr"), c.CgroupParent); err != nil {
+		c.Log.Warn("cannot replace the outdated AppArmor profile", "name", apparmor.Profile, "err", err)
+		return
+	}
+	c.Log.Info("replaced the outdated AppArmor profile", "name", apparmor.Profile)
 }
 
 // ensure adopts or starts containerd. After a start it also returns the pod networks that existed

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 )
 
 // Free space thresholds. The store preallocates 64 MiB for its log, and images need the rest.
@@ -108,6 +109,12 @@ func appArmor(h Host) Finding {
 		return Finding{
 			"apparmor", Error, "profiles cannot be loaded: " + h.Tries.AppArmor.Error(), "containerd loads one for every container if apparmor_parser is installed",
 			h.privilegeRemedy("remove apparmor_parser, or start the node unconfined"),
+		}
+	case h.OutdatedProfile:
+		return Finding{
+			"apparmor", Warning, "the loaded profile " + apparmor.Profile + " is outdated",
+			"the processes of a container cannot signal each other, so databases such as PostgreSQL can hang",
+			"reboot the host; if this warning returns, upgrade the host's other containerd to 2.4.3 or later, or update the profile in /etc/apparmor.d, and reboot again",
 		}
 	case h.AppArmor:
 		return ok("apparmor", "on")

@@ -102,6 +102,7 @@ func TestEvaluate(t *testing.T) {
 		{"Docker", func(h *Host) { h.ForwardPolicy = "DROP" }, "forward-policy", Note, "DROP"},
 		{"Docker runs", func(h *Host) { h.Neighbours = []string{"dockerd (PID 5)"} }, "neighbours", Note, "dockerd (PID 5)"},
 		{"no seccomp", func(h *Host) { h.Seccomp = false }, "seccomp", Warning, "seccomp"},
+		{"outdated AppArmor profile", func(h *Host) { h.OutdatedProfile = true }, "apparmor", Warning, "is outdated"},
 		{"no AppArmor", func(h *Host) { h.AppArmor = false }, "apparmor", Note, "off"},
 		{"no user namespaces", func(h *Host) { h.UserNamespaces = 0 }, "user-namespaces", Note, "none"},
 		{"backups without FUSE", func(h *Host) { h.HasScheduledBackups, h.Tries.FUSE = true, unix.ENODEV }, "fuse", Warning, "no such device"},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 )
 
 // Host has the facts read from a host. A fact that could not be read has its zero value, which
@@ -53,6 +54,7 @@ type Host struct {
 	SharedRoot       bool   // whether the mount at / has shared propagation
 	KernelAppArmor   bool   // whether the kernel has AppArmor enabled
 	AppArmor         bool   // whether containerd would use AppArmor
+	OutdatedProfile  bool   // whether the loaded default profile denies signals inside a container
 	UserNamespaces   int64  // user.max_user_namespaces
 	InotifyWatches   int64  // fs.inotify.max_user_watches
 	InotifyInstances int64  // fs.inotify.max_user_instances
@@ -170,7 +172,8 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.Modules = modules()
 	h.Seccomp = readText("/proc/sys/kernel/seccomp/actions_avail") != ""
 	h.KernelAppArmor = strings.HasPrefix(readText("/sys/module/apparmor/parameters/enabled"), "Y")
-	h.AppArmor = h.KernelAppArmor && containerdUsesAppArmor()
+	h.AppArmor = h.KernelAppArmor && apparmor.Usable()
+	h.OutdatedProfile = h.AppArmor && apparmor.Outdated()
 	h.UserNamespaces = readNumber("/proc/sys/user/max_user_namespaces")
 	h.InotifyWatches = readNumber("/proc/sys/fs/inotify/max_user_watches")
 	h.InotifyInstances = readNumber("/proc/sys/fs/inotify/max_user_instances")

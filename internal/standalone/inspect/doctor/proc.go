@@ -117,16 +117,6 @@ func mountPointOf(mountTable, path string) string {
 	return point
 }
 
-const appArmorDir = "/sys/kernel/security/apparmor"
-
-// containerdUsesAppArmor reports whether containerd's conditions for AppArmor are met, apart from the
-// condition that the kernel has it enabled.
-func containerdUsesAppArmor() bool {
-	_, errDir := os.Stat(appArmorDir)
-	_, errParser := os.Stat("/sbin/apparmor_parser")
-	return errDir == nil && errParser == nil && os.Getenv("container") == ""
-}
-
 // isController reports whether /proc/cgroups lists name.
 func isController(controllers, name string) bool {
 	for line := range strings.Lines(controllers) {

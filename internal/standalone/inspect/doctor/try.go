@@ -17,6 +17,7 @@ import (
 	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 )
 
 // cniStateDir is where containerd's CNI library records the network of each pod.
@@ -50,7 +51,7 @@ func try(h Host) Tries {
 	t.Namespaces = osthread.RunUnshared(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, tryKernelMounts)
 	t.Network = osthread.RunUnshared(unix.CLONE_NEWNET, tryNetwork)
 	if h.AppArmor {
-		t.AppArmor = tryOpen(filepath.Join(appArmorDir, ".replace"))
+		t.AppArmor = tryOpen(filepath.Join(apparmor.Dir, ".replace"))
 	}
 	return t
 }
