@@ -26,11 +26,11 @@ import (
 type recipe struct {
 	name, entrypoint, user string
 	program                string // Holdfast's binary, which becomes the entry point
-	diskTools              bool
+	hasDiskTools           bool
 }
 
 var recipes = []recipe{
-	{name: "local-volume-provisioner", entrypoint: "/local-provisioner", program: "holdfast-provisioner", diskTools: true},
+	{name: "local-volume-provisioner", entrypoint: "/local-provisioner", program: "holdfast-provisioner", hasDiskTools: true},
 	{name: "local-volume-node-cleanup", entrypoint: "/main", program: "holdfast-node-cleanup", user: "65534"},
 	{name: "metrics-server", entrypoint: "/metrics-server", program: "holdfast-metrics-server", user: "65534"},
 }
@@ -145,11 +145,11 @@ func (r recipe) files(ctx context.Context, from source) (map[string]ociimage.Fil
 	}
 	files := baseFiles()
 	files[r.entrypoint] = ociimage.File{Mode: 0o755, Content: program}
-	if !r.diskTools {
+	if !r.hasDiskTools {
 		return files, nil
 	}
 	tools := rootfs{from: from.root, files: files}
-	if err := tools.addPackages(ctx, diskPackages); err != nil {
+	if err := tools.addPackages(ctx, diskPackages, diskTools); err != nil {
 		return nil, err
 	}
 	return files, tools.addScripts("/scripts", cleaner.Scripts())

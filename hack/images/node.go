@@ -80,7 +80,7 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 	}
 
 	tools := rootfs{from: from.root, files: files}
-	if err := tools.addPackages(ctx, nodePackages); err != nil {
+	if err := tools.addPackages(ctx, nodePackages, nodeTools); err != nil {
 		return nil, err
 	}
 	// The scripts of the packages would create the rest.

@@ -35,8 +35,9 @@ var (
 	triplets = map[elf.Machine]string{elf.EM_X86_64: "x86_64-linux-gnu", elf.EM_AARCH64: "aarch64-linux-gnu", elf.EM_ARM: "arm-linux-gnueabihf"}
 )
 
-// addPackages adds the binaries of packages, and the libraries that they load.
-func (r rootfs) addPackages(ctx context.Context, packages []string) error {
+// addPackages adds the binaries of packages, and the libraries that they load. It fails unless
+// tools are among them.
+func (r rootfs) addPackages(ctx context.Context, packages, tools []string) error {
 	listed, err := r.query(ctx, append([]string{"--listfiles"}, packages...)...)
 	if err != nil {
 		return fmt.Errorf("the tools of this image are taken from the installed Debian packages %s: %w", strings.Join(packages, ", "), err)
@@ -51,15 +52,27 @@ func (r rootfs) addPackages(ctx context.Context, packages []string) error {
 			return fmt.Errorf("add %s: %w", name, err)
 		}
 	}
+	if err := checkTools(r.files, tools); err != nil {
+		return err
+	}
+	owners, err := r.owners(ctx, libraries)
+	if err != nil {
+		return err
+	}
+	return r.addProvenance(ctx, append(owners, packages...))
+}
+
+// owners returns the packages that contain the libraries.
+func (r rootfs) owners(ctx context.Context, libraries map[string]bool) ([]string, error) {
+	if len(libraries) == 0 {
+		return nil, nil
+	}
 	search := []string{"--search"}
 	for name := range libraries {
 		search = append(search, "*"+strings.TrimPrefix(name, "/usr")) // dpkg may know it under /lib
 	}
-	owners, err := r.query(ctx, search...)
-	if err != nil {
-		return err
-	}
-	return r.addProvenance(ctx, append(distinct(owner, owners), packages...))
+	found, err := r.query(ctx, search...)
+	return distinct(owner, found), err
 }
 
 // addLibraries adds the loader and the libraries that an added file needs, recursively, and records
