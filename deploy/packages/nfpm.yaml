@@ -12,7 +12,11 @@ description: |-
   directory of manifests or with kubectl, without a control plane to install.
   See the manual page holdfast(1).
 depends: [iptables]
-recommends: [ca-certificates]
+# A minimal Debian 13 has none of these. e2fsprogs formats volumes, and kmod loads br_netfilter for NetworkPolicies.
+recommends: [ca-certificates, e2fsprogs, kmod]
+overrides:
+  deb:
+    depends: [iptables, mount] # util-linux has mount on other distributions
 deb: {compression: none} # hack/package runs xz; dpkg reads zstd only since Debian 12
 rpm: {compression: gzip, buildhost: localhost} # the real name would make builds differ
 contents:

@@ -44,9 +44,10 @@ func TestApt(t *testing.T) {
 		t.Fatalf("without iptables in the repository: %v\n%s", err, out)
 	}
 	h.sh(publish, dir, "iptables")
+	h.sh(publish, dir, "mount")
 	h.sh(publish, dir, "ca-certificates")
 	h.sh(apt+"update; "+install, dir, deb)
-	if got, want := h.sh(installed), "ca-certificates:installed holdfast:installed iptables:installed"; got != want {
+	if got, want := h.sh(installed), "ca-certificates:installed holdfast:installed iptables:installed mount:installed"; got != want {
 		t.Errorf("got packages %q, want %q", got, want)
 	}
 	h.sh("cp /usr/share/holdfast/examples/hello.yaml /var/lib/holdfast/manifests")
