@@ -7,6 +7,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 )
 
 // TestDataRecipes follows docs/change/data.md, and the recipe for one file in docs/recover/restore.md.
@@ -17,12 +19,12 @@ func TestDataRecipes(t *testing.T) {
 	n := newIsolatedHost(t).startNode(t, newRepository(t).settings(""))
 	r := reader{n, t.TempDir(), strings.NewReplacer("/var/lib/holdfast", n.root)}
 
-	image, bin := postgresImage(t), postgresBinDir(t)
+	image, bin := hostimage.Postgres(t), hostimage.PostgresBinDir(t)
 	image.Refs = []string{"docker.io/library/postgres:15", "docker.io/library/postgres:17"}
 	for _, client := range []string{"psql", "pg_dump", "pg_dumpall"} {
 		maps.Copy(image.Files, programFiles(t, map[string]string{bin + "/" + client: bin + "/" + client}))
 	}
-	maps.Copy(image.Files, programFiles(t, map[string]string{"/bin/cat": hostProgram(t, "cat")}))
+	maps.Copy(image.Files, programFiles(t, map[string]string{"/bin/cat": hostimage.Program(t, "cat")}))
 	r.importImage(image)
 	r.mustShell("cp -r ../../examples/db " + n.root + "/manifests")
 

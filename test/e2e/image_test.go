@@ -2,17 +2,15 @@ package e2e
 
 import (
 	"bytes"
-	"debug/elf"
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/fakes/imageregistry"
+	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -81,45 +79,10 @@ func demoArchive(t *testing.T, refs ...string) []byte {
 	})
 }
 
-// programFiles returns the files of an image with programs of the host, given by
-// their path in the image, and with their shared libraries.
+// programFiles returns the files of an image with programs of the host; see [hostimage.ProgramFiles].
 func programFiles(t *testing.T, programs map[string]string) map[string]ociimage.File {
 	t.Helper()
-	files := map[string]ociimage.File{}
-	for path, source := range programs {
-		files[path] = ociimage.File{Mode: 0o755, Content: readBytes(t, source)}
-		for _, library := range sharedLibraries(t, source) {
-			files[library] = ociimage.File{Mode: 0o755, Content: readBytes(t, library)}
-		}
-	}
-	return files
-}
-
-// sharedLibraries returns the paths of a program's loader and libraries.
-func sharedLibraries(t *testing.T, program string) []string {
-	t.Helper()
-	file, err := elf.Open(program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = file.Close() }()
-	interp := file.Section(".interp")
-	if interp == nil {
-		return nil
-	}
-	loader, err := interp.Data() // ldd omits it for a program without libraries
-	if err != nil {
-		t.Fatal(err)
-	}
-	paths := []string{strings.TrimRight(string(loader), "\x00")}
-	listing, err := run(t, "", "ldd", program)
-	if err != nil {
-		t.Fatalf("ldd: %v\n%s", err, listing)
-	}
-	for _, match := range regexp.MustCompile(`=> (/\S+)`).FindAllStringSubmatch(listing, -1) {
-		paths = append(paths, match[1])
-	}
-	return paths
+	return hostimage.ProgramFiles(t, programs)
 }
 
 // pushes returns the requests that push an archive's image to a registry.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 )
 
 // The manifests are the shortest that work: do not add a strategy, probe, request or annotation. They are
@@ -167,14 +168,14 @@ type ownerApp struct {
 func ownerApps(t *testing.T, lan netns, hostDir string) []*ownerApp {
 	t.Helper()
 	// Many images declare no VOLUME, so no rule may depend on that.
-	postgres, redis := postgresImage(t), redisImage(t)
+	postgres, redis := hostimage.Postgres(t), redisImage(t)
 	postgres.Volumes, redis.Volumes = nil, nil
 
 	db := newOwnerApp("db", postgresManifest, postgres, 5432)
 	db.client = &dbClient{
 		from: lan,
 		command: []string{
-			postgresBinDir(t) + "/psql", "--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1",
+			hostimage.PostgresBinDir(t) + "/psql", "--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1",
 			"host=" + hostAddress + " port=5432 user=postgres password=sesame options=--client-min-messages=error",
 		},
 		insert: "create table if not exists records (n int); insert into records values (%d) returning 1;",
@@ -189,7 +190,7 @@ func ownerApps(t *testing.T, lan netns, hostDir string) []*ownerApp {
 	for _, a := range []*ownerApp{cache, queue} {
 		a.client = &dbClient{
 			from:    lan,
-			command: []string{hostProgram(t, "redis-cli"), "-h", hostAddress, "-p", strconv.Itoa(a.Port)},
+			command: []string{hostimage.Program(t, "redis-cli"), "-h", hostAddress, "-p", strconv.Itoa(a.Port)},
 			insert:  "sadd records %d",
 			list:    "smembers records",
 		}

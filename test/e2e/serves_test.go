@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -19,7 +20,7 @@ func supervisedImage(t *testing.T, ref string) ociimage.Image {
 	t.Helper()
 	programs := map[string]string{}
 	for _, name := range []string{"s6-svscan", "s6-supervise"} {
-		programs["/usr/bin/"+name] = hostProgram(t, name)
+		programs["/usr/bin/"+name] = hostimage.Program(t, name)
 	}
 	image := nginxImage(t)
 	maps.Copy(image.Files, programFiles(t, programs))
