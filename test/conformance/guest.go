@@ -40,7 +40,9 @@ var guestBinaries = []string{
 // The OOM score of containerd is the lowest that it gives to a container. The quota of all pods bounds
 // the tests' busy loops, which take five seconds to emulate for each second of the virtual clock.
 // On that clock the disk is so fast that the I/O pressure test needs a limit to see a stall.
+// The profiles of upstream's AppArmor tests have no rules for the labels that Ubuntu's setting stacks.
 const guestSetup = `systemctl is-system-running --wait >/dev/null || { systemctl --failed; exit 1; }
+sysctl -q kernel.apparmor_restrict_unprivileged_unconfined=0
 rm /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf
 mkdir -p ` + guestOut + `
 ln -s systemd/system /etc/units
@@ -131,8 +133,8 @@ func (g Guest) config(dir string) (guest.DebianConfig, error) {
 	if _, err := os.Stat(results); err == nil {
 		config.Files[guestOut+"/results.json"] = results
 	}
-	// guestSetup replaces the uplink and the resolver.
-	for _, unit := range []string{"firewalld.service", "systemd-resolved.service", "systemd-networkd.service", "systemd-networkd.socket"} {
+	// guestSetup replaces the uplink and the resolver. The node's directories are in /tmp, and need a disk.
+	for _, unit := range []string{"firewalld.service", "systemd-resolved.service", "systemd-networkd.service", "systemd-networkd.socket", "tmp.mount"} {
 		config.KernelArgs = append(config.KernelArgs, "systemd.mask="+unit)
 	}
 	staged := &systemdhost.Host{Dir: dir}

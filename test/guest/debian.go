@@ -42,9 +42,10 @@ type DebianConfig struct {
 	VirtualClock bool
 }
 
-// NewDebian prepares a machine like a user's host, without starting it: Debian on a persistent root
-// disk, with systemd, AppArmor, firewalld, and an uplink that DHCP configures and that leads
-// nowhere. On first use it installs Debian into the cache, from the host's mirror.
+// NewDebian prepares a machine like a user's host, without starting it: Debian 13 on a persistent root
+// disk, with systemd, /tmp in memory, AppArmor as Ubuntu configures it, firewalld, and an uplink that
+// DHCP configures and that leads nowhere. On first use it installs Debian into the cache, from the
+// host's mirror.
 //
 // Boot returns before systemd has started all units; "systemctl is-system-running --wait" waits for
 // them.
@@ -116,12 +117,12 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 // file in the cache directory unless it exists.
 func fetchDebian(ctx context.Context, cache string, k kernel, packages ...string) (string, error) {
 	extra := strings.Join(packages, ",")
-	sum := sha256.Sum256([]byte(k.version + bootstrapScript + extra))
+	sum := sha256.Sum256([]byte(suite + k.version + bootstrapScript + extra))
 	path := filepath.Join(cache, fmt.Sprintf("debian-%x.tar", sum[:8]))
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	suite, mirror, err := hostMirror(ctx)
+	mirror, err := hostMirror(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -136,18 +137,18 @@ func fetchDebian(ctx context.Context, cache string, k kernel, packages ...string
 	return path, os.Rename(filepath.Join(work, "root.tar"), path)
 }
 
-// hostMirror returns the Debian release and the mirror of the host's apt sources.
-func hostMirror(ctx context.Context) (suite, mirror string, err error) {
+// hostMirror returns the Debian mirror of the host's apt sources.
+func hostMirror(ctx context.Context) (string, error) {
 	out, err := output(ctx, "", "apt-get", "indextargets", "--format", "$(CODENAME) $(REPO_URI)",
 		"Created-By: Packages", "Label: Debian", "Component: main")
 	if err != nil {
-		return "", "", err
+		return "", err
 	}
 	for line := range strings.Lines(out) {
-		// A codename with a suffix, such as -updates, is not a complete release.
+		// A codename with a suffix, such as -security, may have a mirror without the complete release.
 		if f := strings.Fields(line); len(f) == 2 && !strings.Contains(f[0], "-") {
-			return f[0], f[1], nil
+			return f[1], nil
 		}
 	}
-	return "", "", errors.New(`the host's package lists have no Debian release: run "apt-get update" on a Debian host`)
+	return "", errors.New(`the host's package lists have no Debian release: run "apt-get update" on a Debian host`)
 }

@@ -3,12 +3,18 @@
 package guest_test
 
 import (
+	"bytes"
 	"context"
+	"maps"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/guest"
+	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 	"github.com/holdfast-dev/holdfast/test/harness/release"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // outside adds a neighbour on a second network, whose packets pass the host's firewall.
@@ -17,12 +23,19 @@ ip link add lan type veth peer name eth0 netns outside
 ip address add 192.0.2.1/24 dev lan; ip link set lan up
 ip -n outside address add 192.0.2.2/24 dev eth0; ip -n outside link set eth0 up`
 
-// TestDebian follows a user on a host with systemd and firewalld: install the deb, run an
-// application, reload the firewall, upgrade, reboot, remove.
+// outdateProfile loads containerd's AppArmor profile without the rules that containerd 2.4.3 added.
+const outdateProfile = `/usr/libexec/holdfast/ctr apparmor-profile cri-containerd.apparmor.d | grep -v '//&unconfined' | apparmor_parser --replace --skip-cache`
+
+// psql, followed by a quoted statement, runs it in the database of examples/db.
+const psql = "holdfast kubectl exec deployment/db -- psql -U postgres -Atc "
+
+// TestDebian follows a user on a host with systemd, AppArmor and firewalld: install the deb, run an
+// application and PostgreSQL, edit, reload the firewall, upgrade, reboot, remove.
 func TestDebian(t *testing.T) {
-	m := newDebian(t, guest.DebianConfig{Files: map[string]string{
-		"/srv/first.deb":  release.Package(t, "1.0.0", "deb"),
-		"/srv/second.deb": release.Package(t, "1.1.0", "deb"),
+	m := newDebian(t, guest.DebianConfig{CPUs: 1, VirtualClock: true, Files: map[string]string{
+		"/srv/first.deb":    release.Package(t, "1.0.0", "deb"),
+		"/srv/second.deb":   release.Package(t, "1.1.0", "deb"),
+		"/srv/postgres.tar": postgresArchive(t),
 	}})
 	n := &node{t: t, m: m}
 	bootDebian(t, m)
@@ -36,24 +49,46 @@ func TestDebian(t *testing.T) {
 	sh(t, m, "dpkg --install /srv/first.deb; cd /usr/share/holdfast/examples; cp hello.yaml storage.yaml /var/lib/holdfast/manifests")
 	n.await("holdfast kubectl exec notes-guest -- /demo write /data/note retained", "")
 	n.expectServing()
-	const containers = "pgrep -f '^/demo (serve|sleep)'"
-	before := sh(t, m, containers)
-	if got := sh(t, m, "cat /proc/$(pgrep -f '^/demo serve')/attr/current"); !strings.Contains(got, "(enforce)") {
-		t.Errorf("the container's AppArmor profile is %q", got)
+
+	t.Log("start PostgreSQL")
+	sh(t, m, "holdfast image load /srv/postgres.tar; cp -r /usr/share/holdfast/examples/db /var/lib/holdfast/manifests")
+	n.await(psql+"'show max_connections'", "100")
+	if got := sh(t, m, "cat /proc/$(pgrep -ox postgres)/attr/current"); !strings.HasPrefix(got, "cri-containerd.apparmor.d//&unconfined ") {
+		t.Errorf("PostgreSQL's AppArmor label is %q, want containerd's profile, stacked as on Ubuntu", got)
 	}
+	// The checkpoint is the work of another process, which gets a signal.
+	sh(t, m, psql+`"create table notes as select 'first' as note; checkpoint"`)
+
+	t.Log("edit PostgreSQL")
+	sh(t, m, `sed -i 's/^\( *\)image: .*/&\n\1args: [-c, max_connections=42]/' /var/lib/holdfast/manifests/db/*.yaml`)
+	n.await(psql+"'show max_connections'", "42")
+	sh(t, m, psql+`"insert into notes values ('second')"`)
 
 	t.Log("reload the firewall")
 	// The deadline of firewall-cmd would not survive a stall of the host.
 	sh(t, m, "busctl call --timeout=infinity org.fedoraproject.FirewallD1 /org/fedoraproject/FirewallD1 org.fedoraproject.FirewallD1 reload")
 	n.expectServing()
 
-	t.Log("upgrade")
+	t.Log("upgrade, with the AppArmor profile of an earlier release")
+	const (
+		containers = "pgrep -f '^/demo (serve|sleep)'; pgrep -ox postgres"
+		// This query sends a signal to the server's first process.
+		signal = psql + "'select pg_reload_conf()'"
+	)
+	before := sh(t, m, containers)
+	sh(t, m, outdateProfile)
+	n.await(signal, "f")
+	n.await("holdfast status || true", "cri-containerd.apparmor.d is outdated")
 	const agent = "systemctl show --value -p MainPID holdfast"
 	oldAgent := sh(t, m, agent)
 	sh(t, m, "dpkg --install /srv/second.deb")
 	n.expectServing()
 	if sh(t, m, agent) == oldAgent {
 		t.Error("the upgrade did not restart the agent")
+	}
+	n.await(signal, "t")
+	if got := sh(t, m, "holdfast status"); strings.Contains(got, "outdated") {
+		t.Errorf("the status after the upgrade:\n%s", got)
 	}
 	if got := sh(t, m, containers); got != before {
 		t.Errorf("the containers' processes changed from %q to %q", before, got)
@@ -67,15 +102,31 @@ func TestDebian(t *testing.T) {
 	sh(t, m, outside)
 	n.expectServing()
 	n.await("holdfast kubectl exec notes-guest -- /demo cat /data/note", "retained")
+	n.await(psql+`"select current_setting('max_connections'), note from notes order by note"`, "42|first\n42|second\n")
 
 	t.Log("remove")
 	sh(t, m, "dpkg --purge holdfast")
-	if left := sh(t, m, `pgrep -af '^/demo |^/usr/(bin|libexec)/holdfast' || true; find /etc /usr -name '*holdfast*'`); left != "" {
+	if left := sh(t, m, `pgrep -af '^/demo |^postgres|^/usr/(bin|libexec)/holdfast' || true; find /etc /usr -name '*holdfast*'`); left != "" {
 		t.Errorf("left after the removal:\n%s", left)
 	}
 	if got := sh(t, m, "find /var/lib/holdfast/volumes -name note -exec cat {} +"); got != "retained\n" {
 		t.Errorf("the claim's data after the removal: %q", got)
 	}
+}
+
+// postgresArchive returns the path of an archive with the image of examples/db.
+func postgresArchive(t *testing.T) string {
+	t.Helper()
+	image, client := hostimage.Postgres(t), hostimage.PostgresBinDir(t)+"/psql"
+	image.Refs = []string{"docker.io/library/postgres:15"}
+	maps.Copy(image.Files, hostimage.ProgramFiles(t, map[string]string{client: client}))
+
+	var archive bytes.Buffer
+	_, err := ociimage.Build(&archive, image)
+	testkit.Must(t, err)
+	path := filepath.Join(t.TempDir(), "postgres.tar")
+	testkit.WriteFile(t, path, archive.String())
+	return path
 }
 
 // dumpOnFailure logs the state of a packaged node, and the output of a script, if the test fails.
@@ -93,6 +144,8 @@ func (n *node) dumpOnFailure(script string) {
 func (n *node) expectUsersHost() {
 	n.t.Helper()
 	n.await("stat -fc %T /sys/fs/cgroup", "cgroup2fs")
+	n.await("stat -fc %T /tmp", "tmpfs")
+	n.await("sysctl kernel.apparmor_restrict_unprivileged_unconfined", "= 1")
 	n.await("cat /sys/kernel/security/apparmor/profiles", "(enforce)")
 	n.await("nft list tables", "firewalld")
 	n.await("ip -4 address", "dynamic")

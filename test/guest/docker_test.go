@@ -30,7 +30,7 @@ func TestDocker(t *testing.T) {
 		t.Fatalf(`run "make images": %v`, err)
 	}
 	m := newDebian(t, guest.DebianConfig{
-		Packages:   []string{"docker.io"},
+		Packages:   []string{"docker.io", "docker-cli"},
 		Files:      map[string]string{"/srv/node.tar": image},
 		KernelArgs: []string{"systemd.mask=firewalld.service"},
 	})

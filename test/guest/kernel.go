@@ -2,17 +2,21 @@ package guest
 
 import (
 	"context"
+	"crypto/sha256"
+	_ "embed"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
-// kernelPackage depends on the newest kernel for virtual machines.
-const kernelPackage = "linux-image-cloud-amd64"
+// suite is the Debian release of every machine's kernel and packages, whichever release the host has.
+const suite = "trixie"
+
+//go:embed debian/kernel.sh
+var kernelScript string
 
 // A kernel is a distribution kernel, unpacked but never installed.
 type kernel struct {
@@ -21,78 +25,52 @@ type kernel struct {
 	modules string // directory that holds kernel/ and the module lists
 }
 
-// fetchKernel returns the newest kernel in the cache directory. If there is none, it downloads the
-// distribution's package and unpacks it there. It does not need root.
+// fetchKernel returns Debian's kernel for virtual machines, which it unpacks in the cache directory
+// on first use.
 func fetchKernel(ctx context.Context, cache string) (kernel, error) {
-	if k, err := findKernel(cache); err == nil {
-		return k, nil
-	}
-	package_, err := kernelDependency(ctx)
+	dir, err := unpack(ctx, cache, "linux", kernelScript, amd64)
 	if err != nil {
 		return kernel{}, err
 	}
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return kernel{}, err
+	images, err := filepath.Glob(filepath.Join(dir, "boot", "vmlinuz-*"))
+	if err != nil || len(images) != 1 {
+		return kernel{}, fmt.Errorf("want one kernel in %s, found %q", dir, images)
 	}
-	work, err := os.MkdirTemp(cache, "fetch-")
-	if err != nil {
-		return kernel{}, err
-	}
-	defer func() { _ = os.RemoveAll(work) }()
-	if _, err := output(ctx, work, "apt-get", "download", "-q", package_); err != nil {
-		return kernel{}, err
-	}
-	archives, err := filepath.Glob(filepath.Join(work, "*.deb"))
-	if err != nil || len(archives) != 1 {
-		return kernel{}, fmt.Errorf("apt-get download %s left %v", package_, archives)
-	}
-	root := filepath.Join(work, "root")
-	if _, err := output(ctx, work, "dpkg-deb", "-x", archives[0], root); err != nil {
-		return kernel{}, err
-	}
-	version, ok := strings.CutPrefix(strings.TrimSuffix(package_, "-unsigned"), "linux-image-")
-	if !ok {
-		return kernel{}, fmt.Errorf("%s is not a kernel package", package_)
-	}
-	// The module dependency list is normally generated at installation.
-	if _, err := output(ctx, work, "busybox", "depmod", "-b", root, version); err != nil {
-		return kernel{}, err
-	}
-	err = os.Rename(root, filepath.Join(cache, "kernel-"+version))
-	if found, findErr := findKernel(cache); findErr == nil { // another process may have won the race
-		return found, nil
-	}
-	return kernel{}, errors.Join(fmt.Errorf("no kernel in %s", package_), err)
+	version := strings.TrimPrefix(filepath.Base(images[0]), "vmlinuz-")
+	return kernel{version: version, image: images[0], modules: filepath.Join(dir, "lib", "modules", version)}, nil
 }
 
-// findKernel returns the newest unpacked kernel.
-func findKernel(cache string) (kernel, error) {
-	images, err := filepath.Glob(filepath.Join(cache, "kernel-*", "boot", "vmlinuz-*"))
-	if err != nil || len(images) == 0 {
-		return kernel{}, fmt.Errorf("no kernel in %s", cache)
+// unpack returns a directory in the cache with the files that a script creates from Debian's
+// packages. It runs the script only if the directory does not exist, and does not need root. The
+// script's arguments are arch and the path of hack/sysroot.
+func unpack(ctx context.Context, cache, name, script, arch string) (string, error) {
+	sum := sha256.Sum256([]byte(suite + script))
+	dir := filepath.Join(cache, fmt.Sprintf("%s-%s-%x", name, arch, sum[:8]))
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
 	}
-	image := slices.MaxFunc(images, func(a, b string) int { return modTime(a).Compare(modTime(b)) })
-	version := strings.TrimPrefix(filepath.Base(image), "vmlinuz-")
-	root := filepath.Dir(filepath.Dir(image))
-	modules := filepath.Join(root, "lib", "modules", version)
-	if _, err := os.Stat(filepath.Join(modules, "modules.dep")); err != nil {
-		return kernel{}, err
-	}
-	return kernel{version: version, image: image, modules: modules}, nil
-}
-
-// kernelDependency returns the package that kernelPackage currently depends on.
-func kernelDependency(ctx context.Context) (string, error) {
-	out, err := output(ctx, "", "apt-cache", "depends", kernelPackage)
+	goMod, err := output(ctx, "", "go", "env", "GOMOD")
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(out) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: "); ok {
-			return name, nil
-		}
+	sysroot := filepath.Join(filepath.Dir(strings.TrimSpace(goMod)), "hack", "sysroot")
+
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", err
 	}
-	return "", fmt.Errorf("the package lists name no %s: run \"apt-get update\"", kernelPackage)
+	work, err := os.MkdirTemp(cache, "fetch-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = os.RemoveAll(work) }()
+	if _, err := output(ctx, work, "env", "SUITE="+suite, "sh", "-ec", script, name, arch, sysroot); err != nil {
+		return "", err
+	}
+	err = os.Rename(work, dir)
+	if errors.Is(err, os.ErrExist) { // Another process was faster.
+		return dir, nil
+	}
+	return dir, err
 }
 
 // output runs a host command in dir and returns its output.

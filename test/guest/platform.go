@@ -2,12 +2,8 @@ package guest
 
 import (
 	"context"
-	"crypto/sha256"
 	_ "embed"
-	"fmt"
-	"os"
 	"path/filepath"
-	"strings"
 )
 
 // The architectures, as Go and Debian name them.
@@ -34,27 +30,6 @@ var foreignScript string
 // fetchForeignDebian returns a tar file of Debian's root file system, and its kernel, for an
 // architecture that the host cannot run. It creates both in the cache directory unless they exist.
 func fetchForeignDebian(ctx context.Context, cache, arch string) (root, kernelImage string, err error) {
-	sum := sha256.Sum256([]byte(foreignScript))
-	dir := filepath.Join(cache, fmt.Sprintf("debian-%s-%x", arch, sum[:8]))
-	root, kernelImage = filepath.Join(dir, "root.tar"), filepath.Join(dir, "vmlinuz")
-	if _, err := os.Stat(dir); err == nil {
-		return root, kernelImage, nil
-	}
-	goMod, err := output(ctx, "", "go", "env", "GOMOD")
-	if err != nil {
-		return "", "", err
-	}
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return "", "", err
-	}
-	work, err := os.MkdirTemp(cache, "fetch-")
-	if err != nil {
-		return "", "", err
-	}
-	defer func() { _ = os.RemoveAll(work) }()
-	sysroot := filepath.Join(filepath.Dir(strings.TrimSpace(goMod)), "hack", "sysroot")
-	if _, err := output(ctx, work, "sh", "-ec", foreignScript, "foreign.sh", arch, sysroot); err != nil {
-		return "", "", err
-	}
-	return root, kernelImage, os.Rename(work, dir)
+	dir, err := unpack(ctx, cache, "debian", foreignScript, arch)
+	return filepath.Join(dir, "root.tar"), filepath.Join(dir, "vmlinuz"), err
 }

@@ -2,7 +2,7 @@
 # Arguments: the tar file, the suite, the mirror, the directory of the kernel's modules, further packages.
 out=$1 suite=$2 mirror=$3 modules=$4 extra=$5
 
-packages=systemd-sysv,udev,dbus,kmod,procps,systemd-resolved,apparmor,firewalld,nftables,iptables,iproute2,curl,ca-certificates
+packages=systemd-sysv,udev,dbus,kmod,procps,linux-sysctl-defaults,systemd-resolved,apparmor,firewalld,nftables,iptables,iproute2,curl,ca-certificates
 # The images of the conformance tests are built from these.
 packages=$packages,busybox-static,netcat-openbsd${extra:+,$extra}
 

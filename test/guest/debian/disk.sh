@@ -36,6 +36,9 @@ Gateway=10.0.2.2
 DNS=10.0.2.3
 END
 
+# With this setting of Ubuntu's, the kernel stacks the AppArmor label of a container on "unconfined".
+echo 'kernel.apparmor_restrict_unprivileged_unconfined = 1' | write /etc/sysctl.d/ubuntu.conf
+
 write /etc/systemd/system.conf.d/emulation.conf <<END
 [Manager]
 DefaultTimeoutStartSec=20min

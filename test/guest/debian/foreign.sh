@@ -7,14 +7,8 @@ umask 022
 
 "$sysroot" "$arch" root "linux-image-cloud-$arch" \
 	base-passwd bash coreutils dash diffutils dpkg findutils grep gzip init-system-helpers libc-bin perl-base sed util-linux \
-	systemd-sysv udev dbus kmod procps systemd-resolved iptables iproute2 curl
+	systemd-sysv udev dbus kmod procps linux-sysctl-defaults systemd-resolved iptables iproute2 curl
 
-for dir in bin sbin lib; do
-	[ ! -L root/$dir ] || continue
-	cp -alf root/$dir root/usr
-	rm -r root/$dir
-	ln -s usr/$dir root/$dir
-done
 cp root/usr/share/base-passwd/passwd.master root/etc/passwd # systemd-sysusers adds the rest
 cp root/usr/share/base-passwd/group.master root/etc/group
 for name in iptables ip6tables; do
@@ -25,6 +19,8 @@ done
 rm -rf root/var/run
 ln -s ../run root/var/run
 systemctl --root=root --quiet enable systemd-networkd systemd-resolved
+# It takes longer than its timeout under emulation, and no device needs its database.
+systemctl --root=root --quiet mask systemd-hwdb-update.service
 
 depmod --basedir root "$(ls root/usr/lib/modules)"
 mv root/boot/vmlinuz-* vmlinuz
