@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
@@ -28,7 +29,7 @@ type Kubelet struct {
 	node      *nodeGroup
 	servers   *serverGroup
 
-	paths pathChecker // used by NextStartProblems
+	statCalls fscall.Tracker // used by NextStartProblems
 }
 
 // New constructs a Kubelet. No component starts before Run is called.

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/nextstart"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -51,10 +52,10 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			if confine := k.env.ConfineHostPath; confine != nil {
 				path, _ = confine(filepath.Clean(path), false)
 			}
-			return k.paths.isMissing(ctx, path)
+			return k.isMissing(ctx, path)
 		},
 		ProfileMissing: func(name string) bool {
-			return k.paths.isMissing(ctx, filepath.Join(k.env.Dir, "seccomp", name))
+			return k.isMissing(ctx, filepath.Join(k.env.Dir, "seccomp", name))
 		},
 		Status: func(uid types.UID) *observed.Status {
 			status, _ := k.env.runtime.cache.Get(uid) // a failed inspection still returns the last known status
@@ -78,39 +79,8 @@ func memoize[K comparable, V any](get func(K) (V, error)) func(K) (V, error) {
 // statTimeout bounds the wait for a path, which may be on a filesystem that hangs.
 const statTimeout = 500 * time.Millisecond
 
-// A pathChecker checks whether paths exist. A system call that hangs cannot be cancelled, so its
-// goroutine remains until the call returns; there is at most one for each path. The zero value is
-// ready for use.
-type pathChecker struct {
-	inFlight sync.Map // maps a path to its *pathCheck
-}
-
-// A pathCheck is one call of os.Stat, whose result concurrent callers share.
-type pathCheck struct {
-	deadline time.Time
-	done     chan struct{}
-	missing  bool // valid once done is closed
-}
-
 // isMissing reports whether a path is known not to exist.
-func (c *pathChecker) isMissing(ctx context.Context, path string) bool {
-	fresh := &pathCheck{deadline: time.Now().Add(statTimeout), done: make(chan struct{})}
-	stored, alreadyRunning := c.inFlight.LoadOrStore(path, fresh)
-	check, _ := stored.(*pathCheck)
-	if !alreadyRunning {
-		go func() {
-			_, err := os.Stat(path)
-			check.missing = errors.Is(err, fs.ErrNotExist)
-			c.inFlight.Delete(path)
-			close(check.done)
-		}()
-	}
-	ctx, cancel := context.WithDeadline(ctx, check.deadline)
-	defer cancel()
-	select {
-	case <-check.done:
-		return check.missing
-	case <-ctx.Done():
-		return false
-	}
+func (k *Kubelet) isMissing(ctx context.Context, path string) bool {
+	_, err := fscall.Do(ctx, &k.statCalls, path, statTimeout, func() (fs.FileInfo, error) { return os.Stat(path) })
+	return errors.Is(err, fs.ErrNotExist)
 }

@@ -20,7 +20,6 @@ import (
 	"path"
 	"slices"
 
-	"golang.org/x/sync/singleflight"
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/utils/ptr"
 
@@ -28,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // A Checker checks edits. It is safe for concurrent use.
@@ -36,7 +36,7 @@ type Checker struct {
 	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it. It may be nil in a preview.
 	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 
-	dirReads singleflight.Group
+	dirReads fscall.Tracker
 }
 
 // An Edit is a [rollout.Edit] with what is known of its application. Only Before and After are required.

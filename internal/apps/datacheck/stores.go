@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -173,16 +174,13 @@ func startsEmpty(meta metav1.ObjectMeta, spec v1.PersistentVolumeClaimSpec) bool
 	return spec.VolumeName == "" && spec.DataSource == nil && spec.DataSourceRef == nil && !recovers
 }
 
-// inspectDir abandons a read from a dead mount, which cannot be interrupted. Later calls wait for the same read.
+// inspectDir returns unknown for a directory on a mount that does not respond.
 func (c *Checker) inspectDir(ctx context.Context, name string) contents {
-	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
-	defer cancel()
-	select {
-	case result := <-c.dirReads.DoChan(name, func() (any, error) { return readDir(name), nil }):
-		return result.Val.(contents)
-	case <-ctx.Done():
+	found, err := fscall.Do(ctx, &c.dirReads, name, dirTimeout, func() (contents, error) { return readDir(name), nil })
+	if err != nil {
 		return unknown
 	}
+	return found
 }
 
 // readDir counts a directory as empty if it has no more than a new filesystem has.

@@ -68,9 +68,15 @@ func (c Created) Missing() (missing []claimdata.Omission) {
 func Create(ctx context.Context, c Config) (Created, error) {
 	var done Created
 	err := nodeaccess.With(c.Instance, func(a nodeaccess.Access) error {
+		if err := a.CheckManifestDir(ctx); err != nil {
+			return err
+		}
 		b := &creation{Config: c, Access: a, dir: a.TempDir()}
 		if c.File != "" {
 			b.dir = filepath.Dir(c.File)
+			if err := a.Gate.CheckResponds(ctx, b.dir); err != nil {
+				return fmt.Errorf("write %s: %w", c.File, err)
+			}
 			if err := a.Gate.CheckDestination(b.dir); err != nil {
 				return err
 			}
@@ -140,7 +146,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	var unreadable []string
 	err = s.WithContent(b.dir, b.reserved, func(content io.Reader) error {
 		if !b.Volumes {
-			return b.writeWithoutVolumes(output, s, content)
+			return b.writeWithoutVolumes(ctx, output, s, content)
 		}
 		if b.File != "" {
 			backups = archive.BackupsBeside(b.File) // WithContent has added a temporary file.
@@ -165,7 +171,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		claims:            b.Claims,
 		objects:           s.Objects,
 		unreadable:        unreadable,
-		hasIntactCopy:     b.Gate.HasIntactCopy,
+		hasIntactCopy:     func(v *claimdata.Volume) bool { return b.Gate.HasIntactCopy(ctx, v) },
 		restoreUnfinished: wasRestoring || unfinished.Exists(b.Node.Root),
 	}
 	b.done.Placement, err = place(file, b.File, next, archive.KeyFileOf(b.Node.Root))
@@ -173,9 +179,9 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 }
 
 // writeWithoutVolumes writes a backup that has only the state, and names all volumes as omitted.
-func (b *creation) writeWithoutVolumes(output io.Writer, s *nodestate.State, content io.Reader) error {
+func (b *creation) writeWithoutVolumes(ctx context.Context, output io.Writer, s *nodestate.State, content io.Reader) error {
 	volumes := nodestate.OmitVolumes(s.Objects, "--volumes includes it")
-	s.Index.Omitted = slices.Concat(s.Index.Omitted, volumes, b.Gate.Unbound(s.Objects))
+	s.Index.Omitted = slices.Concat(s.Index.Omitted, volumes, b.Gate.Unbound(ctx, s.Objects))
 	s.OmitHostPaths(nil)
 	return b.write(output, func(w io.Writer) error { return archive.Write(w, s.Index, content) })
 }
@@ -234,7 +240,7 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 		b.copied = append(b.copied, v.ClaimUID)
 		s.Index.Omitted = append(s.Index.Omitted, omittedInside...)
 	}
-	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(s.Objects))
+	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(ctx, s.Objects))
 	s.OmitHostPaths(s.Index.Volumes)
 	return unreadable, context.Cause(ctx)
 }

@@ -3,6 +3,7 @@
 package nodeaccess
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,6 +96,15 @@ func (a Access) WithClaims(ctx context.Context, progress claimdata.Progress, bac
 	session := a.Gate.Open(cfg)
 	err := use(session)
 	return errors.Join(err, session.Close())
+}
+
+// CheckManifestDir returns an error if the manifest directory, which every backup contains, is on a file server
+// that does not respond.
+func (a Access) CheckManifestDir(ctx context.Context) error {
+	if err := a.Gate.CheckResponds(ctx, cmp.Or(a.Settings.ManifestDir, a.Node.ManifestDir())); err != nil {
+		return fmt.Errorf("read the manifest directory: %w", err)
+	}
+	return nil
 }
 
 // TempDir returns the directory for the temporary files of a command that writes no file itself.

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
@@ -79,12 +80,8 @@ func (s *Writer) Run(ctx context.Context) error {
 
 	delay := min(period, startDelay)
 	for retry.Sleep(ctx, delay) {
-		next := make(chan time.Duration, 1)
-		go func() { next <- s.attempt() }()
-		select {
-		case delay = <-next:
-		case <-ctx.Done():
-		}
+		// An error means that ctx is done, which ends the loop.
+		delay, _ = fscall.Await(ctx, func() (time.Duration, error) { return s.attempt(), nil })
 	}
 
 	s.store.Lock()

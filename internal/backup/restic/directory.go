@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // Each start of restic derives the repository's key, which takes half a second of CPU by design. If the
@@ -24,23 +26,11 @@ func (c *Client) fileIDs(ctx context.Context, kind string) (ids []string, ok boo
 	ctx, cancel := context.WithTimeout(ctx, readDirTimeout)
 	defer cancel()
 
-	// A read of a dead disk cannot be interrupted, so the goroutine may outlast the call.
-	var entries []os.DirEntry
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		entries, err = os.ReadDir(filepath.Join(c.cfg.Dir, kind))
-		done <- err
-	}()
-	select {
-	case <-ctx.Done():
-		return nil, false
-	case err := <-done:
-		for _, e := range entries {
-			ids = append(ids, e.Name())
-		}
-		return ids, err == nil
+	entries, err := fscall.Await(ctx, func() ([]os.DirEntry, error) { return os.ReadDir(filepath.Join(c.cfg.Dir, kind)) })
+	for _, e := range entries {
+		ids = append(ids, e.Name())
 	}
+	return ids, err == nil
 }
 
 // knownSnapshots are the snapshots that a client has listed or stored. The ID of a snapshot is the hash of its

@@ -111,7 +111,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	c.addImages(ctx)
 
 	_, others := objects.List()
-	c.omit(slices.Concat(others, c.Gate.Unbound(objects))...)
+	c.omit(slices.Concat(others, c.Gate.Unbound(ctx, objects))...)
 	for _, o := range others {
 		if claim := objects.Claim(o.Claim); claim != nil {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})

@@ -183,6 +183,14 @@ func (u *job) backUp(ctx context.Context) error {
 	if exists(u.Node.Path(instance.UnfinishedRestore)) {
 		return errors.New("a restore of the node is unfinished, so its data may be a mixture: repeat the restore")
 	}
+	if err := u.CheckManifestDir(ctx); err != nil {
+		return err
+	}
+	if dir := u.Settings.Backups.Dir(); dir != "" {
+		if err := u.Gate.CheckResponds(ctx, dir); err != nil {
+			return fmt.Errorf("open the repository: %w", err)
+		}
+	}
 	if err := u.prepare(); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package holdfastcmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -132,7 +134,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		cfg.Output = cmd.OutOrStdout()
 		out = newMeter(cmd.ErrOrStderr())
 	} else {
-		cfg.File, err = backupFile(in, args, cfg.Volumes, time.Now())
+		cfg.File, err = awaitBackupFile(cmd.Context(), in, args, cfg.Volumes)
 		if err != nil {
 			return err
 		}
@@ -190,6 +192,17 @@ func reportBackup(out *meter, done backupfile.Created) error {
 	}
 	out.Step("Backup complete: " + written + ". It contains keys and Secrets: protect it like the node itself.")
 	return nil
+}
+
+// destinationTimeout is how long the destination of a backup may take to respond. Its disks may have to spin up first.
+const destinationTimeout = time.Minute
+
+// awaitBackupFile is backupFile for a destination that may be on a hung share.
+func awaitBackupFile(ctx context.Context, in *instance.Instance, args []string, volumes bool) (string, error) {
+	errHung := fmt.Errorf("the destination of the backup has not responded for %v: check its disk or server, or name another", destinationTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, destinationTimeout, errHung)
+	defer cancel()
+	return fscall.Await(ctx, func() (string, error) { return backupFile(in, args, volumes, time.Now()) })
 }
 
 // backupFile returns the path of the backup to write, without symlinks.

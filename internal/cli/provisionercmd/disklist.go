@@ -44,11 +44,9 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 	for _, e := range entries {
 		volumes = append(volumes, DiskRow{Name: cmp.Or(claimdata.VolumeAt(e.Path), e.Path), Status: e, Managed: true})
 	}
-	for _, pv := range pvs {
-		known := slices.ContainsFunc(entries, func(e lifecycle.Status) bool { return e.PV == pv.Name })
-		if path := pathOf(&pv); path != "" && !known {
-			volumes = append(volumes, DiskRow{Name: path, Status: statusOf(&pv, inspect(path))})
-		}
+	for _, pv := range manualVolumes(pvs, entries) {
+		path := pathOf(&pv)
+		volumes = append(volumes, DiskRow{Name: path, Status: statusOf(&pv, inspect(path))})
 	}
 
 	var rows []DiskRow
@@ -90,6 +88,13 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 		}
 	}
 	return rows
+}
+
+// manualVolumes returns the PersistentVolumes that have a path on the host and are not among the provisioner's entries.
+func manualVolumes(pvs []corev1.PersistentVolume, entries []lifecycle.Status) []corev1.PersistentVolume {
+	return slices.DeleteFunc(slices.Clone(pvs), func(pv corev1.PersistentVolume) bool {
+		return pathOf(&pv) == "" || slices.ContainsFunc(entries, func(e lifecycle.Status) bool { return e.PV == pv.Name })
+	})
 }
 
 // unused reports whether nothing is known to use what a row describes.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -181,8 +182,22 @@ func (h *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
-	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return h.inventory.Inspect(ctx, path).Identity })
+	rows := joinDisks(disks, entries, pvs.Items, h.identify(ctx, pvs.Items, entries))
 	return h.withReplaced(ctx, rows, in), ctx.Err()
+}
+
+// identify returns a function for the identity at the path of a manually created PersistentVolume. It inspects all
+// paths together, so that any number of volumes on a hung share cost one timeout.
+func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entries []lifecycle.Status) func(path string) diskprobe.Identity {
+	var paths []string
+	for _, pv := range manualVolumes(pvs, entries) {
+		paths = append(paths, pathOf(&pv))
+	}
+	identities := map[string]diskprobe.Identity{}
+	for i, e := range h.inventory.InspectAll(ctx, paths) {
+		identities[paths[i]] = e.Identity
+	}
+	return func(path string) diskprobe.Identity { return identities[path] }
 }
 
 func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {

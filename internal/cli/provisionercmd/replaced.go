@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -27,22 +28,15 @@ func (h *host) withReplaced(ctx context.Context, rows []DiskRow, in *instance.In
 }
 
 func (h *host) listReplaced(ctx context.Context, in *instance.Instance) ([]claimdata.Replaced, error) {
-	type result struct {
-		list []claimdata.Replaced
-		err  error
-	}
-	r, responded := awaitFilesystem(ctx, func() result {
+	ctx, cancel := context.WithTimeoutCause(ctx, pathTimeout, fmt.Errorf("a filesystem with such data did not respond within %s", pathTimeout))
+	defer cancel()
+	return fscall.Await(ctx, func() ([]claimdata.Replaced, error) {
 		gate, err := h.openGate(in)
 		if err != nil {
-			return result{err: err}
+			return nil, err
 		}
-		list, err := gate.ListReplaced()
-		return result{list, err}
+		return gate.ListReplaced()
 	})
-	if !responded {
-		return nil, fmt.Errorf("a filesystem with such data did not respond within %s", pathTimeout)
-	}
-	return r.list, r.err
 }
 
 // replacedRows describes replaced data. others are the other rows, and command runs holdfast for the node.

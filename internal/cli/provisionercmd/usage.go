@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -21,21 +22,6 @@ const (
 	pathTimeout = 5 * time.Second
 )
 
-// awaitFilesystem returns the result of read, or false if read has not returned within pathTimeout. A system call
-// on a hung filesystem cannot be cancelled, so the goroutine then remains until the command exits.
-func awaitFilesystem[T any](ctx context.Context, read func() T) (result T, responded bool) {
-	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
-	defer cancel()
-	done := make(chan T, 1)
-	go func() { done <- read() }()
-	select {
-	case result = <-done:
-		return result, true
-	case <-ctx.Done():
-		return result, false
-	}
-}
-
 // measureUsage sets Used for the volumes whose usage the provisioner does not know. A device has a
 // known usage only while it is mounted. It returns the paths of the volumes that did not respond, sorted.
 func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
@@ -47,6 +33,7 @@ func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
 		mountPoints[unix.Mkdev(uint32(m.Major), uint32(m.Minor))] = m.Mountpoint
 	}
 
+	var calls fscall.Tracker
 	var mu sync.Mutex // guards unresponsive
 	var wg sync.WaitGroup
 	for i, row := range rows {
@@ -54,8 +41,8 @@ func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
 			continue
 		}
 		wg.Go(func() {
-			measured, responded := awaitFilesystem(ctx, func() DiskRow { return row.withUsage(counting, mountPoints) })
-			if responded {
+			measured, err := fscall.Do(ctx, &calls, row.Path, pathTimeout, func() (DiskRow, error) { return row.withUsage(counting, mountPoints), nil })
+			if err == nil {
 				rows[i] = measured
 				return
 			}

@@ -1,18 +1,23 @@
 package provisionercmd
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -55,5 +60,29 @@ func TestReplacedDataOnHungShare(t *testing.T) {
 	rows := h.withReplaced(t.Context(), []DiskRow{{Name: "sda"}}, nil)
 	if len(rows) != 2 || rows[1].State != lifecycle.StateFailed || !strings.Contains(rows[1].Reason, "did not respond") {
 		t.Errorf("got %+v", rows)
+	}
+}
+
+// One timeout for each volume would exceed the minute that the table may take.
+func TestManyVolumesOnHungShare(t *testing.T) {
+	t.Parallel()
+	share := hungShare(t)
+	var pvs []corev1.PersistentVolume
+	for i := range 50 {
+		pv := corev1.PersistentVolume{}
+		pv.Name = fmt.Sprint("pv-", i)
+		pv.Spec.HostPath = &corev1.HostPathVolumeSource{Path: filepath.Join(share, pv.Name)}
+		pvs = append(pvs, pv)
+	}
+	healthy := t.TempDir()
+	disktest.Tmpfs(t, healthy)
+	pvs[len(pvs)-1].Spec.HostPath.Path = healthy
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	h := &host{inventory: diskprobe.New()}
+	rows := joinDisks(nil, nil, pvs, h.identify(ctx, pvs, nil))
+	if len(rows) != len(pvs) || rows[len(rows)-1].Identity.Kind != diskprobe.Filesystem {
+		t.Errorf("got %d rows, the last with %+v; want %d, and the last identified", len(rows), rows[len(rows)-1].Identity, len(pvs))
 	}
 }

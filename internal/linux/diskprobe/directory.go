@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // Contains reports whether other is the directory e or is beneath it. Both are results of Locate.
@@ -22,7 +24,7 @@ func (e Entry) Contains(other Entry) bool {
 // of anything beneath it, in any mount namespace that this process can see.
 func (inv *Inventory) DirectoryUser(ctx context.Context, path, pv string) (string, error) {
 	v := inv.newView()
-	return withTimeout(ctx, &inv.calls, "users of "+path, func() (string, error) {
+	return fscall.Do(ctx, &inv.calls, "users of "+path, inv.timeout, func() (string, error) {
 		pods, err := v.pods()
 		if err != nil {
 			return "", err
@@ -52,7 +54,7 @@ func (inv *Inventory) DirectoryUser(ctx context.Context, path, pv string) (strin
 			return found[0].Detail, nil
 		}
 		return "", nil
-	}, nil)
+	})
 }
 
 // Mounts returns the mounts of this process's namespace.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // A DiskState describes the use of a device, as far as the kernel reports it.
@@ -56,7 +58,7 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 			Model:    cmp.Or(attribute(number, "device/model"), attribute(number, "dm/name")),
 			Identity: Identity{Kind: Block, Device: number},
 		}
-		disk, err := withTimeout(ctx, &inv.calls, listed.Path, func() (Disk, error) { return v.examine(listed), nil }, nil)
+		disk, err := fscall.Do(ctx, &inv.calls, listed.Path, inv.timeout, func() (Disk, error) { return v.examine(listed), nil })
 		if err != nil {
 			disk = listed
 			disk.State = DiskFailed

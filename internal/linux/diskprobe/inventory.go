@@ -33,6 +33,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // Errors that Entry.Err matches when an entry is not a usable volume. A missing entry or a dangling
@@ -43,7 +45,7 @@ var (
 	ErrNoCapacity    = errors.New("its size is zero")
 	ErrReadOnly      = errors.New("it is read-only")
 	ErrBadName       = errors.New("the name is not valid UTF-8, which the path of a PersistentVolume must be")
-	ErrTimeout       = errors.New("it does not answer")
+	ErrTimeout       = fscall.ErrTimeout
 )
 
 // A Kind is the type of an entry. The values are those of a PersistentVolume's volumeMode.
@@ -86,9 +88,9 @@ type Config struct {
 type Inventory struct {
 	podsDir string
 	media   *mediaCache
-	// calls limits the operations that can block on a volume. stampChecks limits the comparison of
-	// stamps at the start of a scan, and has a shorter timeout.
-	calls, stampChecks callTracker
+	// calls tracks the operations that can block on a volume, and timeout limits each.
+	calls   fscall.Tracker
+	timeout time.Duration
 	// scans maps a directory to the []*stampedEntry of its last scan.
 	scans  sync.Map
 	mounts mountCache
@@ -102,7 +104,7 @@ func New() *Inventory { return NewWithConfig(Config{}) }
 
 // NewWithConfig returns an Inventory that waits five seconds for a volume to respond.
 func NewWithConfig(cfg Config) *Inventory {
-	inv := &Inventory{podsDir: cfg.PodsDir, calls: callTracker{timeout: 5 * time.Second}, stampChecks: callTracker{timeout: time.Second}}
+	inv := &Inventory{podsDir: cfg.PodsDir, timeout: 5 * time.Second}
 	if cfg.HealthInterval > 0 {
 		inv.media = &mediaCache{maxAge: cfg.HealthInterval, results: map[mediaKey]mediaResult{}}
 	}
@@ -120,7 +122,7 @@ func (inv *Inventory) refresh() *view {
 // Scan returns the entries of dir whose names match, sorted by name. A nil match selects all. The
 // error concerns the directory itself, or ctx.
 func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name string) bool) ([]Entry, error) {
-	listing, err := withTimeout(ctx, &inv.calls, dir, func() ([]os.DirEntry, error) { return os.ReadDir(dir) }, nil)
+	listing, err := fscall.Do(ctx, &inv.calls, dir, inv.timeout, func() ([]os.DirEntry, error) { return os.ReadDir(dir) })
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", dir, err)
 	}
@@ -141,13 +143,13 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
 	})
 	// If this call times out, the entries have no Activity, and the next scan detects any change.
-	activities, _ := withTimeout(ctx, &inv.calls, "usage", func() ([]Activity, error) {
+	activities, _ := fscall.Do(ctx, &inv.calls, "usage", inv.timeout, func() ([]Activity, error) {
 		activities := make([]Activity, len(scan))
 		for i, e := range scan {
 			activities[i] = v.activity(e)
 		}
 		return activities, nil
-	}, nil)
+	})
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -168,9 +170,17 @@ func (inv *Inventory) Inspect(ctx context.Context, path string) Entry {
 	return inv.inspect(ctx, inv.refresh(), filepath.Clean(path)).Entry
 }
 
+// InspectAll returns the entries at paths, in that order. The paths that do not respond time out concurrently.
+func (inv *Inventory) InspectAll(ctx context.Context, paths []string) []Entry {
+	v := inv.refresh()
+	entries := make([]Entry, len(paths))
+	staggered(len(paths), func(i int) { entries[i] = inv.inspect(ctx, v, filepath.Clean(paths[i])).Entry })
+	return entries
+}
+
 func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampedEntry {
 	e := &stampedEntry{Entry: Entry{Name: filepath.Base(path), Path: path}}
-	h, err := withTimeout(ctx, &inv.calls, v.timeoutKey(path), func() (*handle, error) {
+	h, err := fscall.Do(ctx, &inv.calls, v.timeoutKey(path), inv.timeout, func() (*handle, error) {
 		if !utf8.ValidString(path) {
 			return nil, fmt.Errorf("%w: rename it", ErrBadName)
 		}
@@ -182,7 +192,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 			h.changed = info.Sys().(*syscall.Stat_t).Ctim.Nano()
 		}
 		return h, h.file.Close()
-	}, nil)
+	})
 	if err != nil {
 		e.Err = fmt.Errorf("%q: %w", path, err)
 		return e
@@ -234,7 +244,7 @@ func (inv *Inventory) newView() *view {
 	return v
 }
 
-// timeoutKey returns the key of path for [withTimeout]. It includes the ID of the mount at path, so that
+// timeoutKey returns the key of path for [fscall.Do]. It includes the ID of the mount at path, so that
 // a healthy filesystem is not affected by a hung filesystem that was previously mounted there.
 func (v *view) timeoutKey(path string) string {
 	if table, err := v.mounts(); err == nil && table.byPoint[path] != nil {

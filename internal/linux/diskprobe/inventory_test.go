@@ -40,7 +40,7 @@ func kindsOf(found []Hazard) []HazardKind {
 // slowHostInventory returns an Inventory that does not time out on a loaded host.
 func slowHostInventory() *Inventory {
 	inv := New()
-	inv.calls.timeout = time.Minute
+	inv.timeout = time.Minute
 	return inv
 }
 
@@ -165,7 +165,7 @@ func TestHangingMountDoesNotHoldUpTheOthers(t *testing.T) {
 	hanging := hangingfs.Mount(t, dir+"/a")
 	disktest.Tmpfs(t, dir+"/b")
 	inv := New()
-	inv.calls.timeout = 200 * time.Millisecond
+	inv.timeout = 200 * time.Millisecond
 	await := func(want error) {
 		t.Helper()
 		testkit.Eventually(t, fmt.Sprint("only the first entry has the error ", want), func() error {

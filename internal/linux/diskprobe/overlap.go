@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
@@ -106,9 +107,9 @@ func (inv *Inventory) Attached(id Identity) bool {
 // If onHost is set and the host's mount namespace is visible, path is resolved there.
 func (inv *Inventory) Locate(ctx context.Context, path string, onHost bool) Entry {
 	v := inv.lastView.Load()
-	e, err := withTimeout(ctx, &inv.calls, "locate "+path, func() (Entry, error) {
+	e, err := fscall.Do(ctx, &inv.calls, "locate "+path, inv.timeout, func() (Entry, error) {
 		return v.locate(filepath.Clean(path), onHost && v.hostMounts() != nil)
-	}, nil)
+	})
 	if err != nil {
 		e = Entry{Err: fmt.Errorf("locate %q: %w", path, err)}
 	}

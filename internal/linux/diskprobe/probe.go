@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
@@ -44,7 +45,7 @@ func (inv *Inventory) Probe(ctx context.Context, e Entry) (Findings, error) {
 		return Findings{}, e.Err
 	}
 	v := inv.lastView.Load()
-	findings, err := withTimeout(ctx, &inv.calls, v.timeoutKey(e.Path), func() (Findings, error) { return v.probe(ctx, e, inv.newView) }, nil)
+	findings, err := fscall.Do(ctx, &inv.calls, v.timeoutKey(e.Path), inv.timeout, func() (Findings, error) { return v.probe(ctx, e, inv.newView) })
 	if err != nil {
 		return Findings{}, fmt.Errorf("probe %q: %w", e.Path, err)
 	}
@@ -59,7 +60,7 @@ func (inv *Inventory) Invalidate(e Entry) { inv.media.forget(e.Identity.Device) 
 // exclusively, so it is safe on a volume that a pod may be about to use.
 func (inv *Inventory) Recheck(ctx context.Context, e Entry) (Findings, error) {
 	v := inv.lastView.Load()
-	findings, err := withTimeout(ctx, &inv.calls, v.timeoutKey(e.Path), func() (Findings, error) {
+	findings, err := fscall.Do(ctx, &inv.calls, v.timeoutKey(e.Path), inv.timeout, func() (Findings, error) {
 		h, err := v.open(e.Path)
 		if err != nil {
 			return Findings{}, err
@@ -69,7 +70,7 @@ func (inv *Inventory) Recheck(ctx context.Context, e Entry) (Findings, error) {
 			return Findings{}, err
 		}
 		return v.cachedContent(h)
-	}, nil)
+	})
 	if err != nil {
 		return Findings{}, fmt.Errorf("check %q: %w", e.Path, err)
 	}

@@ -3,9 +3,15 @@ package diskprobe
 import (
 	"context"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
+
+// stampTimeout limits the comparison of stamps at the start of a scan.
+const stampTimeout = time.Second
 
 // A stamp changes whenever a mount point is unmounted, replaced, resized or remounted read-only,
 // and when its root directory is modified. Taking one costs two system calls and an inspection
@@ -70,7 +76,7 @@ type stampedEntry struct {
 func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[string]*stampedEntry {
 	value, _ := inv.scans.Load(dir)
 	last, _ := value.([]*stampedEntry)
-	same, _ := withTimeout(ctx, &inv.stampChecks, dir, func() (map[string]*stampedEntry, error) {
+	same, _ := fscall.Do(ctx, &inv.calls, "stamps of "+dir, stampTimeout, func() (map[string]*stampedEntry, error) {
 		same := make(map[string]*stampedEntry, len(last))
 		for _, e := range last {
 			if v.isUnchanged(e) {
@@ -78,7 +84,7 @@ func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[st
 			}
 		}
 		return same, nil
-	}, nil)
+	})
 	return same
 }
 

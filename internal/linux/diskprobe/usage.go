@@ -3,6 +3,8 @@ package diskprobe
 import (
 	"context"
 	"fmt"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // Usage describes the current users of a volume.
@@ -29,7 +31,7 @@ func (inv *Inventory) ScannedUsage(ctx context.Context, e Entry, pv string) (Usa
 }
 
 func (inv *Inventory) usage(ctx context.Context, v *view, e Entry, pv string) (Usage, error) {
-	return withTimeout(ctx, &inv.calls, "usage", func() (Usage, error) {
+	return fscall.Do(ctx, &inv.calls, "usage", inv.timeout, func() (Usage, error) {
 		h := &handle{id: e.Identity}
 		if e.Kind == Filesystem {
 			table, err := v.mounts()
@@ -47,7 +49,7 @@ func (inv *Inventory) usage(ctx context.Context, v *view, e Entry, pv string) (U
 		}
 		pods, err := v.pods()
 		return Usage{Hazards: found, Pod: pods.byPV[pv], PodsVisible: pods.visible}, err
-	}, nil)
+	})
 }
 
 // An Activity is a comparable summary of the writes to a volume and of its users. It changes

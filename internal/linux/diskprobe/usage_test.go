@@ -19,7 +19,7 @@ import (
 
 func configured(cfg Config) *Inventory {
 	inv := NewWithConfig(cfg)
-	inv.calls.timeout = time.Minute
+	inv.timeout = time.Minute
 	return inv
 }
 

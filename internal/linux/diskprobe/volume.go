@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // ErrReplaced is matched by the error for a volume that is not provably the expected one.
@@ -33,7 +35,7 @@ type Volume struct {
 // process has locked it. The caller must Release the volume.
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
-	volume, err := withTimeout(ctx, &inv.calls, inv.lastView.Load().timeoutKey(path), func() (*Volume, error) {
+	volume, err := fscall.Acquire(ctx, &inv.calls, inv.lastView.Load().timeoutKey(path), inv.timeout, func() (*Volume, error) {
 		v := inv.newView()
 		v.media = nil // A write must not rely on cached reads of the device.
 		return v.acquire(ctx, path, want, allow)

@@ -83,7 +83,7 @@ func TestHasIntactCopy(t *testing.T) {
 			n := newTestNode(t)
 			v := n.directory("db", oldFiles())
 			testkit.Must(t, test.change(n, v))
-			if got := New(n.cfg).HasIntactCopy(fromBackup(v)); got != test.want {
+			if got := New(n.cfg).HasIntactCopy(t.Context(), fromBackup(v)); got != test.want {
 				t.Errorf("got %v, want %v", got, test.want)
 			}
 		})

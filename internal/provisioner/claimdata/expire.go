@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 )
@@ -34,16 +35,13 @@ func (g *Gate) ExpireTrash(ctx context.Context, log *slog.Logger) error {
 	x := &expiry{Gate: g, log: log, born: map[int64]time.Time{}, saved: time.Now()}
 	for {
 		// A filesystem that hangs must not block the shutdown, so the pass is abandoned then.
-		next := make(chan time.Duration, 1)
-		go func() { next <- x.pass() }()
+		interval, err := fscall.Await(ctx, func() (time.Duration, error) { return x.pass(), nil })
+		if err != nil {
+			return nil // ctx is done
+		}
 		var due <-chan time.Time
-		select {
-		case interval := <-next:
-			if interval > 0 {
-				due = time.After(interval)
-			}
-		case <-ctx.Done():
-			return nil
+		if interval > 0 {
+			due = time.After(interval)
 		}
 
 		select {

@@ -8,6 +8,7 @@
 //
 // Every operation passes the same checks:
 //
+//	responds.go   the file server, if there is one, responds
 //	locate.go     the record names the claim as its owner
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written
@@ -31,7 +32,7 @@
 //	unbind.go      an operator deletes a PersistentVolume that has no data
 //
 // A Gate is safe for concurrent use. A Session, through which a command reads and replaces data, is
-// not. Only ExpireTrash starts a goroutine.
+// not. ExpireTrash and the probes of file servers start goroutines, which they abandon if a filesystem hangs.
 package claimdata
 
 import (
@@ -42,6 +43,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -89,6 +91,9 @@ type Config struct {
 type Gate struct {
 	cfg          Config
 	trashChanged notify.Signal
+	// probes tracks the probes of file servers, and serverTimeout limits each.
+	probes        fscall.Tracker
+	serverTimeout time.Duration
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
 	mu       sync.Mutex
@@ -101,11 +106,12 @@ type Gate struct {
 // New returns a Gate. It does no I/O.
 func New(cfg Config) *Gate {
 	return &Gate{
-		cfg:          cfg,
-		trashChanged: notify.NewSignal(),
-		missing:      map[string]missingDisk{},
-		bindings:     map[string]binding{},
-		incomplete:   map[string]string{},
+		cfg:           cfg,
+		trashChanged:  notify.NewSignal(),
+		serverTimeout: serverTimeout,
+		missing:       map[string]missingDisk{},
+		bindings:      map[string]binding{},
+		incomplete:    map[string]string{},
 	}
 }
 

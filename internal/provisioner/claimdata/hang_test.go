@@ -60,7 +60,7 @@ func TestSurveyRejectsOnlyVolumesOfHungShare(t *testing.T) {
 	testkit.Must(t, os.MkdirAll(share, 0o755))
 	fs := hangingfs.Mount(t, share)
 	session := New(n.cfg).Open(SessionConfig{})
-	testkit.Must(t, session.checkResponds(t.Context(), HostDirectory(share)))
+	testkit.Must(t, session.CheckResponds(t.Context(), share))
 
 	fs.Hang()
 	defer fs.Answer()
@@ -69,9 +69,44 @@ func TestSurveyRejectsOnlyVolumesOfHungShare(t *testing.T) {
 		if _, err := session.Survey(t.Context(), HostDirectory(dir)); err == nil || !strings.Contains(err.Error(), share+" has not responded") {
 			t.Errorf("%s: got %v", dir, err)
 		}
+		// A backup checks even the claims that it excludes.
+		wantError(t, session.Check(t.Context(), HostDirectory(dir)), share+" has not responded")
 	}
 	if _, err := session.Survey(t.Context(), own); err != nil {
 		t.Errorf("a local volume: %v", err)
+	}
+}
+
+// TestBackupBesideHungPool runs the calls of a backup that concern all pools. One pool is on a share, behind a symlink.
+func TestBackupBesideHungPool(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	share, link := n.path("share"), n.path("link")
+	testkit.Must(t, os.Mkdir(share, 0o755))
+	fs := hangingfs.Mount(t, share)
+	testkit.Must(t, os.Symlink("share/pool", link))
+	n.cfg.Classes["remote"] = dirpool.Class{HostDir: link}
+	gate := New(n.cfg)
+	gate.serverTimeout = time.Millisecond
+	fs.Hang()
+	defer fs.Answer()
+
+	omitted := gate.Unbound(t.Context(), Objects{})
+	if len(omitted) != 1 || !strings.Contains(omitted[0].Reason, link+": the filesystem hangingfs at "+share+" has not responded") {
+		t.Errorf("got the omissions %+v, want the pool", omitted)
+	}
+	moved := &Volume{Claim: "default/db", Kind: Directory, Path: n.path("former-pool/pvc-1")}
+	if gate.HasIntactCopy(t.Context(), moved) {
+		t.Error("a volume that no readable pool has counts as intact")
+	}
+	wantError(t, gate.Open(SessionConfig{}).Check(t.Context(), moved), share+" has not responded")
+	wantError(t, gate.CheckResponds(t.Context(), link+"/backups"), share+" has not responded")
+	testkit.Must(t, gate.CheckResponds(t.Context(), n.host))
+	if _, err := gate.SpareSpace(n.cfg.Owner.Root); err != nil {
+		t.Error(err)
+	}
+	if _, exists := (Host{}).FileType(link); !exists {
+		t.Error("a link to the share counts as missing")
 	}
 }
 

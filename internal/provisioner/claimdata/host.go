@@ -13,7 +13,7 @@ type Host struct{}
 
 // FileType returns the type bits of a file, and whether it exists. A path on a file server counts as a directory.
 func (Host) FileType(path string) (fs.FileMode, bool) {
-	if remoteMountOf(path) != "" {
+	if remoteMountOf(resolveIfLocal(path)) != "" {
 		return fs.ModeDir, true
 	}
 	info, err := os.Stat(path)

@@ -36,6 +36,9 @@ func (s *Session) locate(ctx context.Context, v *Volume) (place, error) {
 	if v.pv != nil && v.pv.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale {
 		return place{}, fmt.Errorf(`PersistentVolume %s is held, because its data may be another claim's: see "holdfast status"`, v.pv.Name)
 	}
+	if err := s.checkVolumeResponds(ctx, v); err != nil {
+		return place{}, err
+	}
 	switch v.Kind {
 	case Directory:
 		return s.locateDirectory(v)

@@ -215,7 +215,7 @@ func isRemote(m *mountinfo.Info) bool {
 // poolsNear returns the pools that may be on the same filesystem as dir. It touches none of them.
 func (g *Gate) poolsNear(dir string) []dirpool.Pool {
 	return slices.DeleteFunc(g.pools(), func(pool dirpool.Pool) bool {
-		remote := remoteMountOf(string(pool))
+		remote := remoteMountOf(resolveIfLocal(string(pool)))
 		return remote != "" && !within(dir, remote)
 	})
 }

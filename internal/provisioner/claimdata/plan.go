@@ -181,7 +181,7 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
 		// A pool that cannot be read matters only to its own volumes, whose checks report it.
-		entries, _ = s.entries(s.pools())
+		entries, _ = s.allEntries(ctx)
 	}
 
 	refused := &RefusedError{}

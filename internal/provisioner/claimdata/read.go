@@ -30,9 +30,6 @@ func (s *Session) Check(ctx context.Context, v *Volume) error {
 // Survey checks that a volume can be read, and sets its size and record. It returns what is inside
 // the volume and will not be read.
 func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
-	if err := s.checkResponds(ctx, v); err != nil {
-		return nil, err
-	}
 	at, err := s.locate(ctx, v)
 	if err != nil {
 		return nil, err

@@ -170,7 +170,7 @@ func TestAllOtherDataIsNamed(t *testing.T) {
 	testkit.Must(t, n.pool().Delete("pvc-4_shop_gone", "pvc-4_shop_gone", 0))
 
 	volumes, omitted := n.objects.List()
-	omitted = append(omitted, New(n.cfg).Unbound(n.objects)...)
+	omitted = append(omitted, New(n.cfg).Unbound(t.Context(), n.objects)...)
 	want := []string{"claim shop/nfs: PersistentVolume pvc-nfs is neither", "pvc-2_shop_cart/data: it contains data of claim shop/cart", "the trash, which has former data of shop/gone"}
 	if len(volumes) != 1 || len(omitted) != len(want) {
 		t.Fatalf("got %v and the omissions %q", volumes, omitted)

@@ -2,53 +2,84 @@ package claimdata
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
+
+// An access to a remote filesystem blocks for as long as its server is away. So a command probes the server
+// before it touches a volume, a pool or a directory of backups.
 
 // serverTimeout is how long a file server may take to respond. Its disks may have to spin up first.
 const serverTimeout = time.Minute
 
-// checkResponds returns an error if the server of a remote filesystem above or inside a volume does not respond.
-// Any other access to such a filesystem would block for as long as the server is away.
-func (s *Session) checkResponds(ctx context.Context, v *Volume) error {
-	dir := resolveIfLocal(s.confine(v.Path))
+// CheckResponds returns an error if an absolute path is on a remote filesystem whose server does not respond.
+func (g *Gate) CheckResponds(ctx context.Context, path string) error {
+	m, _ := mountOf(resolveIfLocal(path)) // Without a mount table, every path counts as local.
+	return g.probe(ctx, m)
+}
+
+// checkVolumeResponds is CheckResponds for the filesystems above and inside a volume.
+func (g *Gate) checkVolumeResponds(ctx context.Context, v *Volume) error {
+	if v.Kind == Directory && !g.isInClassPool(v) {
+		// Any pool may have the volume; see poolOf.
+		if _, err := g.respondingPools(ctx); err != nil {
+			return err
+		}
+	}
+
+	dir := resolveIfLocal(g.confine(v.Path))
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
 	above := mountAbove(mounts, dir)
 	for _, m := range mounts {
-		if !isRemote(m) || (m != above && !within(m.Mountpoint, dir)) {
+		if m != above && !within(m.Mountpoint, dir) {
 			continue
 		}
-		if !s.silent[m.Mountpoint] && responds(ctx, m.Mountpoint, s.serverTimeout) {
-			continue
+		if err := g.probe(ctx, m); err != nil {
+			return err
 		}
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		s.silent[m.Mountpoint] = true
-		return fmt.Errorf("the filesystem %s at %s has not responded for %v: check its server", m.Source, m.Mountpoint, s.serverTimeout)
 	}
 	return nil
 }
 
-// responds reports whether statfs(2), which no client caches, returns in time. The call cannot be cancelled, so
-// its goroutine may last until the command exits.
-func responds(ctx context.Context, point string, timeout time.Duration) bool {
-	returned := make(chan struct{})
-	go func() {
-		defer close(returned)
-		_ = unix.Statfs(point, new(unix.Statfs_t)) // An error is a response, and recurs at the next access.
-	}()
-	select {
-	case <-returned:
-		return true
-	case <-time.After(timeout):
-		return false
-	case <-ctx.Done():
-		return false
+// isInClassPool reports whether the path of a Directory is in the pool of a class.
+func (g *Gate) isInClassPool(v *Volume) bool {
+	pool, _ := dirpool.At(v.Path)
+	return g.IsPool(string(pool))
+}
+
+// respondingPools returns the pools that can be touched, and an error for each other pool.
+func (g *Gate) respondingPools(ctx context.Context) (pools []dirpool.Pool, _ error) {
+	var errs []error
+	for _, pool := range g.pools() {
+		if err := g.CheckResponds(ctx, string(pool)); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", pool, err))
+			continue
+		}
+		pools = append(pools, pool)
 	}
+	return pools, errors.Join(errs...)
+}
+
+// probe calls statfs(2), which no client caches, on a remote filesystem. m may be nil.
+func (g *Gate) probe(ctx context.Context, m *mountinfo.Info) error {
+	if !isRemote(m) {
+		return nil
+	}
+	_, err := fscall.Do(ctx, &g.probes, m.Mountpoint, g.serverTimeout, func() (unix.Statfs_t, error) {
+		var stat unix.Statfs_t
+		_ = unix.Statfs(m.Mountpoint, &stat) // An error is a response, and recurs at the next access.
+		return stat, nil
+	})
+	if errors.Is(err, fscall.ErrTimeout) {
+		return fmt.Errorf("the filesystem %s at %s has not responded for %v: check its server", m.Source, m.Mountpoint, g.serverTimeout)
+	}
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -66,10 +65,6 @@ type Session struct {
 	attached []poolVolume    // the image files that this session has mounted
 	frozen   map[string]bool // the claims whose pods this session has frozen or excluded
 	restore  int64           // identifies the plans of this session in the undo log
-
-	// silent has the mount points whose servers have not responded within serverTimeout.
-	silent        map[string]bool
-	serverTimeout time.Duration
 }
 
 // A poolVolume names a directory volume.
@@ -81,13 +76,11 @@ type poolVolume struct {
 // Open begins a session, which the caller closes.
 func (g *Gate) Open(cfg SessionConfig) *Session {
 	return &Session{
-		Gate:          g,
-		agent:         cfg.Agent,
-		progress:      cfg.Progress,
-		backups:       cfg.Backups,
-		frozen:        map[string]bool{},
-		silent:        map[string]bool{},
-		serverTimeout: serverTimeout,
+		Gate:     g,
+		agent:    cfg.Agent,
+		progress: cfg.Progress,
+		backups:  cfg.Backups,
+		frozen:   map[string]bool{},
 	}
 }
 

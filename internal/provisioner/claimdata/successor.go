@@ -2,6 +2,7 @@ package claimdata
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,6 +29,13 @@ func (e poolEntry) path() string {
 	return e.pool.Path(e.name)
 }
 
+// allEntries is entries for all pools that respond.
+func (g *Gate) allEntries(ctx context.Context) ([]poolEntry, error) {
+	pools, errProbe := g.respondingPools(ctx)
+	entries, errRead := g.entries(pools)
+	return entries, errors.Join(errProbe, errRead)
+}
+
 // entries returns the volumes in the given pools, skipping pools that are not the node's own. With
 // an error, the volumes of some pools are missing.
 func (g *Gate) entries(pools []dirpool.Pool) ([]poolEntry, error) {
@@ -51,13 +59,13 @@ func (g *Gate) entries(pools []dirpool.Pool) ([]poolEntry, error) {
 
 // Unbound returns the data in the node's pools that no PersistentVolume names, such as a directory
 // that is retained for a pending claim, or one in the trash.
-func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
+func (g *Gate) Unbound(ctx context.Context, objects Objects) (omitted []Omission) {
 	hasClaim := map[string]bool{} // by the name of the PersistentVolume
 	for _, pv := range objects.Volumes {
 		hasClaim[pv.Name] = pv.Spec.ClaimRef != nil
 	}
 	var inTrash []string
-	entries, err := g.entries(g.pools())
+	entries, err := g.allEntries(ctx)
 	for _, e := range entries {
 		var reason string
 		switch {
@@ -90,11 +98,11 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 // HasIntactCopy reports whether a pool or its trash has the data of a backup's volume, and that
 // data is readable. An image file that is not mounted does not count, because its content is
 // unknown.
-func (g *Gate) HasIntactCopy(v *Volume) bool {
+func (g *Gate) HasIntactCopy(ctx context.Context, v *Volume) bool {
 	if v.Kind != Directory {
 		return false
 	}
-	entries, _ := g.entries(g.pools()) // an unreadable pool has no intact copy
+	entries, _ := g.allEntries(ctx) // an unreadable pool has no intact copy
 	return slices.ContainsFunc(entries, func(e poolEntry) bool {
 		isIntact := e.Err == nil && !e.Detached && !e.Empty
 		return isIntact && dirpool.VolumeName(e.name) == dirpool.VolumeName(v.dirName())

@@ -2,11 +2,13 @@ package ondemand
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -18,39 +20,15 @@ type reader struct {
 	node    dirpool.Node
 	log     *slog.Logger
 	timeout time.Duration
-	hung    map[dirpool.Pool]chan readResult // reads that timed out and may still be running
-}
-
-type readResult struct {
-	contents dirpool.Contents
-	err      error
+	reads   fscall.Tracker
 }
 
 func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents, error) {
-	errHung := fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
-	lastResult, timedOut := r.hung[pool]
-	isStillHung := timedOut && len(lastResult) == 0
-	if isStillHung {
-		return dirpool.Contents{}, errHung
+	contents, err := fscall.Do(ctx, &r.reads, string(pool), r.timeout, func() (dirpool.Contents, error) { return r.readOwn(pool) })
+	if errors.Is(err, fscall.ErrTimeout) {
+		err = fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
 	}
-	delete(r.hung, pool)
-
-	// A system call cannot be cancelled, so this goroutine may outlive Run.
-	done := make(chan readResult, 1)
-	go func() {
-		contents, err := r.readOwn(pool)
-		done <- readResult{contents, err}
-	}()
-
-	select {
-	case got := <-done:
-		return got.contents, got.err
-	case <-ctx.Done():
-		return dirpool.Contents{}, ctx.Err()
-	case <-time.After(r.timeout):
-		r.hung[pool] = done
-		return dirpool.Contents{}, errHung
-	}
+	return contents, err
 }
 
 // readOwn reads a pool and registers it as the node's. It returns no volumes of a pool that is held, so

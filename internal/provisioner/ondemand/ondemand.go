@@ -137,7 +137,7 @@ func New(cfg Config) (*Provisioner, error) {
 		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
 		placement:  placement{reservations: map[string]allowance{}, ceilings: map[string]allowance{}},
 		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
+		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout},
 		readyErr:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {

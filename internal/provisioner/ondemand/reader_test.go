@@ -7,13 +7,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestHungFilesystem(t *testing.T) {
 	testenv.Need(t, "root")
 	pool := dirpool.Pool(t.TempDir())
 	disk := hangingfs.Mount(t, string(pool))
-	r := reader{timeout: time.Millisecond, hung: map[dirpool.Pool]chan readResult{}}
+	r := reader{timeout: time.Millisecond}
 	disk.Hang()
 	for range 2 {
 		if _, err := r.read(t.Context(), pool); err == nil {
@@ -22,8 +23,8 @@ func TestHungFilesystem(t *testing.T) {
 		r.timeout = time.Hour // the second read must not wait
 	}
 	disk.Answer()
-	r.hung[pool] <- <-r.hung[pool] // wait for the first read to finish
-	if _, err := r.read(t.Context(), pool); err != nil {
-		t.Errorf("after the filesystem recovered: %v", err)
-	}
+	testkit.Eventually(t, "the pool is read again", func() error {
+		_, err := r.read(t.Context(), pool)
+		return err
+	})
 }

@@ -24,6 +24,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 // A Hider adds the mounts that hide trashes to new containers.
@@ -42,18 +44,11 @@ func (h Hider) Intercept(ctx context.Context, method string, req, reply any, con
 	}
 
 	create = proto.CloneOf(create)
-	done := make(chan error, 1)
-	go func() { done <- h.addMasks(create) }()
-	var err error
-	select {
-	case err = <-done:
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	}
+	masked, err := fscall.Await(ctx, func() (*runtimeapi.CreateContainerRequest, error) { return create, h.addMasks(create) })
 	if err != nil {
 		return fmt.Errorf("hide the trash in the container's volumes: %w", err)
 	}
-	return invoke(ctx, method, create, reply, conn, opts...)
+	return invoke(ctx, method, masked, reply, conn, opts...)
 }
 
 func (h Hider) addMasks(create *runtimeapi.CreateContainerRequest) error {

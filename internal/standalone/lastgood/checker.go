@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -33,14 +34,15 @@ type Checker struct {
 	// current start could not read them.
 	startupPullErr error
 
-	// The fields below belong to the check in progress.
+	calls fscall.Tracker
+
+	checking sync.Mutex // held by the check in progress, which owns the fields below
 	flags    *upflags.Flags
 	flagsErr error
 	// flagsEdited is the modification time that environmentFile had when flags and flagsErr were set.
 	flagsEdited time.Time
 
-	mu       sync.Mutex    // guards the fields below
-	checking chan struct{} // closed when the check in progress ends; nil if there is none
+	mu       sync.Mutex // guards problems
 	problems []health.Problem
 }
 
@@ -53,35 +55,27 @@ func NewChecker(cfg nodeconfig.Config) *Checker {
 
 // Problems checks the settings now. If that takes too long, it returns the last result.
 func (c *Checker) Problems(ctx context.Context) []health.Problem {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	select {
-	case <-c.begin(context.WithoutCancel(ctx)):
-	case <-ctx.Done():
+	problems, err := fscall.Do(ctx, &c.calls, "settings", checkTimeout, func() ([]health.Problem, error) {
+		return c.refresh(context.WithoutCancel(ctx)), nil
+	})
+	if err == nil {
+		return problems
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.problems
 }
 
-// begin starts a check unless a check is in progress, and returns a channel that is closed at its end.
-func (c *Checker) begin(ctx context.Context) <-chan struct{} {
+// refresh checks the settings, and stores the result.
+func (c *Checker) refresh(ctx context.Context) []health.Problem {
+	c.checking.Lock()
+	defer c.checking.Unlock()
+	problems := c.check(ctx)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.checking != nil {
-		return c.checking
-	}
-	done := make(chan struct{})
-	c.checking = done
-	go func() {
-		defer close(done)
-		problems := c.check(ctx)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.problems = problems
-		c.checking = nil
-	}()
-	return done
+	c.problems = problems
+	return problems
 }
 
 func (c *Checker) check(ctx context.Context) []health.Problem {

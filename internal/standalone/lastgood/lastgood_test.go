@@ -220,7 +220,7 @@ func TestChecker(t *testing.T) {
 			f.must(err)
 			c := NewChecker(cfg)
 			f.configure(test.settings)
-			<-c.begin(t.Context())
+			c.refresh(t.Context())
 			if test.want == "" {
 				if len(c.problems) > 0 {
 					t.Errorf("got %v", c.problems)

@@ -7,20 +7,22 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
 func TestDeadVolumesCostOneDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &callTracker{timeout: 5 * time.Second}
+		var calls fscall.Tracker
 		answer := make(chan struct{})
-		var started, discarded atomic.Int32
+		var started atomic.Int32
 		scan := func(want error) {
 			staggered(20, func(i int) {
-				_, err := withTimeout(t.Context(), c, fmt.Sprint(i), func() (int, error) {
+				_, err := fscall.Do(t.Context(), &calls, fmt.Sprint(i), 5*time.Second, func() (int, error) {
 					started.Add(1)
 					<-answer
 					return i, nil
-				}, func(int) { discarded.Add(1) })
+				})
 				if !errors.Is(err, want) {
 					t.Errorf("got %v, want %v", err, want)
 				}
@@ -35,8 +37,5 @@ func TestDeadVolumesCostOneDeadline(t *testing.T) {
 		close(answer)
 		synctest.Wait()
 		scan(nil)
-		if got := discarded.Load(); got != 20 {
-			t.Errorf("%d late results were discarded, want 20", got)
-		}
 	})
 }
