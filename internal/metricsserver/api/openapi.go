@@ -250,7 +250,7 @@ var fieldDescriptions = map[string]string{
 	"workload":          "The controller of the pod, or the pod itself.",
 	"measuredPods":      "The pods that usage, requests and limits cover.",
 	"rssBytes":          "Anonymous memory in bytes. A list has it with details=true.",
-	"network":           "Traffic on the default interface. A list has it with details=true.",
+	"network":           "Traffic on the default interface or, if the kubelet names none, on all network cards. A list has it with details=true.",
 	"pressure":          "The percentage of the last minute in which some task waited for a resource. A list has it with details=true.",
 	"history":           "Mean and peak over the query parameter window, and with series=true each minute's.",
 	"measured":          "How much of the window has samples.",

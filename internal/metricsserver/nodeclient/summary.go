@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
@@ -256,8 +258,11 @@ func readAvg60(s *jsonScanner) (hundredths uint16) {
 	return hundredths
 }
 
+// readNetwork returns the traffic of the default interface. The upstream kubelet reports that only if its name is
+// eth0. Otherwise the result is the sum of the network cards, or the traffic of the only interface.
 func readNetwork(s *jsonScanner) resourcemetrics.Traffic {
 	t := resourcemetrics.Traffic{Rx: store.Unknown, Tx: store.Unknown}
+	rx, tx := int64(store.Unknown), int64(store.Unknown)
 	for key := range s.members {
 		switch string(key) {
 		case "time":
@@ -266,9 +271,58 @@ func readNetwork(s *jsonScanner) resourcemetrics.Traffic {
 			t.Rx = readAmount(s)
 		case "txBytes":
 			t.Tx = readAmount(s)
+		case "interfaces":
+			if t.Rx == store.Unknown { // Kubelets write the list last, so it is skipped if it is not needed.
+				rx, tx = readInterfaces(s)
+			}
 		}
 	}
+	if t.Rx == store.Unknown && t.Tx == store.Unknown {
+		t.Rx, t.Tx = rx, tx
+	}
 	return t
+}
+
+// readInterfaces returns the bytes that stand in for those of a default interface, or store.Unknown.
+func readInterfaces(s *jsonScanner) (rx, tx int64) {
+	var interfaces, cards int
+	var lastRx, lastTx int64
+	for range s.elements {
+		var name string
+		lastRx, lastTx = store.Unknown, store.Unknown
+		for key := range s.members {
+			switch string(key) {
+			case "name":
+				name = s.text()
+			case "rxBytes":
+				lastRx = readAmount(s)
+			case "txBytes":
+				lastTx = readAmount(s)
+			}
+		}
+		interfaces++
+		if isNetworkCard(name) && min(lastRx, lastTx) >= 0 {
+			cards++
+			rx += lastRx
+			tx += lastTx
+		}
+	}
+
+	switch {
+	case cards > 0:
+		return rx, tx
+	case interfaces == 1:
+		return lastRx, lastTx
+	default:
+		return store.Unknown, store.Unknown
+	}
+}
+
+// isNetworkCard reports whether the kernel, udev or biosdevname gives that name to hardware. The traffic of bonds,
+// bridges, VLANs and tunnels passes through such an interface too, and must not count twice.
+func isNetworkCard(name string) bool {
+	isVLAN := strings.Contains(name, ".")
+	return !isVLAN && slices.ContainsFunc([]string{"eth", "en", "em", "wl", "ww", "ib"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 func readVolume(s *jsonScanner) store.Volume {
@@ -283,6 +337,16 @@ func readVolume(s *jsonScanner) store.Volume {
 		default:
 			fs.readMember(s, key)
 		}
+	}
+
+	// The upstream kubelet writes 0 for what it has not measured, such as all but the capacity of a raw block volume.
+	if fs.UsedBytes == 0 && fs.AvailableBytes == 0 {
+		fs.UsedBytes, fs.AvailableBytes = store.Unknown, store.Unknown
+		fs.CapacityBytes = cmp.Or(fs.CapacityBytes, store.Unknown)
+	}
+	if fs.InodesUsed == 0 && fs.InodesFree == 0 {
+		fs.InodesUsed, fs.InodesFree = store.Unknown, store.Unknown
+		fs.Inodes = cmp.Or(fs.Inodes, store.Unknown)
 	}
 	return store.Volume{Name: name, Claim: claim, Timestamp: fs.measured, Filesystem: fs.Filesystem}
 }

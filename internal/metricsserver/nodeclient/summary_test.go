@@ -2,6 +2,7 @@ package nodeclient
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -105,6 +106,66 @@ func TestInvalidSummary(t *testing.T) {
 		_, _, err := readSummaryDetails(strings.NewReader(body), time.Now())
 		if err == nil || explain("", err).Reason != want {
 			t.Errorf("%.50s: got %v, want %s", body, err, want)
+		}
+	}
+}
+
+func TestUnmeasuredVolumeValuesAreUnknown(t *testing.T) {
+	const unknown = store.Unknown
+	for name, test := range map[string]struct{ written, want store.Filesystem }{
+		"a raw block volume": {
+			store.Filesystem{CapacityBytes: 10},
+			store.Filesystem{UsedBytes: unknown, CapacityBytes: 10, AvailableBytes: unknown, InodesUsed: unknown, Inodes: unknown, InodesFree: unknown},
+		},
+		"a driver that reports nothing": {store.Filesystem{}, unknownFilesystem()},
+		"a driver that reports no inodes": {
+			store.Filesystem{CapacityBytes: 10, AvailableBytes: 10},
+			store.Filesystem{CapacityBytes: 10, AvailableBytes: 10, InodesUsed: unknown, Inodes: unknown, InodesFree: unknown},
+		},
+		"a full filesystem": {
+			store.Filesystem{UsedBytes: 10, CapacityBytes: 10, InodesUsed: 5, Inodes: 5},
+			store.Filesystem{UsedBytes: 10, CapacityBytes: 10, InodesUsed: 5, Inodes: 5},
+		},
+	} {
+		w := test.written
+		summary := fmt.Sprintf(`{"pods": [{"podRef": {"namespace": "n", "name": "p"}, "volume": [{"name": "v", "pvcRef": {"name": "c"},
+			"usedBytes": %d, "capacityBytes": %d, "availableBytes": %d, "inodesUsed": %d, "inodes": %d, "inodesFree": %d}]}]}`,
+			w.UsedBytes, w.CapacityBytes, w.AvailableBytes, w.InodesUsed, w.Inodes, w.InodesFree)
+		disk, _, err := readSummaryDetails(strings.NewReader(summary), time.Now())
+		check(t, err)
+		if diff := cmp.Diff(disk.Pods[0].Volumes[0].Filesystem, test.want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", name, diff)
+		}
+	}
+}
+
+func TestNetworkWithoutEth0(t *testing.T) {
+	// The interface at index i has received 10^i bytes, and sent twice as many.
+	for names, wantRx := range map[string]int64{
+		"cni0 ens5 flannel.1 cali1a2b": 10,
+		"bond0 eno1 eno2 eno1.100 br0": 110,
+		"wlp3s0 tunl0":                 1,
+		"uplink":                       1,
+		"uplink cni0":                  0,
+		"":                             0,
+	} {
+		var interfaces []string
+		rx := 1
+		for name := range strings.FieldsSeq(names) {
+			interfaces = append(interfaces, fmt.Sprintf(`{"name": %q, "rxBytes": %d, "txBytes": %d}`, name, rx, 2*rx))
+			rx *= 10
+		}
+		network := `"network": {"time": "1970-01-01T00:00:05Z", "name": "", "interfaces": [` + strings.Join(interfaces, ",") + `]}`
+		summary := `{"node": {` + network + `}, "pods": [{"podRef": {"namespace": "n", "name": "host-network"}, ` + network + `}]}`
+		_, report, err := readSummaryDetails(strings.NewReader(summary), time.Now())
+		check(t, err)
+
+		var want store.Traffic
+		if wantRx > 0 {
+			want = store.Traffic{Time: 5000, Rx: wantRx, Tx: 2 * wantRx}
+		}
+		if report.Traffic != want || report.Pods[0].Traffic != want {
+			t.Errorf("%q: got %+v for the node and %+v for the pod, want %+v", names, report.Traffic, report.Pods[0].Traffic, want)
 		}
 	}
 }
