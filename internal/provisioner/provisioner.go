@@ -99,7 +99,8 @@ type Provisioner struct {
 	events     *telemetry.Reporter
 	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
-	reloaded   []notify.Signal // the signals that onReload has returned
+	reloader   *reloader.Reloader // nil if the settings are fixed
+	reloaded   []notify.Signal    // the signals that onReload has returned
 	ledger     *ledger.Ledger
 	disks      *diskprobe.Inventory   // nil without a reconciler
 	populator  *populator.Populator   // nil without a reconciler
@@ -173,6 +174,7 @@ func (p *Provisioner) addSettings() error {
 		return err
 	}
 	p.settings = r.Settings
+	p.reloader = r
 	p.components.Add("reloader", r.Run)
 	return nil
 }
@@ -283,8 +285,11 @@ func (p *Provisioner) Ready() error {
 
 // Warnings returns the current problems of the installation that concern no single entry.
 func (p *Provisioner) Warnings() (warnings []string) {
+	if p.reloader != nil {
+		warnings = append(warnings, p.reloader.Problems()...)
+	}
 	if p.reconciler == nil {
-		return nil
+		return warnings
 	}
 	if warning := reconciler.PodsWarning(p.disks); warning != "" {
 		warnings = append(warnings, warning)

@@ -71,11 +71,12 @@ func readFiles(dir string) (map[string]string, error) {
 }
 
 // Parse returns the complete settings for the data of a ConfigMap. Like upstream, it accepts YAML
-// 1.1 and keys in any case. An unknown key is a warning rather than an error, so that any ConfigMap
-// that upstream accepts continues to work.
+// 1.1 and keys in any case. An unknown or repeated key is a warning rather than an error, so that any
+// ConfigMap that upstream accepts continues to work.
 func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 	s = &Settings{}
 	var errs []error
+	var ignored []ignoredKey
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		field, warning := lookup(reflect.TypeFor[Settings](), key)
 		if warning != "" {
@@ -95,7 +96,10 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 		if err != nil {
 			errs = append(errs, root.explain(err))
 		}
-		warnings = append(warnings, root.unknownKeys()...)
+		for _, k := range append(root.ignoredKeys(), droppedByDecoder(key, text)...) {
+			ignored = append(ignored, k)
+			warnings = append(warnings, k.String())
+		}
 	}
 
 	if len(errs) > 0 {
@@ -108,7 +112,7 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 		}
 		return nil, nil, err
 	}
-	return s, append(warnings, s.suspiciousSizes()...), nil
+	return s, slices.Concat(warnings, s.freezeSelectors(ignored), s.suspiciousSizes()), nil
 }
 
 // lookup returns the field of the struct t that key sets, or a warning.
@@ -116,6 +120,9 @@ func lookup(t reflect.Type, key string) (_ reflect.StructField, warning string) 
 	var known []string
 	for field := range t.Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name == "-" {
+			continue
+		}
 		if strings.EqualFold(name, key) {
 			return field, ""
 		}

@@ -58,6 +58,53 @@ func TestUnknownKeys(t *testing.T) {
 	}
 }
 
+func TestDroppedClassesAndKeys(t *testing.T) {
+	const fast, slow = "fast: {hostDir: /a, mountDir: /a}\n", "slow: {hostDir: /b, mountDir: /b}\n"
+	const secondDocument = `storageClassMap: only the first YAML document has an effect; remove the line "---" between the documents`
+	for text, want := range map[string][]string{
+		fast + slow + fast:                               {`storageClassMap: "fast" at line 1 has no effect, because line 3 repeats it; rename or remove one`},
+		fast + "---\n" + slow:                            {secondDocument},
+		fast + "---\n{broken":                            {secondDocument},
+		"---\n" + fast + "---\n# the end\n":              nil,
+		"fast: {hostDir: /a, hostdir: /b, mountDir: /a}": {`storageClassMap.fast: "hostDir" and "hostdir" are the same key; remove one`},
+		"fast: &disk {hostDir: /a, mountDir: /a}\nslow: {<<: *disk, hostDir: /b}": nil,
+	} {
+		s, warnings, err := Parse(map[string]string{"storageClassMap": text})
+		if err != nil || s.StorageClassMap["fast"].MountDir != "/a" {
+			t.Errorf("%q: got %+v, %v", text, s, err)
+		}
+		if diff := cmp.Diff(warnings, want); diff != "" {
+			t.Errorf("%q (-got +want):\n%s", text, diff)
+		}
+	}
+}
+
+func TestSelectorWithIgnoredKeyIsFrozen(t *testing.T) {
+	for fields, want := range map[string]bool{
+		"deviceSelector: {minSize: 1Ti, rotational: false}":                   false,
+		"deviceSelector: {minSize: 1Ti}, fsTyp: xfs":                          false,
+		"deviceSelector: {minSize: 1Ti, rotatonal: false}":                    true,
+		"deviceselector: {minSize: 1Ti, '-': false}":                          true,
+		"deviceSelector: {minSize: 1Ti, minSize: 1Gi}":                        true,
+		"deviceSelector: {minSize: 1Ti}, rotational: false":                   true,
+		"deviceSelector: {minSize: 1Ti}, deviceSelector: {rotational: false}": true,
+	} {
+		data := classWith(fields)
+		data["storageClassMap"] += "\nslow: {hostDir: /b, mountDir: /b, deviceSelector: {rotational: true}}"
+		s, warnings, err := Parse(data)
+		if err != nil {
+			t.Fatalf("%s: %v", fields, err)
+		}
+		isReported := strings.Contains(strings.Join(warnings, "\n"), "storageClassMap.fast.deviceSelector: no new disk is selected")
+		if got := s.StorageClassMap["fast"].DeviceSelector.Frozen; got != want || isReported != want {
+			t.Errorf("%s: frozen is %t, want %t; warnings: %q", fields, got, want, warnings)
+		}
+		if s.StorageClassMap["slow"].DeviceSelector.Frozen {
+			t.Errorf("%s: another class is frozen", fields)
+		}
+	}
+}
+
 func TestInvalid(t *testing.T) {
 	for want, data := range map[string]map[string]string{
 		"fast.mountDir: an absolute path":    {"storageClassMap": "fast: {hostDir: /a}"},

@@ -20,8 +20,8 @@ type value struct {
 	typ  reflect.Type
 }
 
-// children returns the values directly inside v, and a warning for each key that sets no field.
-func (v value) children() (children []value, warnings []string) {
+// children returns the values directly inside v, and the keys that set no field of their own.
+func (v value) children() (children []value, ignored []ignoredKey) {
 	list, _ := v.tree.([]any)
 	object, _ := v.tree.(map[string]any)
 	keys := slices.Sorted(maps.Keys(object))
@@ -35,25 +35,31 @@ func (v value) children() (children []value, warnings []string) {
 			children = append(children, value{v.path + "." + key, object[key], t.Elem()})
 		}
 	case reflect.Struct:
+		spellings := map[string]string{} // by field
 		for _, key := range keys {
-			if field, warning := lookup(t, key); warning != "" {
-				warnings = append(warnings, v.path+": "+warning)
-			} else {
-				children = append(children, value{v.path + "." + key, object[key], field.Type})
+			field, warning := lookup(t, key)
+			if warning != "" {
+				ignored = append(ignored, ignoredKey{v.path, key, warning})
+				continue
 			}
+			if other, ok := spellings[field.Name]; ok {
+				ignored = append(ignored, ignoredKey{v.path, other, fmt.Sprintf("%q and %q are the same key; remove one", other, key)})
+			}
+			spellings[field.Name] = key
+			children = append(children, value{v.path + "." + key, object[key], field.Type})
 		}
 	default: // a scalar
 	}
-	return children, warnings
+	return children, ignored
 }
 
-// unknownKeys returns a warning for each key below v that sets no field.
-func (v value) unknownKeys() []string {
-	children, warnings := v.children()
+// ignoredKeys returns the keys below v that set no field of their own.
+func (v value) ignoredKeys() []ignoredKey {
+	children, ignored := v.children()
 	for _, child := range children {
-		warnings = append(warnings, child.unknownKeys()...)
+		ignored = append(ignored, child.ignoredKeys()...)
 	}
-	return warnings
+	return ignored
 }
 
 // explain returns an error that names the invalid parts of v, whose decoding has failed with err. The decoder's

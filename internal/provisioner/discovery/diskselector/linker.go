@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -61,6 +62,12 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	}
 	var errs []error
 	desired := l.desired(s, devices, hostDir)
+	if s.Frozen {
+		maps.DeleteFunc(desired, func(name string, _ diskprobe.Device) bool {
+			isLinked := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
+			return !isLinked && !l.claimed(filepath.Join(hostDir, name))
+		})
+	}
 	for name, device := range desired {
 		errs = append(errs, link(device, filepath.Join(mountDir, name), bootLink(hostDir, name)))
 	}

@@ -31,6 +31,10 @@ type Selector struct {
 	// Paths are globs in /dev, one of which must lead to the device. A partition matches only if
 	// its disk's paths do not. Default: whole physical disks.
 	Paths []string `json:"paths,omitempty"`
+
+	// Frozen indicates that a condition may be missing, as after a typo. A [Linker] then keeps the links of
+	// the devices that match, and adds none.
+	Frozen bool `json:"-"`
 }
 
 // Validate returns all errors in s.

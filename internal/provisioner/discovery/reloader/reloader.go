@@ -34,7 +34,7 @@ type Config struct {
 type Reloader struct {
 	cfg      Config
 	current  atomic.Pointer[settings.Settings]
-	reported []string // the problems of the last reload, which are not reported again
+	problems atomic.Pointer[[]string] // of the last reload; never nil
 }
 
 // New loads the settings, and fails if they are not valid.
@@ -45,12 +45,16 @@ func New(cfg Config) (*Reloader, error) {
 	}
 	r := &Reloader{cfg: cfg}
 	r.current.Store(s)
+	r.problems.Store(new([]string))
 	return r, nil
 }
 
 // Settings returns the same pointer for as long as nothing changes. It is safe
 // for concurrent use.
 func (r *Reloader) Settings() *settings.Settings { return r.current.Load() }
+
+// Problems returns the warnings, or the error, of the last reload. It is safe for concurrent use.
+func (r *Reloader) Problems() []string { return *r.problems.Load() }
 
 // Run reloads the directory periodically until ctx is done.
 func (r *Reloader) Run(ctx context.Context) error {
@@ -76,9 +80,9 @@ func (r *Reloader) reload() {
 
 	r.cfg.Valid.Set(valid)
 	for _, problem := range problems {
-		if !slices.Contains(r.reported, problem) {
+		if !slices.Contains(r.Problems(), problem) {
 			r.cfg.Warn(lifecycle.ReasonBadConfig, problem)
 		}
 	}
-	r.reported = problems
+	r.problems.Store(&problems)
 }

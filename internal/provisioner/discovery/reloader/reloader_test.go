@@ -38,6 +38,9 @@ func TestReload(t *testing.T) {
 			if c, w := changes.Swap(0), warnings.Swap(0); c != wantChanges || w != wantWarnings || !reflect.DeepEqual(r.Settings(), want) {
 				t.Errorf("%s: %s: %d changes, %d warnings, %+v", key, text, c, w, r.Settings())
 			}
+			if got := r.Problems(); len(got) != int(wantWarnings) {
+				t.Errorf("%s: %s: got the problems %q, want %d", key, text, got, wantWarnings)
+			}
 		}
 		for _, edit := range [][3]string{
 			{"storageClassMap", "{a: {hostDir: /a, mountDir: /a}, b: {hostDir: /b, mountDir: /b}}", "b: {hostDir: /c, mountDir: /b}"},
