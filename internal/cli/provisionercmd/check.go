@@ -38,6 +38,7 @@ The configuration is the ConfigMap of the provisioner's pod on this node, unless
   blocked   it should be wiped, but needs your attention first
   ignored   the provisioner does not manage it
 
+A warning names each unbound volume that would no longer be offered.
 The exit status is 1 if any volume is blocked.`,
 		Example: "  MY_NODE_NAME=node-1 " + name + " check --kubeconfig admin.conf",
 		Args:    cobra.NoArgs,
@@ -60,7 +61,7 @@ The exit status is 1 if any volume is blocked.`,
 			if err != nil {
 				return err
 			}
-			printWarnings(cmd, warnings)
+			printWarnings(cmd, append(warnings, withdrawals(forecasts)...))
 			if err := printForecasts(cmd.OutOrStdout(), forecasts, format); err != nil {
 				return err
 			}
@@ -121,6 +122,16 @@ func printForecasts(w io.Writer, forecasts []lifecycle.Forecast, format cli.Form
 		grid.Row(f.PV, f.Path, f.Phase, f.Outcome, f.Reason)
 	}
 	return grid.Flush()
+}
+
+// withdrawals returns a warning for each unbound PV that would be deleted.
+func withdrawals(forecasts []lifecycle.Forecast) (warnings []string) {
+	for _, f := range forecasts {
+		if f.Withdrawal != "" {
+			warnings = append(warnings, fmt.Sprintf("the unbound PersistentVolume %s would be deleted, without a wipe of %s: %s", f.PV, f.Path, f.Withdrawal))
+		}
+	}
+	return warnings
 }
 
 func blockedError(forecasts []lifecycle.Forecast) error {

@@ -28,6 +28,35 @@ type Forecast struct {
 	Phase   v1.PersistentVolumePhase `json:"phase"`
 	Outcome Outcome                  `json:"outcome"`
 	Reason  string                   `json:"reason"`
+	// Withdrawal is why the provisioner would delete the unbound PV as soon as it starts, if it would.
+	Withdrawal string `json:"withdrawal,omitempty"`
+}
+
+// Withdrawal returns why [Decide] would delete f.PV now without a wipe, or "". It assumes that the volume
+// has not been written to since its record was saved.
+func Withdrawal(f Facts) string {
+	if !localpv.Unbound(f.PV) {
+		return ""
+	}
+	f.Findings = &diskprobe.Findings{Empty: true, Writes: f.Record.Writes}
+	if f.Record.Offer != nil {
+		f.Findings.Digest = f.Record.Offer.Digest
+	}
+	if step := afterSaves(f); step.Action == Withdraw {
+		return step.Message
+	}
+	return ""
+}
+
+// afterSaves follows the decisions until a step does more than save the record.
+func afterSaves(f Facts) Step {
+	step := Decide(f)
+	for step.Action == Save {
+		f.Record = step.Record
+		f.History = step.Record
+		step = Decide(f)
+	}
+	return step
 }
 
 // AtRelease returns what [Decide] would do if the claim of f.PV and its pods were deleted now.
@@ -48,7 +77,7 @@ func AtRelease(f Facts) (Outcome, string) {
 		blocker = diskprobe.Findings{Hazards: f.Usage.Hazards}.Check(f.Class.Allow)
 	}
 
-	// Simulate the release, and follow the decisions until a step does more than save the record.
+	// Simulate the release.
 	f.PV = f.PV.DeepCopy()
 	f.Usage = diskprobe.Usage{}
 	f.JustBound = false
@@ -59,14 +88,7 @@ func AtRelease(f Facts) (Outcome, string) {
 		f.PV.Spec.ClaimRef = &v1.ObjectReference{UID: types.UID("forecast")}
 	}
 
-	step := Decide(f)
-	for step.Action == Save {
-		f.Record = step.Record
-		f.History = step.Record
-		step = Decide(f)
-	}
-
-	switch {
+	switch step := afterSaves(f); {
 	case step.State == StateHeld:
 		return OutcomeRetained, step.Message
 	case step.Action != Clean && step.Action != Delete:

@@ -39,7 +39,9 @@ func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
 			forecast.Reason = scan.Failed[f.ClassName].Error()
 		default:
 			f.Entry = r.entry(ctx, scan, f)
-			forecast.Outcome, forecast.Reason = lifecycle.AtRelease(r.factsWithPV(ctx, scan, f, pv))
+			f = r.factsWithPV(ctx, scan, f, pv)
+			forecast.Outcome, forecast.Reason = lifecycle.AtRelease(f)
+			forecast.Withdrawal = lifecycle.Withdrawal(f)
 		}
 		forecasts = append(forecasts, forecast)
 	}
