@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
 	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -75,6 +76,9 @@ type Config struct {
 	// ProviderConfig and ProviderBinDir locate the configuration and the binaries of image
 	// credential provider plugins. Set both or neither.
 	ProviderConfig, ProviderBinDir string
+	// StaticPodFiles is the value of --static-pod-files: AllFiles or FilesByExtension. Default: AllFiles, unless
+	// Holdfast 0.7.0 or older has set up the root directory.
+	StaticPodFiles string
 	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
 
@@ -103,8 +107,9 @@ type Node struct {
 	clientCAs func() *x509.CertPool
 	sockets   sockets
 	kubelet   *kubelet.Kubelet
-	manifests *manifestdir.Dir // nil unless configured
-	url       *manifesturl.URL // nil unless configured
+	manifests *manifestdir.Dir         // nil unless configured
+	url       *manifesturl.URL         // nil unless configured
+	events    *manifestevents.Recorder // nil without an API server
 }
 
 // New wires a node, locks its root directory and binds its ports. It starts nothing: call Run, or
@@ -144,7 +149,7 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return n, n.wireSources()
+	return n, n.wireSources(n.kubelet, kubeletCfg.EventClient)
 }
 
 // kubeletConfig assembles the kubelet's configuration.
@@ -262,6 +267,9 @@ func (n *Node) Run(ctx context.Context) error {
 	components.Add("kubelet", n.kubelet.Run)
 	heap := heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")})
 	components.Add("heap", heap.Run)
+	if n.events != nil {
+		components.Add("manifest events", n.events.Run)
+	}
 	if n.manifests != nil {
 		components.Add("static pod directory", n.manifests.Run)
 	}

@@ -5,34 +5,81 @@ import (
 	"fmt"
 	"path/filepath"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 )
 
-// wireSources creates the static pod sources. Without a directory, the file source is empty.
-func (n *Node) wireSources() (err error) {
+// The values of Config.StaticPodFiles.
+const (
+	AllFiles         = "all"
+	FilesByExtension = "by-extension"
+)
+
+// otherNames returns the policy for the files of staticPodPath that do not end in .yaml, .yml or .json.
+func (c *Config) otherNames() manifestdir.OtherNames {
+	switch {
+	case c.StaticPodFiles == FilesByExtension:
+		return manifestdir.IgnoreOtherNames
+	case c.StaticPodFiles == AllFiles, preflight.ReadsAllStaticPodFiles(c.Root):
+		return manifestdir.ReadOtherNames
+	default:
+		return manifestdir.ReportOtherNames
+	}
+}
+
+// staticPodRunner is the kubelet, as the static pod sources see it.
+type staticPodRunner interface {
+	SetManifests(docs []manifest.Document)
+	CheckManifest(d manifest.Document) []manifest.Problem
+	SetURLManifests(docs []manifest.Document)
+	CheckURLManifest(d manifest.Document) []manifest.Problem
+}
+
+// wireSources creates the static pod sources. Without a directory, the file source is empty. eventClient is nil
+// without an API server.
+func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) (err error) {
+	if eventClient != nil {
+		n.events = manifestevents.New(manifestevents.Config{
+			Node:   n.cfg.Name,
+			Events: eventClient.Events(metav1.NamespaceDefault),
+			Log:    n.log.With("component", "manifests"),
+		})
+	}
+	report := func(source string, problems []manifest.Problem) {
+		if n.events != nil {
+			n.events.Update(source, problems)
+		}
+	}
+
 	k := n.cfg.Kubelet
 	parser := manifest.New()
 	if k.StaticPodPath == "" {
-		n.kubelet.SetManifests(nil)
+		runner.SetManifests(nil)
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
-			Dir:       k.StaticPodPath,
-			Optional:  true,
-			AllowFile: true,
-			Period:    k.FileCheckFrequency.Duration,
-			StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
-			Parser:    parser,
-			Check:     n.kubelet.CheckManifest,
-			Log:       n.log.With("component", "manifests"),
-			Metrics:   n.metrics,
+			Dir:        k.StaticPodPath,
+			Optional:   true,
+			AllowFile:  true,
+			OtherNames: n.cfg.otherNames(),
+			Period:     k.FileCheckFrequency.Duration,
+			StateFile:  filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
+			Parser:     parser,
+			Check:      runner.CheckManifest,
+			Log:        n.log.With("component", "manifests"),
+			Metrics:    n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
+				report(staticpod.SourceFile, set.Problems)
 				if set.Known {
-					n.kubelet.SetManifests(set.Documents)
+					runner.SetManifests(set.Documents)
 				}
 			},
 		})
@@ -46,12 +93,13 @@ func (n *Node) wireSources() (err error) {
 		Node:      n.cfg.Name,
 		StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
 		Parser:    parser,
-		Check:     n.kubelet.CheckURLManifest,
+		Check:     runner.CheckURLManifest,
 		Log:       n.log.With("component", "manifest URL"),
 		Metrics:   n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
+			report(staticpod.SourceHTTP, set.Problems)
 			if set.Known {
-				n.kubelet.SetURLManifests(set.Documents)
+				runner.SetURLManifests(set.Documents)
 			}
 		},
 	})

@@ -1,6 +1,7 @@
 package clusternode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/skew"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 )
 
 // adoptUpstream makes the kubelet continue from the state of an upstream kubelet, if one has used
@@ -51,27 +56,80 @@ var ErrNoUpstream = errors.New("found no state of an upstream kubelet")
 // handoverTimeout limits the API requests of CheckHandover.
 const handoverTimeout = 30 * time.Second
 
-// CheckHandover describes what would prevent this node from replacing the upstream kubelet with all
-// pods undisturbed. It reads the root directory, the static pod manifests, the API server's version
-// and the node's pods in the API, and changes nothing. With an error, the findings are incomplete.
-func (c *Config) CheckHandover(ctx context.Context) (findings []string, err error) {
+// CheckHandover describes what would happen to the pods if this node replaced the upstream kubelet. It reads the
+// root directory, the static pod manifests and their URL, the API server's version and the node's pods in the API,
+// and changes nothing. With an error, the report is incomplete.
+func (c *Config) CheckHandover(ctx context.Context) (handover.Report, error) {
 	if _, err := os.ReadDir(c.Root); errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("%w: %w: run the command as root", ErrNoUpstream, err)
+		return handover.Report{}, fmt.Errorf("%w: %w: run the command as root", ErrNoUpstream, err)
 	}
 	if !handover.UsedByUpstream(c.Root) {
-		return nil, fmt.Errorf("%w in %s: pass its --root-dir", ErrNoUpstream, c.Root)
+		return handover.Report{}, fmt.Errorf("%w in %s: pass its --root-dir", ErrNoUpstream, c.Root)
 	}
+	var rootFindings []string
 	for _, err := range flatten(preflight.CheckRootDir(c.Root)) {
-		findings = append(findings, "the kubelet would not start: "+err.Error())
+		rootFindings = append(rootFindings, "the kubelet would not start: "+err.Error())
 	}
+	report, errStatic := c.checkStaticPods(ctx)
+	clusterFindings, errCluster := c.checkCluster(ctx)
+	report.Findings = slices.Concat(rootFindings, report.Findings, clusterFindings)
+	return report, errors.Join(errStatic, errCluster)
+}
+
+func (c *Config) checkStaticPods(ctx context.Context) (handover.Report, error) {
 	static, err := c.staticPods(slog.New(slog.DiscardHandler))
 	if err != nil {
-		return findings, err
+		return handover.Report{}, err
 	}
-	checkManifest := kubelet.NewCheck(c.Name, c.Kubelet.AllowedUnsafeSysctls...)
-	staticFindings, errStatic := handover.CheckStaticPods(static, checkManifest, c.Kubelet.PodLogsDir)
-	clusterFindings, errCluster := c.checkCluster(ctx)
-	return slices.Concat(findings, staticFindings, clusterFindings), errors.Join(errStatic, errCluster)
+	dir, err := c.readStaticPodPath()
+	if err != nil {
+		return handover.Report{}, fmt.Errorf("read staticPodPath: %w", err)
+	}
+	url, err := c.readStaticPodURL(ctx)
+	if err != nil {
+		return handover.Report{}, fmt.Errorf("read staticPodURL: %w", err)
+	}
+	return handover.CheckStaticPods(static, []handover.Source{dir, url}, c.Kubelet.PodLogsDir)
+}
+
+// readStaticPodPath reads the directory once, as the node would.
+func (c *Config) readStaticPodPath() (handover.Source, error) {
+	if _, err := os.Lstat(c.Kubelet.StaticPodPath); errors.Is(err, fs.ErrNotExist) {
+		return handover.Source{}, nil
+	}
+	set, _, err := manifestdir.Read(manifestdir.ReadConfig{
+		Dir:        c.Kubelet.StaticPodPath,
+		AllowFile:  true,
+		OtherNames: c.otherNames(),
+		Parser:     manifest.New(),
+		Check:      kubelet.NewClusterCheck(c.Name, staticpod.SourceFile, c.Kubelet.AllowedUnsafeSysctls),
+	})
+	return handover.Source{Name: staticpod.SourceFile, Documents: set.Documents, Problems: set.Problems, Ignored: set.Ignored}, err
+}
+
+// readStaticPodURL requests the URL once, as the node would.
+func (c *Config) readStaticPodURL(ctx context.Context) (handover.Source, error) {
+	if c.Kubelet.StaticPodURL == "" {
+		return handover.Source{}, nil
+	}
+	polling, stop := context.WithCancel(ctx)
+	defer stop()
+	var first manifesturl.Set
+	url, err := manifesturl.New(manifesturl.Config{
+		Source: urlSource(c.Kubelet),
+		Node:   c.Name,
+		Parser: manifest.New(),
+		Check:  kubelet.NewClusterCheck(c.Name, staticpod.SourceHTTP, c.Kubelet.AllowedUnsafeSysctls),
+		Log:    slog.New(slog.DiscardHandler),
+		Publish: func(_ context.Context, set manifesturl.Set) {
+			first = set
+			stop()
+		},
+	})
+	if err == nil {
+		err = url.Run(polling)
+	}
+	return handover.Source{Name: staticpod.SourceHTTP, Documents: first.Documents, Problems: first.Problems}, cmp.Or(err, ctx.Err())
 }
 
 // checkCluster checks the version of the control plane, and the node's pods in the API.

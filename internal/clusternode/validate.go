@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
@@ -30,6 +31,9 @@ func (c *Config) Validate() error {
 		// With only one of the two settings, providers returns its error without reading a file.
 		_, err := providers(*c)
 		errs = append(errs, err)
+	}
+	if !slices.Contains([]string{"", AllFiles, FilesByExtension}, c.StaticPodFiles) {
+		errs = append(errs, fmt.Errorf("--static-pod-files %q is unknown: use %s or %s", c.StaticPodFiles, AllFiles, FilesByExtension))
 	}
 	if c.Kubelet.StaticPodURL != "" {
 		errs = append(errs, urlSource(c.Kubelet).Check("staticPodURL"))

@@ -49,6 +49,14 @@ func NewCheck(node string, unsafeSysctls ...string) func(d manifest.Document) []
 	return func(d manifest.Document) []manifest.Problem { return checkDocument(static, host, d) }
 }
 
+// NewClusterCheck is NewCheck for a source of a cluster's node on this host. Its static pods may not refer to
+// API objects.
+func NewClusterCheck(node, source string, unsafeSysctls []string) func(d manifest.Document) []manifest.Problem {
+	static := podsource.NewStatic(podsource.StaticConfig{Source: source, Node: node})
+	host := podadmit.Node{AppArmor: hoststats.AppArmor(), UnsafeSysctls: unsafeSysctls}
+	return func(d manifest.Document) []manifest.Problem { return checkDocument(static, host, d) }
+}
+
 // checkDocument finds what would fail regardless of the other pods on the node.
 // Admission is too late for that: the pod's previous version has stopped by then.
 func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Document) []manifest.Problem {

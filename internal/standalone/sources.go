@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
@@ -52,7 +53,7 @@ type sources struct {
 	url        *manifesturl.URL    // nil unless configured
 	apps       *apps.Controller
 	objects    *applier.Applier
-	events     *applier.Recorder
+	events     *manifestevents.Recorder
 	writers    *writers.Arbiter
 	// charts installs the releases that HelmChart documents describe. It is nil on a node that already
 	// applied such documents to the API under 0.2.0. There, a controller that the user installed acts on
@@ -77,7 +78,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 		return nil, err
 	}
 	s := &sources{env: env, kubelet: k, pins: pins, services: services, ports: ports, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
-	s.events = applier.NewRecorder(applier.RecorderConfig{
+	s.events = manifestevents.New(manifestevents.Config{
 		Node:   env.cfg.NodeName,
 		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
 		Log:    env.logger("problemevents"),

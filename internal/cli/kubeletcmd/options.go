@@ -20,7 +20,8 @@ const logLinks = "/var/log/containers"
 // options are the flags of the kubelet and of its config subcommands.
 type options struct {
 	kubeletconfig.Flags
-	checkpoint checkpointFlags
+	checkpoint     checkpointFlags
+	staticPodFiles string
 }
 
 // load returns the node's configuration. The error lists every problem that does not depend on the
@@ -51,6 +52,7 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 		NodeIP:          o.NodeIP,
 		Labels:          o.NodeLabels,
 		ExternalCloud:   o.CloudProvider == "external",
+		StaticPodFiles:  o.staticPodFiles,
 		ProviderConfig:  o.CredentialProviderConfig,
 		ProviderBinDir:  absolute(o.CredentialProviderBinDir),
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/clusternode"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/handover"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 )
@@ -54,7 +55,8 @@ to /var/lib/kubelet/config.yaml, and with it /etc/default/kubelet and
 On a host with an upstream kubelet, the command also reads the root directory, the
 static pod manifests and the node's pods in the API, and warns of each pod that
 replacing that kubelet would disturb. With --in-place these warnings, and those
-about the host, are errors.
+about the host, are errors, and each static pod gets one line that says whether
+it stays, restarts once, starts or stops.
 
 The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 		Example: "  " + invocation + `
@@ -62,7 +64,7 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
   ` + invocation + ` config.yaml kubeadm-flags.env
   ` + invocation + ` --config config.yaml --config-dir conf.d --max-pods 50`,
 		RunE: func(cmd *cobra.Command, files []string) error {
-			warnings, err := validate(cmd.Context(), cmd.Flags(), opts, files, inPlace)
+			warnings, err := validate(cmd, opts, files, inPlace)
 			printWarnings(cmd, unique(warnings))
 			if err != nil {
 				lines := unique(strings.Split(err.Error(), "\n"))
@@ -78,8 +80,9 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 }
 
 // validate checks each configuration among files, combined with the flags of the command line and
-// of the environment files.
-func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []string, inPlace bool) (warnings []string, err error) {
+// of the environment files. With inPlace, it prints the static pods that would stay.
+func validate(cmd *cobra.Command, opts *options, files []string, inPlace bool) (warnings []string, err error) {
+	ctx, flags := cmd.Context(), cmd.Flags()
 	configs, environments := classify(files)
 	var variables []envfile.Variable
 	hasFlags := len(environments) > 0 || anyKubeletFlag(flags)
@@ -115,11 +118,15 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 			if cfg.Kubeconfig == "" {
 				warnings = append(warnings, "only static pods were checked: if the node is in a cluster, pass the kubelet's --kubeconfig")
 			}
-			for _, finding := range checkNode(ctx, &cfg, true) {
+			report := checkNode(ctx, &cfg, true)
+			for _, line := range report.Unaffected {
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), line)
+			}
+			for _, finding := range report.Findings {
 				errs = append(errs, errors.New(finding))
 			}
 		case cfg.Kubeconfig != "": // Without --kubeconfig, this is not a node's whole command line.
-			warnings = append(warnings, checkNode(ctx, &cfg, false)...)
+			warnings = append(warnings, checkNode(ctx, &cfg, false).Findings...)
 		}
 	}
 	return warnings, errors.Join(errs...)
@@ -127,12 +134,13 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 
 // checkNode returns why the kubelet would not start on this host, or would disturb the pods of an
 // upstream kubelet. With needUpstream, the absence of that kubelet is a finding too.
-func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) []string {
-	findings, err := cfg.CheckHandover(ctx)
+func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) handover.Report {
+	report, err := cfg.CheckHandover(ctx)
 	if err != nil && (needUpstream || !errors.Is(err, clusternode.ErrNoUpstream)) {
-		findings = append(findings, "cannot check whether the upstream kubelet can be replaced: "+err.Error())
+		report.Findings = append(report.Findings, "cannot check whether the upstream kubelet can be replaced: "+err.Error())
 	}
-	return append(cfg.CheckHost(), findings...)
+	report.Findings = append(cfg.CheckHost(), report.Findings...)
+	return report
 }
 
 // classify separates configuration files from environment files. An unreadable file counts as a

@@ -158,3 +158,26 @@ func TestValidateInPlaceWithIncompleteInput(t *testing.T) {
 	wantLines(t, validate(writeFile(t, dir, "config.yaml", configHead)), "Warning: only static pods were checked")
 	wantLines(t, validate(writeFile(t, dir, "node.yaml", configHead+"kubelet: {}\n")), "for the fields of this file")
 }
+
+func TestValidateInPlacePrintsEachStaticPod(t *testing.T) {
+	root, manifests, logs := t.TempDir(), t.TempDir(), t.TempDir()
+	writeFile(t, root, "memory_manager_state", "")
+	for name, uid := range map[string]string{"kept": "own-uid", "older": strings.Repeat("1", 32), "lost": strings.Repeat("2", 32)} {
+		for _, dir := range []string{filepath.Join(root, "pods", uid), filepath.Join(logs, "default_"+name+"-n_"+uid)} {
+			if err := os.MkdirAll(dir, 0o755); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	const pod = "apiVersion: v1\nkind: Pod\nspec: {containers: [{name: c, image: i}]}\nmetadata: "
+	writeFile(t, manifests, "kept.manifest", pod+"{name: kept, uid: own-uid}\n")
+	writeFile(t, manifests, "older.yaml", pod+"{name: older}\n")
+	config := writeFile(t, root, "config.yaml", configHead+"staticPodPath: "+manifests+"\npodLogsDir: "+logs+"\n")
+
+	stdout, stderr, err := runConfig("validate", "--in-place", "--root-dir", root, "--hostname-override", "n", config)
+	if err == nil || strings.Count(stdout+stderr, "static pod default/") != 3 {
+		t.Errorf("got %v and\n%s%s\nwant an error, and one line for each of three pods", err, stdout, stderr)
+	}
+	wantLines(t, stdout, "static pod default/kept-n stays")
+	wantLines(t, stderr, "static pod default/older-n restarts once", "static pod default/lost-n STOPS")
+}

@@ -1,97 +1,21 @@
 package handover
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
-
-// CheckStaticPods describes the static pods that Holdfast would start, stop or restart. check
-// validates a manifest, and logs is podLogsDir. It changes nothing.
-func CheckStaticPods(s *StaticPods, check func(manifest.Document) []manifest.Problem, logs string) (findings []string, err error) {
-	set, err := readManifests(s.cfg.Path, check)
-	if err != nil {
-		return nil, fmt.Errorf("read staticPodPath: %w", err)
-	}
-	for _, p := range set.Problems {
-		findings = append(findings, fmt.Sprintf("a manifest in %s would be rejected: %v", s.cfg.Path, p))
-	}
-
-	desired := map[types.UID]bool{}
-	for _, d := range set.Documents {
-		pod, ok := d.Object.(*v1.Pod)
-		if !ok {
-			continue
-		}
-		own, err := staticpod.UID(d.Written, s.cfg.Node, staticpod.SourceFile)
-		if err != nil {
-			return nil, err
-		}
-		s.mu.Lock()
-		uid := cmp.Or(pod.UID, s.lookupLocked(d, staticpod.SourceFile, own), own)
-		s.mu.Unlock()
-		desired[uid] = true
-		if !exists(criconfig.PodDir(s.cfg.Root, uid)) {
-			findings = append(findings, fmt.Sprintf("static pod %s in %s would be started or restarted: no running pod matches this manifest. "+
-				"Upstream reads only the first document of a file, and its pods are adopted only from the same minor version", pod.Name, s.location(d, staticpod.SourceFile)))
-		}
-	}
-
-	if s.cfg.URL != "" {
-		return findings, nil // A pod that has no manifest file may come from the URL.
-	}
-	dirs, err := os.ReadDir(podvolumes.Layout(s.cfg.Root).Pods())
-	if err != nil {
-		return nil, err
-	}
-
-	// The UID of a static pod is a hash in hexadecimal. The UIDs of the API's pods have dashes.
-	staticUID := regexp.MustCompile(`^[0-9a-f]{32}$`)
-	for _, dir := range dirs {
-		if uid := dir.Name(); staticUID.MatchString(uid) && !desired[types.UID(uid)] {
-			findings = append(findings, fmt.Sprintf("static pod %s would be stopped: no valid manifest matches it. Holdfast reads only files that end in .yaml, .yml or .json", podName(logs, uid)))
-		}
-	}
-	return findings, nil
-}
-
-func readManifests(path string, check func(manifest.Document) []manifest.Problem) (manifestdir.Set, error) {
-	if !exists(path) {
-		return manifestdir.Set{}, nil
-	}
-	set, _, err := manifestdir.Read(manifestdir.ReadConfig{Dir: path, AllowFile: true, Parser: manifest.New(), Check: check})
-	return set, err
-}
-
-// podName returns NAMESPACE/NAME from a pod's log directory, or else its UID.
-func podName(logs, uid string) string {
-	dirs, _ := filepath.Glob(filepath.Join(logs, "*_*_"+uid)) // the name is only for the message
-	if len(dirs) == 0 {
-		return "with UID " + uid
-	}
-	// The directory is named NAMESPACE_NAME_UID.
-	namespaceAndName := strings.TrimSuffix(filepath.Base(dirs[0]), "_"+uid)
-	return strings.Replace(namespaceAndName, "_", "/", 1)
-}
 
 // CheckPods describes the API's pods on a node that use a field or a PersistentVolume that Holdfast
 // does not support. It needs only the node's own permissions.
@@ -128,6 +52,9 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 	if r := podadmit.Admit(podadmit.Node{}, pod, nil); r != nil && r.Reason == reason.UnsupportedField {
 		return r.Message, nil
 	}
+	if cause := relativeHostPath(pod); cause != "" {
+		return cause, nil
+	}
 	for _, v := range pod.Spec.Volumes {
 		name := workload.ClaimName(pod, &v)
 		if name == "" {
@@ -147,6 +74,22 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 		if cause := podvolumes.SupportedPV(pv); cause != nil {
 			return cause.Error(), nil
 		}
+		if local := pv.Spec.Local; local != nil && !filepath.IsAbs(local.Path) {
+			return fmt.Sprintf("PersistentVolume %s: spec.local.path %q is relative", pv.Name, local.Path), nil
+		}
+		if host := pv.Spec.HostPath; host != nil && !filepath.IsAbs(host.Path) {
+			return fmt.Sprintf("PersistentVolume %s: spec.hostPath.path %q is relative", pv.Name, host.Path), nil
+		}
 	}
 	return "", nil
+}
+
+// relativeHostPath describes the first hostPath volume that only the upstream kubelet can mount, or returns "".
+func relativeHostPath(pod *v1.Pod) string {
+	for i, v := range pod.Spec.Volumes {
+		if v.HostPath != nil && !filepath.IsAbs(v.HostPath.Path) {
+			return fmt.Sprintf("spec.volumes[%d] (%s): hostPath.path %q is relative", i, v.Name, v.HostPath.Path)
+		}
+	}
+	return ""
 }

@@ -86,48 +86,6 @@ func TestNewerState(t *testing.T) {
 	}
 }
 
-func TestCheckStaticPods(t *testing.T) {
-	for name, test := range map[string]struct {
-		file, content string // replaces web.yaml
-		want          []string
-	}{
-		"unchanged":        {"web.yaml", web, nil},
-		"no extension":     {"web", web, []string{"default/web-n1 would be stopped"}},
-		"an unknown field": {"web.yaml", strings.Replace(web, `"image"`, `"colour":"red","image"`, 1), []string{"colour", "default/web-n1 would be stopped"}},
-		"a second pod":     {"web.yaml", "---\n" + web + "\n---\n" + strings.ReplaceAll(web, "web", "db"), []string{"static pod db in"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			cfg, _ := upstreamNode(t)
-			if err := os.Remove(filepath.Join(cfg.Path, "web.yaml")); err != nil {
-				t.Fatal(err)
-			}
-			write(t, filepath.Join(cfg.Path, test.file), test.content)
-			got, err := CheckStaticPods(open(t, cfg), nil, filepath.Join(cfg.Root, "logs"))
-			if err != nil || len(got) != len(test.want) {
-				t.Fatalf("got %q, %v; want %q", got, err, test.want)
-			}
-			for i, want := range test.want {
-				if !strings.Contains(got[i], want) {
-					t.Errorf("got %q, want %q in it", got[i], want)
-				}
-			}
-			if exists(cfg.StateFile) {
-				t.Error("the check wrote the state file")
-			}
-		})
-	}
-}
-
-func TestCheckSingleFile(t *testing.T) {
-	cfg, _ := upstreamNode(t)
-	cfg.Path = filepath.Join(cfg.Root, "pod.manifest")
-	write(t, cfg.Path, strings.Replace(web, `"name":"web"`, `"name":"web","uid":"0123456789abcdef0123456789abcdef"`, 1))
-	got, err := CheckStaticPods(open(t, cfg), nil, cfg.Root)
-	if err != nil || len(got) != 2 || !strings.Contains(got[0], "static pod web in "+cfg.Path+" would be started") {
-		t.Errorf("got %q, %v; want the file's pod to be started and the other to be stopped", got, err)
-	}
-}
-
 func TestResizes(t *testing.T) {
 	memory := func(amount string) v1.ResourceRequirements {
 		return v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceMemory: resource.MustParse(amount)}}

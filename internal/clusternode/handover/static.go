@@ -85,7 +85,13 @@ func (s *StaticPods) Adopt(d manifest.Document, source string, own types.UID) ty
 	return uid
 }
 
-// lookupLocked returns the result of Adopt, without recording it.
+// lookup returns the result of Adopt, without recording it.
+func (s *StaticPods) lookup(d manifest.Document, source string, own types.UID) types.UID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lookupLocked(d, source, own)
+}
+
 func (s *StaticPods) lookupLocked(d manifest.Document, source string, own types.UID) types.UID {
 	uids, err := staticpod.UpstreamUIDs(d.Written, s.cfg.Node, source, s.location(d, source))
 	if err != nil {

@@ -38,6 +38,15 @@ const (
 // mark is the content of markFile.
 type mark struct {
 	Version int `json:"version"`
+	// AllStaticPodFiles is missing if Holdfast 0.7.0 or older has created the file; see [ReadsAllStaticPodFiles].
+	AllStaticPodFiles bool `json:"allStaticPodFiles,omitempty"`
+}
+
+// ReadsAllStaticPodFiles reports false for a directory that Holdfast 0.7.0 or older was the first to use. Those
+// releases read only manifests with an extension, so an operator may have disabled a pod by renaming its file.
+func ReadsAllStaticPodFiles(dir string) bool {
+	m, err := statefile.Load[mark](filepath.Join(dir, markFile), version)
+	return m.AllStaticPodFiles || errors.Is(err, fs.ErrNotExist) // CheckRootDir reports other errors
 }
 
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
@@ -85,7 +94,7 @@ func markRootDir(dir string) error {
 	if err != nil || marked {
 		return err
 	}
-	return statefile.SaveIndented(filepath.Join(dir, markFile), mark{version}, 0o644)
+	return statefile.SaveIndented(filepath.Join(dir, markFile), mark{Version: version, AllStaticPodFiles: true}, 0o644)
 }
 
 // inspect validates dir and reports whether it has Holdfast's marker.
@@ -110,7 +119,8 @@ func inspect(dir string) (marked bool, err error) {
 func readMark(path string, data []byte) error {
 	_, err := statefile.Decode[mark](path, data, version)
 	if errors.Is(err, statefile.ErrDamaged) {
-		return fmt.Errorf(`%w: write {"version":%d} into it if Holdfast alone has used this directory`, err, version)
+		return fmt.Errorf(`%w: write {"version":%d} into it if Holdfast alone has used this directory, `+
+			"and pass --static-pod-files=all if a static pod's file does not end in .yaml, .yml or .json", err, version)
 	}
 	return err
 }

@@ -12,12 +12,13 @@ import (
 
 // A scanResult is the outcome of one scan of the directory.
 type scanResult struct {
-	failed  *manifest.Problem // the directory is unreadable; the documents are unknown
-	absent  bool              // the directory does not exist
-	files   map[string]file   // by path relative to the directory
-	lost    []lostDir         // subdirectories whose contents are unknown
-	ignored []string          // files that are not manifests
-	git     GitOperation      // zero if none is in progress
+	failed  *manifest.Problem  // the directory is unreadable; the documents are unknown
+	absent  bool               // the directory does not exist
+	files   map[string]file    // by path relative to the directory
+	lost    []lostDir          // subdirectories whose contents are unknown
+	ignored []string           // files that are not manifests
+	unread  []manifest.Problem // of the ignored files; see ReportOtherNames
+	git     GitOperation       // zero if none is in progress
 
 	noRemoval bool     // see Config.NoRemoval
 	unused    bool     // see Config.Unused
@@ -108,7 +109,7 @@ func (s state) equal(o state) bool {
 // is missing.
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
 	r = r.withoutForeign(prev)
-	next := state{active: map[manifest.Key]entry{}, problems: slices.Clone(r.revision.Problems)}
+	next := state{active: map[manifest.Key]entry{}, problems: slices.Concat(r.revision.Problems, r.unread)}
 	if r.failed != nil {
 		// The repository's revision is applied although the directory is unreadable, provided that the
 		// directory's documents are known.

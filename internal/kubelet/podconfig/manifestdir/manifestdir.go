@@ -80,6 +80,8 @@ type Config struct {
 	// AllowFile lets Dir be a single manifest with any name, as upstream's staticPodPath may be.
 	// Deleting that file removes its documents.
 	AllowFile bool
+	// OtherNames applies to the files that lack the extension of a manifest.
+	OtherNames OtherNames
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
 	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool

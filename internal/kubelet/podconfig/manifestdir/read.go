@@ -30,12 +30,13 @@ type ReadConfig struct {
 	Revision Revision
 	// Stdin, if not nil, is read as a file named "-".
 	Stdin []byte
-	// AllowFile, Recursive, Parser, Check and Kustomize are as in [Config].
-	AllowFile bool
-	Recursive bool
-	Parser    *manifest.Parser
-	Check     func(d manifest.Document) []manifest.Problem
-	Kustomize BuildFunc
+	// AllowFile, OtherNames, Recursive, Parser, Check and Kustomize are as in [Config].
+	AllowFile  bool
+	OtherNames OtherNames
+	Recursive  bool
+	Parser     *manifest.Parser
+	Check      func(d manifest.Document) []manifest.Problem
+	Kustomize  BuildFunc
 	// CheckSet, if set, returns the problems that only the documents together show.
 	CheckSet func([]manifest.Document) map[manifest.Key][]manifest.Problem
 	// Active and Invalid are from the previous set, if any.
@@ -116,12 +117,13 @@ func (r *scanResult) invalidate(docs []manifest.Document, problems map[manifest.
 func (c ReadConfig) newScanner() scanner {
 	// A settle time of zero does not wait for writers.
 	s := newScanner(Config{
-		Dir:       cmp.Or(c.Dir, c.Root),
-		AllowFile: c.AllowFile,
-		Recursive: c.Recursive,
-		Parser:    c.Parser,
-		Check:     c.Check,
-		Kustomize: c.Kustomize,
+		Dir:        cmp.Or(c.Dir, c.Root),
+		AllowFile:  c.AllowFile,
+		OtherNames: c.OtherNames,
+		Recursive:  c.Recursive,
+		Parser:     c.Parser,
+		Check:      c.Check,
+		Kustomize:  c.Kustomize,
 	})
 	if len(c.Omitted) > 0 {
 		s.fsys = partialFiles{root: c.Root, omitted: c.Omitted}

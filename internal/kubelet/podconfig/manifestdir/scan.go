@@ -28,6 +28,7 @@ const racyWindow = 2 * time.Second
 type scanner struct {
 	dir        string
 	allowFile  bool
+	otherNames OtherNames
 	recursive  bool
 	waitForGit bool
 	settle     time.Duration
@@ -48,7 +49,7 @@ type scanner struct {
 func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
-		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
+		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
 		cache: map[string]cached{}, unterminated: map[string]observation{},
 	}
 }
@@ -262,7 +263,7 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 		// Removed during the scan.
 	case excludes(w.patterns, name, err != nil || info.IsDir()):
 		// Like a hidden file, it is not even listed.
-	case err != nil && manifest.IsManifest(e.Name()):
+	case err != nil && w.reads(e.Name()):
 		w.files[name] = w.unreadableFile(name, err)
 	case err != nil:
 		// It may be a directory or a symlink to one, so retain the documents below it.
@@ -277,21 +278,29 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 		if err := w.readDir(name, depth+1); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			w.unreadableSubdir(name, err)
 		}
-	case !manifest.IsManifest(e.Name()):
+	case !w.reads(e.Name()):
 		w.ignored = append(w.ignored, name)
+		if w.otherNames == ReportOtherNames && info.Mode().IsRegular() && !IsBackup(e.Name()) {
+			w.reportUnread(name, path)
+		}
 	case !info.Mode().IsRegular():
 		w.files[name] = file{problems: []manifest.Problem{{
 			File: name, Reason: manifest.ReasonUnreadable,
 			Message: "not a regular file", Hint: "move it out of the manifest directory",
 		}}}
 	default:
-		w.files[name] = w.load(name, path, info)
+		f := w.load(name, path, info)
+		// Without an extension, only the content shows that a file is meant as a manifest.
+		if !manifest.IsManifest(e.Name()) && len(f.documents) == 0 && len(f.outline.Kinds) == 0 && !f.unfinished {
+			f.foreign = true
+		}
+		w.files[name] = f
 	}
 }
 
 func (w *walk) unreadableFile(name string, err error) file {
 	f := file{problems: []manifest.Problem{*w.unreadable(name, err)}, outline: Outline{Incomplete: true}}
-	if manifest.IsManifest(filepath.Base(name)) {
+	if w.reads(filepath.Base(name)) {
 		f.outline.Kinds = []string{AnyKind}
 	}
 	return f

@@ -1,4 +1,5 @@
-package applier
+// Package manifestevents publishes the problems of manifests as events of the Node.
+package manifestevents
 
 import (
 	"context"
@@ -42,8 +43,8 @@ type creator interface {
 	Create(ctx context.Context, event *corev1.Event, opts metav1.CreateOptions) (*corev1.Event, error)
 }
 
-// RecorderConfig configures a Recorder.
-type RecorderConfig struct {
+// Config configures a Recorder.
+type Config struct {
 	// Node is the name of the node that the events refer to.
 	Node string
 	// Events creates events in the namespace "default", where upstream puts node events.
@@ -58,7 +59,7 @@ type RecorderConfig struct {
 // Normal event when it is resolved. A failed write is retried unless its problem has been resolved
 // in the meantime. Run is its only goroutine.
 type Recorder struct {
-	cfg  RecorderConfig
+	cfg  Config
 	wake chan struct{} // capacity 1; signals changed problems
 
 	mu struct {
@@ -72,8 +73,8 @@ type Recorder struct {
 	count int
 }
 
-// NewRecorder returns a Recorder. It starts nothing.
-func NewRecorder(cfg RecorderConfig) *Recorder {
+// New returns a Recorder. It starts nothing.
+func New(cfg Config) *Recorder {
 	if cfg.Retry == 0 {
 		cfg.Retry = 5 * time.Second
 	}

@@ -1,4 +1,4 @@
-package applier
+package manifestevents
 
 import (
 	"context"
@@ -58,11 +58,10 @@ func (f *fakeEvents) take() []string {
 }
 
 func TestRecorder(t *testing.T) {
-	// Not in TestMain: the API server of the other tests leaves goroutines behind.
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	synctest.Test(t, func(t *testing.T) {
 		events := &fakeEvents{names: map[string]bool{}}
-		r := NewRecorder(RecorderConfig{Node: "n1", Events: events, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		r := New(Config{Node: "n1", Events: events, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- r.Run(ctx) }()

@@ -1,0 +1,143 @@
+package clusternode
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	defaults "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// uidOf134 stands for a UID that the kubelet of another minor version has computed.
+const uidOf134 = "0123456789abcdef0123456789abcdef"
+
+// An upstreamNode has the directories that an upstream kubelet leaves.
+type upstreamNode struct {
+	Config
+	t *testing.T
+}
+
+func newUpstreamNode(t *testing.T) *upstreamNode {
+	k := defaults.Default()
+	k.StaticPodPath, k.PodLogsDir = t.TempDir(), t.TempDir()
+	n := &upstreamNode{Config{Kubelet: &k, Root: t.TempDir(), Name: "n", Log: slog.New(slog.DiscardHandler)}, t}
+	testkit.Must(t, os.WriteFile(filepath.Join(n.Root, "memory_manager_state"), nil, 0o600))
+	n.run("api-pod", "11111111-2222-3333-4444-555555555555")
+	return n
+}
+
+func (n *upstreamNode) run(name string, uid types.UID) {
+	testkit.Must(n.t, os.MkdirAll(filepath.Join(n.Root, "pods", string(uid)), 0o755))
+	testkit.Must(n.t, os.MkdirAll(filepath.Join(n.Kubelet.PodLogsDir, "default_"+name+"_"+string(uid)), 0o755))
+}
+
+// uid returns the UID that the upstream kubelet of this version gives the first pod of a manifest.
+func (n *upstreamNode) uid(text, source, location string) types.UID {
+	uids, err := staticpod.UpstreamUIDs(manifest.New().Parse("", []byte(text)).Documents[0].Written, n.Name, source, location)
+	testkit.Must(n.t, err)
+	return uids[0]
+}
+
+// wantLines checks the beginning of each line of the report. Those of unaffected pods are complete.
+func (n *upstreamNode) wantLines(unaffected []string, findings ...string) {
+	n.t.Helper()
+	got, err := n.CheckHandover(n.t.Context())
+	testkit.Must(n.t, err)
+	if !slices.Equal(got.Unaffected, unaffected) || !slices.EqualFunc(got.Findings, findings, strings.HasPrefix) {
+		n.t.Errorf("got %q and the findings %q, want %q and %q", got.Unaffected, got.Findings, unaffected, findings)
+	}
+	if _, err := os.Stat(filepath.Join(n.Root, stateDir)); err == nil {
+		n.t.Error("the check has written state")
+	}
+}
+
+func TestCheckStaticPods(t *testing.T) {
+	web := podManifest("web", "priorityClassName: system-node-critical,")
+	withUID := strings.Replace(web, "name: web", "name: web, uid: own-uid", 1)
+	stays := []string{"static pod default/web-n stays"}
+	const stops = "static pod default/web-n STOPS: "
+	for name, test := range map[string]struct {
+		file, text string
+		uid        types.UID // of the running pod; by default, that of this version
+		isUpgraded bool
+		unaffected []string
+		findings   []string
+	}{
+		"the same version": {file: "web.yaml", text: web, unaffected: stays},
+		"named as by kOps": {file: "web.manifest", text: web, unaffected: stays},
+		"an explicit UID":  {file: "web.yaml", text: withUID, uid: "own-uid", unaffected: stays},
+		"not critical": {
+			file: "web.yaml", text: podManifest("web", ""),
+			unaffected: []string{"static pod default/web-n stays; without a system priority class, it can be evicted under resource pressure"},
+		},
+		"another version": {file: "web.yaml", text: web, uid: uidOf134, findings: []string{"static pod default/web-n restarts once"}},
+		"a second document": {
+			file: "web.yaml", text: web + "---\n" + podManifest("db", ""),
+			unaffected: stays, findings: []string{"static pod default/db-n starts: web.yaml:6"},
+		},
+		"an unknown field": {file: "web.yaml", text: web + "colour: red\n", uid: uidOf134, findings: []string{stops + "its manifest would be rejected: web.yaml:5"}},
+		"an unknown field and an explicit UID": {
+			file: "web.yaml", text: withUID + "colour: red\n", uid: "own-uid", findings: []string{stops + "its manifest would be rejected"},
+		},
+		"a reference to the API": {file: "web.yaml", text: podManifest("web", "serviceAccountName: web,"), findings: []string{stops + "its manifest would be rejected"}},
+		"a syntax error":         {file: "web.yaml", text: "{[\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml"}},
+		"a backup's name":        {file: "web.yaml.bak", text: web, findings: []string{stops + "its manifest web.yaml.bak has the name of a backup"}},
+		"an upgraded node":       {file: "web.manifest", text: web, isUpgraded: true, findings: []string{stops + "its manifest web.manifest does not end in"}},
+		"a relative hostPath": {
+			file: "web.yaml", text: podManifest("web", "volumes: [{name: v, hostPath: {path: data}}],"),
+			findings: []string{"static pod default/web-n cannot start again"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newUpstreamNode(t)
+			path := filepath.Join(n.Kubelet.StaticPodPath, test.file)
+			testkit.Must(t, os.WriteFile(path, []byte(test.text), 0o644))
+			if test.uid == "" {
+				test.uid = n.uid(test.text, staticpod.SourceFile, path)
+			}
+			n.run("web-n", test.uid)
+			if test.isUpgraded {
+				testkit.Must(t, os.WriteFile(filepath.Join(n.Root, "holdfast.json"), []byte(`{"version": 1}`), 0o644))
+			}
+			n.wantLines(test.unaffected, test.findings...)
+		})
+	}
+}
+
+func TestCheckSingleFile(t *testing.T) {
+	n := newUpstreamNode(t)
+	web := podManifest("web", "priorityClassName: system-node-critical,")
+	n.Kubelet.StaticPodPath = filepath.Join(n.Kubelet.StaticPodPath, "pod.old")
+	testkit.Must(t, os.WriteFile(n.Kubelet.StaticPodPath, []byte(web), 0o644))
+	n.run("web-n", n.uid(web, staticpod.SourceFile, n.Kubelet.StaticPodPath))
+	n.wantLines([]string{"static pod default/web-n stays"})
+}
+
+func TestCheckStaticPodURL(t *testing.T) {
+	web := podManifest("web", "priorityClassName: system-node-critical,")
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/pods" {
+			w.WriteHeader(http.StatusNotFound)
+		}
+		fmt.Fprint(w, web)
+	}))
+	t.Cleanup(server.Close)
+	n := newUpstreamNode(t)
+	n.Kubelet.StaticPodPath, n.Kubelet.StaticPodURL = "", server.URL+"/pods"
+	n.run("web-n", n.uid(web, staticpod.SourceHTTP, n.Kubelet.StaticPodURL))
+	n.wantLines([]string{"static pod default/web-n stays"})
+
+	n.Kubelet.StaticPodURL = server.URL + "/missing"
+	n.wantLines(nil, "static pod default/web-n STOPS", "a manifest would be rejected: "+server.URL)
+}
