@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,6 +25,9 @@ import (
 // a workload that has accepted connections before an edit is not ready for the trial until it accepts one again.
 // Each port of a Service or of the host that was served must be served again, because an exporter or an SSH server
 // says nothing about the program beside it. The edit may remove that port, or the container behind it.
+//
+// A container with a readiness probe is exempt. Its author has said what ready means, and a chart often leaves
+// the port of a disabled feature in its Service.
 
 // connectTimeout bounds the connections of one observation. On the node's own bridge, only a firewall delays one.
 const connectTimeout = time.Second
@@ -36,8 +40,9 @@ type target struct {
 	// port is as written. number is 0 if the pod has no port of that name.
 	port   intstr.IntOrString
 	number int32
-	// container declares the port, or else is the pod's first.
-	container string
+	// container declares the port if isDeclared is set, and otherwise is the pod's first.
+	container  string
+	isDeclared bool
 }
 
 // targetsOf returns the targets in the ready ones among pods.
@@ -73,7 +78,7 @@ func newTarget(pod *v1.Pod, frontend string, port intstr.IntOrString) target {
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if port == intstr.FromString(p.Name) || port == intstr.FromInt32(p.ContainerPort) {
-				t.number, t.container = p.ContainerPort, c.Name
+				t.number, t.container, t.isDeclared = p.ContainerPort, c.Name, true
 				return t
 			}
 		}
@@ -87,7 +92,34 @@ func (t target) refusal() *symptom {
 	if t.number == 0 {
 		message = fmt.Sprintf("its pods have no port named %q, which their Service needs", t.port.StrVal)
 	}
+
+	service, port, _ := strings.Cut(t.frontend, ":")
+	remedy := fmt.Sprintf("remove port %s from Service %s", port, service)
+	if service == "" {
+		remedy = "remove hostPort " + port
+	}
+	message += fmt.Sprintf(" (if you have closed the port on purpose, %s, or give the container a readinessProbe)", remedy)
 	return &symptom{message: message, pod: t.pod.Name, log: health.Log{Container: t.container}}
+}
+
+// containerNamed returns a container of the target's pod, or nil.
+func (t target) containerNamed(name string) *v1.Container {
+	for _, c := range slices.Concat(t.pod.Spec.Containers, t.pod.Spec.InitContainers) {
+		if c.Name == name {
+			return &c
+		}
+	}
+	return nil
+}
+
+// hasReadinessProbe reports whether the container behind the target has a readiness probe. served is
+// [Member.Frontends], which knows the container of a port that the edit no longer declares.
+func (t target) hasReadinessProbe(served map[string]string) bool {
+	container := t.containerNamed(t.container)
+	if !t.isDeclared {
+		container = cmp.Or(t.containerNamed(served[t.frontend]), container)
+	}
+	return container.ReadinessProbe != nil
 }
 
 // A probe is the result of connecting to the targets of a workload.
@@ -101,11 +133,14 @@ type probe struct {
 
 // refused returns a target that had to accept a connection, or nil. served is [Member.Frontends].
 func (p *probe) refused(served map[string]string) *target {
-	for i, t := range p.targets {
-		remains := func(c v1.Container) bool { return c.Name == served[t.frontend] }
-		isSilent := !p.accepting.Has(t.number) && slices.ContainsFunc(slices.Concat(t.pod.Spec.Containers, t.pod.Spec.InitContainers), remains)
-		if isSilent || p.accepting.Len() == 0 {
-			return &p.targets[i]
+	unprobed := slices.DeleteFunc(slices.Clone(p.targets), func(t target) bool { return t.hasReadinessProbe(served) })
+	// Without a probe, only a connection shows that a program runs, so some port must accept one.
+	hasNoSignOfLife := p.accepting.Len() == 0 && len(unprobed) == len(p.targets)
+
+	for i, t := range unprobed {
+		isClosed := !p.accepting.Has(t.number) && t.containerNamed(served[t.frontend]) != nil
+		if isClosed || hasNoSignOfLife {
+			return &unprobed[i]
 		}
 	}
 	return nil

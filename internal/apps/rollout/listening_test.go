@@ -30,7 +30,11 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		Ports:    []v1.ServicePort{{Protocol: v1.ProtocolTCP, Port: 1, TargetPort: intstr.FromString("http")}, {Protocol: v1.ProtocolTCP, Port: 2, TargetPort: intstr.FromInt32(81)}},
 	}}
 	service.Spec.Ports = append(service.Spec.Ports, v1.ServicePort{Protocol: v1.ProtocolTCP, Port: 3, TargetPort: intstr.FromInt32(9100)})
-	const refuses = "no progress for 10m0s: container c runs, but no longer accepts connections on TCP port 80: the log of c"
+	const refuses = "no progress for 10m0s: container c runs, but no longer accepts connections on TCP port 80 " +
+		"(if you have closed the port on purpose, remove port 1 from Service web, or give the container a readinessProbe): the log of c"
+	probed := func(container int) func(*v1.PodSpec) {
+		return func(spec *v1.PodSpec) { spec.Containers[container].ReadinessProbe = &v1.Probe{} }
+	}
 
 	for name, tc := range map[string]struct {
 		open      []string
@@ -57,6 +61,16 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 		"its exporter is removed": {
 			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":80"}, portName: "http", listening: true,
 			change: func(spec *v1.PodSpec) { spec.Containers = spec.Containers[1:] },
+		},
+		"with a probe, a port is closed": {
+			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "http", listening: true, change: probed(1),
+		},
+		"with a probe, the only port is closed": {open: []string{oldIP + ":80"}, portName: "http", change: probed(1)},
+		"with a probe, a named port is removed": {
+			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "other", listening: true, change: probed(1),
+		},
+		"only its exporter has a probe": {
+			open: []string{oldIP + ":80", oldIP + ":9100", newIP + ":9100"}, portName: "http", listening: true, change: probed(0), want: refuses,
 		},
 		"the old pod was down": {recorded: []health.Object{webObject}, portName: "http", want: refuses},
 		"its port is renamed":  {open: []string{oldIP + ":80", newIP + ":80"}, portName: "web", want: `no progress for 10m0s: its pods have no port named "http"`},
@@ -97,5 +111,13 @@ func TestWorkloadMustAcceptConnectionsAgain(t *testing.T) {
 				t.Errorf("got the listening workloads %v, want one: %v", got, tc.listening)
 			}
 		})
+	}
+}
+
+func TestRemedyOfAClosedHostPort(t *testing.T) {
+	pod := podIn("ready", "new", epoch)
+	pod.Spec.Containers = []v1.Container{{Name: "c", Ports: []v1.ContainerPort{{ContainerPort: 22, HostPort: 2222, Protocol: v1.ProtocolTCP}}}}
+	if got := targetsOf([]*v1.Pod{pod}, nil)[0].refusal().message; !strings.Contains(got, "on purpose, remove hostPort 2222,") {
+		t.Errorf("got %q, want the remedy for a hostPort", got)
 	}
 }
