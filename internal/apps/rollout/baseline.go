@@ -24,13 +24,13 @@ func (w *workload) starts() map[string]int32 {
 	return starts
 }
 
-// wasFailing reports whether a workload keeps crashing in the version before the edit. A pod that was created
-// during a pause is no evidence of that, because kubectl may have changed what it runs.
+// wasFailing reports whether a workload keeps crashing, or waits for data, in the version before the edit. A pod
+// that was created during a pause is no evidence of that, because kubectl may have changed what it runs.
 func (e Edit) wasFailing(w *workload, now time.Time) bool {
 	predatesPause := func(pod *v1.Pod) bool {
 		return e.PausedAt.IsZero() || pod.CreationTimestamp.Time.Before(e.PausedAt.Truncate(time.Second))
 	}
-	return slices.ContainsFunc(w.current, predatesPause) && w.keepsCrashing(e.Since, now)
+	return slices.ContainsFunc(w.current, predatesPause) && (w.keepsCrashing(e.Since, now) || w.waitsForData())
 }
 
 // keepsCrashing reports whether all pods of a workload are in a crash loop, in runs that began after since.

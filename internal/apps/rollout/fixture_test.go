@@ -93,6 +93,8 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	case "no-image":
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ImagePullBackOff"}
+	case "no-data":
+		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "DataInUse", Message: "it waits"}
 	case "no-command":
 		exit.Reason = "StartError"
 		fallthrough

@@ -131,8 +131,8 @@ func (s *Snapshot) awaitsDownload(w *workload) bool {
 	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return isUnready(pod) && s.downloads.Delay(pod) })
 }
 
-// excuse stops the clocks of a member that waits for a download, and withdraws its failure, since the image
-// that it has lacked is on its way.
+// excuse stops the clocks of a member, and withdraws its failure, because the image or the data that it was
+// missing is on its way.
 func (t *Trial) excuse(m *Member, now time.Time) {
 	m.clocks.pause(now)
 	if t.Failure != nil && t.Failure.Object == m.Object {

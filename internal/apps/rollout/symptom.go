@@ -122,3 +122,16 @@ func (w *workload) countWaitingForData() (waiting, others int32) {
 	}
 	return waiting, others
 }
+
+// waitsForData reports whether the present template has active pods, and all of them wait for data.
+func (w *workload) waitsForData() bool {
+	waiting, others := w.countWaitingForData()
+	return waiting > 0 && others == 0
+}
+
+// noteDataWait records whether a workload waits for data, and reports whether such a wait has just ended.
+func (m *Member) noteDataWait(w *workload) (hasEnded bool) {
+	before := m.waitsForData
+	m.waitsForData = w.waitsForData()
+	return before && !m.waitsForData
+}

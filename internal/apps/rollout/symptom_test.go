@@ -3,15 +3,10 @@ package rollout
 import (
 	"testing"
 	"time"
-
-	v1 "k8s.io/api/core/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 func TestPodThatWaitsForData(t *testing.T) {
-	waiting := podIn("creating", "second", epoch)
-	waiting.Status.ContainerStatuses[0].State.Waiting = &v1.ContainerStateWaiting{Reason: reason.DataInUse, Message: "it waits"}
+	waiting := podIn("no-data", "second", epoch)
 
 	for name, tc := range map[string]struct {
 		readyBefore int32
@@ -23,7 +18,7 @@ func TestPodThatWaitsForData(t *testing.T) {
 		"beside a slow replica":          {1, "slow", Pending},
 		"beside a replica that crashes":  {1, "crashing", Failed},
 		"a first revision with replicas": {0, "slow", Pending},
-		"a copy":                         {0, "", Succeeded},
+		"a copy":                         {0, "", Failed},
 		"a server that becomes a copy":   {1, "", Failed},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,5 +36,26 @@ func TestPodThatWaitsForData(t *testing.T) {
 				t.Errorf("verdict %v with failure %+v, want %v", got, trial.Failure, tc.want)
 			}
 		})
+	}
+}
+
+func TestFailureEndsWithTheWaitForData(t *testing.T) {
+	trial := &Trial{Members: []*Member{{Object: webObject}}}
+	if got, want := runTrial(trial, []phase{{"no-data", time.Hour, ""}}), "failed after 46s: it waits"; got != want || trial.Healthy {
+		t.Errorf("got %q with Healthy = %t, want %q", got, trial.Healthy, want)
+	}
+	// The pod now waits only until the other workload's pod has stopped.
+	if got := trial.observe(phase{state: "creating"}.snapshot(epoch.Add(time.Minute)), Progress{}); got != Pending {
+		t.Errorf("after the wait: got the verdict %v, want %v", got, Pending)
+	}
+}
+
+// Earlier releases have accepted such a revision. A return to it would repair nothing.
+func TestLastGoodRevisionWaitedForDataToo(t *testing.T) {
+	edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
+	trial := begin(edit, nil, "", snapshotOf(1, podIn("no-data", "old", epoch), epoch))
+	runTrial(trial, []phase{{"no-data", time.Hour, ""}})
+	if !trial.FailedBefore() {
+		t.Errorf("got the failure %+v, want one that is older than the edit", trial.Failure)
 	}
 }

@@ -66,7 +66,7 @@ type Member struct {
 	Runs       []string    `json:"runs,omitempty"`
 	// Starts counts the starts of each container before the latest edit, by POD-UID/CONTAINER.
 	Starts map[string]int32 `json:"starts,omitempty"`
-	// WasFailing is set if the workload kept crashing under the last good revision too.
+	// WasFailing is set if the workload kept crashing, or waited for data, under the last good revision too.
 	WasFailing bool `json:"wasFailing,omitempty"`
 	// Listened is set if the workload accepted connections before the edit, and must therefore do so again.
 	Listened bool `json:"listened,omitempty"`
@@ -87,6 +87,8 @@ type Member struct {
 	// changing is [User.Changing].
 	changing bool
 	clocks   clocks
+	// waitsForData is whether all new pods waited for another workload's data at the last observation.
+	waitsForData bool
 	// accepts is whether a new pod accepted a connection at the last observation. refusal is set if one had to.
 	accepts bool
 	refusal *symptom

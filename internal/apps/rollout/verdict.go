@@ -97,7 +97,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		if countReady(w.pods()) == 0 || (m.refusal != nil && countReady(w.previous) == 0) {
 			t.Seamless = false
 		}
-		if s.awaitsDownload(w) {
+		if hasGotData := m.noteDataWait(w); hasGotData || s.awaitsDownload(w) {
 			t.excuse(m, s.now)
 		} else if (p.Applying && p.Rejection == nil) || s.isNodeInTrouble() || t.awaitsSibling(m, w, s) {
 			m.clocks.pause(s.now)
@@ -229,8 +229,8 @@ func (m *Member) isReady(w *workload) bool {
 	}
 	needed := min(max(m.Ready, 1), w.desired)
 	if waiting, others := w.countWaitingForData(); waiting > 0 {
-		// Those pods never become ready. That fails the edit only if it takes the last pod away.
-		needed = min(needed, max(others, min(m.Ready, 1)))
+		// Those pods never become ready. That fails the edit only if the workload has no other pod.
+		needed = min(needed, max(others, 1))
 	}
 	return readyPods(w) >= needed
 }
