@@ -4,7 +4,6 @@ package pullerror
 
 import (
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -27,30 +26,23 @@ func IsRejection(err error) bool {
 	return !hasMirrors || rejection.MatchString(failures[len(failures)-1])
 }
 
+// rateLimit matches the status code 429, and the registry's error code for it.
+var rateLimit = regexp.MustCompile(`(^| )429 [A-Z(]|(?i:too many requests|toomanyrequests)`)
+
 const (
 	minBackoff = 2 * time.Second
 	// maxBackoff is also the limit for the pulls of a starting container.
 	maxBackoff = 5 * time.Minute
-	// maxMeteredBackoff allows at most 22 attempts in six hours, in which Docker Hub grants 100 anonymous pulls.
-	maxMeteredBackoff = time.Hour
+	// maxRateLimitBackoff allows at most 22 attempts in six hours, in which Docker Hub grants 100 anonymous pulls.
+	maxRateLimitBackoff = time.Hour
 )
 
 // Backoff returns the delay after the given failed attempt, counted from 1, to pull an image that no
-// container waits for. The delay grows longer if the registry may have counted the attempt against a rate limit.
+// container waits for. The delay grows longer while the registry or a mirror responds with 429.
 func Backoff(attempt int, err error) time.Duration {
-	limit := maxMeteredBackoff
-	if isUnmetered(err) {
-		limit = maxBackoff
+	limit := maxBackoff
+	if rateLimit.MatchString(err.Error()) {
+		limit = maxRateLimitBackoff
 	}
 	return retry.JitteredBackoff(attempt, minBackoff, limit)
-}
-
-// isUnmetered reports whether a pull has failed before it reached a registry, or because of the network.
-func isUnmetered(err error) bool {
-	symptoms := []string{
-		"are never pulled", "pull policy of Never",
-		"failed to do request", "dial tcp", "the registry is unavailable",
-		"read tcp", "unexpected EOF", "context canceled",
-	}
-	return slices.ContainsFunc(symptoms, func(s string) bool { return strings.Contains(err.Error(), s) })
 }

@@ -43,7 +43,7 @@ func TestIsRejection(t *testing.T) {
 
 func TestBackoffSparesTheRateLimit(t *testing.T) {
 	const window, allowance = 6 * time.Hour, 100
-	for _, message := range []string{notFound, status + "429 Too Many Requests", "no match for platform in manifest: not found"} {
+	for _, message := range []string{status + "429 Too Many Requests", "reading manifest 1 in reg.example/app: toomanyrequests: wait"} {
 		for range 1000 { // The delays are random.
 			attempts := 0
 			for elapsed := time.Duration(0); elapsed <= window; elapsed += Backoff(attempts, errors.New(message)) {
@@ -56,8 +56,12 @@ func TestBackoffSparesTheRateLimit(t *testing.T) {
 	}
 }
 
-func TestBackoffStaysShortWithoutARegistry(t *testing.T) {
-	for _, message := range []string{unreachable, interrupted, `Container image "app:1" is not present with pull policy of Never`} {
+func TestBackoffStaysShortWithoutARateLimit(t *testing.T) {
+	for _, message := range []string{
+		unreachable, interrupted, notFound, status + "401 Unauthorized", status + "503 Service Unavailable",
+		"no match for platform in manifest: not found", "reg.example:429/app:429: not found", "short read: expected 429 bytes",
+		`Container image "app:1" is not present with pull policy of Never`,
+	} {
 		if got := Backoff(100, errors.New(message)); got > maxBackoff {
 			t.Errorf("%s: got %v, want at most %v", message, got, maxBackoff)
 		}
