@@ -140,6 +140,7 @@ func (c Config) render(restrictOOMScore bool) ([]byte, error) {
 
 		"DefaultHandler":    c.defaultHandler(),
 		"GroupAnnotation":   shimgroup.Annotation,
+		"MaxDownloads":      c.MaxConcurrentDownloads,
 		"LayerStatsSeconds": int(layerStatsPeriod.Seconds()),
 	})
 	return buf.Bytes(), err

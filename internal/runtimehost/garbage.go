@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -54,6 +55,38 @@ func (h *Host) CollectGarbage(ctx context.Context) (err error) {
 		return fmt.Errorf("free unused layers: %w", err)
 	}
 	return errRelease
+}
+
+// AbandonedBytes returns the size of what interrupted pulls have retained, and CollectGarbage would release. It omits
+// the pulls in progress, so it must be called on the Host whose interceptors the kubelet uses.
+func (h *Host) AbandonedBytes(ctx context.Context) (bytes int64, err error) {
+	conn, err := h.connect()
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+	defer cancel()
+
+	store := contentStore{conn}
+	leases, err := store.pullLeases(ctx)
+	if err != nil {
+		return 0, err
+	}
+	// The leases of one image on two days have the same blobs.
+	byImage := map[string]int64{}
+	for _, lease := range h.pulls.unused(leases) {
+		blobs, err := store.measure(ctx, lease)
+		if err != nil && status.Code(err) != codes.NotFound { // A pull may just have deleted its lease.
+			return 0, err
+		}
+		image := lease[:max(len(lease)-len(time.DateOnly), 0)]
+		byImage[image] = max(byImage[image], blobs.written)
+	}
+	for _, written := range byImage {
+		bytes += written
+	}
+	return bytes, nil
 }
 
 func collect(ctx context.Context, conn *grpc.ClientConn) error {

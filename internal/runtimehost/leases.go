@@ -91,12 +91,20 @@ func (s contentStore) abortIngest(ctx context.Context, ref string) error {
 	return nil
 }
 
-// measure returns how many bytes of a lease's blobs have been written, and their full size. A pull begins to
-// write all layers that the node lacks at once, so the size is known as soon as it has the image's configuration.
-func (s contentStore) measure(ctx context.Context, lease string) (written, total int64, err error) {
+// leasedBlobs sums up the blobs of a lease.
+type leasedBlobs struct {
+	// written is the number of bytes that have been written, and total is the full size.
+	written, total int64
+	// unfinished is the number of incomplete blobs.
+	unfinished int
+}
+
+// measure sums up the blobs of a lease. A pull opens the ingests of all layers that the node lacks at once, even
+// with a limit on connections, so the size is known as soon as it has the image's configuration.
+func (s contentStore) measure(ctx context.Context, lease string) (blobs leasedBlobs, err error) {
 	resources, err := s.call(ctx, leasesService+"ListResources", stringsMessage(lease))
 	if err != nil {
-		return 0, 0, fmt.Errorf("list the resources of the lease %s: %w", lease, err)
+		return leasedBlobs{}, fmt.Errorf("list the resources of the lease %s: %w", lease, err)
 	}
 
 	const resourcesField, idField, typeField = 1, 1, 2
@@ -111,12 +119,15 @@ func (s contentStore) measure(ctx context.Context, lease string) (written, total
 
 		offset, size, err := s.measureBlob(ctx, id, digest)
 		if err != nil {
-			return 0, 0, fmt.Errorf("measure the blob %s: %w", digest, err)
+			return leasedBlobs{}, fmt.Errorf("measure the blob %s: %w", digest, err)
 		}
-		written += offset
-		total += size
+		blobs.written += offset
+		blobs.total += size
+		if offset < size {
+			blobs.unfinished++
+		}
 	}
-	return written, total, nil
+	return blobs, nil
 }
 
 // measureBlob returns the offset and the size of the ingest ref, or else those of the complete blob, or else zeros.

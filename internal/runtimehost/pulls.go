@@ -3,6 +3,7 @@ package runtimehost
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math"
 	"regexp"
 	"slices"
@@ -20,10 +21,14 @@ import (
 // By itself, containerd gives each pull a lease that ends with the pull, and then collects the manifests and the
 // partial layers. With a lease from the caller they remain. The next pull then requests only the rest of each
 // layer, and no manifest, which is the request that Docker Hub counts. The lease also lists what its pull writes,
-// which is the only source of progress, because the CRI has none.
+// which shows the progress, because the CRI does not.
 
-// measurePeriod is how often a pull is measured. Most pulls only find that a tag has not moved, and end sooner.
-const measurePeriod = 2 * time.Second
+const (
+	// measurePeriod is how often a pull is measured. Most pulls only find that a tag has not moved, and end sooner.
+	measurePeriod = 2 * time.Second
+	// resumeDelay is the time between an interruption and the next attempt of the same pull.
+	resumeDelay = 2 * time.Second
+)
 
 // A Download is a pull in progress.
 type Download struct {
@@ -41,7 +46,11 @@ type Download struct {
 type pull struct {
 	image, lease string
 	started      time.Time
-	progress     progress // guarded by pulls.mu
+
+	// pulls.mu guards the fields below.
+	progress progress
+	// unfinished is the number of incomplete blobs at the last sample.
+	unfinished int
 }
 
 // pulls are the pulls in progress. The zero value is ready for use.
@@ -49,8 +58,9 @@ type pulls struct {
 	// leases is held while a pull creates its lease, and while the leases of no pull are deleted.
 	leases sync.Mutex
 
-	mu     sync.Mutex // guards the field below
-	active []*pull
+	mu      sync.Mutex // guards the fields below
+	active  []*pull
+	traffic traffic
 }
 
 func (ps *pulls) add(p *pull) {
@@ -63,6 +73,25 @@ func (ps *pulls) remove(p *pull) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.active = slices.DeleteFunc(ps.active, func(other *pull) bool { return other == p })
+	if len(ps.active) == 0 {
+		ps.traffic = traffic{}
+	}
+}
+
+// isOldest reports whether no pull in progress has begun before p.
+func (ps *pulls) isOldest(p *pull) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return slices.Index(ps.active, p) == 0
+}
+
+// unused returns those of some leases that no pull uses.
+func (ps *pulls) unused(leases []string) []string {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(leases), func(id string) bool {
+		return slices.ContainsFunc(ps.active, func(p *pull) bool { return p.lease == id })
+	})
 }
 
 // release deletes those of some leases that no pull uses, and reports whether there were any.
@@ -70,12 +99,7 @@ func (ps *pulls) release(ctx context.Context, store contentStore, leases ...stri
 	ps.leases.Lock()
 	defer ps.leases.Unlock()
 
-	ps.mu.Lock()
-	unused := slices.DeleteFunc(slices.Clone(leases), func(id string) bool {
-		return slices.ContainsFunc(ps.active, func(p *pull) bool { return p.lease == id })
-	})
-	ps.mu.Unlock()
-
+	unused := ps.unused(leases)
 	var errs []error
 	for _, id := range unused {
 		errs = append(errs, store.deleteLease(ctx, id))
@@ -88,13 +112,17 @@ func (h *Host) Downloads() []Download {
 	h.pulls.mu.Lock()
 	defer h.pulls.mu.Unlock()
 
+	now := time.Now()
 	var downloads []Download
+	var shares []share
 	for _, p := range h.pulls.active {
 		if last, isMeasured := p.progress.last(); isMeasured {
-			downloads = append(downloads, Download{
-				Image: p.image, Started: p.started, Bytes: last.bytes, TotalBytes: p.progress.total, BytesPerSecond: p.progress.rate(time.Now()),
-			})
+			downloads = append(downloads, Download{Image: p.image, Started: p.started, Bytes: last.bytes, TotalBytes: p.progress.total})
+			shares = append(shares, share{rate: p.progress.rate(now), unfinished: p.unfinished})
 		}
+	}
+	for i, rate := range divideTraffic(h.pulls.traffic.rate(now), shares) {
+		downloads[i].BytesPerSecond = rate
 	}
 	return downloads
 }
@@ -122,7 +150,16 @@ func (h *Host) trackPull(ctx context.Context, method string, req, reply any, con
 	measuring, stopMeasuring := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() { h.measurePull(measuring, store, p) })
-	err = invoke(metadata.AppendToOutgoingContext(ctx, "containerd-lease", p.lease), method, req, reply, conn, opts...)
+	attempt := func() error {
+		return invoke(metadata.AppendToOutgoingContext(ctx, "containerd-lease", p.lease), method, req, reply, conn, opts...)
+	}
+	written := func() (int64, error) {
+		ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+		defer cancel()
+		blobs, err := store.measure(ctx, p.lease)
+		return blobs.written, err
+	}
+	err = resume(ctx, attempt, written, h.cfg.Log.With("image", p.image))
 	stopMeasuring()
 	work.Wait()
 
@@ -130,6 +167,43 @@ func (h *Host) trackPull(ctx context.Context, method string, req, reply any, con
 		h.cfg.Log.Warn("cannot clean up after a pull", "image", p.image, "err", err)
 	}
 	return err
+}
+
+// resume repeats the attempts at a pull for as long as each gains bytes, and returns the result of the last.
+// containerd gives up at the first connection that is reset, which is common in a long download. written
+// returns the bytes that the pull has stored so far.
+func resume(ctx context.Context, attempt func() error, written func() (int64, error), log *slog.Logger) error {
+	before, err := written()
+	if err != nil {
+		return attempt()
+	}
+
+	for {
+		pullErr := attempt()
+		if pullErr == nil || !mayResume(pullErr) {
+			return pullErr
+		}
+		after, err := written()
+		if err != nil || after <= before {
+			return pullErr
+		}
+		before = after
+
+		log.Warn("a pull was interrupted; resuming it", "bytes", after, "err", pullErr)
+		if !retry.Sleep(ctx, resumeDelay) {
+			return pullErr
+		}
+	}
+}
+
+// mayResume reports whether an immediate attempt could continue after an error.
+func mayResume(pullErr error) bool {
+	isRateLimit := strings.Contains(pullErr.Error(), "429 Too Many Requests")
+	return !isRateLimit && !isDiskFull(pullErr) && !failedCommit.MatchString(pullErr.Error())
+}
+
+func isDiskFull(pullErr error) bool {
+	return strings.Contains(pullErr.Error(), "no space left on device")
 }
 
 func (h *Host) beginPull(ctx context.Context, store contentStore, image string) (*pull, error) {
@@ -150,15 +224,30 @@ func (h *Host) beginPull(ctx context.Context, store contentStore, image string) 
 
 func (h *Host) measurePull(ctx context.Context, store contentStore, p *pull) {
 	for retry.Sleep(ctx, measurePeriod) {
-		bytes, total, err := store.measure(ctx, p.lease)
+		if h.pulls.isOldest(p) { // All pulls share the measurement.
+			h.measureTraffic()
+		}
+		blobs, err := store.measure(ctx, p.lease)
 		if err != nil {
 			h.cfg.Log.Debug("cannot measure a pull", "image", p.image, "err", err)
 			continue
 		}
 		h.pulls.mu.Lock()
-		p.progress.record(time.Now(), bytes, total)
+		p.progress.record(time.Now(), blobs.written, blobs.total)
+		p.unfinished = blobs.unfinished
 		h.pulls.mu.Unlock()
 	}
+}
+
+func (h *Host) measureTraffic() {
+	received, err := receivedBytes(int(h.containerdPID.Load()))
+	if err != nil {
+		h.cfg.Log.Debug("cannot measure the connections to registries", "err", err)
+		return
+	}
+	h.pulls.mu.Lock()
+	defer h.pulls.mu.Unlock()
+	h.pulls.traffic.update(time.Now(), received)
 }
 
 // failedCommit matches containerd's error for a blob that does not have its digest, as after a power cut.
@@ -170,7 +259,7 @@ func (h *Host) endPull(ctx context.Context, store contentStore, p *pull, pullErr
 	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
 	defer cancel()
 
-	if pullErr == nil || strings.Contains(pullErr.Error(), "no space left on device") {
+	if pullErr == nil || isDiskFull(pullErr) {
 		yesterday, _ := pullLease(p.image, p.started.Add(-day))
 		_, err := h.pulls.release(ctx, store, p.lease, yesterday)
 		return err

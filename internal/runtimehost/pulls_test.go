@@ -1,7 +1,11 @@
 package runtimehost
 
 import (
+	"errors"
+	"log/slog"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -47,5 +51,46 @@ func TestPullLeaseOutlastsADay(t *testing.T) {
 	}
 	if other, _ := pullLease("app:2", evening); other == id {
 		t.Errorf("two images share the lease %s", id)
+	}
+}
+
+func TestResume(t *testing.T) {
+	reset := errors.New("failed to copy: read tcp: connection reset by peer")
+	refused := errors.New("dial tcp: connection refused")
+	type result struct {
+		written int64 // after the attempt
+		err     error
+	}
+	// Each pull begins with 10 bytes from an earlier one, and must end with its last result.
+	for name, results := range map[string][]result{
+		"no interruption":          {{99, nil}},
+		"reset connections":        {{20, reset}, {21, reset}, {99, nil}},
+		"no byte is gained":        {{10, reset}},
+		"the registry is gone":     {{20, reset}, {20, refused}},
+		"a rate limit":             {{20, errors.New("unexpected status: 429 Too Many Requests")}},
+		"a full disk":              {{20, errors.New("write: no space left on device")}},
+		"a layer that was damaged": {{99, errors.New(`failed commit on ref "layer-sha256:0": unexpected commit digest`)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				attempts, last := 0, result{written: 10}
+				attempt := func() error {
+					last = results[min(attempts, len(results)-1)]
+					attempts++
+					return last.err
+				}
+				err := resume(t.Context(), attempt, func() (int64, error) { return last.written, nil }, slog.New(slog.DiscardHandler))
+				if want := results[len(results)-1].err; !errors.Is(err, want) || attempts != len(results) {
+					t.Errorf("got %v after %d attempts, want %v after %d", err, attempts, want, len(results))
+				}
+			})
+		})
+	}
+}
+
+func TestLimitOnConnections(t *testing.T) {
+	config, err := Config{MaxConcurrentDownloads: 3}.render(false)
+	if err != nil || !strings.Contains(string(config), "max_concurrent_downloads = 3\n") {
+		t.Errorf("got %v, and the configuration:\n%s", err, config)
 	}
 }

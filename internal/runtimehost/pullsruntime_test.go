@@ -6,13 +6,19 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -29,23 +35,27 @@ type puller struct {
 	node
 	host     *Host
 	registry *imageregistry.Registry
-	address  string
+	server   *httptest.Server
 }
 
 func newPuller(t *testing.T, id string) puller {
 	t.Helper()
-	h, _ := run(t, testConfig(t, id))
+	return newPullerWith(t, testConfig(t, id))
+}
+
+func newPullerWith(t *testing.T, cfg Config) puller {
+	t.Helper()
+	h, _ := run(t, cfg)
 	p := puller{node: dial(t, h, grpc.WithUnaryInterceptor(h.trackPull)), host: h, registry: imageregistry.New()}
-	server := httptest.NewServer(p.registry)
-	t.Cleanup(server.Close)
-	p.address = server.Listener.Addr().String()
+	p.server = httptest.NewServer(p.registry)
+	t.Cleanup(p.server.Close)
 	return p
 }
 
 // publish pushes an image with one layer of a size, and returns its name.
 func (p puller) publish(repository string, size int) string {
 	p.t.Helper()
-	image := p.address + "/" + repository + ":1"
+	image := p.server.Listener.Addr().String() + "/" + repository + ":1"
 	content := make([]byte, size)
 	rand.Read(content)
 	var archive bytes.Buffer
@@ -161,10 +171,77 @@ func TestPullsRunSideBySide(t *testing.T) {
 	}
 	testkit.Must(t, p.pull(t.Context(), p.publish("small", 100)))
 
-	t.Log("Disk pressure removes the partial layers of interrupted pulls, and no others.")
+	t.Log("Disk pressure and \"image prune\" remove the partial layers of interrupted pulls, and no others.")
+	wantAbandoned := func(want bool) {
+		t.Helper()
+		if bytes, err := p.host.AbandonedBytes(t.Context()); err != nil || (bytes > 0) != want {
+			t.Errorf("got %d abandoned bytes, %v, want some: %t", bytes, err, want)
+		}
+	}
+	wantAbandoned(false)
 	interrupts[0]()
+	wantAbandoned(true)
 	testkit.Must(t, p.host.CollectGarbage(t.Context()))
 	if got := p.partialLayers(); len(got) != 2 {
 		t.Errorf("got the partial layers %v, want those of two pulls", got)
+	}
+	wantAbandoned(false)
+}
+
+// TestPullOnAPoorLine receives less of a layer than containerd buffers, and then loses its connection.
+func TestPullOnAPoorLine(t *testing.T) {
+	cfg := testConfig(t, "poorline")
+	cfg.MaxConcurrentDownloads = 1
+	p := newPullerWith(t, cfg)
+	image := p.publish("large", largeLayer)
+
+	reset := make(chan struct{})
+	var wasReset atomic.Bool
+	p.server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		response := httptest.NewRecorder()
+		p.registry.ServeHTTP(response, r)
+		maps.Copy(w.Header(), response.Header())
+		w.WriteHeader(response.Code)
+		if response.Body.Len() < largeLayer || wasReset.Swap(true) {
+			_, _ = response.Body.WriteTo(w) // containerd notices what is missing
+			return
+		}
+		trickleUntilReset(t, w, response.Body, reset)
+	})
+
+	pulled := make(chan error, 1)
+	go func() { pulled <- p.pull(t.Context(), image) }()
+	testkit.Until(t, "the download has a rate before its layer has grown", func() bool {
+		return slices.ContainsFunc(p.host.Downloads(), func(d Download) bool {
+			return d.TotalBytes > largeLayer && d.Bytes < 1<<20 && d.BytesPerSecond > 0
+		})
+	})
+	close(reset)
+	testkit.Must(t, <-pulled)
+	if restarts := p.registry.Restarts("large"); restarts != 0 {
+		t.Errorf("got %d blobs that began again, want 0", restarts)
+	}
+}
+
+// trickleUntilReset sends 1 KiB of a response each second, and then resets the connection.
+func trickleUntilReset(t *testing.T, w http.ResponseWriter, body *bytes.Buffer, reset <-chan struct{}) {
+	controller := http.NewResponseController(w)
+	for {
+		_, _ = w.Write(body.Next(1 << 10)) // containerd notices what is missing
+		_ = controller.Flush()
+		select {
+		case <-time.After(time.Second):
+		case <-t.Context().Done():
+			return
+		case <-reset:
+			conn, _, err := controller.Hijack()
+			if err == nil {
+				err = errors.Join(conn.(*net.TCPConn).SetLinger(0), conn.Close())
+			}
+			if err != nil {
+				t.Error(err)
+			}
+			return
+		}
 	}
 }

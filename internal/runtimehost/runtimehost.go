@@ -113,6 +113,8 @@ type Config struct {
 	// environment.
 	Registries registries.Access
 	Proxy      registries.Proxy
+	// MaxConcurrentDownloads is [registries.Config.MaxConcurrentDownloads]. Default: no limit.
+	MaxConcurrentDownloads int
 	// Progress, if not nil, receives a short description of each slow step. It may be called from
 	// any goroutine of Run.
 	Progress func(string)
@@ -169,6 +171,8 @@ type Host struct {
 	ready chan struct{} // closed by Run
 	shims *shimWatcher
 	pulls pulls
+	// containerdPID is the process that Run has adopted or started last.
+	containerdPID atomic.Int64
 	// hasGarbage is set if a container was removed since the last collection that CollectGarbage has awaited.
 	hasGarbage atomic.Bool
 	// probeTimeout is how long a running containerd may take to respond to one request. At startup, a
@@ -338,6 +342,7 @@ func (h *Host) ensure(ctx context.Context, hash string) (p *daemon.Process, prev
 // monitor makes containerd ready and maintains it until ctx is done. It kills a containerd that
 // hangs; pods keep running under their shims.
 func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkState) (err error) {
+	h.containerdPID.Store(int64(p.PID))
 	conn, err := h.connect()
 	if err != nil {
 		return err

@@ -96,14 +96,15 @@ func (a *agent) serve(ctx context.Context) error {
 			r.Ready = r.Ready && !r.Stopping
 			return r
 		},
-		Downloads:    a.downloads,
-		Store:        a.snapshot,
-		Disks:        a.serveDisks,
-		RestartPod:   a.restartPod,
-		Rollback:     a.rollBack,
-		Applications: a.applications,
-		ReplaceAdmin: a.replaceAdmin,
-		ImagesLoaded: a.imagesLoaded,
+		Downloads:      a.downloads,
+		PruneDownloads: a.pruneDownloads,
+		Store:          a.snapshot,
+		Disks:          a.serveDisks,
+		RestartPod:     a.restartPod,
+		Rollback:       a.rollBack,
+		Applications:   a.applications,
+		ReplaceAdmin:   a.replaceAdmin,
+		ImagesLoaded:   a.imagesLoaded,
 
 		FetchRepository:  a.fetchRepository,
 		ForgetRepository: a.forgetRepository,

@@ -60,6 +60,23 @@ func (a *agent) downloads() control.Downloads {
 	return nil
 }
 
+// pruneDownloads serves "holdfast image prune". Only the agent knows which downloads are still in progress.
+func (a *agent) pruneDownloads(ctx context.Context, dryRun bool) (bytes int64, err error) {
+	n := a.node.Load()
+	if n == nil {
+		return 0, errNotReady
+	}
+	if n.runtime == nil {
+		return 0, nil // An external runtime retains no layers for the node.
+	}
+
+	bytes, err = n.runtime.AbandonedBytes(ctx)
+	if err != nil || dryRun {
+		return bytes, err
+	}
+	return bytes, n.runtime.CollectGarbage(ctx)
+}
+
 // newRuntime configures the private containerd. ports are the node's ports that pods may connect to.
 // The first must be the API's port.
 func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
@@ -79,6 +96,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	cfg.Access = env.cfg.Network.Access(env.in)
 	cfg.Registries = access
 	cfg.Proxy = env.cfg.Images.Proxy
+	cfg.MaxConcurrentDownloads = env.cfg.Images.MaxConcurrentDownloads
 	cfg.Handlers = env.cfg.RuntimeHandlers
 	cfg.PodsPerShim = ptr.Deref(env.cfg.PodsPerShim, 0)
 	cfg.ReportProblem = env.reportRuntime

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -23,7 +24,10 @@ uses the images of its applied revision, even while it is stopped, those of its
 last good revision, and those that its files name.
 
 An image that you have loaded may be in no registry, so only "holdfast image rm"
-removes it.`,
+removes it.
+
+The command also removes the layers of interrupted downloads, which the node keeps
+so that a later pull can resume. Downloads in progress continue.`,
 		Example: "  sudo holdfast image prune --dry-run\n  sudo holdfast image prune",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,10 +43,12 @@ removes it.`,
 			if err != nil {
 				return fmt.Errorf(`%w; "holdfast image rm IMAGE" works without that`, err)
 			}
-			return s.prune(cmd, unusedImages(images, users), dryRun)
+			errImages := s.prune(cmd, unusedImages(images, users), dryRun)
+			s.pruneDownloads(cmd, dryRun)
+			return errImages
 		},
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the images")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would be removed")
 	return cmd
 }
 
@@ -90,4 +96,18 @@ func (s *imageStore) prune(cmd *cobra.Command, unused []runtimehost.StoredImage,
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// pruneDownloads removes the layers of interrupted downloads. A failure is only a warning, because those layers
+// expire anyway, and an agent of an earlier release does not know the request.
+func (s *imageStore) pruneDownloads(cmd *cobra.Command, dryRun bool) {
+	switch bytes, err := s.node.PruneDownloads(cmd.Context(), dryRun); {
+	case err != nil:
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: cannot remove the layers of interrupted downloads: %v\n", err)
+	case bytes == 0:
+	case dryRun:
+		fmt.Fprintf(cmd.OutOrStdout(), "Would remove the layers of interrupted downloads (%s)\n", units.Size(bytes))
+	default:
+		fmt.Fprintf(cmd.OutOrStdout(), "Removed the layers of interrupted downloads (%s)\n", units.Size(bytes))
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/distribution/reference"
@@ -97,4 +98,28 @@ func (c *Client) Downloads(ctx context.Context) (Downloads, error) {
 func (s *Server) downloads(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.cfg.Downloads()) // fails only if the client has disconnected
+}
+
+// PruneDownloads removes the layers of the interrupted downloads, and returns their size in bytes. It leaves the
+// downloads in progress alone. A dry run removes nothing.
+func (c *Client) PruneDownloads(ctx context.Context, dryRun bool) (bytes int64, err error) {
+	body, err := c.do(ctx, http.MethodPost, "/downloads/prune?dryRun="+strconv.FormatBool(dryRun))
+	if err != nil {
+		return 0, err
+	}
+	defer body.Close()
+
+	if err := json.NewDecoder(body).Decode(&bytes); err != nil {
+		return 0, fmt.Errorf("read the node's response: %w", err)
+	}
+	return bytes, nil
+}
+
+func (s *Server) pruneDownloads(w http.ResponseWriter, r *http.Request) {
+	bytes, err := s.cfg.PruneDownloads(r.Context(), r.FormValue("dryRun") == "true")
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(bytes) // fails only if the client has disconnected
 }

@@ -24,6 +24,8 @@ type ServerConfig struct {
 
 	// Downloads returns the images that are being pulled. It is called concurrently.
 	Downloads func() Downloads
+	// PruneDownloads serves the Client's method of that name. It is called concurrently.
+	PruneDownloads func(ctx context.Context, dryRun bool) (bytes int64, err error)
 
 	// Store writes a snapshot of the API's store. It is called concurrently.
 	Store func(io.Writer) error
@@ -92,6 +94,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /report", s.report)
 	mux.HandleFunc("GET /downloads", s.downloads)
+	mux.HandleFunc("POST /downloads/prune", s.pruneDownloads)
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
 	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)

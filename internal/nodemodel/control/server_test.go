@@ -48,6 +48,24 @@ func TestReport(t *testing.T) {
 	}
 }
 
+func TestPruneDownloads(t *testing.T) {
+	client := start(t, control.ServerConfig{
+		Socket: filepath.Join(t.TempDir(), "run", "control.sock"),
+		PruneDownloads: func(_ context.Context, dryRun bool) (int64, error) {
+			if dryRun {
+				return 7, nil
+			}
+			return 0, errors.New("disk error")
+		},
+	})
+	if got, err := client.PruneDownloads(t.Context(), true); err != nil || got != 7 {
+		t.Errorf("a dry run: got %d, %v, want 7 bytes", got, err)
+	}
+	if _, err := client.PruneDownloads(t.Context(), false); err == nil || !strings.Contains(err.Error(), "disk error") {
+		t.Errorf("got %v, want the node's error", err)
+	}
+}
+
 func TestStoreIsCompleteOrFails(t *testing.T) {
 	for name, test := range map[string]struct {
 		sent string

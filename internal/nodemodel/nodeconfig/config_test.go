@@ -52,6 +52,14 @@ func TestLoadConfig(t *testing.T) {
 	}
 }
 
+func TestDownloadLimitNeedsThePrivateRuntime(t *testing.T) {
+	cfg := Config{ContainerRuntimeEndpoint: "unix:///run/x.sock"}
+	cfg.Images.MaxConcurrentDownloads = 3
+	if _, err := cfg.Complete(); err == nil || !strings.Contains(err.Error(), "images.maxConcurrentDownloads: applies only") {
+		t.Errorf("got %v, want a rejection of the setting", err)
+	}
+}
+
 func TestPodCIDR(t *testing.T) {
 	for name, test := range map[string]struct {
 		cfg  Config

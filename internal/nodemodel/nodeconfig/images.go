@@ -16,11 +16,12 @@ func (c Config) checkImages() error {
 	}
 
 	isSet := map[string]bool{
-		"mirrors":            len(c.Images.Mirrors) > 0,
-		"disableFallback":    c.Images.DisableFallback,
-		"forwardCredentials": c.Images.ForwardCredentials != nil,
-		"registriesFile":     c.Images.RegistriesFile != "",
-		"proxy":              !c.Images.Proxy.IsZero(),
+		"mirrors":                len(c.Images.Mirrors) > 0,
+		"disableFallback":        c.Images.DisableFallback,
+		"forwardCredentials":     c.Images.ForwardCredentials != nil,
+		"registriesFile":         c.Images.RegistriesFile != "",
+		"proxy":                  !c.Images.Proxy.IsZero(),
+		"maxConcurrentDownloads": c.Images.MaxConcurrentDownloads != 0,
 	}
 	for field, set := range isSet {
 		if set {

@@ -43,6 +43,9 @@ type Config struct {
 	DockerConfigFile string `json:"dockerConfigFile,omitempty"`
 	// Proxy is the proxy that containerd uses.
 	Proxy Proxy `json:"proxy,omitzero"`
+	// MaxConcurrentDownloads limits how many layers all pulls together download at the same time, and so their
+	// connections. Default: 0, which is no limit. With a limit, a large image delays all other pulls.
+	MaxConcurrentDownloads int `json:"maxConcurrentDownloads,omitempty"`
 }
 
 // A Mirror lists alternative endpoints for a registry.
@@ -151,6 +154,9 @@ func (c Config) Check(field string) error {
 		if err := checkProxy(value); err != nil {
 			errs = append(errs, fmt.Errorf("%s.proxy.%s: %w", field, name, err))
 		}
+	}
+	if n := c.MaxConcurrentDownloads; n < 0 {
+		errs = append(errs, fmt.Errorf("%s.maxConcurrentDownloads: %d is negative: write a number of connections, or 0 for no limit", field, n))
 	}
 	return errors.Join(errs...)
 }

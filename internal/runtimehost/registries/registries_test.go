@@ -69,6 +69,7 @@ func TestCheck(t *testing.T) {
 		"no registry":                  {config: mirror("", Endpoint{URL: validURL}), want: "images.mirrors[0].registry: must not be empty"},
 		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: validURL}), want: "write docker.io"},
 		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: validURL}}}, {"a", []Endpoint{{URL: validURL}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
+		"a negative limit":             {config: Config{MaxConcurrentDownloads: -1}, want: "images.maxConcurrentDownloads: -1 is negative"},
 		"no endpoint":                  {config: Config{Mirrors: []Mirror{{Registry: "a"}}}, want: "images.mirrors[0].endpoints: at least one is required"},
 		"no URL":                       {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: want https://`},
 		"no scheme":                    {config: one(Endpoint{URL: "mirror.example"}), want: "images.mirrors[0].endpoints[0].url"},

@@ -36,6 +36,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	// These settings must match the configuration of a running containerd.
 	cfg.Handlers = last.RuntimeHandlers
 	cfg.Proxy = last.Images.Proxy
+	cfg.MaxConcurrentDownloads = last.Images.MaxConcurrentDownloads
 	cfg.Access = last.Network.Access(in)
 	runtimeDir, errFind := runtimehost.FindRuntimeDir()
 	cfg.RuntimeDir = runtimeDir
