@@ -6,18 +6,19 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
-	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
 // newBackupScheduler creates the component that starts the backups to a repository. It returns nil if
@@ -40,15 +41,32 @@ func newBackupScheduler(env *environment) (*offsite.Scheduler, error) {
 }
 
 // backupProblems returns the problems of the scheduled backups, or the warning that there are none.
-func (n *node) backupProblems(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetrics) []health.Problem {
+func (n *node) backupProblems(in rules.Input) []health.Problem {
 	switch {
 	case n.backups != nil:
-		return n.backups.Problems(claims)
+		return n.backups.Problems(in.Claims, n.backupRequests(in))
 	case ptr.Deref(n.cfg.Backups.WarnIfNone, true):
-		return offsite.Unprotected(claims, usage, func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
+		return offsite.Unprotected(in.Claims, in.Volumes, func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
 	default:
 		return nil
 	}
+}
+
+// backupRequests returns what the node's settings, pods, workloads and applications now say about paths of the host.
+func (n *node) backupRequests(in rules.Input) offsite.Requests {
+	r := offsite.Requests{HostPaths: n.cfg.Backups.HostPaths}
+	for _, pod := range slices.Concat(in.Pods, n.kubelet.Pods()) {
+		r.Volumes = append(r.Volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
+	}
+	for _, w := range in.Workloads() {
+		if w.Template != nil {
+			r.Volumes = append(r.Volumes, hostvolume.Of(w.Template.Annotations, w.Template.Spec)...)
+		}
+	}
+	for _, app := range in.Applications { // The workloads of a stopped application are not in the API.
+		r.Volumes = append(r.Volumes, app.HostVolumes...)
+	}
+	return r
 }
 
 // loadRestoredImages loads the images that a restore has left, and removes their archive.

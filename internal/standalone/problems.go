@@ -92,7 +92,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(in.Claims) > 0)
-			in.Reported = append(in.Reported, n.backupProblems(in.Claims, in.Volumes)...)
+			in.Reported = append(in.Reported, n.backupProblems(in)...)
 		}
 	}
 	in.Downloads = r.Downloads

@@ -2,8 +2,11 @@ package offsite
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -21,13 +24,18 @@ func PartOfGap(gap coverage.Gap) Part {
 
 func (p Part) isGap() bool { return p.Gap != "" || p.Undecided != "" }
 
+// withoutSettledGaps returns the parts of a backup, except the gaps that the operator has dealt with since.
+func withoutSettledGaps(parts []Part, r Requests) []Part {
+	return slices.DeleteFunc(slices.Clone(parts), func(p Part) bool { return p.isGap() && r.settle(p, parts) })
+}
+
 func gapProblem(p Part) health.Problem {
 	problem := health.Problem{Code: health.HostPathNotBackedUp, Severity: health.Warning}
 	switch p.Gap {
 	case coverage.Disk:
 		problem.Message = "this filesystem is mounted inside a directory that is backed up, and scheduled backups omit it"
 		problem.Hint = "add its path to backups.hostPaths; or, if it needs no backup, exclude it as a pod's hostPath volume, or with its claim's annotation " +
-			wellknown.BackupExcludePaths
+			wellknown.BackupExcludePaths + "; this warning ends with the next backup at the latest"
 	case coverage.File:
 		problem.Message = "this hostPath volume is a single file, and scheduled backups include only directories"
 		problem.Hint = fmt.Sprintf("add its directory to backups.hostPaths, or give the pod's template the annotation %s: exclude if it needs no backup", p.Undecided)
@@ -35,6 +43,37 @@ func gapProblem(p Part) health.Problem {
 		problem.Message = "the last scheduled backup omitted this hostPath volume, to which a pod could write"
 		problem.Hint = fmt.Sprintf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
 	}
-	problem.Hint += "; the next backup then ends this warning"
 	return problem
+}
+
+// Requests are the present choices for the paths of the host, which may be newer than the last backup.
+type Requests struct {
+	// Volumes are the hostPath volumes of all pods and workloads, and HostPaths is the setting backups.hostPaths.
+	Volumes   []hostvolume.Volume
+	HostPaths []string
+}
+
+// settle reports whether a gap of the last backup needs no warning any more. parts are all parts of that backup. It
+// reads no file, because a path may be on a server that hangs.
+func (r Requests) settle(gap Part, parts []Part) bool {
+	included := slices.Clone(r.HostPaths)
+	isUsed := gap.Gap == coverage.Disk // a mount needs no pod
+	for _, v := range r.Volumes {
+		isUsed = isUsed || v.Path == gap.Name
+		switch {
+		case v.Mode == wellknown.BackupExclude && v.Path == gap.Name:
+			return true
+		case v.Mode != wellknown.BackupExclude && v.Mode != "":
+			included = append(included, v.Path)
+		}
+	}
+
+	return !isUsed || slices.ContainsFunc(included, func(dir string) bool {
+		if dir == gap.Name {
+			return gap.Gap != coverage.File
+		}
+		// A directory that the last backup has read does not cover the gap, which is on another filesystem or excluded.
+		wasRead := slices.ContainsFunc(parts, func(p Part) bool { return p.Name == dir && !p.isGap() && p.Mode != wellknown.BackupExclude })
+		return gap.Gap != coverage.Disk && !wasRead && strings.HasPrefix(gap.Name, dir+"/")
+	})
 }

@@ -35,6 +35,8 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 		f.Hint = "put the repository's password into backups.passwordFile"
 	case errors.Is(err, restic.ErrCredentials):
 		f.Hint = "check the credentials in backups.environmentFile, and what the storage permits them"
+	case errors.Is(err, restic.ErrHostKey):
+		f.Hint = fmt.Sprintf(`give ssh the host and port of backups.repository, written in the same way; then run "%s backup --now"`, command)
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
 	case errors.Is(err, restic.ErrUnknownCA):

@@ -17,9 +17,10 @@ var (
 	ErrCredentials  = errors.New("the storage denies access")
 	ErrFull         = errors.New("the storage is full")
 	ErrUnreachable  = errors.New("the storage cannot be reached")
-	// ErrTrafficLimit and ErrUnknownCA include their remedies, which are the same for a backup and a restore.
+	// ErrTrafficLimit, ErrUnknownCA and ErrHostKey include their remedies, which are the same for a backup and a restore.
 	ErrTrafficLimit = errors.New("the provider's limit on downloads or requests is reached: raise the limit in your account, or wait until it resets")
 	ErrUnknownCA    = errors.New("the storage's certificate is from an unknown CA: for a private CA, add RESTIC_CACERT=/path/to/ca.pem to the environment file")
+	ErrHostKey      = errors.New("ssh does not trust the server's host key: connect to the server once with ssh as root, and compare the fingerprint before you accept it")
 	// ErrFile is for a file that cannot be read, or cannot be taken from the parent snapshot.
 	ErrFile = errors.New("a file cannot be stored")
 )
@@ -53,7 +54,7 @@ var (
 	rateLimitText  = regexp.MustCompile(`(?i)rate ?limit ?exceeded`)
 	fullText       = regexp.MustCompile(`(?i)no space left|quota|insufficient storage|storage ?full|\(507\)|cap exceeded`)
 	deniedText     = regexp.MustCompile(`(?i)access ?denied|access ?key ?id|signature|unauthorized|forbidden|\(40[13]\)|permission denied|` +
-		`no credentials|authenticat|host key verification`)
+		`no credentials|authenticat`)
 	unreachableText = regexp.MustCompile(`(?i)dial tcp|no such host|connection (refused|reset|closed|timed out)|timeout|unreachable|` +
 		`no route to host|could not resolve`)
 )
@@ -63,6 +64,8 @@ func causeOf(message string) error {
 	switch {
 	case strings.Contains(message, "x509: certificate signed by unknown authority"):
 		return ErrUnknownCA
+	case strings.Contains(message, "Host key verification failed"):
+		return ErrHostKey
 	case trafficCapText.MatchString(message), rateLimitText.MatchString(message): // Providers call these limits caps and quotas too.
 		return ErrTrafficLimit
 	case fullText.MatchString(message):

@@ -42,6 +42,7 @@ func TestFailures(t *testing.T) {
 		{`echo "Fatal: repository does not exist"; exit 10`, ErrNoRepository},
 		{`echo "Fatal: Stat: The access key ID $AWS_ACCESS_KEY_ID does not exist"; exit 1`, ErrCredentials},
 		{`echo "could not load snapshots: unexpected HTTP response (403)"; exit 0`, ErrCredentials},
+		{`echo "subprocess ssh: Host key verification failed."; echo "Fatal: unable to start the sftp session: connection closed"; exit 1`, ErrHostKey},
 		{retry + retry + retry + "exec sleep 3600", ErrUnreachable},
 		{`echo "Save(<data/1>) returned error, retrying after 1s: no space left on device"; exec sleep 3600`, ErrFull},
 		{`echo "Load(<data/1>) returned error, retrying after 1s: download_cap_exceeded"; exec sleep 3600`, ErrTrafficLimit},
