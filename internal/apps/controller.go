@@ -170,7 +170,6 @@ func New(cfg Config) *Controller {
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
 	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}
-	c.views.Store(new([]control.Application))
 	return c
 }
 

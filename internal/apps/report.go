@@ -24,7 +24,28 @@ import (
 )
 
 // Applications returns the applications as of the last round, sorted by name. It never blocks.
-func (c *Controller) Applications() []control.Application { return *c.views.Load() }
+func (c *Controller) Applications() []control.Application {
+	if views := c.views.Load(); views != nil {
+		return *views
+	}
+	return nil
+}
+
+// Incomplete reports whether the sources have been read, but no round has reported their applications and
+// problems yet. The first round may take seconds, for example if it connects to the pods of a trial.
+func (c *Controller) Incomplete() bool { return c.latest.Load() != nil && c.views.Load() == nil }
+
+// AwaitFirstReport returns once [Controller.Incomplete] is false, or ctx is done.
+func (c *Controller) AwaitFirstReport(ctx context.Context) {
+	reported := c.NextReport() // before the check, so that no report is missed
+	if !c.Incomplete() {
+		return
+	}
+	select {
+	case <-reported:
+	case <-ctx.Done():
+	}
+}
 
 // Refresh makes [Controller.Applications] current if one of them has failed. A failed application is observed
 // rarely, so it may have recovered. Refresh returns early if ctx is done.
@@ -74,9 +95,11 @@ func (c *Controller) report() {
 		}
 	}
 	c.held = held
-	c.views.Store(&views)
-	defer c.reported.notify() // a waiter reads the problems next
+
+	// The problems come first, because a reader that finds a new state looks for its cause next.
 	c.cfg.Report(held, rollouts)
+	c.views.Store(&views)
+	c.reported.notify()
 }
 
 // changedElsewhere continues a remedy with an object that a rollback has not restored, because another
@@ -335,7 +358,11 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.Message = a.forward.problems()[0].Summary()
 	case state == revision.Failed:
 		view.Message = a.failureProblem("", "the revision does not work", a.Trial.Failure).Summary()
-		view.Pending = view.Pending || a.obstacle(f) == ""
+		// Failed tells the owner to act. This revision only waits for the checks of its rollback.
+		if a.obstacle(f) == "" {
+			view.State = string(revision.RollingBack)
+			view.Pending = true
+		}
 	case state == revision.RolledBack:
 		view.Message = a.rolledBackProblem().Summary()
 	case state == revision.Checking && a.forward.isOverdue():
@@ -354,6 +381,9 @@ func (a *application) view(f revision.Facts) control.Application {
 			}
 			entry.Images = a.Active.Images // with the digests that were learnt since
 			entry.Commit = a.Active.Commit
+			if r.Outcome == revision.Failed && view.State == string(revision.RollingBack) {
+				entry.Outcome = view.State
+			}
 		}
 		view.History = append(view.History, entry)
 	}

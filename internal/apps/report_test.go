@@ -3,10 +3,14 @@ package apps
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -142,4 +146,49 @@ func TestRolledBackImagesStayDesired(t *testing.T) {
 	if got, want := a.view(c.facts(a)).DesiredImages, []string{"i", "of-a-chart:2"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+}
+
+func TestRevisionThatWillBeRolledBackIsNotFailed(t *testing.T) {
+	for automatic, want := range map[bool]string{true: appstatus.RollingBack, false: appstatus.Failed} {
+		c := running(t, "web=Deployment/web@v1")
+		c.cfg.Automatic = automatic
+		a := c.apps["web"]
+		follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+		a.Trial.Failure = &rollout.Failure{Message: "it crashes"}
+		a.Fail()
+
+		got := a.view(c.facts(a))
+		if got.State != want || got.History[1].Outcome != want || got.Pending != automatic || !strings.Contains(got.Message, "it crashes") {
+			t.Errorf("automatic = %t: got %+v, want %s with the cause", automatic, got, want)
+		}
+	}
+}
+
+func TestIncompleteUntilTheFirstReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var incompleteDuringReport bool
+		c := New(Config{})
+		c.cfg.Report = func([]manifest.Problem, []health.Problem) { incompleteDuringReport = c.Incomplete() }
+		c.AwaitFirstReport(t.Context()) // Without a source, no round will come.
+
+		c.Update(manifestdir.Set{}, true)
+		var hasReturned atomic.Bool
+		go func() {
+			c.AwaitFirstReport(t.Context())
+			hasReturned.Store(true)
+		}()
+		synctest.Wait()
+		if !c.Incomplete() || hasReturned.Load() {
+			t.Error("the applications count as known before the first round")
+		}
+
+		c.report()
+		synctest.Wait()
+		if !incompleteDuringReport {
+			t.Error("the applications count as known before their problems are")
+		}
+		if c.Incomplete() || !hasReturned.Load() {
+			t.Error("the applications count as unknown after the first round")
+		}
+	})
 }

@@ -33,6 +33,8 @@ import (
 const (
 	// evaluationTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
 	evaluationTimeout = 3 * time.Second
+	// firstReportTimeout bounds the wait for the applications after a start.
+	firstReportTimeout = 3 * time.Second
 	// refreshTimeout bounds the wait for the current state of failed applications.
 	refreshTimeout = time.Second
 	// logTimeout and maxLogs bound the reading of crashed containers' logs for a report.
@@ -47,6 +49,7 @@ const (
 func (n *node) newMonitor() (*monitor.Monitor, error) {
 	m := monitor.New(monitor.Config{
 		Evaluate: func(ctx context.Context) []health.Problem {
+			n.awaitApplications(ctx)
 			_, problems := n.evaluate(ctx, n.report(ctx))
 			return problems
 		},
@@ -55,6 +58,22 @@ func (n *node) newMonitor() (*monitor.Monitor, error) {
 		Log:   n.logger("monitor"),
 	})
 	return m, n.metrics.Register(m)
+}
+
+// awaitApplications gives a node that has just become ready some time to evaluate its applications. Readiness
+// does not wait for that, so that no application can fail the start of a node.
+func (n *node) awaitApplications(ctx context.Context) {
+	if !n.isReady() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstReportTimeout)
+	defer cancel()
+	n.sources.apps.AwaitFirstReport(ctx)
+}
+
+// incompleteStatus returns the warning that a report may omit problems.
+func incompleteStatus(node, message, hint string) health.Problem {
+	return health.Problem{Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(node), Message: message, Hint: hint}
 }
 
 // evaluate returns the API's objects and all problems of the node. Package rules derives the problems
@@ -81,11 +100,10 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	var growth *v1alpha1.Growth
 	if r.Ready {
 		if err := n.addObjects(ctx, &in); err != nil {
-			in.Reported = append(in.Reported, health.Problem{
-				Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(n.cfg.NodeName),
-				Message: "cannot check the workloads: " + err.Error(),
-				Hint:    "check the host's load and disk, and whether a workload has thousands of pods; the node's log may say more",
-			})
+			// This is also why the applications may be missing.
+			in.Reported = slices.DeleteFunc(in.Reported, func(p health.Problem) bool { return p.Code == health.StatusIncomplete })
+			in.Reported = append(in.Reported, incompleteStatus(n.cfg.NodeName, "cannot check the workloads: "+err.Error(),
+				"check the host's load and disk, and whether a workload has thousands of pods; the node's log may say more"))
 		} else {
 			in.Applications = r.Applications
 			in.Stopped = stoppedObjects(r.Applications)

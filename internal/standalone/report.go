@@ -47,8 +47,18 @@ func (e *environment) baseReport() control.Report {
 // report returns the status that the node's components know. It lacks the problems that only
 // [node.evaluate] finds.
 func (n *node) report(ctx context.Context) control.Report {
+	// Each of these is published after the next, so this order finds no state without its details.
+	ready := n.isReady()
+	incomplete := n.sources.apps.Incomplete()
+	applications := n.sources.apps.Applications()
 	r := n.baseReport()
-	r.Ready = n.isReady()
+
+	r.Ready = ready
+	r.Applications = applications
+	if ready && incomplete {
+		r.AddProblems(incompleteStatus(n.cfg.NodeName, "the node has not evaluated its applications yet",
+			"try again in a moment; if this lasts, the node's log has the cause"))
+	}
 	r.API = "https://" + n.api.Address()
 	r.APIOutside = n.api.addresses.External(n.api.Port())
 	for _, c := range n.api.Certificates() {
@@ -73,7 +83,6 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(unfinished.Problems(n.in.Root)...)
 	r.AddProblems(n.rebootProblems()...)
-	r.Applications = n.sources.apps.Applications()
 	r.AddProblems(unfinished.StoppedProblems(n.in.Root, r.Applications)...)
 	described := n.sources.describe(n.api.Address())
 	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)
@@ -129,6 +138,7 @@ func (e *environment) rebootProblems() []health.Problem {
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	// The phase is read first, because the node may become ready during the evaluation.
 	phase := n.monitor.Phase()
+	n.awaitApplications(ctx)
 	refreshCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	n.sources.apps.Refresh(refreshCtx)
@@ -185,7 +195,7 @@ func reportPod(pod *v1.Pod, terminating bool, downloads control.Downloads) contr
 	p := control.Pod{
 		Namespace: pod.Namespace, Name: pod.Name, Source: staticpod.Source(pod),
 		Phase: string(pod.Status.Phase), Reason: pod.Status.Reason, Message: pod.Status.Message,
-		Total: len(pod.Spec.Containers), IP: pod.Status.PodIP,
+		Total: len(pod.Spec.Containers), IP: pod.Status.PodIP, HostNetwork: pod.Spec.HostNetwork,
 	}
 	if pod.Status.StartTime != nil {
 		p.Started = pod.Status.StartTime.Time

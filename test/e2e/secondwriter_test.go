@@ -74,6 +74,7 @@ func TestRolloutsWithOneWriter(t *testing.T) {
 	n.awaitProblem(health.DataInUse, "replicas")
 	n.awaitProblem(health.DataInUse, "set")
 	n.holdfast("wait")
+	n.wantOutput(n.exits(4, "wait", "replicas"), string(health.DataInUse))
 	if report := n.report(); len(report.Problems) > 0 || health.Has(report.Warnings, health.RolloutSharesData) {
 		t.Errorf("got the errors %v and the warnings %v", report.Problems, report.Warnings)
 	}
@@ -101,6 +102,7 @@ func TestCopyWaits(t *testing.T) {
 		n.wantOutput(n.awaitProblem(health.DataInUse, "copy").Message, "Deployment default/original")
 	}
 	n.wantNoOverlap(dir)
+	n.wantOutput(n.exits(4, "wait", "copy"), "copy is Failed", "default/original", string(health.DataInUse))
 
 	// The remedy is no move of the copy's data, because it has none.
 	n.write("copy.yaml", lockingDatabase("copy", own, ""))

@@ -99,3 +99,17 @@ configMapGenerator: [{name: site, literals: ["site.conf=server { %s 8080; return
 	n.awaitState("web", "RolledBack", "keeps exiting")
 	n.awaitServer("web", 80)
 }
+
+// TestStatusRightAfterUp starts a node with a revision on trial, whose pod's address no longer responds.
+func TestStatusRightAfterUp(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	n.write("web.yaml", publishedApp("web", "web", 80))
+	n.awaitServer("web", 80)
+	n.holdfast("down")
+	n.up()
+
+	if report := n.report(); len(report.Applications) != 1 && report.Incomplete() == nil {
+		t.Errorf("got the applications %+v, and no word that the report is incomplete", report.Applications)
+	}
+}

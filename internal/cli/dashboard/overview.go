@@ -29,7 +29,9 @@ type overview struct {
 
 	ReadyPods, ActivePods int
 	ReadyWorkloads        int
-	ReadyNodes            int
+	// StartingWorkloads counts those that are not ready, and have no problem so far.
+	StartingWorkloads int
+	ReadyNodes        int
 	// FillsNext is the most urgent volume, or nil if there is no volume.
 	FillsNext *volumeRow
 	// Node is the name of the node that Charts show.
@@ -111,6 +113,9 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	for _, w := range all {
 		if w.State == control.WorkloadReady || w.State == control.WorkloadComplete {
 			o.ReadyWorkloads++
+		}
+		if w.IsStarting() {
+			o.StartingWorkloads++
 		}
 	}
 

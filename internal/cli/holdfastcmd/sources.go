@@ -50,6 +50,7 @@ running; the saved state is then shown.`,
 			if err := nodeview.PrintSources(cmd.OutOrStdout(), report.Sources, report.Applications, format, time.Now()); err != nil {
 				return err
 			}
+			noteIncomplete(cmd, report)
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}

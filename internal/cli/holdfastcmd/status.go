@@ -91,6 +91,9 @@ func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Repor
 	report := func(context.Context) (*control.Report, error) { return r, nil }
 	target, err := lookUp(cmd.Context(), r.Applications, report, name, defaultScope())
 	if err != nil {
+		if p := r.Incomplete(); p != nil && len(r.Applications) == 0 {
+			return &exitError{exitProblems, errors.New(p.Message + "; " + p.Hint)}
+		}
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
 	}
 	app, err := shownApplication(cmd, target)
@@ -102,6 +105,7 @@ func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Repor
 		return err
 	}
 	noteRootDir(cmd, in, format, slices.Concat(details.Problems, details.Warnings))
+	noteIncomplete(cmd, r)
 
 	if len(details.Problems) > 0 {
 		return &exitError{code: exitProblems}
@@ -117,6 +121,13 @@ func checkReadiness(r *control.Report) error {
 		return &exitError{exitProblems, errors.New(`the node is not ready: see "holdfast status"`)}
 	default:
 		return nil
+	}
+}
+
+// noteIncomplete warns of an incomplete report, for the commands that print only a part of it.
+func noteIncomplete(cmd *cobra.Command, r *control.Report) {
+	if p := r.Incomplete(); p != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: this report is incomplete: "+cli.Visible(p.Message))
 	}
 }
 

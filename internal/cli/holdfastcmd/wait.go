@@ -21,9 +21,10 @@ func newWait(g *global) *cobra.Command {
 		Short: "Wait for the outcome of an edit or a commit",
 		Long: `Waits until the latest change of each application is good, held, failed or rolled
 back. Every edit that was written before the command counts. An application that
-you name must also run, and its pods must be ready. Without a name, stopped and
-paused applications are left out, and any invalid manifest is a failure. The name
-of a workload or pod stands for its application.
+you name must also run, and its pods must be ready: a pod that waits for another
+pod's data is a failure. Without a name, stopped and paused applications are left
+out, and any invalid manifest is a failure. The name of a workload or pod stands
+for its application.
 
 While an application waits for an image, the command prints the progress of the
 download. The default timeout does not run while bytes arrive; a --timeout that

@@ -24,6 +24,9 @@ const (
 	outcomeInterval = time.Second
 	// fetchInterval is the time between two requests to the git server.
 	fetchInterval = 15 * time.Second
+	// dataGrace is how long a pod must wait for data before that ends the command. The owner may just have removed
+	// the other workload, and the node checks such a pod only every few seconds.
+	dataGrace = 10 * time.Second
 )
 
 // A waiter watches a node until the outcome of a change is known. It outlasts a restart of the agent.
@@ -46,6 +49,8 @@ type waiter struct {
 	accepted bool // the node has accepted commit
 	// known is the latest state of the applications. It is nil until the node has scanned its sources.
 	known *control.ApplicationList
+	// dataDeadline is the end of dataGrace, or zero until a pod has been seen to wait for data.
+	dataDeadline time.Time
 }
 
 // An outcome is the result of a change, as far as it is known.
@@ -165,7 +170,18 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 	if source, ok := findRepository(report); ok && w.commit != "" && !w.isAwaited(source.Repository.Applied) {
 		return outcome{}, w.errReplaced(source.Repository.Applied)
 	}
-	return w.evaluate(report, apps), nil
+	return w.withDataGrace(w.evaluate(report, apps)), nil
+}
+
+// withDataGrace leaves a failure pending for dataGrace after a pod was first seen to wait for data.
+func (w *waiter) withDataGrace(o outcome) outcome {
+	if w.dataDeadline.IsZero() && health.Has(o.problems, health.DataInUse) {
+		w.dataDeadline = time.Now().Add(dataGrace)
+	}
+	if o.failed && time.Now().Before(w.dataDeadline) {
+		return outcome{pending: "a pod waits for data that another pod uses"}
+	}
+	return o
 }
 
 // fetch makes the node poll its repository. It sets w.accepted, or returns why the commit is not accepted.
@@ -261,17 +277,17 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 	var unready []string
 	for _, app := range apps {
 		details := appstatus.Of(report, app)
-		for _, p := range details.Warnings {
-			if p.Code == health.ConfigOutdated {
-				o.outdated = append(o.outdated, p)
-			}
-		}
+		o.outdated = append(o.outdated, withCode(details.Warnings, health.ConfigOutdated)...)
+		dataWaits := withCode(slices.Concat(details.Problems, details.Warnings, details.Silenced), health.DataInUse)
 		switch {
 		case appstatus.Suspended(app):
 			o.failed = o.failed || len(w.names) > 0
 		case appstatus.ChangeFailed(app):
 			o.failed = true
 			o.problems = health.Join(details.Problems, o.problems)
+		case len(w.names) > 0 && len(dataWaits) > 0: // The pod will not become ready, whatever the severity.
+			o.failed = true
+			o.problems = health.Join(details.Problems, dataWaits, o.problems)
 		case len(w.names) > 0 && len(details.Unready()) > 0:
 			for _, workload := range details.Unready() {
 				unready = append(unready, workload.String()+" is not ready")
@@ -281,10 +297,19 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 			o.problems = health.Join(details.Problems, o.problems)
 		}
 	}
-	if !o.failed {
+
+	switch incomplete := report.Incomplete(); {
+	case o.failed:
+	case incomplete != nil: // A failure may be missing from the report.
+		o.pending = incomplete.Message
+	default:
 		o.pending = strings.Join(unready, "; ")
 	}
 	return o
+}
+
+func withCode(problems []health.Problem, code health.Code) []health.Problem {
+	return slices.DeleteFunc(slices.Clone(problems), func(p health.Problem) bool { return p.Code != code })
 }
 
 // sourceProblems returns the problems of the awaited sources. A new file that is invalid, or a rejected

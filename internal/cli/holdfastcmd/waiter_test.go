@@ -95,6 +95,9 @@ func TestWait(t *testing.T) {
 	broken := []health.Problem{{Severity: health.Error, Object: health.ParseObject("Deployment a/web")}}
 	degraded := func(r *control.Report) { r.Problems = broken }
 	silenced := func(r *control.Report) { r.Silenced = broken }
+	incomplete := func(r *control.Report) {
+		r.Warnings = []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning, Message: "no API"}}
+	}
 	rejectsB := func(r *control.Report) { r.Sources[0].Repository.Rejected = &control.Commit{Name: "b"} }
 	localFailure := func(r *control.Report) {
 		r.Applications = append(r.Applications, control.Application{Name: "wiki", State: "Failed", Files: []string{"wiki.yaml"}})
@@ -118,6 +121,7 @@ func TestWait(t *testing.T) {
 		{"degraded and named", "shop", "", reports{at("a", "Good", degraded)}, exitProblems},
 		{"degraded until it starts", "shop", "", reports{at("a", "Good", degraded, noWorkload), at("a", "Good")}, 0},
 		{"a silenced error", "shop", "", reports{at("a", "Good", silenced)}, 0},
+		{"an incomplete report", "", "", reports{at("a", "Good", incomplete), at("a", "Good", degraded)}, exitProblems},
 		{"invalid file", "", "", reports{at("a", "Good", invalidFile)}, exitProblems},
 		{"failures of others", "shop", "", reports{at("a", "Good", invalidFile, localFailure)}, 0},
 		{"commit repairs", "", "b", reports{at("a", "Held"), at("b1", "OnTrial"), at("b1", "Good", localFailure)}, 0},
@@ -147,6 +151,45 @@ func TestWait(t *testing.T) {
 				}
 				if strings.Count(progress.String(), "\n") != wantLines {
 					t.Errorf("got the progress %q, want %d lines", &progress, wantLines)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitForAPodThatWaitsForData(t *testing.T) {
+	web := health.ParseObject("Deployment a/web")
+	// at returns a node whose pod waits for data with a severity, or runs if that is empty.
+	at := func(state string, severity health.Severity) *control.Report {
+		r := &control.Report{
+			Applications: []control.Application{{Name: "shop", State: state, Workloads: []health.Object{web}}},
+			Workloads:    []control.Workload{{Kind: web.Kind, Namespace: web.Namespace, Name: web.Name, State: control.WorkloadReady}},
+		}
+		if severity != "" {
+			r.Workloads[0].State = control.WorkloadProgressing
+			r.AddProblems(health.Problem{Code: health.DataInUse, Severity: severity, Object: web})
+		}
+		return r
+	}
+
+	for _, test := range []struct {
+		name, apps string
+		states     []*control.Report
+		wantCause  bool
+	}{
+		{"a copy", "shop", []*control.Report{at("Failed", health.Error)}, true},
+		{"a copy that is not on trial", "shop", []*control.Report{at("Good", health.Error)}, true},
+		{"a second replica", "shop", []*control.Report{at("Good", health.Warning)}, true},
+		{"a second replica, without a name", "", []*control.Report{at("Good", health.Warning)}, false},
+		{"the original has just been removed", "shop", []*control.Report{at("Failed", health.Error), at("Good", "")}, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// The second state begins within dataGrace.
+				node := &scriptedNode{began: time.Now().Add(dataGrace/2 - time.Minute), states: test.states}
+				o, err := (&waiter{node: node, names: strings.Fields(test.apps), progress: t.Output()}).wait(t.Context(), time.Minute)
+				if err != nil || o.failed != test.wantCause || (len(o.problems) == 1) != test.wantCause {
+					t.Errorf("got %+v, %v, want a failure with its cause: %t", o, err, test.wantCause)
 				}
 			})
 		})

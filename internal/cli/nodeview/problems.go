@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,10 +21,13 @@ func ProblemLine(p health.Problem) string { return cli.Visible(p.Summary()) }
 
 // printVerdict writes the errors and warnings, or that there are none.
 func printVerdict(w io.Writer, r *control.Report, format cli.Format, width int, now time.Time) {
-	switch {
-	case len(r.Problems) > 0 || !r.Ready:
-	case health.Has(r.Warnings, health.StatusIncomplete), health.Has(r.Silenced, health.StatusIncomplete):
-		fmt.Fprintln(w, "\nThe workloads could not be checked.")
+	switch starting := startingWorkloads(r); {
+	case !r.Ready:
+	case r.Incomplete() != nil:
+		fmt.Fprintln(w, "\nThis report is incomplete, and may omit problems.")
+	case len(r.Problems) > 0:
+	case starting != "":
+		fmt.Fprintln(w, "\n"+cli.Wrap("No error so far, but "+starting+" not ready yet.", "", width))
 	case len(r.Warnings) > 0:
 		fmt.Fprintln(w, "\nNothing is wrong apart from these warnings.")
 	default:
@@ -35,6 +39,19 @@ func printVerdict(w io.Writer, r *control.Report, format cli.Format, width int, 
 		printProblems(w, "Silenced:", r.Silenced, format, width, now)
 	} else if len(r.Silenced) > 0 {
 		fmt.Fprintf(w, "\nSilenced: %s; see \"holdfast status -o wide\".\n", count(len(r.Silenced), "problem"))
+	}
+}
+
+// startingWorkloads returns the subject and the verb of a sentence about the workloads that are starting, or "".
+func startingWorkloads(r *control.Report) string {
+	starting := slices.DeleteFunc(slices.Clone(r.Workloads), func(w control.Workload) bool { return !w.IsStarting() })
+	switch len(starting) {
+	case 0:
+		return ""
+	case 1:
+		return health.Object{Kind: starting[0].Kind, Namespace: starting[0].Namespace, Name: starting[0].Name}.String() + " is"
+	default:
+		return count(len(starting), "workload") + " are"
 	}
 }
 

@@ -34,8 +34,29 @@ func TestOneMistakeIsOneEntry(t *testing.T) {
 }
 
 func TestIncompleteStatusIsNoAllClear(t *testing.T) {
-	if got := verdictOf(cli.Table, health.Problem{Code: health.StatusIncomplete, Severity: health.Warning}); strings.Contains(got, "Nothing is wrong") {
-		t.Errorf("got %s", got)
+	incomplete := health.Problem{Code: health.StatusIncomplete, Severity: health.Warning}
+	for _, problems := range [][]health.Problem{{incomplete}, {incomplete, {Severity: health.Error}}} {
+		if got := verdictOf(cli.Table, problems...); strings.Contains(got, "Nothing is wrong") || !strings.Contains(got, "This report is incomplete") {
+			t.Errorf("got %s", got)
+		}
+	}
+}
+
+func TestStartingWorkloadIsNoAllClear(t *testing.T) {
+	web := control.Workload{Kind: "Deployment", Namespace: "a", Name: "web", Desired: 1, State: control.WorkloadProgressing}
+	job, updating := web, web
+	job.Kind = "Job"
+	updating.Ready = 1
+	for want, workloads := range map[string][]control.Workload{
+		"No error so far, but Deployment a/web is not ready yet.": {web, job},
+		"No error so far, but 2 workloads are not ready yet.":     {web, web},
+		"Nothing is wrong.": {job, updating},
+	} {
+		var out strings.Builder
+		printVerdict(&out, &control.Report{Ready: true, Workloads: workloads}, cli.Table, 0, time.Now())
+		if got := strings.TrimSpace(out.String()); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

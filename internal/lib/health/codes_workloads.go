@@ -66,6 +66,6 @@ const (
 	PersistentVolumeFailed Code = "PersistentVolumeFailed"
 	// NodeUnhealthy means that a cluster's node is not ready, or is short of memory, disk space or process IDs.
 	NodeUnhealthy Code = "NodeUnhealthy"
-	// StatusIncomplete means that the API does not respond, so the problems of workloads may be out of date; it is an error after about a minute.
+	// StatusIncomplete means that the API does not respond, or the node has not evaluated its applications yet, so problems may be missing or out of date; it is an error after about a minute.
 	StatusIncomplete Code = "StatusIncomplete"
 )

@@ -89,7 +89,7 @@ type Revision struct {
 	Commit string    `json:"commit,omitempty"`
 	// Images are references as they are written, followed by "@" and a digest if they are pinned.
 	Images []string `json:"images,omitempty"`
-	// Outcome is OnTrial, Good, Failed, RolledBack, or Replaced if another revision ended its trial.
+	// Outcome is OnTrial, Good, Failed, RollingBack, RolledBack, or Replaced if another revision ended its trial.
 	Outcome string `json:"outcome"`
 	// Message is the cause of a failure.
 	Message string `json:"message,omitempty"`

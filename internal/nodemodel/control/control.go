@@ -6,6 +6,7 @@
 //
 //	GET  /report  a Report
 //	GET  /downloads the Downloads of a report
+//	POST /downloads/prune removes the layers of interrupted downloads
 //	GET  /store   a snapshot of the store
 //	POST /down    stops the pods and the node; streams one Progress per line
 //	POST /images  syncs the pods that use the images in the parameter ref
@@ -26,6 +27,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"syscall"
 	"time"
 
@@ -103,6 +105,17 @@ func (r *Report) AddProblems(problems ...health.Problem) {
 	}
 }
 
+// Incomplete returns the problem that says why the report may omit workloads, applications or their problems. It
+// returns nil if the report is complete.
+func (r *Report) Incomplete() *health.Problem {
+	for _, p := range slices.Concat(r.Problems, r.Warnings, r.Silenced) {
+		if p.Code == health.StatusIncomplete {
+			return &p
+		}
+	}
+	return nil
+}
+
 // A Certificate describes one of the node's certificates.
 type Certificate struct {
 	Name    string    `json:"name"`
@@ -141,13 +154,15 @@ type Pod struct {
 	// Workload is the pod's Deployment, CronJob or other controller, if it has one.
 	Workload health.Object `json:"workload,omitzero"`
 	// Reason and Message say why the pod is not ready.
-	Reason   string    `json:"reason,omitempty"`
-	Message  string    `json:"message,omitempty"`
-	Ready    int       `json:"ready"`      // number of ready containers
-	Total    int       `json:"containers"` // number of containers
-	Restarts int32     `json:"restarts"`
-	IP       string    `json:"ip,omitempty"`
-	Started  time.Time `json:"started,omitzero"`
+	Reason   string `json:"reason,omitempty"`
+	Message  string `json:"message,omitempty"`
+	Ready    int    `json:"ready"`      // number of ready containers
+	Total    int    `json:"containers"` // number of containers
+	Restarts int32  `json:"restarts"`
+	IP       string `json:"ip,omitempty"`
+	// HostNetwork is set if IP is the host's address.
+	HostNetwork bool      `json:"hostNetwork,omitempty"`
+	Started     time.Time `json:"started,omitzero"`
 }
 
 // An Image is one archive in the images directory.

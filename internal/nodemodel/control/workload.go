@@ -15,6 +15,12 @@ type Workload struct {
 	Message string `json:"message,omitempty"`
 }
 
+// IsStarting reports whether a workload is missing ready pods, and has no problem that says why. Such a workload may
+// be about to serve or to fail. A Job is not meant to become ready.
+func (w Workload) IsStarting() bool {
+	return w.State == WorkloadProgressing && w.Ready < w.Desired && w.Message == "" && w.Kind != "Job"
+}
+
 // WorkloadState summarizes a Workload in one word.
 type WorkloadState string
 
