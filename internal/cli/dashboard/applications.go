@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"context"
+	"net"
 	"slices"
 	"strings"
 
@@ -58,6 +59,8 @@ func applicationURLs(objects *workloads.Objects) func(string) string {
 	}
 	return func(address string) string {
 		switch {
+		case net.ParseIP(address) != nil:
+			return "" // The port is unknown.
 		case strings.ContainsAny(address, ":*"), strings.HasSuffix(address, ".svc"):
 			return browserURL(address, unreachable)
 		case secure.Has(address):

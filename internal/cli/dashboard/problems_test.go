@@ -132,19 +132,31 @@ func TestWorkloadHistory(t *testing.T) {
 	web := health.Object{Kind: "Deployment", Namespace: "a", Name: "web"}
 	revisions := []control.Revision{{Number: 7, Outcome: "Good", Time: time.Now().Add(-time.Hour)}}
 	api.Set("status", statusapi.Status{
-		Warnings:     []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}},
-		Past:         []control.PastProblem{{Problem: health.Problem{Code: health.ContainerCrashed, Object: web}, Exit: &control.Exit{Code: 139, Image: "web:7"}}},
+		Warnings: []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}},
+		Past: []control.PastProblem{
+			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web}, Exit: &control.Exit{Code: 139, Image: "web:7"}},
+			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web, Message: "container c exited with code 3"}, Exit: &control.Exit{Code: 3, Image: "web:6"}},
+		},
 		Applications: []control.Application{{Name: "shop", Workloads: []health.Object{web}, History: revisions}, {Name: "unrelated", History: revisions}},
 	})
 	s := start(t, api)
 	path := workloadURL(web.Kind, web.Namespace, web.Name)
-	s.shows(t, path, "Application shop revision 7 (Good) Change", "exit code 139, image web:7")
+	s.shows(t, path, "Application shop revision 7 (Good) Change", "exit code 139, image web:7", "exited with code 3 image web:6")
 	if strings.Contains(s.markup(t, path), "unrelated") {
 		t.Error("the page has the revisions of another application")
 	}
 	if strings.Contains(s.markup(t, ""), "Nothing is wrong") {
 		t.Error("the overview vouches for workloads that were not checked")
 	}
+}
+
+func TestStartingWorkloadIsNoAllClear(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {selector: {}}}]"))
+	api.Set("status", statusapi.Status{})
+	api.Set(v1alpha1.WorkloadUsages, v1alpha1.List[v1alpha1.WorkloadUsage]{})
+	start(t, api).shows(t, "", "No problem so far, 1 workload not ready yet")
 }
 
 func TestOutgrownVolumeHasNoForecast(t *testing.T) {

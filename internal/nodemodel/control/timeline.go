@@ -53,6 +53,18 @@ func (p PastProblem) Lasted() string {
 	return span
 }
 
+// ExitDetails returns what the message does not say about the exit of a container. It returns "" for another problem.
+func (p PastProblem) ExitDetails() string {
+	switch {
+	case p.Exit == nil:
+		return ""
+	case strings.Contains(p.Message, fmt.Sprintf("exited with code %d", p.Exit.Code)):
+		return "image " + p.Exit.Image
+	default:
+		return fmt.Sprintf("exit code %d, image %s", p.Exit.Code, p.Exit.Image)
+	}
+}
+
 // CollapsePast is [health.Collapse] for past problems.
 func CollapsePast(past []PastProblem) []PastProblem {
 	return health.CollapseFunc(past, func(p *PastProblem) *health.Problem { return &p.Problem })

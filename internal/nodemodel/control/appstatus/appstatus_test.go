@@ -29,6 +29,11 @@ func TestSummary(t *testing.T) {
 			r.Workloads[0].HostPorts = []string{"127.0.0.1:8081"}
 			want.Addresses = r.Workloads[0].HostPorts
 		},
+		"the host network": func(r *control.Report, _ *control.Application, want *Summary) {
+			r.Services = r.Services[:1]
+			r.Pods = []control.Pod{{Workload: web, HostNetwork: true, IP: "192.0.2.1"}}
+			want.Addresses = []string{"192.0.2.1"}
+		},
 		"an error of an object in its files": func(r *control.Report, _ *control.Application, want *Summary) {
 			r.Problems = []health.Problem{{Object: health.ParseObject("Certificate a/web")}}
 			want.State = Degraded

@@ -55,7 +55,7 @@ type Summary struct {
 	Ready   int32 `json:"ready"`
 	Desired int32 `json:"desired"`
 	// Addresses are the host names, or else the first address of each Service that other hosts reach and
-	// the host ports, or else those of the other Services.
+	// the host ports, or else the address of a pod on the host network, or else those of the other Services.
 	Addresses []string `json:"addresses,omitempty"`
 	Backup    Backup   `json:"backup,omitzero"`
 }
@@ -110,6 +110,11 @@ func (d Details) addresses() []string {
 	}
 	if len(external) > 0 {
 		return external
+	}
+	for _, p := range d.Pods {
+		if p.HostNetwork && p.IP != "" && !isBatch(p.Workload.Kind) {
+			return []string{p.IP} // It declares no port.
+		}
 	}
 	return internal
 }

@@ -241,8 +241,12 @@ func (w Workload) hostPorts() (addresses []string) {
 	}
 	for _, c := range w.Template.Spec.Containers {
 		for _, port := range c.Ports {
-			if port.HostPort != 0 {
-				addresses = append(addresses, net.JoinHostPort(cmp.Or(port.HostIP, "*"), strconv.Itoa(int(port.HostPort))))
+			number := port.HostPort
+			if w.Template.Spec.HostNetwork {
+				number = port.ContainerPort // The API sets that default only in pods, not in templates.
+			}
+			if number != 0 {
+				addresses = append(addresses, net.JoinHostPort(cmp.Or(port.HostIP, "*"), strconv.Itoa(int(number))))
 			}
 		}
 	}

@@ -82,6 +82,15 @@ func TestHostPorts(t *testing.T) {
 	}
 }
 
+func TestPortsOnTheHostNetwork(t *testing.T) {
+	const document = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: home}, spec: {template: {spec: {hostNetwork: true,
+  containers: [{name: c, ports: [{containerPort: 8123}]}]}}}}`
+	got := Summarize(objects(t, document).Workloads(), nil)[0].HostPorts
+	if diff := cmp.Diff([]string{"*:8123"}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
 func TestWorkloadWithAFailedClaimIsStuck(t *testing.T) {
 	const set = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db, namespace: ns}, status: {readyReplicas: %d}, spec: {
 		volumeClaimTemplates: [{metadata: {name: data}}], template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: shared}}]}}}}`
