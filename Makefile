@@ -92,12 +92,15 @@ charts: ## package the Helm charts in bin/charts, with the version and the image
 	@rm -rf $(BIN)/charts
 	@$(RELEASE) ./hack/charts '$(REGISTRY)' '$(TAG)' $(BIN)/charts
 
-push: $(addons) runtime charts ## build the images and charts of the add-ons, and push them to your registry (REGISTRY=, TAG=, PLAIN_HTTP=1)
+# Only make's command line sets it. The shell may still have the value that an earlier push printed, for another registry.
+CHARTS :=
+
+push: $(addons) runtime charts ## build the images and charts of the add-ons, and push them to your registry (REGISTRY=, TAG=, CHARTS=, PLAIN_HTTP=1)
 	@rm -rf $(BIN)/addon-images
 	@for image in local-volume-provisioner local-volume-node-cleanup metrics-server; do \
 		CGO_ENABLED=0 $(GO) run ./hack/images -only $$image -bin $(BIN) -out '$(BIN)/addon-images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)' || exit; \
 	done
-	@HELM=$(BIN)/runtime/helm PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/addon-images $(BIN)/charts
+	@HELM=$(BIN)/runtime/helm CHARTS='$(CHARTS)' PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/addon-images $(BIN)/charts
 
 # Other distributions have the build's dependencies under other names and paths.
 DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
