@@ -12,10 +12,15 @@ export KUBECONFIG HOLDFAST_ROOT_DIR=$root
 as_root() { sudo holdfast --root-dir "$root" "$@"; }
 
 finish() {
-  set +e # a log that cannot be saved must not prevent the cleanup  as_root status -o wide >"$logs/status.txt" 2>&1
+  set +e # a log that cannot be saved must not prevent the cleanup
+  as_root status -o wide >"$logs/status.txt" 2>&1
   holdfast kubectl events -A >"$logs/events.txt" 2>&1
   sudo tar -c -C "$root/logs" --exclude ./containers . | tar -x -C "$logs"
   rm "$KUBECONFIG"
+  # The pods need no time to save their data, which is erased next.
+  delete() { as_root kubectl --kubeconfig "$root/admin.kubeconfig" delete --all -A --timeout 20s "$@" &>/dev/null; }
+  delete cronjobs,jobs,deployments,replicasets,statefulsets,daemonsets
+  delete pods --now
   as_root uninstall --yes --purge --ignore-not-found || exit 1
 }
 trap finish EXIT
