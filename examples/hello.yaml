@@ -18,6 +18,12 @@ spec:
           image: holdfast.local/demo:latest
           imagePullPolicy: IfNotPresent
           args: [serve]
+          securityContext: # optional, unless the node has the hardened profile
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
 ---
 apiVersion: v1
 kind: Service

@@ -107,12 +107,15 @@ spec:
             httpGet: {path: /ping, port: 8080}
             periodSeconds: 2
           securityContext:
+            runAsNonRoot: true
             runAsUser: 65532
             runAsGroup: 65532
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - {name: acme, mountPath: /data}
             - {name: middlewares, mountPath: /middlewares}

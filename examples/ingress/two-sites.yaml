@@ -39,6 +39,12 @@ spec:
           image: holdfast.local/demo:latest
           imagePullPolicy: Never
           args: [serve]
+          securityContext: # optional, unless the node has the hardened profile
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
 ---
 apiVersion: v1
 kind: Service
@@ -65,6 +71,12 @@ spec:
           image: holdfast.local/demo:latest
           imagePullPolicy: Never
           args: [serve]
+          securityContext: # optional, unless the node has the hardened profile
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
 ---
 apiVersion: v1
 kind: Service

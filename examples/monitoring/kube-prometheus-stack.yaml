@@ -1,4 +1,11 @@
 # Prometheus, Alertmanager, Grafana and node-exporter for a standalone node; see docs/watch/prometheus.md.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: monitoring
+  # node-exporter uses the host's network and files, which the hardened profile would otherwise forbid.
+  labels: {pod-security.kubernetes.io/enforce: privileged}
+---
 apiVersion: helm.cattle.io/v1
 kind: HelmChart
 metadata:

@@ -110,7 +110,7 @@ spec:
       annotations: {prometheus.io/scrape: "true"}
     spec:
       serviceAccountName: prometheus
-      securityContext: {runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+      securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
       containers:
         - name: prometheus
           image: quay.io/prometheus/prometheus:v3.5.0
@@ -122,6 +122,10 @@ spec:
             - {name: metrics, containerPort: 9090}
           readinessProbe:
             httpGet: {path: /-/ready, port: metrics}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
           volumeMounts:
             - {name: config, mountPath: /etc/prometheus}
             - {name: data, mountPath: /prometheus}

@@ -42,11 +42,11 @@ func TestDataRecipes(t *testing.T) {
 	query("default", "db", "create table orders as select 'teapot' as item", "SELECT 1")
 	r.holdfast("backup", "--now")
 
-	const rules = "/var/lib/postgresql/data/pg_hba.conf"
+	const rules = "/var/lib/postgresql/data/pgdata/pg_hba.conf"
 	r.kubectl("exec", "deployment/db", "--", "sh", "-c", "echo damaged >"+rules)
 	oneFile := strings.Join(r.section("recover/restore.md", oneFileRecipe), "\n")
 	r.wantOutput(r.mustShell(oneFile), "in snapshot")
-	r.fails("set +e\n"+strings.Replace(oneFile, "db/pg_hba.conf", "db/mistyped", 1), "not found")
+	r.fails("set +e\n"+strings.Replace(oneFile, "db/pgdata/pg_hba.conf", "db/mistyped", 1), "not found")
 	r.wantOutput(r.kubectl("exec", "deployment/db", "--", "cat", rules), "trust")
 
 	copying := r.section(page, "Trying something on a copy")
@@ -65,10 +65,10 @@ func TestDataRecipes(t *testing.T) {
 	r.holdfast("status")
 
 	// An import says that it replaces excluded paths too.
-	r.kubectl("annotate", "pvc", "db17", "holdfast.dev/backup-exclude=pg_stat")
+	r.kubectl("annotate", "pvc", "db17", "holdfast.dev/backup-exclude=pgdata/pg_stat")
 	r.holdfast("stop", "db17")
 	archive := r.home + "/db.tar.gz"
-	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pg_stat")
+	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pgdata/pg_stat")
 
 	// Without the stop, the claim lasts until the next restart.
 	r.kubectl("delete", "pvc", "db", "--wait=false")
