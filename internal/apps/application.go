@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -46,39 +47,25 @@ type application struct {
 	leftovers []health.Problem
 	// reviewAt is when the data that edits have left behind is checked next, or zero.
 	reviewAt time.Time
+	// waived is the digest of a source that the owner has asked to apply without its data, until its check begins.
+	waived string
 
-	activity activity
-	// stop is nil unless the application is being stopped.
-	stop *stopAttempt
+	// run says whether the workloads may run. Each of the fields below it belongs to some of its states.
+	run runState
+	// stop is the attempt of the state stopping, and revived are the workloads that reviving creates.
+	stop    *stopAttempt
+	revived []manifest.Key
+	// search and missing say which data an unconfirmed application lacks.
+	search  dataSearch
+	missing []datacheck.Gone
 }
-
-// An activity is what this process does with the objects of an application. It is not saved: each start of the
-// agent, and each change of the mode, leads to confirming.
-//
-//	confirming ──► following
-//	     ▲ └───────────┴──► stopping
-//	     └─────────────────────┘
-type activity int
-
-const (
-	// confirming leaves the objects alone until the pending change has been checked. The API may be ahead of
-	// the record, or the owner may have prepared data for the change.
-	confirming activity = iota
-	// following applies the active revision.
-	following
-	// stopping leaves the objects alone while a command deletes the workloads.
-	stopping
-	// reviving creates the workloads of a paused application again after a stop, apart from
-	// [revision.Record.StoppedWorkloads], and then leads to confirming.
-	reviving
-)
 
 func newApplication(name string, record *revision.Record) *application {
-	return &application{Record: record, name: name, observeAt: time.Now()}
+	if record.Mode == revision.Paused && len(record.StoppedWorkloads) == 0 {
+		record.PausedByOwner = true // 0.7.0 and earlier did not record that
+	}
+	return &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now()}
 }
-
-// isSuspended reports whether the application is paused, stopped or being stopped.
-func (a *application) isSuspended() bool { return a.Mode != "" || a.activity == stopping }
 
 // mayChangeSoon reports whether a change is still being written, or has passed its checks so far.
 func (a *application) mayChangeSoon() bool {
@@ -150,7 +137,7 @@ func (c *Controller) facts(a *application) revision.Facts {
 	f := revision.Facts{
 		Now:       time.Now(),
 		Requested: a.requested(),
-		Stopping:  a.activity == stopping,
+		Stopping:  a.run == stopping,
 		Forward:   a.forward.state(),
 		Back:      a.back.state(),
 		Verdict:   a.verdict,
@@ -243,7 +230,7 @@ func (c *Controller) readProgress(a *application) {
 
 // observe looks at the workloads of the active revision if that is due, and schedules the next look.
 func (c *Controller) observe(ctx context.Context, a *application, snapshot snapshotFunc) error {
-	if a.Active == nil || a.isSuspended() {
+	if a.Active == nil || a.isSuspended() || a.run == awaitingData {
 		a.observeAt = time.Time{}
 	}
 	// An observation that is nearly due shares the snapshot of this round.
@@ -262,7 +249,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 	}
 	// What kubectl has left during a pause, such as no pod at all, must not pass for a healthy revision.
 	resuming := a.Repair != nil && !a.Repair.Rescaled
-	if !a.progress.Applying && a.activity == following {
+	if !a.progress.Applying && a.run == following {
 		if err := c.undoSuspension(ctx, a, s); err != nil {
 			return err
 		}

@@ -7,10 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -45,6 +48,8 @@ type plan struct {
 	// These are the fields of the same names in [datacheck.Edit].
 	application            string
 	hasFailed, neverWorked bool
+	withoutData            bool
+	awaited                []poddata.Location
 	// otherWaits are the changes of other applications that wait only for ports. wait is set if this one does.
 	otherWaits []portWait
 	wait       *portWait
@@ -102,7 +107,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return p
 	}
 
-	findings, err := c.cfg.Cluster.Check(ctx, p.edit)
+	findings, err := checkEdit(ctx, &c.data, p.edit, p.to.Documents, c.Declarations())
 	if err != nil {
 		p.problems = []manifest.Problem{errorProblem(p.from.Documents[0], err)}
 		return p
@@ -149,6 +154,17 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return isDocument // the applier replaces its own objects
 	})
 	return p
+}
+
+// checkEdit is [rollout.Cluster.Check] with the check for pods that would wait for data; see [dataWaitCheck].
+func checkEdit(ctx context.Context, data *datacheck.Checker, e rollout.Edit, sources []manifest.Document, declared *writers.Declarations) (rollout.Findings, error) {
+	findings, err := data.Cluster.Check(ctx, e)
+	if err != nil {
+		return findings, err
+	}
+	waits, err := dataWaitCheck{edit: e, sources: sources, interrupted: findings.Interrupted, declared: declared}.run(ctx, data)
+	findings.Problems = append(findings.Problems, waits...)
+	return findings, err
 }
 
 // startsFrom reports whether a plan was made while a revision was active.
@@ -293,6 +309,10 @@ func (k *check) fail(at manifest.Document, err error) {
 
 func (k *check) conclude() {
 	k.passed = len(k.plan.problems) == 0 && !k.plan.outdated
+	// The data may be another by the time a problem ends, unless the owner only has to delete an object.
+	if len(k.plan.problems) > 0 && len(k.plan.immutable) == 0 {
+		k.plan.withoutData = false
+	}
 
 	var backoff time.Duration
 	switch {
@@ -368,6 +388,9 @@ func drop(k **check) {
 func (a *application) collectChecks() {
 	for _, k := range []*check{a.forward, a.back} {
 		if k.collect() {
+			if k.change == revision.Edited {
+				a.AwaitedStores = k.plan.awaited
+			}
 			a.desired = nil // a Secret with values may have changed that only the new revision names
 			if k.passed || len(k.immutable()) > 0 {
 				a.observeSoon()

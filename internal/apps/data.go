@@ -3,22 +3,19 @@ package apps
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-const (
-	// leftBehindPeriod is how long data that an edit has left behind is reported. The edit was probably meant.
-	leftBehindPeriod = 7 * 24 * time.Hour
-	// reviewInterval is how often the node checks whether that data has been deleted.
-	reviewInterval = time.Minute
-)
+// reviewInterval is how often the node checks whether data that an edit has left behind has been deleted.
+const reviewInterval = time.Minute
 
 // checkData returns the problems of a plan that would start a program without its data, and notes in the plan
 // what it leaves behind.
@@ -31,6 +28,8 @@ func (c *Controller) checkData(ctx context.Context, p *plan) []manifest.Problem 
 		NeverWorked: p.neverWorked,
 		Digest:      p.to.Pins.Get,
 		LeftBehind:  p.from.LeftBehind,
+		Awaited:     p.awaited,
+		WithoutData: p.withoutData,
 	})
 	if err != nil {
 		p.to.LeftBehind = p.from.LeftBehind
@@ -38,13 +37,17 @@ func (c *Controller) checkData(ctx context.Context, p *plan) []manifest.Problem 
 	}
 	p.to.LeftBehind = found.LeftBehind
 	p.vacated = found.Vacated
+	p.awaited = found.Awaited
 	return found.Problems
 }
 
-// awaitsData reports whether the active revision must not be applied again, because the owner has moved its data
-// for an edit that is held. That happens after "holdfast stop", mv and "holdfast start".
-func (a *application) awaitsData() bool {
-	return a.activity == confirming && a.forward != nil && a.forward.plan.vacated
+// reviewAwaitedStores ends a move once the files have no pending edit, because that has been applied or undone.
+func (a *application) reviewAwaitedStores(f revision.Facts) {
+	f.Requested = revision.NoChange
+	if f.Source != "" && a.Change(f) != revision.Edited {
+		a.AwaitedStores = nil
+		a.waived = ""
+	}
 }
 
 // reviewLeftBehind forgets the data that was left behind long ago, or has been deleted.
@@ -53,8 +56,9 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 		a.reviewAt = time.Time{}
 		return
 	}
-	// An entry that was made while the clock was years ahead must not last for years.
-	forgetLeftBehind(a.Active, func(l datacheck.LeftBehind) bool { return time.Since(l.Since).Abs() >= leftBehindPeriod })
+	forgetLeftBehind(a.Active, func(l datacheck.LeftBehind) bool {
+		return l.HasExpired(time.Now(), a.Phase == revision.Good, a.objects)
+	})
 
 	isDue := !a.reviewAt.IsZero() && !time.Now().Before(a.reviewAt)
 	if isDue || a.reviewAt.IsZero() {
@@ -85,17 +89,29 @@ func forgetLeftBehind(r *revision.Revision, isOver func(datacheck.LeftBehind) bo
 	r.LeftBehind = slices.DeleteFunc(slices.Clone(r.LeftBehind), isOver)
 }
 
-// leftBehindProblems returns one warning for all that edits have left behind, or none.
+// leftBehindProblems returns a warning for each workload that has left data behind. A chart stands for its workloads,
+// and the application for those that have been removed.
 func (a *application) leftBehindProblems() []health.Problem {
-	if a.Active == nil || len(a.Active.LeftBehind) == 0 {
+	if a.Active == nil {
 		return nil
 	}
-	var facts []string
+	var problems []health.Problem
 	for _, l := range a.Active.LeftBehind {
-		facts = append(facts, l.String())
+		at := a.placeOf(rollout.ObjectOf(l.Workload))
+		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(),
+			"if that is a mistake, save what the pods have written since, and undo the edit; "+
+				"otherwise nothing is needed, and this warning ends once the edit has worked for a day")
+		if at.Key != l.Workload && !helmchart.IsChart(at) {
+			p.Object = control.ApplicationObject(a.name)
+			p.Line, p.Column = 0, 0
+			p.Origin = health.Position{}
+		}
+
+		if i := slices.IndexFunc(problems, func(other health.Problem) bool { return other.Object == p.Object }); i >= 0 {
+			problems[i].Message += "; " + l.String()
+		} else {
+			problems = append(problems, p)
+		}
 	}
-	at := a.placeOf(rollout.ObjectOf(a.Active.LeftBehind[0].Workload))
-	return []health.Problem{at.Warning(health.DataLeftBehind, "", "since an edit, "+strings.Join(facts, "; "),
-		"if that is a mistake, save what the pods have written since, and undo the edit; "+
-			"otherwise nothing is needed, and this warning ends within a week")}
+	return problems
 }

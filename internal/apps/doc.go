@@ -18,9 +18,11 @@
 // data also holds after a crash. An idle Controller sends no requests.
 //
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
+//	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
 //	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
+//	datawait.go     edits that would leave a workload waiting for the data of another
 //	first.go        the checks of a first revision; downloads.go: which application waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	ports.go        reserved ports, and changes that swap ports

@@ -107,7 +107,7 @@ func (c *Controller) noteDownload(a *application) {
 // releaseDuringDownload lets the active revision start, or restart, while the pending change only waits for its images.
 func (c *Controller) releaseDuringDownload(a *application) {
 	k := a.forward
-	isAwaited := a.Active != nil && (a.activity == confirming || (a.request != nil && !a.request.admitted))
+	isAwaited := a.Active != nil && (a.run == confirming || (a.request != nil && !a.request.admitted))
 	if !isAwaited || k.state() != revision.CheckRunning {
 		return
 	}

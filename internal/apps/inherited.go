@@ -51,7 +51,7 @@ func (c *Controller) reviewInherited(ctx context.Context) error {
 func (c *Controller) mayBeInherited(a *application) bool {
 	docs := a.desired.Documents
 	switch {
-	case a.Mode == revision.Stopped, rollout.SkipsPreflight(docs):
+	case a.run == stopped, rollout.SkipsPreflight(docs):
 		return false
 	case a.Active != nil:
 		return a.Change(revision.Facts{Source: a.desired.Digest()}) == revision.Edited

@@ -112,6 +112,7 @@ func dataEdit(app grouping.Application, record *revision.Record, edit rollout.Ed
 	e.HasFailed = record.Phase == revision.Failed
 	e.NeverWorked = e.HasFailed && record.Fallback == nil
 	e.LeftBehind = record.Active.LeftBehind
+	e.Awaited = record.AwaitedStores
 	return e
 }
 
@@ -120,11 +121,11 @@ func predictHold(ctx context.Context, cluster *rollout.Cluster, edit datacheck.E
 	if len(edit.Before) == 0 {
 		return nil, nil
 	}
-	findings, err := cluster.Check(ctx, edit.Edit)
+	checker := &datacheck.Checker{Cluster: cluster}
+	findings, err := checkEdit(ctx, checker, edit.Edit, edit.After, nil)
 	if err != nil {
 		return nil, err
 	}
-	checker := datacheck.Checker{Cluster: cluster}
 	data, err := checker.Check(ctx, edit)
 	return slices.Concat(data.Problems, findings.All()), err
 }

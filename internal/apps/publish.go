@@ -35,8 +35,10 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	return nil
 }
 
-func (a *application) isFrozen() bool {
-	return a.activity != reviving && (a.Mode != "" || a.activity != following)
+// applies reports whether the applier may create or change an object of the active revision. What kubectl has
+// changed in the other objects of a paused application stays.
+func (a *application) applies(key manifest.Key) bool {
+	return a.run == following || (a.run == reviving && slices.Contains(a.revived, key))
 }
 
 // desiredObjects returns the documents of the active revisions, and what must be left alone.
@@ -52,8 +54,7 @@ func desiredObjects(apps []*application, in *input) applier.Desired {
 		for _, d := range a.documents() {
 			desired.Documents = append(desired.Documents, d)
 			active[d.Key] = d
-			// What kubectl has changed in the other objects of a paused application stays.
-			if a.isFrozen() || (a.activity == reviving && !a.revives(d.Key)) {
+			if !a.applies(d.Key) {
 				desired.Frozen.Insert(d.Key)
 			}
 		}
@@ -76,7 +77,7 @@ func (a *application) retain(desired *applier.Desired, active map[manifest.Key]m
 	}
 
 	// An object of a pending change exists if a record was lost.
-	if a.source != nil && a.Rollback == nil && (a.Active == nil || a.activity == confirming) {
+	if a.source != nil && a.Rollback == nil && (a.Active == nil || a.run != following) {
 		for _, d := range a.source.Documents {
 			retainObject(d.Key)
 		}
@@ -133,7 +134,7 @@ func desiredReleases(apps []*application) map[string]helmchart.Goal {
 				Replaced:  a.Active.Replaced,
 				Adopted:   a.Active.Adopted,
 				Rejected:  a.Rejected(release),
-				Frozen:    a.isFrozen() || immutable,
+				Frozen:    (a.run != following && a.run != reviving) || immutable,
 				Stopped:   a.StoppedWorkloads,
 				Immutable: immutable,
 				Watched:   a.Fallback != nil,

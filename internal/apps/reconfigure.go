@@ -7,7 +7,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -46,17 +45,17 @@ func (c *Controller) reconfigure(ctx context.Context, a *application, s *rollout
 	if a.frozen && len(a.forward.immutable()) == 0 {
 		return rollout.Progress{Applying: true}
 	}
-	paused := sets.New[manifest.Key]()
+	deferred := sets.New[manifest.Key]()
 	for _, other := range c.apps {
-		if other.Mode == revision.Paused {
+		if other.isPaused() || other.run == stopping {
 			for _, d := range other.servers() {
-				paused.Insert(d.Key)
+				deferred.Insert(d.Key)
 			}
 		}
 	}
 
 	changed := rollout.WithoutUnchanged(ctx, a.Reconfigurations, c.cfg.Cluster.Data)
-	settlement := rollout.Settle(changed, s, paused)
+	settlement := rollout.Settle(changed, s, deferred)
 	for _, r := range settlement.Replace {
 		c.cfg.Log.Info("replacing pods because their configuration has changed", "name", a.name, "object", r.Workload.String())
 		c.publishPins()

@@ -92,7 +92,7 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		a.relocate(in, defined)
 		a.source = nil
 		a.dropChecks()
-		if a.Active != nil && (!in.prune || a.Mode == revision.Paused || a.activity == stopping) {
+		if a.Active != nil && (!in.prune || a.isPaused() || a.run == stopping) {
 			apps[name] = a
 		}
 	}
@@ -174,7 +174,7 @@ func (a *application) receive(d manifest.Document, from *application) {
 
 // isAtRest reports whether the application has no state that a moved document would lose or disturb.
 func (a *application) isAtRest() bool {
-	return !a.isSuspended() && a.Fallback == nil && a.Rollback == nil
+	return !a.isSuspended() && len(a.StoppedData) == 0 && a.Fallback == nil && a.Rollback == nil
 }
 
 // has reports whether a document is in the applied revision, its fallback, or the revision that was rolled back.
@@ -264,6 +264,9 @@ func (a *application) relocate(in *input, defined map[manifest.Key]manifest.Docu
 	}
 	if len(a.documents()) == 0 {
 		a.Record = &revision.Record{}
+		if a.run.mode() != "" {
+			a.run = confirming
+		}
 	}
 }
 

@@ -43,11 +43,18 @@ func inputOf(t *testing.T, words string) *input {
 	return newInput(set, true)
 }
 
+func setMode(a *application, mode revision.State) {
+	a.Mode = mode
+	a.run = savedRunState(mode)
+}
+
 // follow gives a controller new input, and puts the sources of the named applications on trial.
 func follow(c *Controller, in *input, names ...string) {
 	c.setInput(in)
 	for name, a := range c.apps {
-		a.activity = following
+		if a.run == confirming {
+			a.run = following
+		}
 		if a.source == nil {
 			continue
 		}
@@ -153,7 +160,7 @@ func TestSuccessorByPort(t *testing.T) {
 func TestPausedApplicationIsNotRemoved(t *testing.T) {
 	c := running(t, "shop=Deployment/web@v1")
 	for _, mode := range []revision.State{revision.Paused, ""} {
-		c.apps["shop"].Mode = mode
+		setMode(c.apps["shop"], mode)
 		follow(c, inputOf(t, ""))
 		if got, want := len(desiredObjects(c.sorted(), c.input).Documents) > 0, mode == revision.Paused; got != want {
 			t.Fatalf("mode %q: retained: got %v, want %v", mode, got, want)
@@ -163,7 +170,7 @@ func TestPausedApplicationIsNotRemoved(t *testing.T) {
 
 func TestStoppedApplicationReturnsStopped(t *testing.T) {
 	c := running(t, "shop=Deployment/web@v1")
-	c.apps["shop"].Mode = revision.Stopped
+	setMode(c.apps["shop"], revision.Stopped)
 	follow(c, inputOf(t, ""))
 	follow(c, inputOf(t, "shop=Deployment/web@v1"))
 	if got := c.apps["shop"].Mode; got != revision.Stopped {
@@ -193,8 +200,8 @@ func TestMoveWaitsForRest(t *testing.T) {
 	for name, disturb := range map[string]func(shop, blog *application){
 		"on trial":            func(_, _ *application) {},
 		"rolled back":         func(shop, _ *application) { shop.RollBack(shop.Fallback, time.Time{}) },
-		"stopped":             func(shop, _ *application) { shop.Accept(); shop.Mode = revision.Stopped },
-		"the other is paused": func(shop, blog *application) { shop.Accept(); blog.Mode = revision.Paused },
+		"stopped":             func(shop, _ *application) { shop.Accept(); setMode(shop, revision.Stopped) },
+		"the other is paused": func(shop, blog *application) { shop.Accept(); setMode(blog, revision.Paused) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := running(t, "shop=Deployment/web@v1 blog/a=Deployment/blog@v1")
@@ -208,7 +215,7 @@ func TestMoveWaitsForRest(t *testing.T) {
 				t.Fatal("the move has changed the source of an application")
 			}
 
-			c.each(func(a *application) { a.Accept(); a.Forget(); a.Mode = "" })
+			c.each(func(a *application) { a.Accept(); a.Forget(); setMode(a, "") })
 			follow(c, inputOf(t, moved))
 			if c.apps["shop"] != nil || len(blog.documents()) < 2 {
 				t.Errorf("at rest, blog has only %v", blog.documents())

@@ -77,7 +77,7 @@ func (c *Controller) report() {
 	for _, a := range c.sorted() {
 		facts := c.facts(a)
 		views = append(views, a.view(facts))
-		held = append(held, a.heldProblems()...)
+		held = slices.Concat(held, a.heldProblems(), a.missingDataProblems())
 		for _, p := range a.rolloutProblems(facts) {
 			if p.Code == health.RolledBack {
 				p.Hint += c.changedElsewhere(a)
@@ -121,7 +121,7 @@ func (a *application) heldProblems() []manifest.Problem {
 	}
 	problems := slices.Clone(a.forward.problems())
 	outcome := fmt.Sprint("stays at revision ", a.forward.plan.from.Number)
-	if a.forward.plan.isFirst() || a.awaitsData() {
+	if a.forward.plan.isFirst() || a.run == awaitingData {
 		outcome = "is not started"
 	}
 	for i, p := range problems {
@@ -394,6 +394,7 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.StoppedWorkloads, view.StoppedServices = a.stoppedObjects()
 	}
 	view.Outdated = a.outdatedConfig()
+	a.describeStart(&view)
 	describeObjects(&view, a.objects)
 	return view
 }

@@ -61,7 +61,7 @@ func (a *application) requested() revision.Change {
 // admitRequest admits a waiting request once the edits before it are applied or held, and reports whether it
 // has. It does not wait for Helm, whose hooks may wait for the pods that a restart would repair.
 func (a *application) admitRequest() bool {
-	if a.request == nil || a.request.admitted || a.activity != following || a.forward.isUndecided() {
+	if a.request == nil || a.request.admitted || a.run != following || a.forward.isUndecided() {
 		return false
 	}
 	a.request.admitted = !a.progress.Applying || len(a.Active.Charts) > 0
@@ -85,8 +85,8 @@ func (a *application) reviewRequest() {
 		a.answer(errRemoved)
 	case a.isSuspended():
 		a.answer(a.checkRunning())
-	case a.awaitsData():
-		a.answer(errors.New(`its data has been moved for an edit that is held; see "holdfast status"`))
+	case a.run == awaitingData:
+		a.answer(errors.New(`its data has been moved, so it is not started; see "holdfast status"`))
 	case k != nil && k.change == a.request.change && len(k.plan.problems) > 0:
 		a.answer(fmt.Errorf("it is unchanged: %s", k.plan.problems[0].Summary()))
 	}

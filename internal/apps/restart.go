@@ -3,6 +3,7 @@ package apps
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -20,24 +21,37 @@ const restartAnnotation = "holdfast.dev/restarted-at"
 // Restart replaces the pods of an application, with the same images, and puts its revision on trial again.
 // During a pause it only replaces the pods, because they need not be those of the revision.
 func (c *Controller) Restart(ctx context.Context, name string) error {
-	paused := false
-	err := c.with(ctx, name, func(ctx context.Context, a *application) error {
-		paused = a.Mode == revision.Paused
+	var pausedServers []manifest.Document
+	isChecked := true
+	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		switch {
-		case a.Mode == revision.Stopped:
+		case a.run == stopped, a.run == stopping:
 			return a.checkRunning()
 		case len(a.servers()) == 0:
 			return errors.New("it has no Deployment, StatefulSet or DaemonSet")
-		case paused:
-			return c.restartServers(ctx, a)
-		default:
-			return nil
+		case a.isPaused():
+			pausedServers = a.servers()
+			isChecked = !rollout.SkipsPreflight(a.Active.Documents)
 		}
+		return nil
 	})
-	if err != nil || paused {
+	if err != nil {
 		return err
 	}
-	return c.submit(ctx, name, revision.Restarted, planRestart)
+	if pausedServers == nil {
+		return c.submit(ctx, name, revision.Restarted, planRestart)
+	}
+
+	if isChecked {
+		problems, err := c.cfg.Cluster.CheckRestart(ctx, pausedServers)
+		if err != nil {
+			return fmt.Errorf("check the restart of application %s: %w", name, err)
+		}
+		if len(problems) > 0 {
+			return fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
+		}
+	}
+	return c.with(ctx, name, c.restartServers)
 }
 
 func planRestart(a *application) plan {

@@ -37,9 +37,9 @@ type simAgent struct {
 	// applied is what desired was at the last reconcile.
 	desired, applied applier.Desired
 	// dirty is set until desired has been applied.
-	dirty      bool
-	reconciled notify.Signal
-	problems   []health.Problem
+	dirty          bool
+	reconciled     notify.Signal
+	held, problems []health.Problem
 }
 
 func (w *world) startAgent() {
@@ -65,6 +65,7 @@ func (w *world) startAgent() {
 		Log:             log,
 		Report: func(held []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
+			g.held = held
 			g.problems = problems
 			w.noteTriggers(slices.Concat(held, problems))
 		},
@@ -201,7 +202,11 @@ func (s simApplier) Delete(_ context.Context, key manifest.Key) error {
 	if !s.agent.survives() {
 		return errKilled
 	}
-	s.agent.w.app(key.Name).deployment = nil
+	if a := s.agent.w.app(key.Name); key.Name == a.name {
+		a.deployment = nil
+	} else {
+		a.worker = nil
+	}
 	return nil
 }
 
@@ -217,6 +222,10 @@ func (g *simAgent) reconcile() {
 		case *v1.ConfigMap:
 			a.config = obj
 		case *appsv1.Deployment:
+			if obj.Name != a.name {
+				a.worker = obj
+				break
+			}
 			a.require(obj.Spec.Template.Spec.Containers[0].Image == a.tag, "rule 3: a change passes its checks before it is applied")
 			if a.deployment == nil {
 				a.deployment = new(*obj)
@@ -239,6 +248,7 @@ func (g *simAgent) reconcile() {
 			a.require(a.absent, "rule 1: only an application without files is pruned")
 			a.config = nil
 			a.deployment = nil
+			a.worker = nil
 			delete(w.applied, key)
 		}
 	}

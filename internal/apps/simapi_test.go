@@ -193,6 +193,9 @@ func (c simDeployments) List(context.Context, metav1.ListOptions) (*appsv1.Deplo
 		if a.deployment != nil {
 			list.Items = append(list.Items, *a.deployment)
 		}
+		if a.worker != nil {
+			list.Items = append(list.Items, *a.worker)
+		}
 	}
 	return list, nil
 }
@@ -215,7 +218,9 @@ func (c simMetadata) Patch(_ context.Context, name string, _ types.PatchType, pa
 	switch {
 	case !c.w.agent.survives():
 		return nil, errKilled
-	case a.deployment == nil:
+	case name != a.name && a.worker != nil:
+		return nil, nil
+	case name != a.name, a.deployment == nil:
 		return nil, apierrors.NewNotFound(appsv1.Resource("deployments"), name)
 	}
 	a.patch(string(patch))

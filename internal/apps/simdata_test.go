@@ -19,11 +19,12 @@ import (
 const (
 	onEmptyDir, onTemporary, withoutVolume = "on the empty hostPath", "on the temporary volume", "declares as a VOLUME"
 	portInUse, leftBehind                  = "is already used by", "no longer has"
+	onPartialCopy, goneSinceStop           = "cannot be a complete copy", "since the stop"
 )
 
 // triggers returns what some history must cause, or else the rules below would check nothing.
 func triggers() []string {
-	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind}
+	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind, onPartialCopy, goneSinceStop}
 }
 
 func (w *world) noteTriggers(problems []health.Problem) {
@@ -62,14 +63,19 @@ func (w *world) portConflicts(_ context.Context, requests []hostport.Request) (c
 	return conflicts, nil
 }
 
+// settles reports whether the application soon serves its files, and an edit of them would work.
+func (a *simApp) settles() bool {
+	a.w.pass(15 * time.Second)
+	source := revision.Revision{Documents: a.documents()}
+	isAtRest := a.state() == revision.Good && a.serving() != nil && a.record.Active.Digest() == source.Digest()
+	return isAtRest && a.files.mode != wrong && !a.newest().broken && !a.w.registryDown && a.other().port() != a.port()
+}
+
 // returnFromZero sets the replicas to 0 in the files, and then back. A revision without pods is good untested, so the
 // owner changes nothing else meanwhile.
 func (a *simApp) returnFromZero() {
 	w := a.w
-	w.pass(15 * time.Second)
-	source := revision.Revision{Documents: a.documents()}
-	isAtRest := a.state() == revision.Good && a.serving() != nil && a.record.Active.Digest() == source.Digest()
-	if !isAtRest || a.files.mode == wrong || a.newest().broken || w.registryDown || a.other().port() == a.port() {
+	if !a.settles() {
 		return
 	}
 
@@ -102,15 +108,16 @@ func (a *simApp) swapPorts() {
 	a.edit(func(f *files) { f.port = others })
 }
 
-// A simMount is the host directory of a pod, or "", and its path in the container.
+// A simMount is the first host directory of a pod, or "", and its path in the container.
 type simMount struct{ dir, path string }
 
 func mountOf(spec *v1.PodSpec) (m simMount) {
-	for _, v := range spec.Volumes {
-		m.path = spec.Containers[0].VolumeMounts[0].MountPath
-		if v.HostPath != nil {
-			m.dir = v.HostPath.Path
-		}
+	if len(spec.Volumes) == 0 {
+		return m
+	}
+	m.path = spec.Containers[0].VolumeMounts[0].MountPath
+	if source := spec.Volumes[0].HostPath; source != nil {
+		m.dir = source.Path
 	}
 	return m
 }

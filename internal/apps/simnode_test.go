@@ -99,7 +99,7 @@ func (a *simApp) rollOut() {
 	d := a.deployment
 	if d != nil && d.Status.ObservedGeneration < d.Generation {
 		c := d.Spec.Template.Spec.Containers[0]
-		hash := sha256.Sum256(fmt.Append(nil, d.Spec.Template.Annotations, c.Image, c.Args, c.Ports, mountOf(&d.Spec.Template.Spec)))
+		hash := sha256.Sum256(fmt.Append(nil, d.Spec.Template.Annotations, c.Image, c.Args, c.Ports, mountOf(&d.Spec.Template.Spec), movedDirsOf(&d.Spec.Template.Spec)))
 		d.Annotations = map[string]string{revisionAnnotation: fmt.Sprintf("%.4x", hash)}
 		d.Status.ObservedGeneration = d.Generation
 	}

@@ -39,6 +39,8 @@ func events() []event {
 		{"mistyped directory", 1, edit(func(f *files) { f.volume = missing })},
 		{"volume becomes an emptyDir", 1, edit(func(f *files) { f.volume = temporary })},
 		{"mistyped mountPath", 2, edit(func(f *files) { f.mountPath = "/date" })},
+		{"both volumes are copied", 2, func(a *simApp) { a.move((*simApp).copyAsPrinted) }},
+		{"both volumes are renamed", 2, func(a *simApp) { a.move((*simApp).renameWhileStopped) }},
 		{"no replica for a while", 2, (*simApp).returnFromZero},
 		{"port of the other application", 1, (*simApp).takePort},
 		{"ports are swapped", 1, (*simApp).swapPorts},
@@ -54,6 +56,9 @@ func events() []event {
 		{"restart", 3, command("restart")},
 		{"stop", 2, (*simApp).stop},
 		{"start", 3, command("start")},
+		{"stop one workload", 1, func(a *simApp) { a.run(oneOf(a.w, "stop main", "stop worker")) }},
+		{"start one workload", 2, func(a *simApp) { a.run(oneOf(a.w, "start main", "start worker")) }},
+		{"stop and start one workload", 1, (*simApp).cycleWorkload},
 		{"pause", 1, command("pause")},
 		{"resume", 2, command("resume")},
 		{"rollback", 5, func(a *simApp) { a.rollBack(0) }},
@@ -108,7 +113,14 @@ func (a *simApp) run(command string) bool {
 		"update": update, "update all": update, "restart": (*Controller).Restart,
 		"stop": (*Controller).Stop, "start": (*Controller).Start, "pause": (*Controller).Pause, "resume": (*Controller).Resume,
 	}[command]
-	return a.call(command, func(ctx context.Context, c *Controller) error { return method(c, ctx, a.name) }) == nil
+	if method == nil {
+		method = a.workloadCommand(command)
+	}
+
+	a.isPausedByOwner = a.isPausedByOwner && command != "start" && command != "resume"
+	err := a.call(command, func(ctx context.Context, c *Controller) error { return method(c, ctx, a.name) })
+	a.isPausedByOwner = a.isPausedByOwner || (command == "pause" && err == nil)
+	return err == nil
 }
 
 func (a *simApp) rollBack(number int) {
@@ -131,7 +143,7 @@ func (a *simApp) stop() {
 		a.w.planKill()
 	}
 	if a.run("stop") {
-		a.require(a.deployment == nil && a.record.Mode == revision.Stopped, "a stop removes the workloads, and is saved")
+		a.require(a.deployment == nil && a.worker == nil && a.record.Mode == revision.Stopped, "a stop removes the workloads, and is saved")
 	}
 	a.require(a.record.Mode == before || a.record.Mode == revision.Stopped, "a crash during a stop leaves no pause")
 }

@@ -26,6 +26,10 @@ type ledger struct {
 	rolledBack string
 	// leftData is set once an edit has given the application an empty store in a way that is not held.
 	leftData bool
+	// acknowledged are the records that were written during the present move.
+	acknowledged []string
+	// isPausedByOwner is set from "holdfast pause" until a command for the whole application may have ended that.
+	isPausedByOwner bool
 }
 
 func (a *simApp) digestOf(r *revision.Revision) string {
@@ -42,6 +46,7 @@ func (a *simApp) onStart(p *simPod) {
 	args := p.Spec.Containers[0].Args
 	a.logf("pod %s starts %v, build %d, MODE=%s", p.Name, args, slices.Index(a.images, p.image)+1, a.config.Data["MODE"])
 	a.checkStartsWithData(p)
+	a.checkHasRecords(p)
 	if a.stateful && a.proved != nil && a.record.Active.Number != a.proved.Number {
 		isActive := slices.Equal(args, argsOf(a.record.Active)) && p.image.digest == a.digestOf(a.record.Active)
 		isProved := slices.Equal(args, argsOf(a.proved)) && p.image.digest == a.digestOf(a.proved)
@@ -53,6 +58,7 @@ func (a *simApp) onStart(p *simPod) {
 func (a *simApp) onSave(r *revision.Record) {
 	old := cmp.Or(a.record, r)
 	a.record = r
+	a.require(r.Mode != "" || !a.isPausedByOwner, "only a command for the whole application ends the owner's pause")
 	moved := old.Active.Number != r.Active.Number
 	if moved || old.Phase != r.Phase {
 		a.logf("revision %d is %s", r.Active.Number, r.Phase)

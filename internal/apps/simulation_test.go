@@ -44,6 +44,7 @@ func defaultHistories() uint64 {
 //	simowner_test.go   the events of a history, and the repair that must end it well
 //	simrules_test.go   the rules that each step must obey
 //	simdata_test.go    the same for volumes and ports
+//	simmove_test.go    moves of two volumes, and the commands for single workloads
 //	simagent_test.go   the agent, which can be killed before any write, with its applier and store
 //	simnode_test.go    pods, images and the registry; simapi_test.go: the API
 //
@@ -58,6 +59,9 @@ func TestSimulation(t *testing.T) {
 
 	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
 		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
+	}
+	for _, name := range []string{"shop", "wiki"} {
+		(&simApp{w: &world{simulation: s, t: t}, name: name}).resetDisks()
 	}
 
 	count, ran := *histories, 0
@@ -121,7 +125,7 @@ type world struct {
 type simApp struct {
 	w         *world
 	name, tag string
-	// A stateful application has a volume, the strategy Recreate and no probe. Any other is the opposite.
+	// A stateful application has volumes, a worker, the strategy Recreate and no probe. Any other is the opposite.
 	stateful bool
 	// declaresVolume is set if its images have a VOLUME at dataPath.
 	declaresVolume bool
@@ -137,8 +141,12 @@ type simApp struct {
 	localTag   *simImage
 	config     *v1.ConfigMap
 	deployment *appsv1.Deployment
-	pods       []*simPod
-	podCount   int
+	// worker is a second Deployment. It has no replicas, so only its existence is modeled.
+	worker   *appsv1.Deployment
+	pods     []*simPod
+	podCount int
+	// disks counts the moves.
+	disks int
 
 	ledger
 }
@@ -149,6 +157,8 @@ type files struct {
 	command, mode, tagSuffix string
 	// volume and mountPath concern only a stateful application.
 	volume, mountPath string
+	// disk has the other volumes of a stateful application.
+	disk int
 	// replicas is that field with a comma, or "".
 	replicas string
 	// port is that of the host, or 0 for the application's own.
@@ -160,12 +170,14 @@ const original, copied, missing, temporary = "original", "copied", "missing", "e
 
 const dataPath = "/data"
 
+const workerSuffix = "-worker"
+
 func (f *files) correct() {
 	volume := original
 	if f.volume == copied {
 		volume = copied
 	}
-	*f = files{version: f.version, retry: f.retry, command: right, mode: right, volume: volume, mountPath: dataPath, replicas: f.replicas}
+	*f = files{version: f.version, retry: f.retry, command: right, mode: right, volume: volume, mountPath: dataPath, disk: f.disk, replicas: f.replicas}
 }
 
 func (s *simulation) newWorld(t *testing.T, random *rand.Rand) *world {
@@ -210,6 +222,11 @@ func (w *world) run() {
 	for _, a := range w.apps {
 		a.repair()
 	}
+	for _, a := range w.apps {
+		if a.disks > 0 {
+			a.resetDisks()
+		}
+	}
 	for text := range w.triggers {
 		w.triggered[text]++
 	}
@@ -231,7 +248,7 @@ func (w *world) unlocked(wait func()) {
 }
 
 func (w *world) app(name string) *simApp {
-	return w.apps[slices.IndexFunc(w.apps, func(a *simApp) bool { return a.name == name })]
+	return w.apps[slices.IndexFunc(w.apps, func(a *simApp) bool { return a.name == strings.TrimSuffix(name, workerSuffix) })]
 }
 
 // await lets the node run until a condition holds, and reports whether it has within the timeout.
@@ -304,11 +321,20 @@ func (a *simApp) documents() []manifest.Document {
 	config := fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: %s, annotations: %s}, data: {MODE: %s}}", a.name, encoded, a.files.mode)
 
 	strategy, container, volume := "RollingUpdate", "readinessProbe: {tcpSocket: {port: 80}}", ""
+	var worker []manifest.Document
 	if a.stateful {
-		strategy, container, volume = "Recreate", "volumeMounts: [{name: data, mountPath: "+a.files.mountPath+"}]", "{name: data, emptyDir: {}}"
+		strategy, container, volume = "Recreate", "volumeMounts: [{name: data, mountPath: "+a.files.mountPath+"}", "{name: data, emptyDir: {}}"
 		if a.files.volume != temporary {
 			volume = "{name: data, hostPath: {path: " + a.dir(a.files.volume) + "}}"
 		}
+		for _, name := range movedVolumes() {
+			container += fmt.Sprintf(", {name: %s, mountPath: /%[1]s}", name)
+			volume += fmt.Sprintf(", {name: %s, hostPath: {path: %s}}", name, a.diskDir(a.files.disk, name))
+		}
+		container += "]"
+		worker = a.parse("worker.yaml", fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {replicas: 0,
+  selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: main, image: "worker@sha256:%064[2]d"}]}}}}`,
+			a.name+workerSuffix, 0))
 	}
 	deployment := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {strategy: {type: %[2]s}, %[8]s
   selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: {volumes: [%[3]s],
@@ -316,7 +342,7 @@ func (a *simApp) documents() []manifest.Document {
   ports: [{containerPort: 80, hostPort: %[9]d}]}]}}}}`,
 		a.name, strategy, volume, a.tag+a.files.tagSuffix, a.files.command, a.files.version, container, a.files.replicas, a.port())
 
-	return slices.Concat(a.parse("config.yaml", config), a.parse("deployment.yaml", deployment))
+	return slices.Concat(a.parse("config.yaml", config), worker, a.parse("deployment.yaml", deployment))
 }
 
 func (a *simApp) dir(volume string) string { return filepath.Join(a.w.dir, a.name, volume) }

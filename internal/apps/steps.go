@@ -28,6 +28,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	}
 
 	c.reviewLeftBehind(ctx, a)
+	a.reviewAwaitedStores(c.facts(a))
 	a.reviewRequest()
 	c.releaseDuringDownload(a)
 	for {
@@ -44,15 +45,14 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		}
 	}
 
-	if a.activity == reviving {
+	if a.run == reviving {
 		return c.revive(ctx, a, snapshot)
 	}
 	if a.isSuspended() {
 		return nil
 	}
-	if a.activity == confirming && !a.mayChangeSoon() && !a.awaitsData() {
-		a.activity = following
-		a.observeSoon()
+	if a.isUnconfirmed() {
+		c.confirm(ctx, a)
 	}
 	c.releaseDuringDownload(a) // for a check that has just begun
 	c.noteDownload(a)
@@ -90,6 +90,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		log.Error("rolling back a revision", "revision", a.Active.Number, "to", a.Fallback.Number)
 		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
+		a.keepStoppedData(a.back.plan.edit.After)
 		a.onActivated()
 	case revision.Finish:
 		a.Finish(facts.Now)
@@ -109,6 +110,10 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 			return err
 		}
 		p.inherited = change == revision.Edited && c.isInherited(facts.Source)
+		if change == revision.Edited {
+			p.withoutData = a.waived == facts.Source
+			a.waived = ""
+		}
 		a.forward = newCheck(p)
 		a.forward.change = change
 		a.forward.source = facts.Source
@@ -154,7 +159,7 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 
 // planEdit returns the unchecked plan that applies the source.
 func planEdit(a *application) plan {
-	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported, wasGood: a.WasGood(a.desired)}
+	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported, wasGood: a.WasGood(a.desired), awaited: a.AwaitedStores}
 	p.to.Pins = a.Active.Pins
 	if !a.asksForRetry() {
 		p.rejected = a.RejectedImages
@@ -234,6 +239,9 @@ func (c *Controller) applyChange(ctx context.Context, a *application, snapshot s
 		a.Trial.Backdate()
 		a.Restarts = merged(a.Restarts, a.repulled)
 		a.repulled = nil
+	case revision.Edited:
+		a.AwaitedStores = nil
+		a.Imported = nil
 	default:
 		a.Imported = nil
 	}
@@ -272,6 +280,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	}
 	c.noteReconfigurations(ctx, a, p)
 	a.Apply(&p.to, trial, time.Now())
+	a.keepStoppedData(p.edit.After)
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.
 	if len(p.edit.Affected()) > 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
 var errStartedAgain = errors.New("another command has started it again")
@@ -66,7 +67,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	selected := func(docs []manifest.Document) []manifest.Document {
 		return slices.DeleteFunc(slices.Clone(docs), func(d manifest.Document) bool { return only != manifest.Key{} && d.Key != only })
 	}
-	if a.Mode == "" && a.progress.Applying && len(a.Active.Charts) > 0 {
+	if !a.isSuspended() && a.progress.Applying && len(a.Active.Charts) > 0 {
 		return errors.New("its chart is being applied; try again when Helm has finished")
 	}
 	if err := c.cfg.Cluster.CheckStop(ctx, selected(a.objects)); err != nil {
@@ -79,7 +80,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
-	a.activity = stopping
+	a.run = stopping
 	a.stop = attempt
 	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
 	c.running.Go(func() {
@@ -87,9 +88,9 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 		defer close(attempt.ended)
 		defer cancel(nil)
 
-		err := c.stopWorkloads(ctx, objects)
+		data, err := c.stopWorkloads(ctx, objects)
 		if err == nil {
-			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only) })
+			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only, data) })
 		}
 		switch {
 		case err == nil:
@@ -102,12 +103,26 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	return nil
 }
 
-// finishStop records that the workloads of a stop are gone.
-func (c *Controller) finishStop(a *application, only manifest.Key) error {
-	if only == (manifest.Key{}) {
-		return c.setMode(a, revision.Stopped)
+// finishStop records that the workloads of a stop are gone, and where they have data.
+func (c *Controller) finishStop(a *application, only manifest.Key, data []poddata.Location) error {
+	isWhole := only == manifest.Key{}
+	a.revived = without(a.revived, only)
+	next := paused
+	switch {
+	case isWhole:
+		next = stopped
+	case len(a.revived) > 0:
+		next = reviving
 	}
-	return c.pauseWithout(a, append(without(a.StoppedWorkloads, only), only))
+
+	return c.enter(a, next, func(r *revision.Record) {
+		if !isWhole {
+			r.StoppedWorkloads = append(without(r.StoppedWorkloads, only), only)
+		}
+		// The stop includes the workloads of the fallback, whose data the active revision may not use.
+		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
+		r.StoppedData = sets.List(sets.New(r.StoppedData...).Insert(data...))
+	})
 }
 
 // cancelStop ends a stop that is in progress, which leaves the application paused.
@@ -126,16 +141,17 @@ func (a *application) noteDataRisk() {
 	}
 }
 
-// collectStop ends the activity of a stop that has ended. If that has failed, the application is paused.
+// collectStop ends the state stopping with its attempt. If that has failed, the application is paused.
 func (a *application) collectStop() {
 	if a.stop == nil {
 		return
 	}
 	select {
 	case <-a.stop.ended:
-		if a.activity == stopping {
+		if a.run == stopping {
 			a.Mode = cmp.Or(a.Mode, revision.Paused)
-			a.activity = confirming
+			a.run = savedRunState(a.Mode)
+			a.revived = nil
 		}
 		a.stop = nil
 	default:
@@ -144,10 +160,11 @@ func (a *application) collectStop() {
 
 // stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
 // Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
-func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) error {
+// It returns where the workloads have data.
+func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) ([]poddata.Location, error) {
 	s, err := c.cfg.Cluster.Snapshot(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	workloads := sets.New[manifest.Key]()
@@ -166,5 +183,9 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 			return c.cfg.Applier.Delete(ctx, key)
 		})
 	}
-	return stops.Wait()
+	if err := stops.Wait(); err != nil {
+		return nil, err
+	}
+	// Some programs write their first file when they stop.
+	return c.data.Stored(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) }), s)
 }

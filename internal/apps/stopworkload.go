@@ -7,7 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -26,9 +26,10 @@ func (c *Controller) StopWorkload(ctx context.Context, name string, workload hea
 	})
 }
 
-// StartWorkload undoes the stop of one workload. With the last of the stopped workloads, it is Start.
+// StartWorkload undoes the stop of one workload. With the last of the stopped workloads it is Start, unless the
+// owner has paused the application.
 func (c *Controller) StartWorkload(ctx context.Context, name string, workload health.Object) error {
-	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+	return c.withGoneData(ctx, name, func(ctx context.Context, a *application, gone []datacheck.Gone) error {
 		key, err := a.stoppable(workload)
 		if err != nil {
 			return err
@@ -38,27 +39,13 @@ func (c *Controller) StartWorkload(ctx context.Context, name string, workload he
 		}
 		a.cancelStop()
 
-		stopped := without(without(a.stoppableWorkloads(), a.runningWorkloads()...), key)
-		if len(stopped) == 0 {
+		stayStopped := without(without(a.stoppableWorkloads(), a.runningWorkloads()...), key)
+		if len(stayStopped) == 0 && !a.PausedByOwner {
 			return c.start(ctx, a)
 		}
-		if err := c.pauseWithout(a, stopped); err != nil {
-			return err
-		}
-		a.activity = reviving
-		return nil
+		d, _ := rollout.Find(a.objects, key)
+		return c.beginRevival(a, []manifest.Document{d}, stayStopped, gone)
 	})
-}
-
-// pauseWithout durably pauses an application, of which some workloads are stopped.
-func (c *Controller) pauseWithout(a *application, stopped []manifest.Key) error {
-	oldStopped, oldActivity := a.StoppedWorkloads, a.activity
-	a.StoppedWorkloads, a.activity = stopped, confirming
-	err := c.setMode(a, revision.Paused)
-	if err != nil {
-		a.StoppedWorkloads, a.activity = oldStopped, oldActivity
-	}
-	return err
 }
 
 // stoppable returns the key of a workload that can be stopped and started.
@@ -84,14 +71,14 @@ func (a *application) stoppableWorkloads() []manifest.Key {
 
 // runningWorkloads returns the stoppable workloads that are not stopped.
 func (a *application) runningWorkloads() []manifest.Key {
-	if a.Mode == revision.Stopped {
+	if a.run == stopped {
 		return nil
 	}
 	return without(a.stoppableWorkloads(), a.StoppedWorkloads...)
 }
 
 // stoppedObjects returns the workloads that were stopped one by one, and the Services that lead only to them.
-func (a *application) stoppedObjects() (stopped, services []health.Object) {
+func (a *application) stoppedObjects() (absent, services []health.Object) {
 	selectsAny := func(service *v1.Service, keys []manifest.Key) bool {
 		return slices.ContainsFunc(a.objects, func(d manifest.Document) bool {
 			pod, _ := d.Pod()
@@ -99,14 +86,14 @@ func (a *application) stoppedObjects() (stopped, services []health.Object) {
 		})
 	}
 	for _, key := range a.StoppedWorkloads {
-		stopped = append(stopped, rollout.ObjectOf(key))
+		absent = append(absent, rollout.ObjectOf(key))
 	}
 	for _, d := range a.objects {
 		if service, ok := d.Object.(*v1.Service); ok && selectsAny(service, a.StoppedWorkloads) && !selectsAny(service, a.runningWorkloads()) {
 			services = append(services, rollout.ObjectOf(d.Key))
 		}
 	}
-	return stopped, services
+	return absent, services
 }
 
 func without(keys []manifest.Key, others ...manifest.Key) []manifest.Key {

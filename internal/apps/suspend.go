@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,9 +12,11 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -23,78 +24,34 @@ import (
 // suspendedAnnotation marks a CronJob that Stop has suspended.
 const suspendedAnnotation = "holdfast.dev/suspended-by-stop"
 
-var errStopping = errors.New("it is being stopped")
-
-// setMode changes the mode of an application durably.
-func (c *Controller) setMode(a *application, mode revision.State) error {
-	if a.activity == stopping && mode != revision.Stopped {
-		return errStopping
-	}
-	before := *a.Record
-	a.Mode = mode
-	if mode == "" {
-		a.StoppedWorkloads = nil
-	}
-	if mode == revision.Paused || before.Mode == revision.Paused {
-		a.Repair = &revision.Repair{Since: time.Now()}
-		if before.Repair != nil {
-			a.Repair.Since = before.Repair.Since
-		}
-	}
-	if err := c.save(); err != nil {
-		*a.Record = before
-		return err
-	}
-	if before.Mode != mode {
-		c.cfg.Log.Info("changed the mode of an application", "name", a.name, "to", cmp.Or(mode, "Running"))
-		c.received = nil // the mode may have deferred a move or a removal
-		a.activity = confirming
-		a.leftovers = nil
-		a.observeSoon()
-	}
-	return nil
-}
-
-// checkRunning returns an error if an application is paused or stopped.
-func (a *application) checkRunning() error {
-	if a.activity == stopping {
-		return errStopping
-	}
-	switch {
-	case a.Mode == revision.Stopped:
-		return fmt.Errorf(`it is stopped; run "holdfast start %s"`, shellword.Quote(a.name))
-	case len(a.StoppedWorkloads) > 0:
-		return fmt.Errorf(`%s is stopped; run "holdfast start %s"`, a.StoppedWorkloads[0], shellword.Quote(a.name))
-	case a.Mode == revision.Paused:
-		return fmt.Errorf(`it is paused; run "holdfast resume %s"`, shellword.Quote(a.name))
-	default:
-		return nil
-	}
-}
-
 // Pause leaves the objects of an application as they are.
 func (c *Controller) Pause(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(_ context.Context, a *application) error {
-		if a.Mode == revision.Stopped {
+		next := paused
+		switch a.run {
+		case stopping, stopped:
 			return a.checkRunning()
+		case reviving:
+			next = reviving
+		default:
 		}
-		return c.setMode(a, revision.Paused)
+		return c.enter(a, next, func(r *revision.Record) { r.PausedByOwner = true })
 	})
 }
 
 // Resume undoes Pause, and the changes that were made to the objects meanwhile.
 func (c *Controller) Resume(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
-		if a.Mode != revision.Paused {
+		if !a.isPaused() {
 			return a.checkRunning()
 		}
-		return c.endPause(ctx, a)
+		return c.start(ctx, a)
 	})
 }
 
-// endPause applies the active revision again. If that resets a ConfigMap or Secret, its pods are replaced as
-// after an edit.
-func (c *Controller) endPause(ctx context.Context, a *application) error {
+// revertDrift prepares the end of a pause. If the active revision resets a ConfigMap or Secret, its pods are
+// replaced as after an edit.
+func (c *Controller) revertDrift(ctx context.Context, a *application) error {
 	edit := rollout.Edit{After: a.objects, Others: c.objectsOfOthers(a), Opaque: len(a.Active.Charts) > 0, RestartOnChange: c.cfg.RestartOnChange}
 	all, err := edit.RevertDrift(ctx, a.Reconfigurations, c.cfg.Cluster.Data, time.Now())
 	if err != nil {
@@ -106,7 +63,7 @@ func (c *Controller) endPause(ctx context.Context, a *application) error {
 		}
 	}
 	a.Reconfigurations = all
-	return c.setMode(a, "")
+	return nil
 }
 
 // Start undoes Stop, also one that is in progress or has failed.
@@ -117,39 +74,89 @@ func (c *Controller) Start(ctx context.Context, name string) error {
 	})
 }
 
-func (c *Controller) start(ctx context.Context, a *application) error {
-	if a.Mode == revision.Paused {
-		return c.endPause(ctx, a)
+// StartWithoutData is Start for an owner who gives data up. The workloads start although their data is gone, and
+// the pending edit is applied although it starts them on empty stores. All other checks still apply.
+func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
+	if err := c.cfg.Rescan(ctx); err != nil {
+		return err
 	}
-	return c.setMode(a, "")
+	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		source := c.facts(a).Source
+		if source == "" {
+			return errors.New(`its files are invalid, missing or still being written; see "holdfast status"`)
+		}
+		a.cancelStop()
+		if err := c.start(ctx, a); err != nil {
+			return err
+		}
+		a.StoppedData = nil
+		a.waived = source
+		if a.forward != nil && a.forward.change == revision.Edited {
+			drop(&a.forward)
+		}
+		return nil
+	})
+}
+
+// start ends any suspension.
+func (c *Controller) start(ctx context.Context, a *application) error {
+	if a.run == following {
+		return nil
+	}
+	if a.isPaused() {
+		if err := c.revertDrift(ctx, a); err != nil {
+			return err
+		}
+	}
+	return c.enter(a, confirming, func(r *revision.Record) {
+		r.StoppedWorkloads = nil
+		r.PausedByOwner = false
+	})
 }
 
 // StartPaused undoes the Stop of a paused application. It creates the workloads of the active revision, and applies
 // no pending change. After a crash the application is paused, but may lack workloads until it is resumed.
 func (c *Controller) StartPaused(ctx context.Context, name string) error {
-	return c.with(ctx, name, func(_ context.Context, a *application) error {
+	return c.withGoneData(ctx, name, func(_ context.Context, a *application, gone []datacheck.Gone) error {
 		a.cancelStop()
-		if err := c.setMode(a, revision.Paused); err != nil {
-			return err
-		}
-		a.activity = reviving
-		return nil
+		workloads := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool {
+			return !rollout.IsWorkload(d.Key) || slices.Contains(a.StoppedWorkloads, d.Key)
+		})
+		return c.beginRevival(a, workloads, a.StoppedWorkloads, gone)
 	})
 }
 
-// revives reports whether the activity reviving applies an object.
-func (a *application) revives(key manifest.Key) bool {
-	return rollout.IsWorkload(key) && !slices.Contains(a.StoppedWorkloads, key)
+// beginRevival starts some workloads, unless their data is gone. The application is paused, and the workloads
+// stayStopped remain stopped.
+func (c *Controller) beginRevival(a *application, workloads []manifest.Document, stayStopped []manifest.Key, gone []datacheck.Gone) error {
+	missing := slices.DeleteFunc(a.missingData(gone, c.facts(a)), func(g datacheck.Gone) bool { return !mounts(workloads, g.Data) })
+	if len(missing) > 0 {
+		message, remedy := a.describeMissing(missing)
+		return fmt.Errorf("nothing is started, because %s; start the whole application to apply its edits; %s", message, remedy)
+	}
+
+	err := c.enter(a, reviving, func(r *revision.Record) {
+		r.StoppedWorkloads = stayStopped
+		r.PausedByOwner = r.PausedByOwner || len(stayStopped) == 0
+		r.StoppedData = slices.DeleteFunc(slices.Clone(r.StoppedData), func(data poddata.Location) bool { return mounts(workloads, data) })
+	})
+	if err != nil {
+		return err
+	}
+	for _, d := range workloads {
+		a.revived = append(a.revived, d.Key)
+	}
+	return nil
 }
 
-// revive ends the activity reviving once the workloads exist, or cannot be created.
+// revive ends the state reviving once the workloads exist, or cannot be created.
 func (c *Controller) revive(ctx context.Context, a *application, snapshot snapshotFunc) error {
 	s, err := snapshot()
 	if err != nil {
 		return err
 	}
 	for _, d := range a.objects {
-		if a.revives(d.Key) {
+		if a.applies(d.Key) {
 			if err := c.unsuspendCronJob(ctx, d, s); err != nil {
 				return err
 			}
@@ -157,12 +164,13 @@ func (c *Controller) revive(ctx context.Context, a *application, snapshot snapsh
 	}
 
 	isMissing := func(d manifest.Document) bool {
-		return a.revives(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
+		return a.applies(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
 	}
 	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
 	} else {
-		a.activity = confirming
+		a.run = paused
+		a.revived = nil
 	}
 	return nil
 }

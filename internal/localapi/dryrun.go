@@ -11,19 +11,18 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// DryRunPod sends the creation of a pod through admission without storing it. The request has the
-// identity of a controller, which is named by its service account in kube-system.
-func (s *Server) DryRunPod(ctx context.Context, controller string, pod *v1.Pod) error {
+// DryRunPod sends the creation of a pod through admission without storing it, and returns the admitted pod. The
+// request has the identity of a controller, which is named by its service account in kube-system.
+func (s *Server) DryRunPod(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error) {
 	a := s.api.Load()
 	if a == nil {
-		return errors.New("the API is not serving")
+		return nil, errors.New("the API is not serving")
 	}
 	config := s.components.clientConfig(a.loopback, "holdfast", serviceaccount.MakeUsername(metav1.NamespaceSystem, controller))
 	config.WarningHandlerWithContext = rest.NoWarnings{}
 	client, err := corev1.NewForConfig(config)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = client.Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
-	return err
+	return client.Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 }

@@ -23,6 +23,10 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
 		Client:         api.admin,
 		DryRun:         s.objects.DryRun,
+		DryRunPod:      api.DryRunPod,
+		PodSecurity:    s.env.cfg.Security.PodSecurity,
+		Preemption:     s.env.preemptsPods(),
+		OneWriter:      func() bool { return s.writers.Enforces() }, // s.writers is created later
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		PortConflicts:  s.ports.Conflicts,
 		Accepts:        portcheck.Accepts,

@@ -31,8 +31,6 @@ type nodeKubelet struct {
 	*kubelet.Kubelet
 	endpoint *serving.Kubelet
 	paths    standardPaths
-
-	hasGracefulShutdown bool // whether pods are terminated when the host shuts down
 }
 
 // newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
@@ -146,7 +144,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 	if err != nil {
 		return nil, err
 	}
-	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths, hasGracefulShutdown: len(cfg.Shutdown) > 0}, nil
+	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths}, nil
 }
 
 // configureKubelet applies the node's KubeletConfiguration to cfg.

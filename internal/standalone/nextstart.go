@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -24,10 +25,11 @@ func (n *node) nextStartProblems(ctx context.Context, objects *workloads.Objects
 	problems := n.kubelet.NextStartProblems(ctx, func(handler string) error {
 		return runtimehost.CheckHandlerProgram(n.cfg.RuntimeHandlers, handler)
 	})
-	// After a graceful shutdown, controllers replace the pods, and the API may reject the replacements.
-	// Without a graceful shutdown, a reboot starts the same pods again, which need no admission.
-	if n.kubelet.hasGracefulShutdown {
-		problems = append(problems, n.replacements.Problems(ctx, objects)...)
+	// The kubelet says more plainly that a pod's service account is missing, for example.
+	for _, p := range n.replacements.Problems(ctx, objects) {
+		if !slices.ContainsFunc(problems, func(other health.Problem) bool { return other.Code == p.Code && other.Object == p.Object }) {
+			problems = append(problems, p)
+		}
 	}
 	return problems
 }

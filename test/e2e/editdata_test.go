@@ -21,7 +21,7 @@ func atOnce(docs string) string { return annotated(docs, `holdfast.dev/wait: "fa
 func (n *node) copyData(object string) {
 	n.t.Helper()
 	remedy := n.awaitProblem(health.ManifestNotApplied, object).Hint
-	match := regexp.MustCompile(`to copy the data, run "(.*)"; or`).FindStringSubmatch(remedy)
+	match := regexp.MustCompile(`to copy the data, run "(.*)"`).FindStringSubmatch(remedy)
 	if match == nil {
 		n.t.Fatalf("the remedy %q copies nothing", remedy)
 	}
@@ -71,6 +71,24 @@ func TestMoveOfADirectory(t *testing.T) {
 
 	testkit.Must(t, os.RemoveAll(first))
 	n.awaitEnd(health.DataLeftBehind, "db")
+
+	// The owner gives the data up: first with an edit, and then without one.
+	write(dir + "/fresh")
+	n.awaitState("db", "Held", "empty hostPath")
+	_, command, _ := strings.Cut(n.awaitProblem(health.ManifestNotApplied, "db").Hint, "run: ")
+	n.mustShell(command)
+	n.waitForApp("db", dir+"/fresh")
+	if p, err := n.problemOf(health.DataLeftBehind, "db"); err == nil {
+		t.Errorf("got the warning %s for data that the owner has given up", p)
+	}
+
+	n.demo("deployment/db", "write", "/data/note", "precious")
+	n.holdfast("stop", "db")
+	testkit.Must(t, os.RemoveAll(dir+"/fresh"))
+	n.holdfast("start", "db")
+	n.awaitState("db", "Held", "since the stop")
+	n.mustShell(command)
+	n.waitForApp("db")
 }
 
 // TestMoveOfAClaim moves an application to another namespace, and reverts that.
@@ -87,6 +105,12 @@ func TestMoveOfAClaim(t *testing.T) {
 
 	n.write("db.yaml", strings.ReplaceAll(original, "name: db", "name: db, namespace: home")+"---\n{apiVersion: v1, kind: Namespace, metadata: {name: home}}\n")
 	n.awaitState("db", "Held", "empty claim home/db")
+
+	// An early copy releases nothing, and the remedy replaces it.
+	_, commands, _ := strings.Cut(n.awaitProblem(health.ManifestNotApplied, "db").Hint, `"holdfast stop db", "`)
+	commands, _, _ = strings.Cut(commands, `", "holdfast start db"`)
+	n.mustShell(strings.ReplaceAll(commands, `", "`, "\n"))
+	n.awaitState("db", "Held", "cannot be a complete copy")
 	n.copyData("db")
 	n.awaitNote("home", "db")
 	n.wantOutput(n.awaitProblem(health.DataLeftBehind, "db").Message, "claim default/db at /data")

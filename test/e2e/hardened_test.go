@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const restrictedPod = `{apiVersion: v1, kind: Pod, metadata: {name: confined}, spec: {
@@ -44,6 +46,10 @@ func TestHardenedProfile(t *testing.T) {
 				t.Errorf("got %v: %s; want %s", err, out, want)
 			}
 		}
+	})
+	n.subtest("the first example", func(t *testing.T) {
+		n.write("hello.yaml", read(t, "../../examples/hello.yaml"))
+		n.eventually("it serves", w.host.serves("127.0.0.1:8000", "hello from hello-"))
 	})
 	n.subtest("kubelet settings", func(t *testing.T) {
 		if err := containsAll(n.kubectl("get", "--raw", "/api/v1/nodes/"+n.name+"/proxy/configz"), `"seccompDefault":true`, `"podPidsLimit":4096`); err != nil {
@@ -114,5 +120,67 @@ func TestHardenedProfile(t *testing.T) {
 		if after := containers(n.running("confined")) + containers(n.running("static-"+n.name)); after != before {
 			t.Errorf("containers were restarted:\n%s\nwere:\n%s", after, before)
 		}
+	})
+}
+
+// TestEditsKeepPodsThatCannotBeReplaced makes edits whose new pod could not start after the old pod has stopped.
+func TestEditsKeepPodsThatCannotBeReplaced(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	writeFile(t, dir+"/table", "")
+	n := newIsolatedHost(t).startNode(t, "restartOnChange: true")
+	db := func(name, container, data string) string {
+		return atOnce(demoWorkload("Deployment", name, "", demoImage, "serve", mountsData+", "+container, data))
+	}
+	cpu := func(amount string) string { return "resources: {limits: {cpu: " + amount + "}}" }
+	original := db("db", "", mountsClaim("db")) + claimOf("db", "4Mi")
+	n.write("db.yaml", original)
+	n.write("other.yaml", db("other", cpu("100m"), hostData(dir)))
+	before := n.waitForApp("db")
+	n.waitForApp("other")
+	wantUntouched := func() {
+		n.t.Helper()
+		if got := n.waitForApp("db"); got != before {
+			n.t.Errorf("got the containers %s, want %s", got, before)
+		}
+	}
+
+	n.subtest("it would not fit", func(*testing.T) {
+		allCPUs := n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.allocatable.cpu}")
+		n.write("db.yaml", db("db", cpu(allCPUs), mountsClaim("db"))+claimOf("db", "4Mi"))
+		n.awaitState("db", "Held", "Insufficient cpu")
+		wantUntouched()
+	})
+	n.subtest("its new claim would get no volume", func(*testing.T) {
+		more := strings.Replace(original, "volumes: [", "volumes: [{name: more, persistentVolumeClaim: {claimName: more}}, ", 1)
+		n.write("db.yaml", more+strings.Replace(claimOf("more", "4Mi"), "accessModes", "storageClassName: typo, accessModes", 1))
+		n.awaitState("db", "Held", "persistent volumes")
+		wantUntouched()
+	})
+	n.subtest("it would wait for data", func(*testing.T) {
+		n.write("db.yaml", db("db", "", hostData(dir))+claimOf("db", "4Mi"))
+		n.awaitState("db", "Held", "Deployment default/other uses hostPath "+dir)
+		wantUntouched()
+	})
+	n.subtest("it would not be admitted", func(t *testing.T) {
+		n.write("db.yaml", original)
+		n.awaitState("db", "Good", "")
+		writeFile(t, n.flags[1], read(t, n.flags[1])+"\nsecurity: {profile: hardened}")
+		n.holdfast("restart")
+		for _, name := range []string{"db", "other"} {
+			n.wantOutput(n.awaitProblem(health.WouldNotRestart, name).Message, "violates PodSecurity")
+		}
+
+		n.fails("holdfast restart db", "violates PodSecurity")
+		n.holdfast("pause", "db")
+		n.fails("holdfast restart db", "violates PodSecurity")
+		n.holdfast("resume", "db")
+		edited := db("db", "env: [{name: TITLE, value: edited}]", mountsClaim("db")) + claimOf("db", "4Mi")
+		n.write("db.yaml", edited)
+		n.awaitState("db", "Held", "violates PodSecurity")
+		wantUntouched()
+
+		n.write("db.yaml", edited+"---\n{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {pod-security.kubernetes.io/enforce: baseline}}}\n")
+		n.waitForApp("db", "edited")
 	})
 }

@@ -79,7 +79,13 @@ const postgresManifest = ownerWorkload + `        args: [-c, "max_connections=$(
             name: {{.Values.Name}}
         volumeMounts:
         - {name: data, mountPath: /var/lib/postgresql/data}
+        {{- if .Values.Uploads}}
+        - {name: uploads, mountPath: /uploads}
+        {{- end}}
       volumes:
+      {{- if .Values.Uploads}}
+      - {name: uploads, hostPath: {path: {{.Values.Uploads}}}}
+      {{- end}}
 ` + ownerData + `---
 apiVersion: v1
 kind: Secret
@@ -138,6 +144,7 @@ type appValues struct {
 	Repository, Tag  string
 	HostPath         string // replaces the claim
 	ForeignClaim     string // likewise, with the claim of another application
+	Uploads          string // a second host directory of PostgreSQL
 	ScaledDown       bool
 	Replicas         int    // 0 omits the field
 	Note             string // a variable in the pod template

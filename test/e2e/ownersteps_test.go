@@ -87,6 +87,9 @@ func ownerSteps() []ownerStep {
 		{"second-replica", (*owner).addReplicas},
 		{"stop-start", (*owner).stopAndStart},
 
+		{"move-by-copy", (*owner).moveByCopy},
+		{"move-by-rename", (*owner).moveByRename},
+
 		{"slow-download", (*owner).addLargeApplication},
 		{"rate-limit", (*owner).exceedRateLimit},
 

@@ -18,30 +18,70 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
-// copyRemedy continues a remedy with the commands that copy data to its new location. It returns "" if there are none.
-func (s *stores) copyRemedy(ctx context.Context, e Edit, from, to poddata.Location) string {
-	commands := s.copyCommands(ctx, from, to)
-	if len(commands) == 0 {
-		return ""
-	}
-	name := shellword.Quote(e.Application)
-	commands = slices.Concat([]string{"holdfast stop " + name}, commands, []string{"holdfast start " + name})
-	return `; or, to copy the data, run "` + strings.Join(commands, `", "`) + `"`
+// WithoutDataRemedy is the last alternative of a remedy: the command with which the owner gives data up.
+func WithoutDataRemedy(application string) string {
+	return "or, to start without the data, run: holdfast start " + shellword.Quote(application) + " --without-data"
 }
 
+// copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
+// unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
+func (s *stores) copyRemedy(ctx context.Context, e Edit, losses []loss, switched []move) string {
+	stop, start := "holdfast stop "+shellword.Quote(e.Application), "holdfast start "+shellword.Quote(e.Application)
+	commands, isKnown := []string{stop}, true
+	var notes string
+	for _, l := range losses {
+		if l.target() == "" || s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
+			return ""
+		}
+		if !s.inspect(ctx, l.target()).isEmpty() {
+			notes = " (that sets the files in the new volume aside; to keep them, finish your own copy between the stop and the start)"
+		}
+
+		next := s.copyCommands(ctx, l.source(), l.target())
+		isKnown = isKnown && len(next) > 0 && l.isCertain(losses)
+		commands = append(commands, filter(next, func(command string) bool { return !slices.Contains(commands, command) })...)
+	}
+
+	if !isKnown {
+		return fmt.Sprintf(`; or copy all of the data between "%s" and "%s"`, stop, start)
+	}
+	for _, m := range switched {
+		if len(m.to) != 1 || m.to[0].dataAt(m.path) == "" {
+			continue
+		}
+		if note := fmt.Sprintf(" (that does not copy %s to %s)", m.data(), m.to[0].dataAt(m.path)); !strings.Contains(notes, note) {
+			notes += note
+		}
+	}
+	return `; or, to copy the data, run "` + strings.Join(append(commands, start), `", "`) + `"` + notes
+}
+
+// isCertain reports whether the target of a loss is meant for its source. The owner copies data on the strength of
+// the remedy, so that must not guess.
+func (l loss) isCertain(all []loss) bool {
+	hasRival := slices.ContainsFunc(all, func(other loss) bool { return other.target() == l.target() && other.source() != l.source() })
+	return !l.isAmbiguous && !hasRival && !l.to.mountAt(l.path).PerPod
+}
+
+// copyCommands returns the commands that make one location an exact copy of another, or none. An earlier copy is
+// set aside, because it may have files that the program has deleted since, such as a journal that it would replay.
 func (s *stores) copyCommands(ctx context.Context, from, to poddata.Location) []string {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	oldClaim, oldPart, isFromClaim := from.Claim()
 	newClaim, newPart, isToClaim := to.Claim()
 
+	old := s.inspect(ctx, from)
+	isStale := !s.inspect(ctx, to).isEmpty() && old != emptyDir // otherwise the owner has moved the files there
+	overwritesClaim := isStale && isToClaim && (newPart == "" || !hasTarget)
+
 	var export string
-	switch old := s.inspect(ctx, from); {
+	switch {
 	case old == absent:
 		return nil
-	case hasSource && hasTarget:
-		return copyOnHost(source, target, old)
-	case hasTarget || !isToClaim:
+	case hasSource && hasTarget && !overwritesClaim:
+		return copyOnHost(source, target, old, isStale)
+	case !isToClaim, hasTarget && !overwritesClaim:
 		return nil
 	case isFromClaim && oldPart == newPart:
 		export = "holdfast volume export " + oldClaim.String()
@@ -50,19 +90,39 @@ func (s *stores) copyCommands(ctx context.Context, from, to poddata.Location) []
 	default:
 		return nil
 	}
-	return append(s.createClaim(ctx, newClaim), export+" | holdfast volume import "+newClaim.String())
+
+	command := export + " | holdfast volume import " + newClaim.String()
+	if overwritesClaim {
+		command += " --overwrite" // which moves the earlier copy to the trash
+	}
+	return append(s.createClaim(ctx, newClaim), command)
 }
 
-func copyOnHost(source, target string, old contents) []string {
+// partialSuffix names the directory for the files of an earlier copy.
+const partialSuffix = ".partial"
+
+func copyOnHost(source, target string, old contents, isStale bool) []string {
 	from, to := shellword.Quote(source), shellword.Quote(target)
-	switch inner, isInner := strings.CutPrefix(target, source+"/"); {
-	case old == nonDir:
+	if old == nonDir {
 		return []string{"mkdir -p " + shellword.Quote(path.Dir(target)), fmt.Sprintf("cp -aT %s %s", from, to)}
-	case isInner: // cp does not copy a directory into itself
-		return []string{"mkdir -p " + to, fmt.Sprintf("tar -cC %s --exclude=%s . | tar -xpC %s", from, shellword.Quote("./"+inner), to)}
-	default:
-		return []string{"mkdir -p " + to, fmt.Sprintf("cp -a %s/. %s", from, to)}
 	}
+
+	prepare := "mkdir -p " + to
+	if isStale { // the directory itself may be a mount point
+		prepare = fmt.Sprintf("mkdir -p %[1]s && find %[2]s -mindepth 1 -maxdepth 1 -not -name lost+found -exec mv --backup=numbered -t %[1]s {} +",
+			shellword.Quote(target+partialSuffix), shellword.Quote(target+"/"))
+	}
+	inner, isInner := strings.CutPrefix(target, source+"/")
+	if !isInner {
+		return []string{prepare, fmt.Sprintf("cp -a %s/. %s", from, to)}
+	}
+
+	// cp does not copy a directory into itself.
+	exclude := "--exclude=" + shellword.Quote("./"+inner)
+	if isStale {
+		exclude += " --exclude=" + shellword.Quote("./"+inner+partialSuffix)
+	}
+	return []string{prepare, fmt.Sprintf("tar -cC %s %s . | tar -xpC %s", from, exclude, to)}
 }
 
 // createClaim returns the commands that create a new claim ahead of its edit, with the fields that cannot change later.

@@ -3,13 +3,15 @@
 //	Where the same image had data at a path, an edit is held if that path would get an empty store, or if it
 //	is a declared VOLUME that would get none.
 //
-// Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule uses only what the
-// owner has declared and what the node can see: a database cannot be recognized.
+// Files that then appear in that store release the edit only once the old pod has stopped, because until then no
+// copy is complete. Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule
+// uses only what the owner has declared and what the node can see: a database cannot be recognized.
 //
 //	moves.go        which containers no longer have which data; pure
 //	stores.go       what is in a claim or a directory
-//	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent one
+//	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
+//	stopped.go      whether a stopped workload still has its data
 //
 // The package changes and stores nothing. It starts a goroutine only to read a host directory.
 package datacheck
@@ -52,6 +54,10 @@ type Edit struct {
 	Digest func(rollout.Image) string
 	// LeftBehind is what earlier edits have left behind.
 	LeftBehind []LeftBehind
+	// Awaited are the stores that were empty at an earlier check of the pending edit. Their files are a copy in progress.
+	Awaited []poddata.Location
+	// WithoutData is set if the owner accepts the losses, which then cause neither a hold nor a warning.
+	WithoutData bool
 }
 
 // Findings say what an edit does to the data of its application.
@@ -60,6 +66,8 @@ type Findings struct {
 	Problems []manifest.Problem
 	// LeftBehind is [Edit.LeftBehind] once the edit is applied.
 	LeftBehind []LeftBehind
+	// Awaited is [Edit.Awaited] for the next check.
+	Awaited []poddata.Location
 	// Vacated is set if data has been moved away from where Before mounts it, so that Before must not start either.
 	Vacated bool
 }
@@ -72,11 +80,16 @@ type loss struct {
 	isAmbiguous bool
 }
 
+func (l loss) source() poddata.Location { return l.from.dataAt(l.path) }
+
+// target is "" if the container gets no store that outlives its pod.
+func (l loss) target() poddata.Location { return l.to.dataAt(l.path) }
+
 // Check checks an edit. It finds no VOLUME in an image that has not been pulled.
 func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 	moves := movesBetween(e.lastStarted(), containersOf(e.After...))
 	if len(moves) == 0 && len(e.LeftBehind) == 0 {
-		return Findings{LeftBehind: e.removedKeys()}, nil
+		return Findings{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
 	}
 	stores, err := c.readStores(ctx, slices.Concat(e.Expected, e.After))
 	if err != nil {
@@ -87,9 +100,9 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 		return Findings{}, err
 	}
 
-	var found Findings
+	found := Findings{Awaited: e.Awaited}
 	var losses []loss
-	var left []move
+	var left, switched []move
 	for _, m := range moves {
 		if m.isVoid(stores.dirs) || !stores.isBound(m.data()) {
 			continue
@@ -103,11 +116,18 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 			continue
 		}
 
-		lost, err := stores.lossOf(ctx, e, m)
+		isLive := old != absent && snapshot.MayWrite(m.from.id.workload)
+		lost, err := stores.lossOf(ctx, e, m, isLive)
 		if err != nil {
 			return Findings{}, err
 		}
+		if len(lost) > 0 && e.WithoutData {
+			continue
+		}
 		losses = append(losses, lost...)
+		if len(lost) == 0 && old != absent {
+			switched = append(switched, m)
+		}
 		if old == absent {
 			found.Vacated = true
 		} else {
@@ -115,7 +135,12 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 		}
 	}
 
-	found.Problems = stores.describe(ctx, e, losses)
+	for _, l := range losses {
+		if l.target() != "" && !slices.Contains(found.Awaited, l.target()) {
+			found.Awaited = append(slices.Clip(found.Awaited), l.target())
+		}
+	}
+	found.Problems = stores.describe(ctx, e, losses, switched)
 	found.LeftBehind = e.leftBehind(left, stores.dirs)
 	return found, nil
 }
@@ -154,8 +179,8 @@ func (e Edit) hadData(m move, old contents, s *rollout.Snapshot) bool {
 	}
 }
 
-// lossOf returns the loss that a move causes, or none.
-func (s *stores) lossOf(ctx context.Context, e Edit, m move) ([]loss, error) {
+// lossOf returns the loss that a move causes, or none. isLive says whether the old pod may still write its data.
+func (s *stores) lossOf(ctx context.Context, e Edit, m move, isLive bool) ([]loss, error) {
 	var losses []loss
 	for _, to := range m.to {
 		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
@@ -173,7 +198,7 @@ func (s *stores) lossOf(ctx context.Context, e Edit, m move) ([]loss, error) {
 			paths = slices.Insert(paths, 0, m.path)
 		}
 		i := slices.IndexFunc(paths, func(at string) bool {
-			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(volumes, at))
+			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(volumes, at), isLive)
 		})
 		if i < 0 {
 			return nil, nil
@@ -195,7 +220,7 @@ func isScaledToZero(d manifest.Document) bool {
 }
 
 // startsWithout reports whether a possible loss is certain.
-func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared bool) bool {
+func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared, isLive bool) bool {
 	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
 	// The program certainly looks at a VOLUME, even if that is now only a part of the store.
 	isPart := isDeclared && now.Location != "" && now.Path != l.path && !now.PerPod && !old.PerPod
@@ -208,6 +233,8 @@ func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared b
 		return isDeclared && !e.Restores
 	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
 		return false
+	case isLive && s.isAwaited(e, l.target()):
+		return true
 	case e.Restores:
 		return s.inspectMount(ctx, now) == absent
 	default:
@@ -215,19 +242,25 @@ func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared b
 	}
 }
 
+// isAwaited reports whether a location is in one of [Edit.Awaited], under any name.
+func (s *stores) isAwaited(e Edit, l poddata.Location) bool {
+	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
+}
+
 // isStore reports false for no mount, and for that of a ConfigMap, a Secret and the like.
 func isStore(m poddata.Mount) bool { return m.Location != "" || m.Writable }
 
-// mayCopy reports whether an init container or a Job can read the old data and write the new store.
+// mayCopy reports whether the edit brings an init container or a Job that can read the old data and write the new store.
 func (e Edit) mayCopy(l loss) bool {
-	target := l.to.mountAt(l.path)
+	target, before := l.to.mountAt(l.path), containersOf(e.Before...)
 	return slices.ContainsFunc(containersOf(e.After...), func(c container) bool {
 		fillsTarget := func(m poddata.Mount) bool {
 			isSameVolume := c.id.workload == l.to.id.workload && m.Volume.Name == target.Volume.Name
 			isSameData := target.Location != "" && m.Location != "" && m.Location.Overlaps(target.Location)
 			return m.Writable && (m.Init || rollout.IsJob(c.id.workload)) && (isSameVolume || isSameData)
 		}
-		return c.id != l.to.id && c.mountsPartOf(l.from.dataAt(l.path)) && slices.ContainsFunc(c.mounts, fillsTarget)
+		isNew := c.id != l.to.id && !slices.ContainsFunc(before, c.hasSameTask)
+		return isNew && c.mountsPartOf(l.source()) && slices.ContainsFunc(c.mounts, fillsTarget)
 	})
 }
 
@@ -257,33 +290,30 @@ func (c *Checker) declaredVolumes(ctx context.Context, e Edit, of container) ([]
 	return paths, nil
 }
 
-// describe returns the problems of losses.
-func (s *stores) describe(ctx context.Context, e Edit, losses []loss) []manifest.Problem {
+// describe returns the problems of losses, which all have the same remedy. switched are the edit's other moves.
+func (s *stores) describe(ctx context.Context, e Edit, losses []loss, switched []move) []manifest.Problem {
+	if len(losses) == 0 {
+		return nil
+	}
+	remedy := "undo or correct the edit" + s.copyRemedy(ctx, e, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+
 	var problems []manifest.Problem
 	for _, l := range losses {
-		data, now := l.from.dataAt(l.path), l.to.mountAt(l.path)
-		effect := fmt.Sprintf("would start on the empty %s at %s", l.to.dataAt(l.path), l.path)
-		remedy := "undo or correct the edit"
+		now := l.to.mountAt(l.path)
+		effect := fmt.Sprintf("would start on the empty %s at %s", l.target(), l.path)
 		switch {
 		case !isStore(now):
 			effect = fmt.Sprintf("would have no volume at %s, which its image declares as a VOLUME", l.path)
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
-		default:
-			// The owner copies data on the strength of this remedy, so it must not guess.
-			hasRival := slices.ContainsFunc(losses, func(other loss) bool {
-				return other.to.dataAt(other.path) == l.to.dataAt(l.path) && other.from.dataAt(other.path) != data
-			})
-			if !l.isAmbiguous && !hasRival && !now.PerPod {
-				remedy += s.copyRemedy(ctx, e, data, l.to.dataAt(l.path))
-			}
+		case !s.inspect(ctx, l.target()).isEmpty():
+			effect = fmt.Sprintf("would start on %s at %s, whose files cannot be a complete copy until the old pod has stopped", l.target(), l.path)
 		}
 
-		source := fmt.Sprint("while its data is in ", data)
+		source := fmt.Sprint("while its data is in ", l.source())
 		if s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
-			source = fmt.Sprintf("and its former %s no longer exists", data)
+			source = fmt.Sprintf("and its former %s no longer exists", l.source())
 		}
-		remedy += "; or, to start without the data, " + rollout.SkipChecks
 		p := l.to.doc.Problem(manifest.ReasonNotApplied, "", fmt.Sprintf("container %s %s, %s", l.to.id.name, effect, source), remedy)
 		if !slices.Contains(problems, p) { // replicas share their other volumes
 			problems = append(problems, p)

@@ -4,11 +4,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -22,6 +25,9 @@ func TestCheck(t *testing.T) {
 	pinned := func(digest string) Edit { return Edit{Digest: func(rollout.Image) string { return digest }} }
 	withInit := func(mounts string) string {
 		return strings.Replace(app("/data=claim:new", "/old=claim:old"), "containers:", "initContainers: [{name: copy, image: sh, volumeMounts: ["+mounts+"]}], containers:", 1)
+	}
+	withChown := func(mount string) string {
+		return strings.Replace(app(mount), "containers:", "initContainers: [{name: init, image: sh, args: [chown], volumeMounts: [{name: v0, mountPath: /data}]}], containers:", 1)
 	}
 
 	runDataCases(t, map[string]dataCase{
@@ -63,6 +69,20 @@ func TestCheck(t *testing.T) {
 		"a Job copies it":             {before: onClaim, after: app("/data=claim:new") + newClaim + runs("Job copy", "sh", "/a=claim:old", "/b=claim:new"), want: "warned"},
 		"an init container copies it": {before: onClaim, after: withInit("{name: v0, mountPath: /to}, {name: v1, mountPath: /from}") + newClaim, want: "warned"},
 		"an init container cannot":    {before: onClaim, after: withInit("{name: v0, mountPath: /to}") + newClaim, want: "held"},
+
+		"an init container that was there": {
+			before: withChown("/data=claim:old"), after: withChown("/data=claim:old,subPath: typo"), want: "held: empty claim default/old/typo",
+		},
+		"the same in a new version": {
+			before: withChown("/data=claim:old"), after: strings.Replace(withChown("/data=claim:old,subPath: typo"), "image: sh", `image: "sh:2"`, 1), want: "held",
+		},
+		"the same with a new command": {
+			before: withChown("/data=claim:old"), after: strings.Replace(withChown("/data=claim:old,subPath: new"), "[chown]", "[mv]", 1), want: "warned",
+		},
+		"a Job that has run": {
+			before: onClaim + runs("Job chown", "sh", "/a=claim:old"), after: app("/data=claim:old,subPath: typo") + runs("Job chown", "sh", "/a=claim:old"), want: "held",
+		},
+		"the owner gives the data up": {before: onClaim, after: app("/data=emptyDir"), edit: Edit{WithoutData: true}, want: "applied"},
 
 		"a removed workload":           {before: onClaim + db(), after: db(), want: "warned: claim default/old"},
 		"a removed worker":             {before: onClaim + runs("worker", "app", "/data=claim:old"), after: onClaim, want: "applied"},
@@ -185,6 +205,98 @@ func TestCopyOnHost(t *testing.T) {
 				t.Errorf("after the remedy %q: got %s, want the file %s and a warning", found.Problems[0].Hint, got, tc.copied)
 			}
 		})
+	}
+}
+
+// TestMoveOfTwoVolumes copies a part of the data while the old pod runs, and then follows the remedy.
+func TestMoveOfTwoVolumes(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
+	after := runs("app", "app", "/a=host:new/a", "/b=host:b/inner")
+	deployments := n.checker.Cluster.Client.AppsV1().Deployments("default")
+	_, err := deployments.Create(t.Context(), n.applied[0].Object.(*appsv1.Deployment), metav1.CreateOptions{})
+	testkit.Must(t, err)
+
+	found := n.check(Edit{}, after)
+	if len(found.Problems) != 2 || found.Problems[0].Hint != found.Problems[1].Hint {
+		t.Fatalf("got %v, want two problems with one remedy", found.Problems)
+	}
+
+	n.shell("mkdir -p new/a b/inner; touch new/a/journal b/inner/journal")
+	found = n.check(Edit{Awaited: found.Awaited}, after)
+	if got := n.outcome(found); strings.Count(got, "cannot be a complete copy") != 2 {
+		t.Fatalf("during the copy: got %q, want both volumes held", got)
+	}
+
+	testkit.Must(t, deployments.Delete(t.Context(), "app", metav1.DeleteOptions{}))
+	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+	if got := n.outcome(n.check(Edit{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
+		t.Errorf("after the remedy: got %q, want a warning", got)
+	}
+	for _, dir := range []string{"new/a", "b/inner"} {
+		if !n.has(dir+"/table") || n.has(dir+"/journal") || !n.has(dir+".partial/journal") {
+			t.Errorf("%s: want an exact copy, and the earlier copy next to it", dir)
+		}
+	}
+}
+
+func TestRemedyCopiesAllOrNothing(t *testing.T) {
+	for name, tc := range map[string]struct{ second, prepare, want string }{
+		"a temporary volume":      {"emptyDir", "", "undo or correct the edit; or, to start without"},
+		"a typo after mv":         {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
+		"a directory per pod":     {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
+		"a store that is not new": {"host:other", "cp -a b other", "that does not copy hostPath /HOST/b to hostPath /HOST/other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
+			n.shell(tc.prepare)
+			found := n.check(Edit{}, runs("app", "app", "/a=host:new/a", "/b="+tc.second))
+			if got := strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"); !strings.Contains(got, tc.want) {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestGone(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/a=host:kept", "/b=host:moved", "/c=host:emptied", "/d=claim:deleted", "/e=host:unused", "/f=host:absent"))
+	n.shell("rm -r unused/table absent")
+	stored, err := n.checker.Stored(t.Context(), n.applied, &rollout.Snapshot{})
+	testkit.Must(t, err)
+
+	n.shell("mv moved elsewhere; rm emptied/table; rmdir unused")
+	testkit.Must(t, n.checker.Cluster.Client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "deleted", metav1.DeleteOptions{}))
+	got, err := n.checker.Gone(t.Context(), stored)
+	testkit.Must(t, err)
+	want := []Gone{
+		{Data: poddata.HostPath(n.host + "/moved")},
+		{Data: poddata.HostPath(n.host + "/emptied"), Erased: true},
+		{Data: poddata.Claim("default", "deleted"), Erased: true},
+	}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("data that is gone (-got +want):\n%s", diff)
+	}
+}
+
+func TestLeftBehindExpires(t *testing.T) {
+	const day = 24 * time.Hour
+	app := runs("app", "app")
+	for name, tc := range map[string]struct {
+		age          time.Duration
+		objects      string
+		isGood, want bool
+	}{
+		"good for an hour":   {time.Hour, app, true, false},
+		"good for a day":     {day, app, true, true},
+		"removed for a day":  {day, runs("other", "app"), true, true},
+		"failing":            {day, app, false, false},
+		"without replicas":   {day, scaled(0, app), true, false},
+		"failing for a week": {7 * day, app, false, true},
+		"a wrong clock":      {-400 * day, app, false, true},
+	} {
+		l := LeftBehind{Workload: parse(t, app)[0].Key}
+		if got := l.HasExpired(l.Since.Add(tc.age), tc.isGood, parse(t, tc.objects)); got != tc.want {
+			t.Errorf("%s: got %t, want %t", name, got, tc.want)
+		}
 	}
 }
 

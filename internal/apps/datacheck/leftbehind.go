@@ -31,6 +31,15 @@ func (l LeftBehind) String() string {
 	return fmt.Sprintf("%s no longer has %s at %s", l.Workload, what, l.Path)
 }
 
+// HasExpired reports whether the edit was evidently meant: the application is good a day later, or a week has passed.
+// objects are those of the application. A workload without replicas has yet to show that it works.
+func (l LeftBehind) HasExpired(now time.Time, isGood bool, objects []manifest.Document) bool {
+	const day, week = 24 * time.Hour, 7 * 24 * time.Hour
+	d, _ := rollout.Find(objects, l.Workload)
+	age := now.Sub(l.Since).Abs() // an entry that was made while the clock was years ahead must not last for years
+	return age >= week || (age >= day && isGood && !isScaledToZero(d))
+}
+
 // leftBehind returns [Edit.LeftBehind] after an edit whose moves leave data.
 func (e Edit) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
 	all := slices.Concat(e.LeftBehind, e.removedKeys())

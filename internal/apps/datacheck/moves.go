@@ -18,6 +18,8 @@ type container struct {
 	doc    manifest.Document
 	image  string
 	isInit bool
+	// argv is the command with its arguments.
+	argv   []string
 	mounts []poddata.Mount
 }
 
@@ -35,6 +37,7 @@ func containersOf(docs ...manifest.Document) []container {
 			for i, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 				containers = append(containers, container{
 					id: containerID{d.Key, replica, c.Name}, doc: d, image: c.Image, isInit: i < len(spec.InitContainers),
+					argv:   slices.Concat(c.Command, c.Args),
 					mounts: filter(mounts, func(m poddata.Mount) bool { return m.Container.Name == c.Name }),
 				})
 			}
@@ -74,6 +77,13 @@ func (c container) mountsPartOf(data poddata.Location) bool {
 
 func (c container) hasSameImage(other container) bool {
 	return poddata.Repository(c.image) == poddata.Repository(other.image)
+}
+
+// hasSameTask reports whether two init containers, or two versions of a Job, run the same command on the same paths.
+func (c container) hasSameTask(other container) bool {
+	hasSameRole := (c.isInit && other.isInit) || c.id == other.id
+	hasSamePaths := slices.EqualFunc(c.mounts, other.mounts, func(a, b poddata.Mount) bool { return a.Path == b.Path })
+	return hasSameRole && hasSamePaths && c.hasSameImage(other) && slices.Equal(c.argv, other.argv)
 }
 
 // renamedTo returns those among the added containers that most likely continue to run c's image.

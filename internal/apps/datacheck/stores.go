@@ -93,6 +93,15 @@ func (c *Checker) readStores(ctx context.Context, docs []manifest.Document) (*st
 	return s, nil
 }
 
+// Directories returns the directories that the claims will have once some documents are applied.
+func (c *Checker) Directories(ctx context.Context, docs []manifest.Document) (poddata.Directories, error) {
+	s, err := c.readStores(ctx, docs)
+	if err != nil {
+		return nil, err
+	}
+	return s.dirs, nil
+}
+
 // claimsIn returns copies of the claims that the documents define, also by claim templates.
 func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentVolumeClaim {
 	claims := map[types.NamespacedName]*v1.PersistentVolumeClaim{}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -56,6 +57,12 @@ type Record struct {
 	Mode State `json:"mode,omitempty"`
 	// StoppedWorkloads were stopped one by one. Mode is not empty while there are any.
 	StoppedWorkloads []manifest.Key `json:"stoppedWorkloads,omitempty"`
+	// PausedByOwner is set from "holdfast pause" until the whole application is resumed or started.
+	PausedByOwner bool `json:"pausedByOwner,omitempty"`
+	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
+	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// AwaitedStores are the empty stores for which the pending edit has been held; see [datacheck.Edit.Awaited].
+	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`
 	// Active is the applied revision. It is nil before the first.
 	Active *Revision `json:"active"`
 	// Trial is set while Phase is OnTrial or Failed. Fallback is then the last good revision, if there is one.

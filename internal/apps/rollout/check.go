@@ -25,6 +25,8 @@ type Findings struct {
 	Replaced []manifest.Key
 	// Images are the images of the workloads whose pods the edit replaces.
 	Images []Image
+	// Interrupted are the servers of which the edit stops a serving pod before a new pod is ready.
+	Interrupted []manifest.Document
 }
 
 // All returns Problems, and the problems of Immutable.
@@ -82,6 +84,12 @@ func (c *Cluster) Check(ctx context.Context, e Edit) (Findings, error) {
 		}
 	}
 
+	// The problems so far would only be repeated in other words.
+	if len(f.Problems) == 0 {
+		if err := c.checkReplacements(ctx, e, s, &f); err != nil {
+			return Findings{}, err
+		}
+	}
 	c.checkHiddenData(ctx, e, s, &f)
 	return f, nil
 }
@@ -182,7 +190,7 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 			// What running pods already lack matters only if the edit replaces them.
 		case !isDefined && e.mayProduce(n.object):
 		case !isDefined && !wasDefined:
-			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+SkipChecks)
+			f.hold(effect.doc, n.field, cause, "correct the reference, or create the object; if the edit itself creates it, "+skipChecks)
 		case !effect.foreign:
 			f.hold(effect.doc, n.field, "after the edit, "+cause, "put it back, or correct the reference")
 		case isDefined:
@@ -194,8 +202,8 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 	return nil
 }
 
-// SkipChecks is the remedy for a hold that the owner does not want.
-const SkipChecks = "add the annotation " + PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`
+// skipChecks is the remedy for a hold that the owner does not want.
+const skipChecks = "add the annotation " + PreflightAnnotation + `: "false" for this edit, and remove it afterwards, because it turns all checks off`
 
 // mayProduce reports whether the edit may create an object that it does not define. A custom resource names
 // its product, as a Certificate does its Secret, or the product is named after the resource.

@@ -6,11 +6,13 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -80,6 +82,22 @@ func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document)
 		}
 	}
 	return "", nil
+}
+
+// MayWrite reports whether a workload has a pod that has not ended, or may get one at any time.
+func (s *Snapshot) MayWrite(key manifest.Key) bool {
+	w := s.workloads[ObjectOf(key)]
+	if w == nil {
+		return false
+	}
+	if cronJob, ok := w.object.(*batchv1.CronJob); ok && !ptr.Deref(cronJob.Spec.Suspend, false) {
+		return true
+	}
+	return w.desired > 0 || slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return !hasEnded(pod) })
+}
+
+func hasEnded(pod *v1.Pod) bool {
+	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
 // SpecsOf returns the pod spec of a document, or one for each replica if the replicas have their own claims.

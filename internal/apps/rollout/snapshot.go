@@ -25,6 +25,13 @@ type Cluster struct {
 	Client kubernetes.Interface
 	// DryRun is [applier.Applier.DryRun].
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
+	// DryRunPod returns a pod as the API would admit it from a controller's service account. If it is nil, any pod is admitted.
+	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
+	// PodSecurity is the level of namespaces that have no label for it, or "". Preemption is the node's setting.
+	PodSecurity string
+	Preemption  bool
+	// OneWriter reports whether a server waits while another runs the same program on its data. It may be nil.
+	OneWriter func() bool
 	// NoLoadBalancer is set if LoadBalancers do not use the ports of the host.
 	NoLoadBalancer bool
 	// PortConflicts returns why some requests for ports of the host would not be granted now. If it is nil, all would.

@@ -67,14 +67,20 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 }
 
 func newStart(g *global) *cobra.Command {
+	var withoutData bool
 	cmd := &cobra.Command{
 		Use:   "start APP | WORKLOAD",
 		Short: "Start a stopped application or workload",
 		Long: `Creates the workloads that "holdfast stop" has removed, or the one that you name.
-It does not wait for their pods.
+It does not wait for their pods. Starting a workload does not end the pause of
+"holdfast pause".
+
+A workload does not start if its data has been moved away since the stop, and an
+edit is held if it would start a program on an empty volume. To give that data up,
+add --without-data. It applies to the present files only, and deletes nothing.
 
 To start the node, use "holdfast up".` + namesHelp,
-		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db",
+		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db\n  holdfast start cache --without-data",
 		Args:              applicationArgs(1),
 		ValidArgsFunction: g.completeWorkload,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -83,19 +89,32 @@ To start the node, use "holdfast up".` + namesHelp,
 				return err
 			}
 
+			name := target.Application.Name
+			if withoutData && !target.IsApplication() {
+				return fmt.Errorf(`--without-data applies to a whole application: run "holdfast start %s --without-data"`, name)
+			}
+
 			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to start")
-			if target.IsApplication() {
-				err = client.StartApplication(cmd.Context(), target.Application.Name)
-			} else {
-				err = client.StartWorkload(cmd.Context(), target.Application.Name, target.Object)
+			switch {
+			case withoutData:
+				err = client.StartApplicationWithoutData(cmd.Context(), name)
+			case target.IsApplication():
+				err = client.StartApplication(cmd.Context(), name)
+			default:
+				err = client.StartWorkload(cmd.Context(), name, target.Object)
 			}
 			done()
-			if err == nil {
-				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), startResult(target, rootDirFlag(cmd)))
+			if err != nil {
+				return err
 			}
-			return err
+
+			apps, _ := client.Applications(cmd.Context()) // without them, the result only omits a pause
+			isPaused := slices.ContainsFunc(apps, func(app control.Application) bool { return app.Name == name && app.State == appstatus.Paused })
+			fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), startResult(target, isPaused, rootDirFlag(cmd)))
+			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&withoutData, "without-data", false, "start, and apply the pending edit, even if a program gets an empty volume")
 	addNamespaceFlag(cmd)
 	return cmd
 }
@@ -142,14 +161,17 @@ func stopResult(t objectname.Target, rootDirFlag string) string {
 	return result
 }
 
-// startResult is stopResult for a start.
-func startResult(t objectname.Target, rootDirFlag string) string {
+// startResult is stopResult for a start. isPaused says whether the application is still paused.
+func startResult(t objectname.Target, isPaused bool, rootDirFlag string) string {
 	app := t.Application.Name
 	if t.IsApplication() {
 		return fmt.Sprintf(`%[1]s is started; "holdfast wait %[1]s%[2]s" waits for its pods.`, app, rootDirFlag)
 	}
 	if _, stopped := otherWorkloads(t); len(stopped) > 0 {
 		return fmt.Sprintf(`%s is started. %s stays paused until "holdfast start %[2]s%[3]s" also starts %[4]s.`, t.Object, app, rootDirFlag, strings.Join(stopped, ", "))
+	}
+	if isPaused {
+		return fmt.Sprintf(`%s is started. %s stays paused until "holdfast resume %[2]s%[3]s".`, t.Object, app, rootDirFlag)
 	}
 	return fmt.Sprintf(`%s is started; "holdfast wait %s%s" waits for its pods.`, t.Object, app, rootDirFlag)
 }

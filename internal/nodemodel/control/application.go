@@ -119,6 +119,7 @@ type Applications interface {
 	List(ctx context.Context) ([]Application, error)
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
+	StartWithoutData(ctx context.Context, name string) error
 	StartPaused(ctx context.Context, name string) error
 	StopWorkload(ctx context.Context, name string, workload health.Object) error
 	StartWorkload(ctx context.Context, name string, workload health.Object) error
@@ -146,6 +147,12 @@ func (c *Client) StartApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start", name)
 }
 
+// StartApplicationWithoutData is StartApplication for an application whose data is gone, or whose pending edit is held
+// because it would start without its data. It affects no later edit.
+func (c *Client) StartApplicationWithoutData(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "start-without-data", name)
+}
+
 // StartApplicationPaused is StartApplication for an application that was paused before its stop. The workloads
 // return at the applied revision, and a pending change waits until the application is resumed.
 func (c *Client) StartApplicationPaused(ctx context.Context, name string) error {
@@ -157,7 +164,8 @@ func (c *Client) StopWorkload(ctx context.Context, name string, workload health.
 	return c.changeWorkload(ctx, "stop-workload", name, workload)
 }
 
-// StartWorkload starts one workload of an application. The pause ends with the last of the stopped workloads.
+// StartWorkload starts one workload of an application. The pause ends with the last of the stopped workloads,
+// unless PauseApplication has caused it.
 func (c *Client) StartWorkload(ctx context.Context, name string, workload health.Object) error {
 	return c.changeWorkload(ctx, "start-workload", name, workload)
 }
@@ -247,6 +255,8 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 		return nil, apps.Stop(ctx, name)
 	case "start":
 		return nil, apps.Start(ctx, name)
+	case "start-without-data":
+		return nil, apps.StartWithoutData(ctx, name)
 	case "start-paused":
 		return nil, apps.StartPaused(ctx, name)
 	case "stop-workload":

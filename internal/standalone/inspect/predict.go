@@ -6,7 +6,10 @@ import (
 	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
@@ -36,7 +39,18 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		return nil, err
 	}
 	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: slog.New(slog.DiscardHandler)})
-	cluster := &rollout.Cluster{Client: client, DryRun: objects.DryRun, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
+	cluster := &rollout.Cluster{
+		Client: client,
+		DryRun: objects.DryRun,
+		DryRunPod: func(ctx context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
+			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		},
+		PodSecurity:    settings.Security.PodSecurity,
+		Preemption:     ptr.Deref(settings.Preemption, in.HasStrictDefaults()),
+		OneWriter:      func() bool { return ptr.Deref(settings.OneWriter, in.Defaults >= instance.WriterDefaults) },
+		PortConflicts:  ports.Conflicts,
+		NoLoadBalancer: !settings.Network.ServesLoadBalancers(),
+	}
 	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
 	if err != nil {
 		return nil, err

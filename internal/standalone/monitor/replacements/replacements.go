@@ -1,6 +1,6 @@
 // Package replacements checks whether the API would admit replacements of running pods. Admission
-// applies only to new pods, so a stricter policy goes unnoticed until a graceful shutdown of the host
-// makes the controllers replace their pods.
+// applies only to new pods, so a stricter policy goes unnoticed until an edit, an eviction or a
+// graceful shutdown of the host makes the controllers replace their pods.
 //
 // A check is a dry run, which stores nothing. The package starts no goroutines.
 package replacements
@@ -36,7 +36,7 @@ var controllers = map[string]string{
 }
 
 // A DryRun sends the creation of a pod through admission, as the named controller.
-type DryRun func(ctx context.Context, controller string, pod *v1.Pod) error
+type DryRun func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
 
 // A Checker remembers the results of dry runs. It is safe for concurrent use.
 type Checker struct {
@@ -86,7 +86,7 @@ func (c *Checker) Problems(ctx context.Context, objects *workloads.Objects) []he
 		}
 		r := c.results[w.Meta.UID]
 		if !time.Now().Before(r.expires) {
-			err := c.dryRun(ctx, controller, replacement(w.Template, pod))
+			_, err := c.dryRun(ctx, controller, replacement(w.Template, pod))
 			r = r.next(err)
 		}
 		results[w.Meta.UID] = r
@@ -95,7 +95,7 @@ func (c *Checker) Problems(ctx context.Context, objects *workloads.Objects) []he
 				Code:     health.WouldNotRestart,
 				Severity: health.Warning,
 				Object:   health.Pod(pod.Namespace, pod.Name),
-				Message:  "the pod runs, but the API would reject its replacement after a reboot: " + r.rejection,
+				Message:  "the pod runs, but the API would reject its replacement: " + r.rejection,
 				Hint:     "adapt the workload, or change the policy that rejects it",
 			})
 		}

@@ -36,12 +36,12 @@ func TestChecker(t *testing.T) {
 		}
 		var response error
 		var requests int
-		c := New(func(_ context.Context, controller string, pod *v1.Pod) error {
+		c := New(func(_ context.Context, controller string, pod *v1.Pod) (*v1.Pod, error) {
 			if controller != "statefulset-controller" || len(pod.Spec.Volumes) != 1 || pod.Spec.Volumes[0].Name != "data" {
 				t.Errorf("%s creates a pod with the volumes %v", controller, pod.Spec.Volumes)
 			}
 			requests++
-			return response
+			return pod, response
 		})
 		forbidden := func(why string) error { return apierrors.NewForbidden(v1.Resource("pods"), "p", errors.New(why)) }
 		outage := apierrors.NewInternalError(errors.New("failed calling webhook"))

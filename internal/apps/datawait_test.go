@@ -1,0 +1,98 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// statefulSets parses words of the form NAME=DIRECTORY[,VERSION[,SHARES]].
+func statefulSets(t *testing.T, words string) (docs []manifest.Document) {
+	t.Helper()
+	for word := range strings.FieldsSeq(words) {
+		name, rest, _ := strings.Cut(word, "=")
+		fields := strings.Split(rest+",,", ",")
+		result := apikinds.NewParser().Parse(name+".yaml", fmt.Appendf(nil, `---
+{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: %s, annotations: {holdfast.dev/shares-data: "%t"}}, spec: {selector: {matchLabels: {a: b}},
+  template: {metadata: {labels: {a: b}}, spec: {volumes: [{name: v, hostPath: {path: /srv/%s}}],
+  containers: [{name: c, image: "db:v%s", volumeMounts: [{name: v, mountPath: /data}]}]}}}}`, name, fields[2] != "", fields[0], fields[1]))
+		if len(result.Problems) > 0 {
+			t.Fatal(result.Problems)
+		}
+		docs = append(docs, result.Documents...)
+	}
+	return docs
+}
+
+func TestEditThatWouldWaitForData(t *testing.T) {
+	// The workloads of before and serving have ready pods. Those of manual too, but are in no application.
+	for name, tc := range map[string]struct {
+		before, after, serving, manual, waiting, stopped string
+		isOff, want                                      bool
+	}{
+		"a directory of its own":   {before: "a=a", after: "a=new", serving: "b=b"},
+		"another's directory":      {before: "a=a", after: "a=b", serving: "b=b", want: true},
+		"the rule is off":          {before: "a=a", after: "a=b", serving: "b=b", isOff: true},
+		"sharing is declared":      {before: "a=a", after: "a=b,,shares", serving: "b=b"},
+		"sharing is withdrawn":     {before: "a=b,1,shares", after: "a=b,2", serving: "b=b", want: true},
+		"a stopped application's":  {before: "a=a", after: "a=b", stopped: "b=b", want: true},
+		"a workload of kubectl":    {before: "a=a", after: "a=b", manual: "b=b", want: true},
+		"a sibling's":              {before: "a=a b=b", after: "a=b b=b", want: true},
+		"the sibling is removed":   {before: "a=a b=b", after: "a=b"},
+		"the siblings swap":        {before: "a=a b=b", after: "a=b b=a"},
+		"a copy waits":             {before: "a=a", after: "a=a,2", waiting: "b=a"},
+		"a copy is stopped":        {before: "a=a", after: "a=a,2", stopped: "b=a"},
+		"the edit adds a copy":     {before: "a=a", after: "a=a,2 b=a"},
+		"a copy runs nevertheless": {before: "a=a", after: "a=a,2", manual: "b=a", want: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := fake.NewClientset()
+			run := func(words string, status v1.PodStatus) {
+				for _, d := range statefulSets(t, words) {
+					set := d.Object.(*appsv1.StatefulSet)
+					set.Namespace, set.UID = d.Key.Namespace, types.UID(set.Name)
+					owner := metav1.NewControllerRef(set, d.GVK)
+					testkit.Must(t, client.Tracker().Add(set))
+					testkit.Must(t, client.Tracker().Add(&v1.Pod{
+						ObjectMeta: metav1.ObjectMeta{Namespace: set.Namespace, Name: set.Name, OwnerReferences: []metav1.OwnerReference{*owner}}, Status: status,
+					}))
+				}
+			}
+			run(tc.before+" "+tc.serving+" "+tc.manual, v1.PodStatus{Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}})
+			waiting := v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason.DataInUse, Message: "it waits"}}
+			run(tc.waiting, v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{State: waiting}}})
+
+			declared := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}}
+			for _, d := range statefulSets(t, strings.Join([]string{tc.before, tc.serving, tc.waiting, tc.stopped}, " ")) {
+				declared.Workloads[workloadKey(d.Key)] = writers.Declaration{Document: d}
+			}
+			checker := &datacheck.Checker{Cluster: &rollout.Cluster{
+				Client: client, OneWriter: func() bool { return !tc.isOff },
+				DryRun: func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
+			}}
+			edit := rollout.Edit{Before: statefulSets(t, tc.before), After: statefulSets(t, tc.after)}
+			findings, err := checkEdit(t.Context(), checker, edit, edit.After, declared)
+			testkit.Must(t, err)
+			if got := len(findings.Problems) > 0; got != tc.want {
+				t.Errorf("got the problems %v, want held: %t", findings.Problems, tc.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,215 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/api/scheduling/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	resourcehelper "k8s.io/component-helpers/resource"
+	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
+	podsecurity "k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// admit returns why the API would reject the pods of a replacement, or else sets r.pod. A dry run sees none of the
+// edit's other objects, so a rejection counts only if those cannot end it.
+func (c *Cluster) admit(ctx context.Context, e Edit, s *Snapshot, r *podReplacement) (rejection string, err error) {
+	pod, controller := newPod(r.doc)
+	e.detachAdded(pod)
+	var admitted *v1.Pod
+	var refusal error
+	if c.DryRunPod != nil {
+		if admitted, refusal = c.DryRunPod(ctx, controller, pod); ctx.Err() != nil {
+			return "", ctx.Err()
+		}
+	}
+
+	changesRules := e.changes(isAdmissionRule)
+	if admitted == nil || refusal != nil || changesRules {
+		admitted = pod
+		corev1.SetDefaults_Pod(admitted)
+	}
+	e.setPriority(admitted, r.doc)
+
+	labels, isRelabeled := e.podSecurityLabels(pod.Namespace, apierrors.IsNotFound(refusal))
+	if isRelabeled {
+		if rejection, err = c.violation(admitted, labels); rejection != "" || err != nil {
+			return rejection, err
+		}
+	}
+
+	isCertain := false
+	switch message := fmt.Sprint(refusal); {
+	case refusal == nil:
+	case strings.Contains(message, "violates PodSecurity"):
+		isCertain = !isRelabeled
+	case changesRules, e.changes(func(d manifest.Document) bool { return d.Key.Kind == "Namespace" || isCustom(d) }):
+		// Namespaces are selected by their labels, and policy engines are configured by custom resources.
+	case strings.Contains(message, "quota"):
+		if isCertain, err = c.exceedsQuota(ctx, message, admitted, r, s.replacements(e)); err != nil {
+			return "", err
+		}
+	case strings.Contains(message, "failed calling webhook"):
+		// The edit may repair the webhook, if that is one of the application's workloads.
+		isCertain = !slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return IsServer(d.Key) && !s.HasReadyPod(d.Key) })
+	case e.Opaque && (strings.Contains(message, "not found") || strings.Contains(message, "was found")):
+		// A hook may create what is missing.
+	default:
+		isCertain = apierrors.IsForbidden(refusal) || apierrors.IsInvalid(refusal) || apierrors.IsBadRequest(refusal)
+	}
+	if isCertain {
+		return strings.TrimPrefix(refusal.Error(), fmt.Sprintf("pods %q is forbidden: ", pod.Name)), nil
+	}
+	r.pod = admitted
+	return "", nil
+}
+
+// newPod returns a pod as the controller of a server would create it, and that controller's service account. The
+// pod's name is fixed, so that a rejection reads the same each time.
+func newPod(d manifest.Document) (pod *v1.Pod, controller string) {
+	const hash = "new"
+	template, _ := d.Pod()
+	pod = &v1.Pod{Spec: *SpecsOf(d)[0].DeepCopy()}
+	pod.Namespace = d.Key.Namespace
+	pod.Name = d.Key.Name + "-" + hash
+	pod.Annotations = maps.Clone(template.Annotations)
+	pod.Labels = maps.Collect(maps.All(template.Labels))
+
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: d.Key.Kind, Name: d.Key.Name, UID: hash, Controller: new(true)}
+	switch d.Key.Kind {
+	case kindDeployment:
+		controller = "replicaset-controller"
+		owner.Kind = "ReplicaSet"
+		owner.Name = pod.Name
+		pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey] = hash
+	case kindStatefulSet:
+		controller = "statefulset-controller"
+	default:
+		controller = "daemon-set-controller"
+	}
+	pod.OwnerReferences = []metav1.OwnerReference{owner}
+	return pod, controller
+}
+
+// changes reports whether the edit adds, changes or removes a document that matches.
+func (e Edit) changes(matches func(manifest.Document) bool) bool {
+	return slices.ContainsFunc(e.Removed(), matches) || slices.ContainsFunc(e.written(), func(c manifest.Edit) bool { return matches(c.New) })
+}
+
+// detachAdded removes a pod's references to objects that the edit adds. Admission would end at the first of those.
+func (e Edit) detachAdded(pod *v1.Pod) {
+	for _, d := range e.Added() {
+		switch spec := &pod.Spec; {
+		case d.Key == manifest.Key{Kind: kindServiceAccount, Namespace: pod.Namespace, Name: spec.ServiceAccountName}:
+			spec.ServiceAccountName = ""
+			spec.DeprecatedServiceAccount = ""
+		case d.Key.Kind == "PriorityClass" && d.Key.Name == spec.PriorityClassName:
+			spec.PriorityClassName = ""
+		case d.Key.Kind == "RuntimeClass" && spec.RuntimeClassName != nil && d.Key.Name == *spec.RuntimeClassName:
+			spec.RuntimeClassName = nil
+		}
+	}
+}
+
+// setPriority gives the pod of a server the priority of its class, if the application defines that.
+func (e Edit) setPriority(pod *v1.Pod, server manifest.Document) {
+	template, _ := server.Pod()
+	for _, d := range e.After {
+		if class, ok := d.Object.(*schedulingv1.PriorityClass); ok && class.Name == template.Spec.PriorityClassName {
+			pod.Spec.Priority = &class.Value
+			pod.Spec.PreemptionPolicy = class.PreemptionPolicy
+		}
+	}
+}
+
+// podSecurityLabels returns the labels of a namespace, and whether the edit creates it or changes its Pod Security level.
+func (e Edit) podSecurityLabels(namespace string, isMissing bool) (labels map[string]string, isChanged bool) {
+	key := manifest.Key{Kind: "Namespace", Name: namespace}
+	d, isDefined := Find(e.After, key)
+	if !isDefined {
+		return nil, false
+	}
+	labels = d.Meta().GetLabels()
+
+	var before map[string]string
+	if old, wasDefined := Find(e.Before, key); wasDefined {
+		before = old.Meta().GetLabels()
+	}
+	differs := func(name string) bool { return labels[name] != before[name] }
+	return labels, isMissing || differs(podsecurity.EnforceLevelLabel) || differs(podsecurity.EnforceVersionLabel)
+}
+
+// violation returns why Pod Security would reject a pod in a namespace with the given labels, or "".
+func (c *Cluster) violation(pod *v1.Pod, labels map[string]string) (string, error) {
+	if c.PodSecurity != "" && pod.Namespace == metav1.NamespaceSystem {
+		return "", nil
+	}
+	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		return "", fmt.Errorf("load the Pod Security checks: %w", err)
+	}
+
+	level := podsecurity.LevelVersion{Level: cmp.Or(podsecurity.Level(c.PodSecurity), podsecurity.LevelPrivileged), Version: podsecurity.LatestVersion()}
+	levels, _ := podsecurity.PolicyToEvaluate(labels, podsecurity.Policy{Enforce: level}) // the namespace's dry run reports invalid labels
+	result := policy.AggregateCheckResults(evaluator.EvaluatePod(levels.Enforce, &pod.ObjectMeta, &pod.Spec))
+	if result.Allowed {
+		return "", nil
+	}
+	return fmt.Sprintf("violates PodSecurity %q: %s", levels.Enforce.String(), result.ForbiddenDetail()), nil
+}
+
+var exceededQuota = regexp.MustCompile(`exceeded quota: ([^,]+),`)
+
+// exceedsQuota reports whether a quota's rejection of a pod would outlast the old pods of all replacements.
+func (c *Cluster) exceedsQuota(ctx context.Context, message string, pod *v1.Pod, r *podReplacement, all []*podReplacement) (bool, error) {
+	match := exceededQuota.FindStringSubmatch(message)
+	if match == nil {
+		return strings.Contains(message, "must specify"), nil
+	}
+	quota, err := c.Client.CoreV1().ResourceQuotas(pod.Namespace).Get(ctx, match[1], metav1.GetOptions{})
+	if err != nil {
+		return false, fmt.Errorf("read the quota %s/%s: %w", pod.Namespace, match[1], err)
+	}
+
+	for name, hard := range quota.Status.Hard {
+		used, needed := quota.Status.Used[name].DeepCopy(), quotaUsage(pod, name)
+		for _, other := range all {
+			for _, old := range other.old {
+				if old.Namespace == pod.Namespace && !hasEnded(old) {
+					used.Sub(quotaUsage(old, name))
+				}
+			}
+		}
+		for range max(r.required, 1) {
+			used.Add(needed)
+		}
+		if !needed.IsZero() && used.Cmp(hard) > 0 {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// quotaUsage returns how much a pod counts towards one limit of a quota.
+func quotaUsage(pod *v1.Pod, name v1.ResourceName) resource.Quantity {
+	if name == v1.ResourcePods || name == "count/pods" {
+		return *resource.NewQuantity(1, resource.DecimalSI)
+	}
+	if limited, isLimit := strings.CutPrefix(string(name), "limits."); isLimit {
+		return resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})[v1.ResourceName(limited)]
+	}
+	requested := strings.TrimPrefix(string(name), v1.DefaultResourceRequestsPrefix)
+	return resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})[v1.ResourceName(requested)]
+}

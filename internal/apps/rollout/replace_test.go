@@ -1,0 +1,228 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/fake"
+	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// recreated returns a Deployment with the strategy Recreate and a CPU limit, and with additional fields of its pod.
+func recreated(name, cpu, pod string) string {
+	text := strings.ReplaceAll(web("web:1", "resources: {limits: {cpu: "+cpu+"}}", pod), "web", name)
+	return strings.Replace(text, "spec: {", "spec: {strategy: {type: Recreate}, ", 1)
+}
+
+// servingNode returns a node with two CPUs, on which each server among docs has a ready pod.
+func servingNode(docs []manifest.Document) *Snapshot {
+	node := v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}, Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}}}
+	s := &Snapshot{nodes: []v1.Node{node}, workloads: map[health.Object]*workload{}}
+	for _, d := range docs {
+		if !IsServer(d.Key) {
+			continue
+		}
+		pod, _ := newPod(d)
+		corev1.SetDefaults_Pod(pod)
+		pod.UID = types.UID(d.Key.Name)
+		pod.Spec.NodeName = node.Name
+		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}
+		s.pods = append(s.pods, pod)
+		s.workloads[ObjectOf(d.Key)] = &workload{object: d.Object.(metav1.Object), desired: 1, current: []*v1.Pod{pod}}
+	}
+	return s
+}
+
+func TestCheckReplacements(t *testing.T) {
+	type docs = []string
+	db, edited := recreated("db", "500m", ""), recreated("db", "600m", "")
+	rolling := func(text string) string { return strings.Replace(text, "strategy: {type: Recreate}, ", "", 1) }
+	set := func(text string) string { return strings.Replace(rolling(text), "Deployment", "StatefulSet", 1) }
+	namespace := func(level string) string {
+		return "{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {pod-security.kubernetes.io/enforce: " + level + "}}}"
+	}
+	withClaim := func(spec string) docs {
+		return docs{recreated("db", "500m", claim), "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, " +
+			"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}, " + spec + "}}"}
+	}
+	const volume = "{apiVersion: v1, kind: PersistentVolume, metadata: {name: pv}, spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /srv}}}"
+	forbidden := func(why string) error { return apierrors.NewForbidden(v1.Resource("pods"), "db-new", errors.New(why)) }
+	insecure, overQuota := forbidden(`violates PodSecurity "restricted:latest"`), forbidden("exceeded quota: cpu, requested: …")
+	neighbor := docs{recreated("other", "1", "")}
+	reader := strings.Replace(recreated("reader", "100m", ""), "resources:", usesGreeting+", resources:", 1)
+
+	for name, tc := range map[string]struct {
+		before, after, others docs
+		refusal               error
+		restart, preemption   bool
+		prepare               func(*Snapshot)
+		want                  string
+	}{
+		"it can start":     {before: docs{db}, after: docs{edited}},
+		"Pod Security":     {before: docs{db}, after: docs{edited}, refusal: insecure, want: "db: the API would reject the new pod: violates PodSecurity"},
+		"a StatefulSet":    {before: docs{set(db)}, after: docs{set(edited)}, refusal: insecure, want: "db: reject"},
+		"a restart":        {before: docs{db}, after: docs{db}, restart: true, refusal: insecure, want: "db: reject"},
+		"a rename":         {before: docs{db}, after: docs{strings.Replace(db, "name: db", "name: sql", 1)}, refusal: insecure, want: "sql: reject"},
+		"a rolling update": {before: docs{rolling(db)}, after: docs{rolling(edited)}, refusal: insecure},
+		"no pod changes":   {before: docs{db}, after: docs{db, settings("")}, refusal: insecure},
+		"nothing serves":   {before: docs{db}, after: docs{edited}, refusal: insecure, prepare: func(s *Snapshot) { s.pods[0].Status.Conditions = nil }},
+		"another application's pod": {
+			before: docs{settings("greeting: a")}, after: docs{settings("greeting: b")}, others: docs{reader}, refusal: insecure, want: "reader: reject",
+		},
+
+		"the edit relaxes the level":  {before: docs{db}, after: docs{edited, namespace("baseline")}, refusal: insecure},
+		"the edit tightens the level": {before: docs{db}, after: docs{edited, namespace("restricted")}, want: "db: violates PodSecurity"},
+		"the edit adds its account": {
+			before: docs{db}, after: docs{recreated("db", "1", "serviceAccountName: db"), "{apiVersion: v1, kind: ServiceAccount, metadata: {name: db}}"},
+		},
+		"an account that is missing": {before: docs{db}, after: docs{recreated("db", "1", "serviceAccountName: db")}, want: "db: not found"},
+		"the edit changes the rules": {before: docs{db, "{apiVersion: v1, kind: LimitRange, metadata: {name: l}}"}, after: docs{edited}, refusal: forbidden("maximum cpu")},
+		"the old pod's quota":        {before: docs{db}, after: docs{edited}, refusal: overQuota},
+		"more than the quota":        {before: docs{db}, after: docs{recreated("db", "1500m", "")}, refusal: overQuota, want: "db: exceeded quota"},
+		"a webhook is down":          {before: docs{db}, after: docs{edited}, refusal: apierrors.NewInternalError(errors.New("failed calling webhook")), want: "db: webhook"},
+		"no response":                {before: docs{db}, after: docs{edited}, refusal: errors.New("connection refused")},
+
+		"the old pod's room":  {before: docs{db}, after: docs{recreated("db", "1", "")}, others: neighbor},
+		"too large":           {before: docs{db}, after: docs{recreated("db", "1100m", "")}, others: neighbor, want: "db: Insufficient cpu"},
+		"a sibling shrinks":   {before: docs{db, recreated("web", "1", "")}, after: docs{recreated("db", "1500m", ""), recreated("web", "500m", "")}},
+		"a sibling goes":      {before: docs{db, recreated("web", "1", "")}, after: docs{recreated("db", "2", "")}},
+		"a new sibling":       {before: docs{db}, after: docs{edited, recreated("web", "1500m", "")}, want: "db: Insufficient cpu"},
+		"a hopeless sibling":  {before: docs{db}, after: docs{edited, recreated("web", "3", "")}},
+		"an extra replica":    {before: docs{db}, after: docs{strings.Replace(recreated("db", "1500m", ""), "spec: {", "spec: {replicas: 2, ", 1)}},
+		"a device":            {before: docs{db}, after: docs{recreated("db", "1, example.com/gpu: 1", "")}},
+		"a mistyped nodeName": {before: docs{db}, after: docs{recreated("db", "1", "nodeName: typo")}, want: "db: node name"},
+		"a waiting pod takes the room": {
+			before: docs{db}, after: docs{edited}, others: docs{recreated("other", "1800m", "")}, want: "db: Insufficient cpu",
+			prepare: func(s *Snapshot) {
+				s.pods[1].Spec.NodeName = ""
+				s.pods[1].Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Message: "1 Insufficient cpu"}}
+			},
+		},
+		"preemption": {
+			before: docs{db}, others: neighbor, preemption: true,
+			after: docs{recreated("db", "2", "priorityClassName: high"), "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 9}"},
+		},
+
+		"a new claim":      {before: docs{db}, after: withClaim("")},
+		"a mistyped class": {before: docs{db}, after: withClaim("storageClassName: typo"), want: "db: persistent volumes"},
+		"a static volume":  {before: docs{db}, after: append(withClaim(`storageClassName: ""`), volume)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...), Restart: tc.restart, RestartOnChange: true}
+			s := servingNode(append(parse(t, tc.before...), e.Others...))
+			if tc.prepare != nil {
+				tc.prepare(s)
+			}
+
+			cpu := func(amount string) v1.ResourceList {
+				return v1.ResourceList{v1.ResourceLimitsCPU: resource.MustParse(amount)}
+			}
+			c := &Cluster{
+				Client: fake.NewClientset(
+					&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}}},
+					&v1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "cpu"}, Status: v1.ResourceQuotaStatus{Hard: cpu("1"), Used: cpu("500m")}},
+				),
+				DryRunPod: func(_ context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
+					if pod.Spec.ServiceAccountName != "" || pod.Spec.PriorityClassName != "" {
+						return nil, forbidden("not found")
+					}
+					pod = pod.DeepCopy()
+					corev1.SetDefaults_Pod(pod)
+					return pod, tc.refusal
+				},
+				Preemption: tc.preemption,
+			}
+			var f Findings
+			testkit.Must(t, c.checkReplacements(t.Context(), e, s, &f))
+
+			var got string
+			for _, p := range f.Problems {
+				got += fmt.Sprintf("%s: %s. ", p.Object.Name, p.Message)
+			}
+			object, cause, _ := strings.Cut(tc.want, ": ")
+			if (got == "") != (tc.want == "") || !strings.HasPrefix(got, object) || !strings.Contains(got, cause) {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestStopsFirst(t *testing.T) {
+	workload := func(kind, spec, container, pod string) string {
+		return strings.Replace(strings.Replace(web("web:1", container, pod), "Deployment", kind, 1), "spec: {", "spec: {"+spec, 1)
+	}
+	const rolling = "strategy: {type: RollingUpdate}, "
+	shared := strings.Replace(workload(kindDeployment, rolling, mount, claim), "{name: web}", `{name: web, annotations: {holdfast.dev/shares-data: "true"}}`, 1)
+	for text, want := range map[string]bool{
+		workload(kindDeployment, "", "", ""):                                                                   false,
+		workload(kindDeployment, "replicas: 4, ", "", ""):                                                      true,
+		workload(kindDeployment, "", mount, claim):                                                             true,
+		workload(kindDeployment, rolling, mount, claim):                                                        true,
+		workload(kindDeployment, "paused: true, ", mount, claim):                                               false,
+		workload(kindDeployment, "", "", "hostNetwork: true"):                                                  true,
+		workload(kindStatefulSet, "", "", ""):                                                                  true,
+		workload(kindStatefulSet, "updateStrategy: {type: OnDelete}, ", "", ""):                                false,
+		workload(kindStatefulSet, "updateStrategy: {rollingUpdate: {partition: 1}}, ", "", ""):                 false,
+		workload(kindDaemonSet, "", "", ""):                                                                    true,
+		workload(kindDaemonSet, "updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}, ", "", ""): false,
+		shared: false,
+	} {
+		d := parse(t, text)[0]
+		if got := stopsFirst(d, replicasOf(d)); got != want {
+			t.Errorf("got %t, want %t for %s", got, want, text)
+		}
+	}
+}
+
+// TestExamplesRunHardened checks the workloads of the examples against the Pod Security level of the hardened profile.
+func TestExamplesRunHardened(t *testing.T) {
+	c := &Cluster{PodSecurity: "restricted"}
+	servers := 0
+	for _, pattern := range []string{"*.yaml", "*/*.yaml"} {
+		paths, err := filepath.Glob("../../../examples/" + pattern)
+		testkit.Must(t, err)
+		byDir := map[string][]manifest.Document{}
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			testkit.Must(t, err)
+			byDir[filepath.Dir(path)] = append(byDir[filepath.Dir(path)], apikinds.NewParser().Parse(path, text).Documents...)
+		}
+
+		for _, docs := range byDir {
+			for _, d := range docs {
+				if !IsServer(d.Key) {
+					continue
+				}
+				servers++
+				// Only the example with a bind mount needs its namespace's label.
+				var labels map[string]string
+				if d.Key.Namespace == "shop" {
+					labels, _ = Edit{After: docs}.podSecurityLabels(d.Key.Namespace, true)
+				}
+				pod, _ := newPod(d)
+				if violation, err := c.violation(pod, labels); violation != "" || err != nil {
+					t.Errorf("%s: %s: got %q, %v", d.File, d.Key, violation, err)
+				}
+			}
+		}
+	}
+	if servers == 0 {
+		t.Error("found no example")
+	}
+}

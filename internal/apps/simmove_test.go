@@ -1,0 +1,208 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// A stateful application has two more volumes, which the owner moves from disk to disk together. They are real
+// directories, and the printed remedies run in a real shell.
+
+func movedVolumes() []string { return []string{"rows", "uploads"} }
+
+func (a *simApp) diskDir(disk int, volume string) string {
+	return a.dir(filepath.Join("disks", fmt.Sprint(disk), volume))
+}
+
+// resetDisks leaves only the first disk. All histories use the same paths, so that they share their parsed documents.
+func (a *simApp) resetDisks() {
+	testkit.Must(a.w.t, os.RemoveAll(a.dir("disks")))
+	for _, volume := range movedVolumes() {
+		testkit.WriteFile(a.w.t, a.diskDir(0, volume)+"/table", "")
+	}
+}
+
+func movedDirsOf(spec *v1.PodSpec) (dirs []string) {
+	for _, v := range spec.Volumes {
+		if slices.Contains(movedVolumes(), v.Name) {
+			dirs = append(dirs, v.HostPath.Path)
+		}
+	}
+	return dirs
+}
+
+// write stores a record in both volumes of the pod that serves, if there is one.
+func (a *simApp) write() {
+	if p := a.serving(); p != nil {
+		name := fmt.Sprint("record-", len(a.acknowledged))
+		for _, dir := range movedDirsOf(&p.Spec) {
+			testkit.WriteFile(a.w.t, filepath.Join(dir, name), "")
+		}
+		a.acknowledged = append(a.acknowledged, name)
+	}
+}
+
+// checkHasRecords checks a pod that starts.
+func (a *simApp) checkHasRecords(p *simPod) {
+	for _, dir := range movedDirsOf(&p.Spec) {
+		for _, name := range append([]string{"table"}, a.acknowledged...) {
+			_, err := os.Stat(filepath.Join(dir, name))
+			a.require(err == nil, "no pod starts on data that has been moved away, or on an incomplete copy")
+		}
+	}
+}
+
+// insist repeats a command that the death of the agent has interrupted.
+func (a *simApp) insist(command string) {
+	if !a.run(command) {
+		a.w.pass(tick)
+		a.require(a.run(command), "a command succeeds at its second attempt")
+	}
+}
+
+// move moves both volumes in one of two ways, if the application is at rest.
+func (a *simApp) move(how func(a *simApp, disk int)) {
+	if !a.stateful || !a.settles() {
+		return
+	}
+	a.disks++
+	a.write()
+	how(a, a.disks)
+
+	hasMoved := func() bool {
+		p := a.serving()
+		return a.state() == revision.Good && p != nil && movedDirsOf(&p.Spec)[0] == a.diskDir(a.disks, movedVolumes()[0])
+	}
+	a.require(a.w.await(3*time.Minute, hasMoved), "one stop and one start complete a move")
+	a.previousFiles = a.files
+	a.acknowledged = nil // a rollback may return to the older disk
+}
+
+// copyAsPrinted edits the files first, and follows the remedy.
+func (a *simApp) copyAsPrinted(disk int) {
+	w := a.w
+	hasTypo := w.chance(3)
+	a.edit(func(f *files) {
+		f.disk = disk
+		if hasTypo {
+			f.tagSuffix = "-typo"
+		}
+	})
+	w.pass(15 * time.Second)
+
+	// The owner begins to copy while the application runs.
+	for _, volume := range movedVolumes()[:w.rand.IntN(3)] {
+		testkit.WriteFile(w.t, a.diskDir(disk, volume)+"/table", "")
+	}
+	oneOf(w, func() {}, w.restartAgent, w.reboot, func() { a.pods = nil })()
+	w.pass(30 * time.Second)
+	a.write()
+
+	a.followCopyRemedy()
+	if hasTypo {
+		// The old revision serves again, so the copy becomes outdated.
+		w.pass(30 * time.Second)
+		a.require(a.serving() != nil, "a held edit leaves the old revision on its data")
+		a.write()
+		a.edit(func(f *files) { f.tagSuffix = "" })
+		w.pass(30 * time.Second)
+		a.followCopyRemedy()
+	}
+}
+
+var copyPattern = regexp.MustCompile(`to copy the data, run "(.*)"`)
+
+func (a *simApp) followCopyRemedy() {
+	var commands []string
+	a.w.await(time.Minute, func() bool {
+		for _, p := range a.w.agent.held {
+			if match := copyPattern.FindStringSubmatch(p.Hint); match != nil && p.Object.Name == a.name {
+				commands = strings.Split(match[1], `", "`)
+			}
+		}
+		return commands != nil
+	})
+	a.require(commands != nil, "a move is held while the old pod runs")
+
+	for _, command := range commands {
+		a.logf("$ %s", command)
+		if words := strings.Fields(command); words[0] == "holdfast" {
+			a.insist(words[1])
+		} else {
+			a.require(exec.CommandContext(a.w.t.Context(), "sh", "-c", command).Run() == nil, "the commands of a remedy succeed")
+		}
+	}
+}
+
+// renameWhileStopped moves the directories first, and starts the application before its files are right.
+func (a *simApp) renameWhileStopped(disk int) {
+	w := a.w
+	a.insist(oneOf(w, "stop", "stop main"))
+	testkit.Must(w.t, os.Rename(a.diskDir(a.files.disk, ""), a.diskDir(disk, "")))
+
+	oneOf(w,
+		func() {},
+		func() { a.invalid = true; a.edit(func(f *files) { f.disk = disk }) },
+		func() { a.edit(func(f *files) { f.disk = -disk }) },
+		func() { a.edit(func(f *files) { f.disk = disk; f.tagSuffix = "-typo" }) },
+	)()
+	a.run(oneOf(w, "start", "start main"))
+	oneOf(w, func() {}, w.restartAgent)()
+	w.pass(30 * time.Second)
+	a.require(len(a.pods) == 0, "the old revision does not start without its data")
+	a.require(a.record.Mode != "" || a.state() == revision.Held, "an application that awaits its data is held")
+
+	a.invalid = false
+	a.edit(func(f *files) { f.disk = disk; f.tagSuffix = "" })
+	if a.record.Mode != "" {
+		a.insist("start")
+	}
+}
+
+// workloadCommand returns the method for "stop" or "start" of the main Deployment or the worker.
+func (a *simApp) workloadCommand(command string) func(*Controller, context.Context, string) error {
+	verb, role, _ := strings.Cut(command, " ")
+	workload := health.Object{Kind: "Deployment", Namespace: "default", Name: a.name}
+	if role == "worker" {
+		workload.Name += workerSuffix
+	}
+	return func(c *Controller, ctx context.Context, name string) error {
+		if verb == "stop" {
+			return c.StopWorkload(ctx, name, workload)
+		}
+		return c.StartWorkload(ctx, name, workload)
+	}
+}
+
+// cycleWorkload stops one workload and starts it again. The other workload and the owner's pause are unaffected.
+func (a *simApp) cycleWorkload() {
+	if a.w.chance(2) {
+		a.run("pause")
+	}
+	role := oneOf(a.w, "main", "worker")
+	exists := func() bool { return (role == "main" && a.deployment != nil) || (role == "worker" && a.worker != nil) }
+	if !a.run("stop " + role) {
+		return
+	}
+	a.w.pass(3 * tick)
+	a.require(!exists(), "a stopped workload is not created again")
+
+	agent := a.w.agent
+	if a.run("start "+role) && a.record.Mode != "" {
+		a.w.pass(3 * tick)
+		a.require(exists() || a.w.agent != agent, "a workload starts during a pause")
+	}
+}

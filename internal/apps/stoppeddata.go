@@ -1,0 +1,145 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+)
+
+// Owners move data while its application is stopped. A stop therefore records where the workloads had data, in
+// [revision.Record.StoppedData], and no workload starts while it would mount such a location without the data.
+// That does not depend on the files, which may be invalid or not edited yet.
+
+// searchInterval is how often the node looks for the data that an application awaits.
+const searchInterval = 5 * time.Second
+
+// A dataSearch looks for the data of a stopped application in the background, because a mount may be dead.
+type dataSearch struct {
+	// gone is the last result, if hasResult is set.
+	gone      []datacheck.Gone
+	hasResult bool
+	// running is nil between attempts. It is closed without a value if the attempt fails.
+	running chan []datacheck.Gone
+	retryAt time.Time
+}
+
+// searchStoppedData collects the result of the search, and repeats the search when that is due.
+func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
+	s := &a.search
+	select {
+	case gone, ok := <-s.running:
+		if ok {
+			s.gone = gone
+			s.hasResult = true
+		}
+		s.running = nil
+		s.retryAt = time.Now().Add(searchInterval)
+	default:
+	}
+
+	if len(a.StoppedData) == 0 || s.running != nil {
+		return
+	}
+	if time.Now().Before(s.retryAt) {
+		c.wakeAt(s.retryAt)
+		return
+	}
+
+	result := make(chan []datacheck.Gone, 1) // buffered, because an abandoned attempt has no receiver
+	s.running = result
+	name, data := a.name, a.StoppedData
+	c.running.Go(func() {
+		defer c.wake.Notify()
+		defer close(result)
+		if gone, err := c.data.Gone(ctx, data); err == nil {
+			result <- gone
+		} else if ctx.Err() == nil {
+			c.cfg.Log.Warn("cannot check the data of a stopped application", "name", name, "err", err)
+		}
+	})
+}
+
+// withGoneData is [Controller.with] for a command that needs to know which data is gone.
+func (c *Controller) withGoneData(ctx context.Context, name string, f func(context.Context, *application, []datacheck.Gone) error) error {
+	var data []poddata.Location
+	err := c.with(ctx, name, func(_ context.Context, a *application) error {
+		data = a.StoppedData
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	gone, err := c.data.Gone(ctx, data)
+	if err != nil {
+		return fmt.Errorf("check the data of application %s: %w", name, err)
+	}
+	return c.with(ctx, name, func(ctx context.Context, a *application) error { return f(ctx, a, gone) })
+}
+
+// missingData returns the data without which the active revision must not start. To erase data is how owners start
+// over, so that counts as a move only while the files have a change that is not applied.
+func (a *application) missingData(gone []datacheck.Gone, f revision.Facts) []datacheck.Gone {
+	f.Requested = revision.NoChange
+	isEdited := f.Source == "" || a.Change(f) == revision.Edited
+	return slices.DeleteFunc(slices.Clone(gone), func(g datacheck.Gone) bool {
+		return !slices.Contains(a.StoppedData, g.Data) || (g.Erased && !isEdited)
+	})
+}
+
+// keepStoppedData forgets the data that the objects of a new active revision do not use.
+func (a *application) keepStoppedData(objects []manifest.Document) {
+	a.StoppedData = slices.DeleteFunc(slices.Clone(a.StoppedData), func(data poddata.Location) bool { return !mounts(objects, data) })
+}
+
+func mounts(objects []manifest.Document, data poddata.Location) bool {
+	return slices.ContainsFunc(rollout.MountsOf(objects...), func(m poddata.Mount) bool { return m.Location == data })
+}
+
+// describeMissing returns the message and the remedy for data that is gone.
+func (a *application) describeMissing(missing []datacheck.Gone) (message, remedy string) {
+	var facts []string
+	for _, g := range missing {
+		facts = append(facts, g.String())
+	}
+	return "since the stop, " + strings.Join(facts, ", and "),
+		"correct the files so that they name the data's new location, or move the data back; " + datacheck.WithoutDataRemedy(a.name)
+}
+
+// missingDataProblems returns why an application does not start, or none.
+func (a *application) missingDataProblems() []manifest.Problem {
+	if a.run != awaitingData || len(a.missing) == 0 {
+		return nil
+	}
+	var user manifest.Key
+	if i := slices.IndexFunc(a.objects, func(d manifest.Document) bool { return mounts([]manifest.Document{d}, a.missing[0].Data) }); i >= 0 {
+		user = a.objects[i].Key
+	}
+	message, remedy := a.describeMissing(a.missing)
+	hint := fmt.Sprintf("application %s is not started; %s", shellword.Quote(a.name), remedy)
+	return []manifest.Problem{a.placeOf(rollout.ObjectOf(user)).Problem(manifest.ReasonNotApplied, "", message, hint)}
+}
+
+// describeStart corrects the view of an application that waits for its data, unless a change is what it waits for.
+func (a *application) describeStart(view *control.Application) {
+	if view.State == string(revision.Held) || view.State == string(revision.Checking) {
+		return
+	}
+	if problems := a.missingDataProblems(); len(problems) > 0 {
+		view.State = string(revision.Held)
+		view.Message = problems[0].Summary()
+		view.Pending = false
+	} else if a.run == confirming && len(a.StoppedData) > 0 {
+		view.Pending = true
+	}
+}
