@@ -102,11 +102,18 @@ func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 		if rec.Phase == lifecycle.PhaseUsed && rec.Retain {
 			return rec
 		}
-		if slices.Index(order, rec.Phase) > slices.Index(order, worst.Phase) {
+		if slices.Index(order, rec.Phase) > slices.Index(order, worst.Phase) || wasCleanLater(rec, worst) {
 			worst = rec
 		}
 	}
 	return worst
+}
+
+// wasCleanLater reports whether both records are clean, and rec has the later write counter. A disk with
+// several PVs is wiped once for each. To the earlier record, the later wipe would look like another user's write.
+func wasCleanLater(rec, other lifecycle.Record) bool {
+	areClean := rec.Phase == lifecycle.PhaseClean && other.Phase == lifecycle.PhaseClean
+	return areClean && rec.Writes.Epoch == other.Writes.Epoch && rec.Writes.Sectors > other.Writes.Sectors
 }
 
 // factsWithPV completes f, which has the path, the class and the entry, for a volume with the given PV.
