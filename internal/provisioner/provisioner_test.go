@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// What a provisioner does is tested in test/integration/provisioner, on real parts.
+// What a provisioner does is tested in package reconciler, and with a control plane in test/integration/provisioner.
 func TestNoGoroutineOutlivesRun(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	p, err := New(Config{

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -94,5 +95,38 @@ func TestDroppedSuccessDoesNotCount(t *testing.T) {
 		wantStarted(t, started())
 		table.Ensure(task("a"))
 		wantStarted(t, started(), "a")
+	})
+}
+
+// Another process may have written to the wiped part since the failure.
+func TestRetryStartsFromTheBeginning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		checkpoint := cleaner.Checkpoint{Plan: "zero", Offset: 1 << 20}
+		resumed := make(chan cleaner.Checkpoint, 1)
+		table := NewTable(TableConfig{
+			Limit: func() int { return 1 }, Changed: func(string) {},
+			Clean: func(_ context.Context, task lifecycle.Task, progress Progress) lifecycle.Cleaning {
+				resumed <- task.Record.Checkpoint
+				progress("zeroing", nil)
+				progress("", &checkpoint)
+				time.Sleep(time.Minute)
+				return lifecycle.Cleaning{Err: errors.New("the device is in use")}
+			},
+		})
+		testkit.Run(t, table.Run)
+		a := task("a")
+		a.Record.Checkpoint = checkpoint
+
+		for _, want := range []cleaner.Checkpoint{checkpoint, {}} {
+			table.Ensure(a)
+			if got := <-resumed; got != want {
+				t.Errorf("the attempt resumes at %+v, want %+v", got, want)
+			}
+			synctest.Wait()
+			if got := table.Ensure(a); got.Progress != "zeroing" || got.Checkpoint == nil {
+				t.Errorf("during the attempt: got %+v, want its progress and its checkpoint", got)
+			}
+			time.Sleep(time.Hour)
+		}
 	})
 }

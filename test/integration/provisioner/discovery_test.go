@@ -259,34 +259,6 @@ func testCreateFails(t *testing.T, c *Cluster) {
 	n.awaitMetric("local_volume_provisioner_apiserver_requests_failed_total{method=\"create\"} 3\n")
 }
 
-func testForeignData(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	disktest.Mkfs(t, "ext4", n.addDevice("formatted").Path)
-	writeSecret(t, n.Path("formatted"))
-	mounted := n.addDevice("mounted")
-	disktest.Mkfs(t, "ext4", mounted.Path)
-	disktest.Mount(t, mounted.Path, t.TempDir(), "ext4")
-	disktest.Tmpfs(t, n.Path("files"))
-	writeSecret(t, n.Path("files"))
-	n.Start()
-	n.awaitRefusal("formatted", lifecycle.StateHeld, "ext4")
-	n.awaitRefusal("files", lifecycle.StateHeld, "not empty")
-
-	n.SetClass("dirtyVolumePolicy: Offer")
-	n.AwaitOffer("files")
-	n.awaitRefusal("formatted", lifecycle.StateHeld, "allowedSignatures")
-
-	n.SetClass("dirtyVolumePolicy: Wipe", "allowedSignatures: [ext4]", "blockCleaner: {method: mkfs, fsType: ext4}")
-	awaitWiped(t, n, "formatted")
-	n.awaitRefusal("mounted", lifecycle.StateInUse, "")
-	for _, entry := range []string{"mounted", "files", "absent"} {
-		if n.Wipe(t.Context(), n.HostPath(entry)) == nil {
-			t.Errorf("a wipe of %q was accepted", entry)
-		}
-	}
-	wantSecret(t, n.Path("files"), true)
-}
-
 func testCapacity(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	awaitSize := func(entry, want string) {

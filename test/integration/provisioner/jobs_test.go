@@ -116,26 +116,3 @@ func succeed(t *testing.T, n *Node, job *batchv1.Job) {
 		return len(list.Items) > 0
 	})
 }
-
-func testIdleJob(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	n.Config.JobImage = "holdfast.local/cleaner"
-	n.Set("useJobForCleaning", "true")
-	n.SetClass("blockCleanerCommand: [/bin/true]")
-	device := n.addDevice("a")
-	n.Start()
-	pv := n.Bind("a")
-	disktest.Mkfs(t, "ext4", device.Path)
-	n.Release(pv)
-	var job *batchv1.Job
-	n.Await("there is a Job", func() bool {
-		var err error
-		job, err = c.Client.BatchV1().Jobs("default").Get(t.Context(), "cleanup-"+pv.Name, metav1.GetOptions{})
-		return err == nil
-	})
-	n.Stop()
-	succeed(t, n, job)
-	n.Start()
-	n.AwaitEvent(pv.Name, "VolumeFailedDelete", "untouched")
-	n.wantSame("a", pv)
-}

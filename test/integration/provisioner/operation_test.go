@@ -54,28 +54,6 @@ func testAdoption(t *testing.T, c *Cluster) {
 	n.awaitLabels("bound")
 }
 
-func testAdoptedTwins(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	device := disktest.Loop(t, deviceSize)
-	for _, entry := range []string{"a", "b", "c"} {
-		n.Link(device.Path, entry)
-		n.upstreamPV(entry, "16Mi")
-	}
-	released, bound, free := use(t, n, "a"), use(t, n, "b"), n.AwaitOffer("c")
-	n.Release(released)
-	n.Start()
-	n.AwaitGone(free)
-	n.AwaitState("a", lifecycle.StateFailed, bound.Name)
-	wantSecret(t, device.Path, true)
-
-	n.Release(bound)
-	n.Await("the disk has one PV", func() bool {
-		pvs := n.PVs()
-		return len(pvs) == 1 && pvs[0].Status.Phase == v1.VolumeAvailable
-	})
-	wantSecret(t, device.Path, false)
-}
-
 func testNewNode(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	replaceNode := func(name string) {

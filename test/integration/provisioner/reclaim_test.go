@@ -5,7 +5,6 @@ package provisionertest
 import (
 	"encoding/json"
 	"net/http"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -70,91 +69,6 @@ func testNoDiscard(t *testing.T, c *Cluster) {
 	n.Release(pv)
 	n.AwaitOffer("a", pv)
 	wantSecret(t, n.Path("a"), true)
-}
-
-func testRetain(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	n.SetClass("dirtyVolumePolicy: Wipe")
-	n.addDevice("device")
-	disktest.Tmpfs(t, n.Path("mount"))
-	n.Start()
-	for _, entry := range []string{"device", "mount"} {
-		pv := use(t, n, entry)
-		n.Patch(pv, retain)
-		n.Release(pv)
-		n.AwaitState(entry, lifecycle.StateReleased, "retained")
-		if n.Wipe(t.Context(), n.HostPath(entry)) == nil {
-			t.Error("the wipe of a retained PV was accepted")
-		}
-		n.Delete(pv)
-		n.awaitRefusal(entry, lifecycle.StateHeld, "retained")
-		wantSecret(t, n.Path(entry), true)
-	}
-	testkit.Must(t, os.Remove(secretFile(n.Path("mount"))))
-	n.AwaitOffer("mount")
-	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("device")))
-	awaitWiped(t, n, "device")
-}
-
-func testWrongDisk(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	disk, other := disktest.Loop(t, deviceSize), disktest.Loop(t, deviceSize)
-	disktest.Mkfs(t, "ext4", disk.Path)
-	disktest.Mount(t, disk.Path, n.Path("mount"), "ext4")
-	device := n.addDevice("device")
-	n.Start()
-	mountPV, devicePV := use(t, n, "mount"), use(t, n, "device")
-
-	disktest.Unmount(t, n.Path("mount"))
-	n.Link(other.Path, "device")
-	writeSecret(t, n.Path("mount"))
-	writeSecret(t, other.Path)
-	n.Stop()
-	n.Release(mountPV)
-	n.Release(devicePV)
-	n.Start()
-	n.AwaitState("mount", lifecycle.StateVanished, "")
-	n.AwaitState("device", lifecycle.StateFailed, "put the volume back")
-	n.AwaitEvent(devicePV.Name, "VolumeReplaced", "")
-	if n.Wipe(t.Context(), n.HostPath("device")) == nil {
-		t.Error("the wipe of another disk was accepted")
-	}
-	wantSecret(t, n.Path("mount"), true)
-	n.wantSame("mount", mountPV)
-
-	disktest.Mount(t, disk.Path, n.Path("mount"), "ext4")
-	awaitWiped(t, n, "mount", mountPV)
-
-	// The wipe remains due after the PV is deleted and the disk is renamed.
-	testkit.Must(t, os.Remove(n.Path("device")))
-	n.Delete(devicePV)
-	n.Link(device.Path, "renamed")
-	awaitWiped(t, n, "renamed")
-	wantSecret(t, other.Path, true)
-}
-
-func testSwappedLinks(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	own, spare := n.addDevice("bound"), n.addDevice("spare")
-	n.Start()
-	bound, free := use(t, n, "bound"), n.AwaitOffer("spare")
-	restartWith := func(atBound, atSpare *disktest.Device) {
-		n.Stop()
-		n.Link(atBound.Path, "bound")
-		n.Link(atSpare.Path, "spare")
-		n.Start()
-	}
-	restartWith(spare, own)
-	writeSecret(t, n.Path("bound"))
-	n.AwaitGone(free)
-	n.AwaitState("bound", lifecycle.StateFailed, "put the volume back")
-	n.awaitRefusal("spare", lifecycle.StateInUse, bound.Name)
-
-	restartWith(own, spare)
-	n.awaitRefusal("spare", lifecycle.StateHeld, "a claim's data")
-	testkit.Must(t, n.Wipe(t.Context(), n.HostPath("spare")))
-	awaitWiped(t, n, "spare")
-	wantSecret(t, own.Path, true)
 }
 
 func testFailingCleaner(t *testing.T, c *Cluster) {
@@ -268,17 +182,6 @@ func patchBefore(t *testing.T, n *Node, method, patch string) {
 	}
 }
 
-func testLastMoment(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	disktest.Tmpfs(t, n.Path("a"))
-	n.upstreamPV("a", "64Mi")
-	n.Release(use(t, n, "a"))
-	patchBefore(t, n, http.MethodGet, retain)
-	n.Start()
-	n.AwaitState("a", lifecycle.StateFailed, "has changed since it was released")
-	wantSecret(t, n.Path("a"), true)
-}
-
 func testPreconditions(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	pv := n.upstreamPV("a", "64Mi") // of a disk that is not there
@@ -357,40 +260,4 @@ func testAvailableDuringWipe(t *testing.T, c *Cluster) {
 	n.awaitRefusal("a", lifecycle.StateCleaning, "")
 	g.open()
 	awaitWiped(t, n, "a", pv)
-}
-
-// useByHand binds and deletes a claim through a manually created PV, and expects the data to be
-// retained.
-func useByHand(t *testing.T, n *Node, entry string) {
-	t.Helper()
-	n.upstreamPV(entry, "1Mi", func(pv *v1.PersistentVolume) {
-		pv.Annotations, pv.Spec.PersistentVolumeReclaimPolicy = nil, v1.PersistentVolumeReclaimRetain
-	})
-	pv := use(t, n, entry)
-	n.Start()
-	n.AwaitState(entry, lifecycle.StateInUse, pv.Name)
-	n.Release(pv)
-	n.Delete(pv)
-	n.awaitRefusal(entry, lifecycle.StateHeld, "retained")
-	wantSecret(t, n.Path(entry), true)
-}
-
-func testClaimedByHand(t *testing.T, c *Cluster) {
-	for _, policy := range []string{"Hold", "Wipe"} { // which would offer, or wipe, a device that looks blank
-		n := c.NewNode(t)
-		n.SetClass("dirtyVolumePolicy: " + policy)
-		n.addDevice("a")
-		useByHand(t, n, "a")
-		testkit.Must(t, n.Wipe(t.Context(), n.HostPath("a")))
-		awaitWiped(t, n, "a")
-	}
-}
-
-func testRescuedByHand(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	g, pv := startWipe(t, n)
-	n.Stop()
-	n.Delete(pv)
-	useByHand(t, n, "a")
-	g.awaitRuns(1)
 }

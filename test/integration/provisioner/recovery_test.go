@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -17,10 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -29,15 +26,12 @@ import (
 
 func TestRecovery(t *testing.T) {
 	runAll(t, startAsRoot(t), map[string]func(*testing.T, *Cluster){
-		"released, and replaced by empty disks": testReplacedWhenReleased,
-		"bound, and replaced by an empty disk":  testReplacedWhenBound,
-		"a stall":                               testStall,
-		"a hung state directory":                testHungStateDir,
-		"an entry is removed":                   testEntryRemoved,
-		"check and status of adopted volumes":   testCheck,
-		"records of the first release":          testFirstReleaseRecords,
-		"an export is applied":                  testExportApplied,
-		"an older version of the PV returns":    testOlderPV,
+		"bound, and replaced by an empty disk": testReplacedWhenBound,
+		"a stall":                              testStall,
+		"a hung state directory":               testHungStateDir,
+		"an entry is removed":                  testEntryRemoved,
+		"check and status of adopted volumes":  testCheck,
+		"an export is applied":                 testExportApplied,
 	})
 }
 
@@ -45,42 +39,6 @@ func (n *Node) mountNewDisk(entry string) {
 	d := disktest.Loop(n.t, deviceSize)
 	disktest.Mkfs(n.t, "ext4", d.Path)
 	disktest.Mount(n.t, d.Path, n.Path(entry), "ext4")
-}
-
-func testReplacedWhenReleased(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	original := n.addDevice("device")
-	n.addDevice("not-blank")
-	n.mountNewDisk("mount")
-	n.Start()
-	pvs := map[string]*v1.PersistentVolume{}
-	for _, entry := range []string{"device", "not-blank", "mount"} {
-		pvs[entry] = use(t, n, entry)
-		n.AwaitState(entry, lifecycle.StateBound, "")
-	}
-	n.Stop()
-	n.addDevice("device")
-	writeSecret(t, n.addDevice("not-blank").Path)
-	disktest.Unmount(t, n.Path("mount"))
-	n.mountNewDisk("mount")
-	testkit.Must(t, os.Chown(n.Path("mount"), 1000, 1000))
-	n.Start()
-	for entry, pv := range pvs {
-		n.AwaitState(entry, lifecycle.StateFailed, "put the volume back")
-		n.Release(pv)
-	}
-	awaitWiped(t, n, "device", pvs["device"])
-	awaitWiped(t, n, "mount", pvs["mount"])
-	n.AwaitState("not-blank", lifecycle.StateFailed, "not blank")
-	n.wantSame("not-blank", pvs["not-blank"])
-	wantSecret(t, n.Path("not-blank"), true)
-	if info, err := os.Stat(n.Path("mount")); err != nil || info.Sys().(*syscall.Stat_t).Uid != 1000 {
-		t.Errorf("the owner of the new filesystem was reset (%v)", err)
-	}
-
-	t.Log("the original is still wiped if it returns")
-	n.Link(original.Path, "returned")
-	awaitWiped(t, n, "returned")
 }
 
 func testReplacedWhenBound(t *testing.T, c *Cluster) {
@@ -253,56 +211,4 @@ func testCheck(t *testing.T, c *Cluster) {
 	}) {
 		t.Errorf("the missing directory is not in %+v", n.Entries())
 	}
-}
-
-// testFirstReleaseRecords starts from records that have only the fields of the first release.
-func testFirstReleaseRecords(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	testkit.Must(t, os.Mkdir(n.Path(".holdfast"), 0o700))
-	const proof = `,"proof":{"method":"discard","verified":"every byte read back as zero","started":"2026-01-02T03:04:05Z","seconds":1.5,"content":%q}`
-	pvs := map[string]*v1.PersistentVolume{}
-	for entry, rec := range map[string]struct{ phase, more string }{
-		"offered":  {"Offered", fmt.Sprintf(proof, "nothing")},
-		"tainted":  {"Offered", fmt.Sprintf(proof, "ext4")}, // data was found after the wipe
-		"bound":    {"Used", ""},
-		"mount":    {"Used", ""},
-		"wiping":   {"Wiping", ""},
-		"retained": {"Used", `,"retain":true`},
-	} {
-		if entry == "mount" {
-			disktest.Tmpfs(t, n.Path(entry))
-		} else if d := n.addDevice(entry); entry == "tainted" {
-			disktest.Mkfs(t, "ext4", d.Path)
-		}
-		id := diskprobe.New().Inspect(t.Context(), n.Path(entry)).Identity.String()
-		if entry != "wiping" && entry != "retained" {
-			pv := n.upstreamPV(entry, "16Mi", func(pv *v1.PersistentVolume) { pv.Annotations[localpv.AnnIdentity] = id })
-			if rec.phase == "Used" {
-				pv = n.Bind(entry)
-			}
-			pvs[entry] = pv
-			rec.more += fmt.Sprintf(`,"pv":%q,"pvUID":%q,"claimUID":%q`, pv.Name, pv.UID, localpv.ClaimUID(pv))
-		}
-		if rec.phase != "Offered" {
-			writeSecret(t, n.Path(entry))
-		}
-		testkit.Must(t, os.WriteFile(n.Path(".holdfast/"+entry+".json"), fmt.Appendf(nil,
-			`{"version":1,"generation":3,"id":%q,"phase":%q,"identity":%s,"path":%q,"class":{"hostDir":%q,"mountDir":%q,`+
-				`"blockCleanerCommand":["/scripts/blkdiscard.sh"],"volumeMode":"Filesystem","accessMode":"ReadWriteOnce","namePattern":"*",`+
-				`"cleanTimeout":"168h0m0s","dirtyVolumePolicy":"Hold"}%s}`,
-			entry, rec.phase, id, n.HostPath(entry), n.HostDir, n.Dir, rec.more), 0o600))
-	}
-	n.Start()
-	awaitWiped(t, n, "wiping")
-	n.awaitRefusal("retained", lifecycle.StateHeld, "retained")
-	n.AwaitGone(pvs["tainted"])
-	n.awaitRefusal("tainted", lifecycle.StateHeld, "wipe it")
-	for _, entry := range []string{"bound", "mount"} {
-		n.AwaitState(entry, lifecycle.StateBound, "")
-		wantSecret(t, n.Path(entry), true)
-		n.Release(pvs[entry])
-		awaitWiped(t, n, entry, pvs[entry])
-	}
-	n.wantSame("offered", pvs["offered"])
-	wantSecret(t, n.Path("retained"), true)
 }

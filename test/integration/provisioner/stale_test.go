@@ -64,18 +64,3 @@ func testExportApplied(t *testing.T, c *Cluster) {
 	n.AwaitPV("a", "is bound to the heir", func(pv *v1.PersistentVolume) bool { return localpv.Bound(pv) && localpv.ClaimUID(pv) == heir.UID })
 	wantSecret(t, n.Path("a"), true)
 }
-
-// A restore of etcd returns a PV to the time when it was on offer.
-func testOlderPV(t *testing.T, c *Cluster) {
-	n := c.NewNode(t)
-	n.addDevice("a")
-	n.Start()
-	pv := useRecorded(t, n, "a")
-	n.Stop()
-	n.Release(pv)
-	n.Patch(pv, `{"metadata":{"annotations":{"`+localpv.AnnLastClaim+`":null}},"spec":{"claimRef":null}}`)
-	n.Start()
-	n.AwaitGone(pv)
-	n.awaitRefusal("a", lifecycle.StateHeld, "a claim's data")
-	wantSecret(t, n.Path("a"), true)
-}
