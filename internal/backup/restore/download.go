@@ -185,10 +185,10 @@ func (s *remoteSource) Volume(ctx context.Context, claim string) (claimdata.Stre
 	part := s.index.Part(claim)
 	content, w := io.Pipe()
 	s.pipes = append(s.pipes, content)
-	s.dumps.Go(func() { w.CloseWithError(s.restic.Dump(ctx, part.ResticSnapshot, part.Path(), w)) })
+	dump := func() { w.CloseWithError(s.restic.Dump(ctx, part.ResticSnapshot, part.Path(), w)) }
 
 	header := &tar.Header{Typeflag: tar.TypeReg, Name: claimdata.ImageName, Size: part.Volume.Usage.Space}
-	return &imageStream{Reader: content, header: header}, nil
+	return &imageStream{content: content, start: sync.OnceFunc(func() { s.dumps.Go(dump) }), header: header}, nil
 }
 
 // Finish has nothing to check, because restic authenticates all that it reads.
@@ -234,8 +234,16 @@ func (w progressWriter) Write(p []byte) (int, error) {
 
 // An imageStream presents the image of a raw device as a [claimdata.Stream] with a single file.
 type imageStream struct {
-	io.Reader
+	content io.Reader
+	// start starts restic, at the first Read. Until then the caller opens and closes the device exclusively. A
+	// process that started meanwhile would inherit the descriptor for a moment, and the next open would fail.
+	start  func()
 	header *tar.Header // nil once Next has returned it
+}
+
+func (s *imageStream) Read(p []byte) (int, error) {
+	s.start()
+	return s.content.Read(p)
 }
 
 func (s *imageStream) Next() (*tar.Header, error) {
@@ -243,7 +251,7 @@ func (s *imageStream) Next() (*tar.Header, error) {
 		s.header = nil
 		return h, nil
 	}
-	rest, err := io.Copy(io.Discard, s.Reader)
+	rest, err := io.Copy(io.Discard, s)
 	switch {
 	case err != nil:
 		return nil, err
