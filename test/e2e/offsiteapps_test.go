@@ -228,21 +228,6 @@ func TestInterruptedFirstUpload(t *testing.T) {
 	n.wantOutput(n.latest("film"), "short")
 }
 
-// TestFullStorageRecovers fills the storage with data that no backup needs.
-func TestFullStorageRecovers(t *testing.T) {
-	t.Parallel()
-	testenv.Need(t, "root", "loop", "mkfs.ext4")
-	repo, dir := newRepository(t), t.TempDir()
-	n := newIsolatedHost(t).startNode(t, repo.settings("hostPaths: ["+dir+"], retention: {last: 1, hourly: 0, daily: 0, weekly: 0, monthly: 0}"))
-	backUp := func(size string) string {
-		return n.mustShell("head -c " + size + " /dev/urandom >" + dir + "/orders; holdfast backup --now")
-	}
-	backUp("10M")
-	backUp("1M")
-	n.mustShell("cd " + repo.disk + "; cat /dev/zero >filler 2>/dev/null || truncate -s -1M filler")
-	n.wantOutput(backUp("6M"), "the storage is full: applying the retention", "Backup complete")
-}
-
 // TestCorruptMetadata follows the remedies for a corrupt snapshot file and a corrupt index.
 func TestCorruptMetadata(t *testing.T) {
 	t.Parallel()

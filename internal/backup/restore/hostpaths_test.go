@@ -1,0 +1,102 @@
+package restore
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/test/harness/backuphost"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// newHostWithDirectories makes the test parallel, and returns a host that backs up directories of its disk.
+func newHostWithDirectories(t *testing.T, names ...string) *host {
+	t.Helper()
+	t.Parallel()
+	h := newSerialHost(t)
+	for _, name := range names {
+		h.AddHostDirectory(name, saved)
+	}
+	return h
+}
+
+func wantLeft(t *testing.T, done Restored, dir string, cause error) {
+	t.Helper()
+	if left := done.LeftHostPaths; len(left) != 1 || left[0].Name != dir || !errors.Is(left[0].Cause, cause) {
+		t.Errorf("got %+v as left unchanged, want %s because %v", left, dir, cause)
+	}
+}
+
+func TestNodeRestoresHostDirectories(t *testing.T) {
+	h := newHostWithDirectories(t, "site", "site/db")
+	outer, inner := h.Disk+"/site", h.Disk+"/site/db"
+	h.backUpToRepository()
+	h.Stop()
+
+	t.Log("they are missing")
+	testkit.Must(t, os.RemoveAll(outer))
+	h.mustRestoreNode(NodeConfig{DryRun: true})
+	h.WantNote("", outer, inner)
+	h.mustRestoreNode(NodeConfig{})
+	h.WantNote(saved, outer, inner)
+
+	t.Log("one has files")
+	h.WriteNote(present, outer)
+	testkit.Must(t, os.RemoveAll(inner))
+	wantLeft(t, h.mustRestoreNode(NodeConfig{}), outer, errHasFiles)
+	h.WantNote(present, outer)
+	h.WantNote(saved, inner)
+
+	t.Log("one undo reverses the replacement of both")
+	h.WriteNote(present, inner)
+	h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite})
+	h.WantNote(saved, outer, inner)
+	h.mustUndo()
+	h.WantNote(present, outer, inner)
+
+	t.Log("the inner one is excluded")
+	h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite, Exclude: []string{inner}})
+	h.WantNote(saved, outer)
+	h.WantNote(present, inner)
+}
+
+// The disk is nearly full, so the node would erase the replaced files from its trash.
+func TestNodeRestoreErasesNoHostDirectory(t *testing.T) {
+	h := newHostWithDirectories(t)
+	disk := h.Disk + "/small"
+	disktest.Tmpfs(t, disk)
+	dir := h.AddHostDirectory("small/site", saved)
+	h.backUpToRepository()
+	h.Stop()
+	h.WriteNote(present, dir)
+	disktest.Fill(t, disk+"/filler")
+	h.LeaveFree(disk, 1<<20)
+
+	done := h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite})
+	h.WantNote(present, dir)
+	wantLeft(t, done, dir, errNoRoom)
+}
+
+func TestHostDirectoryOfARunningNode(t *testing.T) {
+	h := newHostWithDirectories(t, "site", "site/db")
+	site, inner, uploads, logs := h.Disk+"/site", h.Disk+"/site/db", h.Disk+"/site/uploads", h.Disk+"/site/logs"
+	h.WriteNote(saved, uploads, logs)
+	h.backUpToRepository()
+	h.WriteNote(present, site, inner, uploads, logs)
+	// Only HostPaths can be written to.
+	h.SetApplications(
+		control.Application{Name: "reader", HostVolumes: []hostvolume.Volume{{Path: site}}},
+		control.Application{Name: "writer", HostPaths: []string{uploads}, HostVolumes: []hostvolume.Volume{{Path: uploads}}},
+	)
+	backuphost.WantError(t, h.overwrite(uploads), "only as a part of "+site)
+
+	testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, Exclude: []string{logs}}, site))
+	h.WantNote(saved, site, uploads)
+	h.WantNote(present, inner, logs)
+	h.steps.Want(uploads + " of application writer is inside it")
+	h.wantCalls("stop writer", "restart reader", "start writer")
+}
