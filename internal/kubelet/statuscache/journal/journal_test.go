@@ -71,6 +71,13 @@ func (w *world) do(t *testing.T, step string) {
 		w.recorder.RecordOOMKill(arg)
 	case "backdate":
 		w.status.Containers[0].FinishedAt = w.status.Containers[0].StartedAt.Add(time.Millisecond)
+	case "never-started":
+		w.status.Containers[0].StartedAt = time.Time{}
+	case "debug":
+		w.pod.Spec.Containers[0].Name = "app"
+		w.pod.Spec.EphemeralContainers = []v1.EphemeralContainer{{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "c"}}}
+	case "preempt":
+		w.pod.Status.Conditions = []v1.PodCondition{{Type: v1.DisruptionTarget, Status: v1.ConditionTrue, Reason: v1.PodReasonPreemptionByScheduler}}
 	case "stop":
 		w.recorder.Stopping(w.pod.UID, w.status.Containers[0].ID, Ender(arg))
 	case "terminate":
@@ -117,6 +124,11 @@ func TestCauses(t *testing.T) {
 		"rollout of a starting pod":      {"delete terminate:unready exit:143", ""},
 		"rollout of an unready pod":      {"wait delete terminate:unready exit:143", "request: was not ready"},
 		"evicted":                        {"terminate:Evicted stop:request exit:0 sandbox-ends", "eviction: was evicted"},
+		"preempted":                      {"preempt delete terminate exit:143", "eviction: was evicted: a pod of higher priority needed its place"},
+		"shutdown during a preemption":   {"preempt terminate:Terminated exit:143 sandbox-ends", ""},
+		"the start fails":                {"exit:128,StartError never-started", "runtime: could not be started"},
+		"the postStart hook fails":       {"stop:postStartHook exit:137", "postStartHook: was killed because its postStart hook failed"},
+		"a debugging shell fails":        {"debug exit:1", ""},
 		"deadline":                       {"terminate:DeadlineExceeded exit:137", "deadline: exceeded its deadline"},
 		"crash without a kubelet":        {"exit:1 kubelet", crashed},
 		"reboot":                         {"kubelet exit:255,Unknown sandbox-ends", ""},

@@ -9,7 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"k8s.io/apimachinery/pkg/types"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -49,6 +51,21 @@ func TestStreamAtStart(t *testing.T) {
 			}
 		}
 		r.wantEvents(t, "15 changed", "5 changed")
+	})
+}
+
+// TestEventWithoutSandbox checks that the labels of a container suffice to find its pod.
+func TestEventWithoutSandbox(t *testing.T) {
+	runtime := newScripted()
+	run(t, runtime, func(t *testing.T, r rig) {
+		time.Sleep(10 * time.Minute)
+		synctest.Wait()
+		runtime.set("a", "c", observed.Running)
+		r.handleEvent(&runtimeapi.ContainerEventResponse{
+			ContainerId:        "c",
+			ContainersStatuses: []*runtimeapi.ContainerStatus{{Id: "c", Labels: map[string]string{runtimelabels.PodUID: "a"}}},
+		})
+		r.wantEvents(t, "a changed")
 	})
 }
 
@@ -104,6 +121,27 @@ func TestMissingEvents(t *testing.T) {
 		runtime.set("a", "c", observed.Running)
 		time.Sleep(time.Second)
 		r.wantEvents(t, "a changed")
+	})
+}
+
+// TestMissingEventOfARemoval checks that a pod that disappears without an event also makes relists frequent.
+func TestMissingEventOfARemoval(t *testing.T) {
+	runtime := newScripted()
+	runtime.set("a", "c", observed.Exited)
+	runtime.set("b", "d", observed.Running)
+	run(t, runtime, func(t *testing.T, r rig) {
+		r.received()
+		time.Sleep(10 * time.Minute)
+		runtime.drop("a") // no event
+		for len(r.received()) == 0 {
+			time.Sleep(time.Second)
+		}
+		if n := testutil.ToFloat64(r.metrics.missed); n != 1 {
+			t.Errorf("%v missed, want 1", n)
+		}
+		runtime.set("b", "d", observed.Exited) // no event
+		time.Sleep(time.Second)
+		r.wantEvents(t, "b changed")
 	})
 }
 
