@@ -226,6 +226,9 @@ controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control p
 	@$(GOBUILD) -o $(BIN)/tools/controlplane-up ./test/harness/controlplane/up
 	@$(BIN)/tools/controlplane-up -address '$(ADDRESS)' -dir '$(DIR)'
 
+cover: deps-smoke runtime ## print how much of the provisioner and of backups "make test" covers (root)
+	@./hack/cover
+
 fuzz: ## every fuzz target for 30 s
 	@./test/runner/run fuzz
 
@@ -383,4 +386,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
