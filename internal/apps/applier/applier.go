@@ -5,8 +5,8 @@
 //
 // A managed object carries [Label] and has [Manager] among its field managers. Both are required, because
 // any client can copy a label. A backup tool copies both, so only an object with the mark for its name is
-// pruned (marks.go). An object that existed before its document is adopted: pruning releases its
-// fields instead of deleting it. The applier detects drift by watching its own entry in an object's
+// pruned (marks.go). An object that existed before its document is adopted: pruning leaves it
+// as it is (adopted.go). The applier detects drift by watching its own entry in an object's
 // managedFields. An empty value takes no field from another manager (placeholders.go).
 //
 // Files go missing by accident, so pruning can be undone. It never deletes a

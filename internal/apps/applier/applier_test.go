@@ -450,7 +450,7 @@ func TestApplier(t *testing.T) {
 			if ns.DeletionTimestamp != nil {
 				t.Fatal("it is being deleted")
 			}
-			return cmp.Diff(ns.Labels, map[string]string{"kubernetes.io/metadata.name": "later"})
+			return cmp.Diff(ns.Labels, map[string]string{"kubernetes.io/metadata.name": "later", "mine": "1"})
 		})
 	})
 

@@ -135,6 +135,7 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
+	r.accepted.setLabel(key, LabelValue)
 	r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
 
 	err = r.restoreCABundles(ctx, gvr, key)
@@ -177,6 +178,7 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
+	r.accepted.setLabel(key, labelFor(old))
 	if old.ResourceVersion != result.ResourceVersion {
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}

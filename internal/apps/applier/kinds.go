@@ -19,6 +19,7 @@ var (
 	autoscalerKind   = schema.GroupKind{Group: "autoscaling", Kind: "HorizontalPodAutoscaler"}
 	claimKind        = schema.GroupKind{Kind: "PersistentVolumeClaim"}
 	clusterRoleKind  = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "ClusterRole"}
+	configMapKind    = schema.GroupKind{Kind: "ConfigMap"}
 	crdKind          = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
 	jobKind          = schema.GroupKind{Group: "batch", Kind: "Job"}
 	namespaceKind    = schema.GroupKind{Kind: "Namespace"}

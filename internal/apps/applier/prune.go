@@ -3,7 +3,6 @@ package applier
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -76,7 +74,7 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	case Exempt(obj):
 		return "it has the annotation " + PruneAnnotation, nil
 	case obj.Labels[Label] == LabelAdopted:
-		return "", r.release(ctx, key)
+		return "", r.release(ctx, key, obj)
 	}
 
 	if isTakenOver, err := r.yieldToRelease(ctx, key, obj); isTakenOver || err != nil {
@@ -86,6 +84,9 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 		return reason, err
 	}
 	if reason, err := r.checkData(ctx, key, obj); reason != "" || err != nil {
+		return reason, err
+	}
+	if reason, err := r.checkAdoptedUsers(ctx, key); reason != "" || err != nil {
 		return reason, err
 	}
 
@@ -210,31 +211,4 @@ func (a *Applier) WillPrune(key manifest.Key, obj *metav1.PartialObjectMetadata)
 	}
 	isDefined := slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })
 	return !isDefined && !desired.Frozen.Has(key) && a.marks.isOriginal(obj), nil
-}
-
-// release gives up the fields of an adopted object. If the object would be invalid
-// without them, it retains them and loses only the label and annotations.
-func (r *round) release(ctx context.Context, key manifest.Key) error {
-	gvr := r.resources[kindOf(key)].gvr
-	client := r.client(key)
-	empty, err := json.Marshal(map[string]any{
-		"apiVersion": gvr.GroupVersion().String(),
-		"kind":       key.Kind,
-		// With the UID, the apply cannot create the object if it was just deleted.
-		"metadata": map[string]any{"name": key.Name, "uid": r.live[key].UID},
-	})
-	if err != nil {
-		return err
-	}
-
-	_, err = client.Patch(ctx, key.Name, types.ApplyPatchType, empty, metav1.PatchOptions{FieldManager: Manager, Force: new(true)})
-	if apierrors.IsInvalid(err) {
-		unmark := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null},"annotations":{%q:null,%q:null}}}`, Label, FileAnnotation, MarkAnnotation)
-		_, err = client.Patch(ctx, key.Name, types.MergePatchType, unmark, metav1.PatchOptions{FieldManager: Manager})
-	}
-	if err != nil {
-		return err
-	}
-	r.cfg.Log.Info("released an adopted object that was removed from the manifest directory", "object", key.String())
-	return nil
 }

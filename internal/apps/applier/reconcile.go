@@ -99,6 +99,8 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 			r.rememberJob(key, d)
 			a.accepted.remove(key)
 			delete(a.applied, key)
+		} else if obj := r.live[key]; obj != nil && r.frozen.Has(key) {
+			a.accepted.setLabel(key, labelFor(obj)) // no apply records it, as it must after an upgrade
 		}
 	}
 	r.recordUnmarked()

@@ -33,6 +33,19 @@ type savedDocument struct {
 	manifest.Saved
 	// Namespace is the namespace of the object. For a custom resource, Written may name another namespace.
 	Namespace string `json:"namespace,omitempty"`
+	// Adopted is set if the object has [LabelAdopted], so that "holdfast diff" knows that without the API.
+	Adopted bool `json:"adopted,omitempty"`
+}
+
+// document returns the document without its Object.
+func (sd savedDocument) document() (manifest.Document, error) {
+	var obj metav1.PartialObjectMetadata
+	if err := json.Unmarshal(sd.Written, &obj); err != nil {
+		return manifest.Document{}, err
+	}
+	gvk := obj.GroupVersionKind()
+	key := manifest.Key{Group: gvk.Group, Kind: gvk.Kind, Namespace: obj.Namespace, Name: obj.Name}
+	return manifest.Document{File: sd.File, Line: sd.Line, Key: key, GVK: gvk, Written: sd.Written}, nil
 }
 
 // An acceptedSet contains the last version of each desired document that the API
@@ -41,12 +54,14 @@ type acceptedSet struct {
 	path  string // "" if the set is not persisted
 	docs  map[manifest.Key]manifest.Document
 	dirty bool
+	// adopted is true for the documents whose objects have [LabelAdopted].
+	adopted map[manifest.Key]bool
 	// unmarked is the field of the same name in [marks].
 	unmarked []types.UID
 }
 
 func newAcceptedSet(path string) *acceptedSet {
-	return &acceptedSet{path: path, docs: map[manifest.Key]manifest.Document{}, dirty: true}
+	return &acceptedSet{path: path, docs: map[manifest.Key]manifest.Document{}, adopted: map[manifest.Key]bool{}, dirty: true}
 }
 
 func (s *acceptedSet) put(key manifest.Key, d manifest.Document) {
@@ -58,7 +73,16 @@ func (s *acceptedSet) put(key manifest.Key, d manifest.Document) {
 
 func (s *acceptedSet) remove(key manifest.Key) {
 	delete(s.docs, key)
+	delete(s.adopted, key)
 	s.dirty = true
+}
+
+// setLabel records the value of [Label] that an object has been applied with.
+func (s *acceptedSet) setLabel(key manifest.Key, label string) {
+	if isAdopted := label == LabelAdopted; isAdopted != s.adopted[key] {
+		s.adopted[key] = isAdopted
+		s.dirty = true
+	}
 }
 
 func (s *acceptedSet) setUnmarked(uids []types.UID) {
@@ -80,15 +104,14 @@ func (s *acceptedSet) load(log *slog.Logger) error {
 	s.unmarked = saved.Unmarked
 
 	for _, sd := range saved.Documents {
-		var obj metav1.PartialObjectMetadata
-		if err = json.Unmarshal(sd.Written, &obj); err != nil {
+		var d manifest.Document
+		if d, err = sd.document(); err != nil {
 			break
 		}
-		gvk := obj.GroupVersionKind()
-		key := manifest.Key{Group: gvk.Group, Kind: gvk.Kind, Namespace: obj.Namespace, Name: obj.Name}
-		d := manifest.Document{File: sd.File, Line: sd.Line, Key: key, GVK: gvk, Written: sd.Written}
+		key := d.Key
 		key.Namespace = sd.Namespace
 		s.docs[key] = d
+		s.adopted[key] = sd.Adopted
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot restore the applied manifests", "err", err)
@@ -104,7 +127,7 @@ func (s *acceptedSet) save() error {
 
 	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true, Unmarked: s.unmarked}
 	for key, d := range s.docs {
-		state.Documents = append(state.Documents, savedDocument{Saved: d.Saved(), Namespace: key.Namespace})
+		state.Documents = append(state.Documents, savedDocument{Saved: d.Saved(), Namespace: key.Namespace, Adopted: s.adopted[key]})
 	}
 	slices.SortFunc(state.Documents, func(a, b savedDocument) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), slices.Compare(a.Written, b.Written))
