@@ -7,6 +7,7 @@
 //	rollout, pinning                     check a change, resolve its tags, and watch it
 //	datacheck                            holds a change that would start a program without its data
 //	applier, helmchart                   keep the API at the active revisions
+//	helmerror, secretfiles               keep secrets out of Helm's errors, and warn of files that expose them
 //	writers                              lets only one server write some data
 //	manifestdiff                         previews a change
 //

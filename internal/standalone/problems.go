@@ -127,6 +127,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.writerWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	in.LoadedImages = n.loadedImages(ctx, r)
+	in.Reported = append(in.Reported, n.sources.secretFiles.Warnings(ctx, n.cfg.ManifestDir, n.sources.dir.State().Documents)...)
 	return in.Objects, appstatus.ExplainStoppedHolders(rules.Evaluate(in), r.Applications)
 }
 

@@ -19,9 +19,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/secretfiles"
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -60,7 +62,8 @@ type sources struct {
 	// the objects, and would uninstall their releases if the objects were pruned.
 	charts *helmchart.Controller
 
-	failedLogs failedLogs
+	failedLogs  failedLogs
+	secretFiles secretfiles.Checker
 	// secrets decrypts what SOPS has encrypted.
 	secrets *sops.Decrypter
 	// revision is the digest of the directory's documents, as a string. It is set only if the heartbeat
@@ -152,6 +155,9 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 }
 
 func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
+	if err := helmerror.RemoveFromLog(s.env.in.Path("logs", "holdfast.log")); err != nil {
+		s.env.log.Warn("cannot remove the Helm errors of earlier releases from the log; they may contain secrets", "err", err)
+	}
 	return helmchart.New(helmchart.Config{
 		API:                api.AdminConfig(),
 		Applier:            s.objects,

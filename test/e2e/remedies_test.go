@@ -20,7 +20,7 @@ import (
 )
 
 // remedyCommand matches a command in a remedy: in quotes, or at the end if it has quotes of its own.
-var remedyCommand = regexp.MustCompile(`"((?:holdfast|holdfast-guard|cp|docker|git|journalctl|kill|modprobe|mount|sops) [^"]+)"|run: (holdfast .+)$`)
+var remedyCommand = regexp.MustCompile(`"((?:holdfast|holdfast-guard|chmod|cp|docker|git|journalctl|kill|modprobe|mount|sops) [^"]+)"|run: (holdfast .+)$`)
 
 // remedyScript returns the commands of a remedy's first alternative that has any. fill has pairs of old
 // and new text, for what only the owner knows, such as the name of a file.

@@ -20,6 +20,13 @@ import (
 // TestNoErrorQuotesASecret breaks each kind of secret input, and searches what the node publishes for the secret.
 func TestNoErrorQuotesASecret(t *testing.T) {
 	t.Parallel()
+	t.Run("files and kustomize", testSecretsOfFiles)
+	t.Run("charts and hooks", testSecretsOfCharts)
+	t.Run("git", testSecretsInGit)
+}
+
+func testSecretsOfFiles(t *testing.T) {
+	t.Parallel()
 	hook := new(webhook)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/hook" {

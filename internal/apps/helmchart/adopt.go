@@ -2,6 +2,7 @@ package helmchart
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -39,14 +40,11 @@ func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	adopted := map[health.Object]bool{}
 	for {
 		cause := o.helm(ctx, "", args...)
-		if cause == nil {
-			return nil
-		}
-		match := foreignObject.FindStringSubmatch(cause.Error())
-		if match == nil {
+		printed, ok := errors.AsType[*commandError](cause)
+		if !ok || printed.foreign.Kind == "" {
 			return cause
 		}
-		object := health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
+		object := printed.foreign
 		if adopted[object] {
 			return cause
 		}

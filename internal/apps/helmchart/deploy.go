@@ -146,10 +146,12 @@ func (o *operation) failureOf(ctx context.Context, cause error) failure {
 		Attempts: o.earlierAttempts() + 1,
 		Message:  fmt.Sprintf("the %s failed: %s", o.step.noun(), cause),
 		Passing:  applier.IsTransient(cause.Error()),
+		Masked:   true,
 	}
 	if found := o.failedHook(ctx); found != nil {
-		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, found.Message)
+		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, o.masker.Text(found.Message))
 		f.Log = found.Log
+		f.Log.Tail = o.masker.Text(f.Log.Tail)
 	}
 	return f
 }

@@ -31,6 +31,7 @@
 //	takeover.go              objects that a rollback retains
 //	writers.go               the default strategy of Deployments, and workloads that are being renamed or changed
 //	passwords.go             passwords that a release retains; generated.go: how they are found
+//	masking.go               the secrets that are masked in Helm's errors
 //	objects.go               missing objects
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //

@@ -85,6 +85,7 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.masker.Add(auth.password)
 	repo := &repository{
 		Name: repositoryName, URL: spec.repository(), Username: auth.user, Password: auth.password,
 		CAFile: caFile, Insecure: spec.InsecureSkipTLSVerify, PassCredentials: spec.AuthPassCredentials,

@@ -3,7 +3,6 @@ package helmchart
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,7 +16,8 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
@@ -55,6 +55,8 @@ type workspace struct {
 	httpProxy string
 	// stdout receives the output of the next commands. If it is nil, the output is discarded.
 	stdout io.Writer
+	// masker removes secrets from the errors of all commands.
+	masker *helmerror.Masker
 	// err is the error of the first failed write. The next command returns it.
 	err error
 }
@@ -124,8 +126,8 @@ func (w *workspace) runHelm(ctx context.Context, stdin string, args []string, wa
 		return nil
 	}
 
-	if message := errorMessage(stderr.String()); message != "" {
-		return errors.New(message)
+	if _, output, _ := strings.Cut("\n"+stderr.String(), "\nError: "); strings.TrimSpace(output) != "" {
+		return newCommandError(output, w.masker)
 	}
 	return fmt.Errorf("helm: %w", err)
 }
@@ -146,18 +148,32 @@ func (w *workspace) environment() []string {
 	return append(env, "HOME="+w.dir, "TMPDIR="+w.dir, "HELM_NO_PLUGINS=1")
 }
 
-// errorMessage returns the error in Helm's output as one line, or "".
-func errorMessage(stderr string) string {
-	_, message, _ := strings.Cut("\n"+stderr, "\nError: ")
-	message = rejection.WithoutValues(strings.Join(strings.Fields(message), " "))
-	if strings.Contains(message, `APIService "`+advice.MetricsAPIService+`"`) && strings.Contains(message, "cannot be imported") {
-		return advice.MetricsServer // Helm's error is about missing labels
+// A commandError is the error that a Helm command has printed. Helm's output enters the agent only in this form.
+type commandError struct {
+	// message is one line without secrets.
+	message string
+	// foreign is the existing object that Helm has refused to take over, or zero. The message may mask its name.
+	foreign health.Object
+}
+
+func (e *commandError) Error() string { return e.message }
+
+// newCommandError converts what Helm has printed after "Error: ".
+func newCommandError(output string, masker *helmerror.Masker) *commandError {
+	e := &commandError{message: masker.Error(output)}
+	if match := foreignObject.FindStringSubmatch(output); match != nil {
+		e.foreign = health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
+	}
+
+	if e.foreign.Kind == "APIService" && e.foreign.Name == advice.MetricsAPIService {
+		e.message = advice.MetricsServer // Helm's error is about missing labels
+		return e
 	}
 	for _, prefix := range []string{"INSTALLATION FAILED: ", "UPGRADE FAILED: "} {
-		message = strings.TrimPrefix(message, prefix)
+		e.message = strings.TrimPrefix(e.message, prefix)
 	}
-	if runes := []rune(message); len(runes) > maxMessage {
-		return string(runes[:maxMessage]) + "…"
+	if runes := []rune(e.message); len(runes) > maxMessage {
+		e.message = string(runes[:maxMessage]) + "…"
 	}
-	return message
+	return e
 }

@@ -45,6 +45,8 @@ type missingObject struct {
 	key manifest.Key
 	// err is why it cannot be created. It is nil for an object that the node does not create again.
 	err error
+	// cause is the message of err without secrets.
+	cause string
 }
 
 // syncObjects compares the applied revision with its objects, if one of them may be missing.
@@ -161,6 +163,13 @@ func (r *round) repair(ctx context.Context, op *operation, applied revision, key
 		return nil, err
 	}
 
+	masker := op.newMasker()
+	for _, obj := range all {
+		if isSecret(obj) {
+			addSecret(masker, obj.Object)
+		}
+	}
+
 	var missing []missingObject
 	for _, obj := range all {
 		key := keyOf(obj)
@@ -175,7 +184,7 @@ func (r *round) repair(ctx context.Context, op *operation, applied revision, key
 			continue
 		}
 		if err := r.cfg.Applier.CreateForHelm(ctx, op.release, obj, c.isServerSide()); err != nil {
-			missing = append(missing, missingObject{key: key, err: err})
+			missing = append(missing, missingObject{key: key, err: err, cause: masker.Error(err.Error())})
 			continue
 		}
 		r.cfg.Log.Info("created a missing object of a release", "name", op.release.String(), "object", key.String())
@@ -201,7 +210,7 @@ func (m missingObject) problem(doc manifest.Document) health.Problem {
 	switch {
 	case m.err != nil:
 		p.Severity = health.Error
-		p.Message += ", and cannot be created: " + m.err.Error()
+		p.Message += ", and cannot be created: " + m.cause
 		p.Hint = "retrying"
 		if errors.Is(m.err, applier.ErrKindNotServed) {
 			p.Hint = "apply the CRD of that kind again; Helm creates those in a chart's crds/ only at its installation"

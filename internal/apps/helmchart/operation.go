@@ -100,6 +100,8 @@ func (o *operation) run(ctx context.Context) (err error) {
 }
 
 func (o *operation) createWorkspace() error {
+	o.masker = o.newMasker()
+
 	var err error
 	o.program, err = o.cfg.FindHelm()
 	if err != nil {
@@ -172,7 +174,7 @@ func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 	deletion.Uninstall = command == "uninstall"
 	o.guard = &guard{
 		rendered:  o.newestObjects,
-		next:      o.transport,
+		next:      secretRecorder{next: o.transport, masker: o.masker},
 		applier:   o.cfg.Applier,
 		cluster:   o.cfg.Cluster,
 		command:   command,

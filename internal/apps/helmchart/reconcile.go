@@ -51,8 +51,9 @@ func (r *round) reconcile(ctx context.Context) error {
 	r.report.problems = slices.Clone(r.desired.problems)
 	r.report.others = slices.Clone(r.desired.warnings)
 
+	errs := []error{r.rewriteUnmasked(ctx, histories)}
+
 	// Removals come first, so that a chart that is renamed or moved can wait for its predecessor.
-	var errs []error
 	r.leaving = map[types.NamespacedName]peer{}
 	releases := r.sortedReleases()
 	for _, release := range releases {

@@ -9,8 +9,10 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -63,6 +65,8 @@ type revision struct {
 	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
+	// storesUnmasked is set if the Secret still has Helm's output in its failure, which failure omits.
+	storesUnmasked bool
 
 	// The fields below are valid if the status is statusUninstalled.
 
@@ -84,6 +88,8 @@ type failure struct {
 	// Log contains the last lines of a container that has crashed.
 	Log health.Log `json:"log,omitzero"`
 
+	// Masked is set if Message and Log have no secrets. Releases before 0.8.0 did not mask them.
+	Masked bool `json:"masked,omitempty"`
 	// Passing is set if the cause is transient and will pass, such as an unreachable webhook.
 	Passing bool `json:"passing,omitempty"`
 	// Unfinished is set on a deployed revision that is the copy of a failed revision (see
@@ -162,6 +168,15 @@ func (c *Controller) histories(ctx context.Context, namespace string) (map[types
 	return all, nil
 }
 
+// IsAdopted reports whether a release existed before its document. The removal of the document does not uninstall
+// such a release.
+func IsAdopted(ctx context.Context, client metadata.Interface, release types.NamespacedName) (bool, error) {
+	c := &Controller{secrets: client.Resource(corev1.SchemeGroupVersion.WithResource("secrets"))}
+	histories, err := c.histories(ctx, release.Namespace)
+	h := histories[release]
+	return h.isInstalled() && h.last().origin != originCreated, err
+}
+
 // revisionOf reads the metadata of a Secret, and reports whether it is that of a revision.
 func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	labels := secret.Labels
@@ -183,19 +198,23 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	}
 	r.retainedClaims, r.removed = annotations[removedAnnotation]
 	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
+	if r.failure.Message != "" && !r.failure.Masked {
+		r.failure = r.failure.withoutOutput()
+		r.storesUnmasked = true
+	}
 	return r, true
 }
 
 // patchRevision sets labels and annotations of a revision, and removes those whose value is nil.
 func (c *Controller) patchRevision(ctx context.Context, namespace string, r revision, labels, annotations map[string]any) error {
-	metadata := map[string]any{}
+	meta := map[string]any{}
 	if labels != nil {
-		metadata["labels"] = labels
+		meta["labels"] = labels
 	}
 	if annotations != nil {
-		metadata["annotations"] = annotations
+		meta["annotations"] = annotations
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": metadata})
+	patch, err := json.Marshal(map[string]any{"metadata": meta})
 	if err != nil {
 		return err
 	}

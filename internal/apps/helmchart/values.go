@@ -18,6 +18,8 @@ import (
 // values are the values files of a chart, in order of increasing precedence.
 type values struct {
 	files [][]byte
+	// fromSecrets are those of the files that come from Secrets.
+	fromSecrets [][]byte
 	// digest changes with everything that must cause an upgrade.
 	digest string
 }
@@ -53,6 +55,7 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 				return values{}, err
 			}
 			v.files = append(v.files, files...)
+			v.fromSecrets = append(v.fromSecrets, files...)
 			if !ref.IgnoreUpdates {
 				identity = append(identity, files)
 			}

@@ -3,7 +3,6 @@ package kustomize
 import (
 	"bytes"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"unicode/utf8"
 
@@ -59,11 +58,8 @@ func (g generator) checkLiterals() error {
 func (g generator) sources(dir string) map[string]source {
 	all := map[string]source{}
 	add := func(entry, path string, env bool) {
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(dir, path)
-		}
 		// The error omits the path, which may be a literal in the wrong list.
-		all[path] = source{env, g.errorAt(entry, "no such file; create it, or correct its path, which is relative to the kustomization")}
+		all[resolve(dir, path)] = source{env, g.errorAt(entry, "no such file; create it, or correct its path, which is relative to the kustomization")}
 	}
 	for i, entry := range g.FileSources {
 		add(fmt.Sprintf("files[%d]", i), fileOf(entry), false)

@@ -33,6 +33,8 @@ type storeFile struct {
 	Removed map[string]*Record `json:"removed,omitempty"`
 	// Inherited is absent from the files of 0.6.0 and earlier; see [Store.Inherited].
 	Inherited []string `json:"inherited,omitzero"`
+	// Masked is absent from the files of 0.7.0 and earlier, whose failures may have secrets in Helm's errors.
+	Masked bool `json:"masked,omitempty"`
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
 	Documents []storedDocument `json:"documents"`
@@ -91,6 +93,9 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		if err := r.resolve(docs, parser); err != nil {
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
+		if !file.Masked {
+			r.removeHelmErrors()
+		}
 	}
 	s.inherited = file.Inherited
 	return records, nil
@@ -141,7 +146,7 @@ func (r *Record) revisions() []*Revision {
 
 // Encode returns the content of the file, before its encryption.
 func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
-	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited}
+	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited, Masked: true}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]

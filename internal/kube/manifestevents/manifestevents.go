@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -38,8 +39,10 @@ const (
 	maxMessage = 1024 // bytes; the API server's limit
 )
 
-// creator creates events. client-go's CoreV1().Events(namespace) implements it.
-type creator interface {
+// eventClient is the part of client-go's CoreV1().Events(namespace) that a Recorder uses.
+type eventClient interface {
+	List(ctx context.Context, opts metav1.ListOptions) (*corev1.EventList, error)
+	Delete(ctx context.Context, name string, opts metav1.DeleteOptions) error
 	Create(ctx context.Context, event *corev1.Event, opts metav1.CreateOptions) (*corev1.Event, error)
 }
 
@@ -47,8 +50,8 @@ type creator interface {
 type Config struct {
 	// Node is the name of the node that the events refer to.
 	Node string
-	// Events creates events in the namespace "default", where upstream puts node events.
-	Events creator
+	// Events is the client for the namespace "default", where upstream puts node events.
+	Events eventClient
 	// Retry is the delay after a failed write. The default is 5 s.
 	Retry time.Duration
 	// Log receives write errors.
@@ -71,6 +74,8 @@ type Recorder struct {
 	reported map[string]manifest.Problem
 	// count is the number of attempts to write an event. It makes the names of events unique.
 	count int
+	// isClean is set once [Recorder.deleteChartEvents] has succeeded.
+	isClean bool
 }
 
 // New returns a Recorder. It starts nothing.
@@ -132,6 +137,13 @@ func (r *Recorder) Run(ctx context.Context) error {
 
 // write writes the pending events and stops at the first retriable error.
 func (r *Recorder) write(ctx context.Context) error {
+	if !r.isClean {
+		if err := r.deleteChartEvents(ctx); err != nil {
+			return err
+		}
+		r.isClean = true
+	}
+
 	current := r.current()
 	for _, id := range slices.Sorted(maps.Keys(current)) {
 		if _, ok := r.reported[id]; ok {
@@ -153,6 +165,24 @@ func (r *Recorder) write(ctx context.Context) error {
 			return err
 		}
 		delete(r.reported, id)
+	}
+	return nil
+}
+
+// deleteChartEvents deletes the events about charts that an earlier agent has written. Before 0.8.0 they could quote
+// secrets, and an upgrade or a restore keeps them. The problems that persist get new events.
+func (r *Recorder) deleteChartEvents(ctx context.Context) error {
+	list, err := r.cfg.Events.List(ctx, metav1.ListOptions{FieldSelector: "source=" + component})
+	if err != nil {
+		return fmt.Errorf("list earlier events: %w", err)
+	}
+	for _, event := range list.Items {
+		if !strings.Contains(event.Message, "HelmChart ") {
+			continue
+		}
+		if err := r.cfg.Events.Delete(ctx, event.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("delete an earlier event: %w", err)
+		}
 	}
 	return nil
 }

@@ -5,11 +5,13 @@ package rejection
 import (
 	"encoding/json"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
-// beforeValue matches what precedes a quoted object or list in the message of a field's error.
-var beforeValue = regexp.MustCompile(`(Invalid value|Unsupported value|Duplicate value|Not found): [\[{]`)
+// beforeValue matches the label and the beginning of an object or a list in the message of a field's error. The
+// error of a patch has the whole object in a string, as JSON or in Go's notation for maps.
+var beforeValue = regexp.MustCompile(`(Invalid value|Unsupported value|Duplicate value|Not found): ([\[{]|"\{|"map\[)`)
 
 // WithoutValues returns the first line of a message, without the objects and lists that it quotes. Single
 // strings and numbers remain, because they show the mistake.
@@ -21,10 +23,14 @@ func WithoutValues(message string) string {
 		if match == nil {
 			return short.String() + rest
 		}
-		labelEnd := match[3]       // the end of "Invalid value" or the like
-		valueStart := match[1] - 1 // the opening bracket
+		labelEnd := match[3]   // the end of "Invalid value" or the like
+		valueStart := match[4] // the opening bracket or quote
 		short.WriteString(rest[:labelEnd])
 		value := rest[valueStart:]
+		if quoted, err := strconv.QuotedPrefix(value); err == nil {
+			rest = value[len(quoted):]
+			continue
+		}
 		decoder := json.NewDecoder(strings.NewReader(value))
 		if decoder.Decode(new(json.RawMessage)) != nil {
 			return short.String() + lastCause(value)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -205,6 +206,8 @@ func (e *episodes) ended() []control.PastProblem {
 type file struct {
 	Version  int       `json:"version"`
 	Problems []episode `json:"problems"`
+	// Masked is absent from the files of 0.7.0 and earlier, whose messages may have secrets in Helm's errors.
+	Masked bool `json:"masked,omitempty"`
 }
 
 func load(path string) (episodes, error) {
@@ -212,7 +215,12 @@ func load(path string) (episodes, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return episodes{}, nil
 	}
-	return episodes{list: f.Problems}, err
+	if !f.Masked {
+		for i := range f.Problems {
+			f.Problems[i].Message = helmerror.RemoveFromProblem(f.Problems[i].Problem)
+		}
+	}
+	return episodes{list: f.Problems, changed: !f.Masked && len(f.Problems) > 0}, err
 }
 
 func store(path string, list []episode) error {
@@ -220,5 +228,5 @@ func store(path string, list []episode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return statefile.Save(path, file{Version: fileVersion, Problems: list})
+	return statefile.Save(path, file{Version: fileVersion, Problems: list, Masked: true})
 }

@@ -42,6 +42,8 @@ func Find(docs []manifest.Document) []health.Problem {
 			warnings = append(warnings, invalidExclusion(d, obj)...)
 		case *appsv1.Deployment:
 			warnings = append(warnings, readyAtOnce(d, obj)...)
+		case *corev1.Secret:
+			warnings = append(warnings, nullValues(d)...)
 		case *corev1.Pod:
 			warnings = append(warnings, barePod(d)...)
 		}
