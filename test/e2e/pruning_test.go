@@ -8,7 +8,65 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
+
+// awaitReleased waits until the node no longer manages some objects, which must exist.
+func (n *node) awaitReleased(objects ...string) {
+	n.t.Helper()
+	n.eventually("the objects are released", func() error {
+		labels := n.kubectl(append([]string{"get", "--show-labels"}, objects...)...)
+		if strings.Contains(labels, wellknown.ManifestLabel+"=") {
+			return errors.New(labels)
+		}
+		return nil
+	})
+}
+
+// TestAdoptedObjectsStayAsTheyAre removes the files of a Deployment and a release that existed before them.
+func TestAdoptedObjectsStayAsTheyAre(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	notes := func(container string) string {
+		return demoWorkload("Deployment", "notes", "", demoImage, "serve", container, "")
+	}
+	n.kubectlIn(notes(""), "apply", "--filename=-")
+	n.write("notes.yaml", notes("envFrom: [{secretRef: {name: login, optional: true}}]")+
+		"---\n{apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {PASSWORD: example}}\n"+
+		"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: unused}}\n")
+
+	source := t.TempDir()
+	writeFile(t, source+"/Chart.yaml", "{apiVersion: v2, name: app, version: 1.0.0}")
+	archive := n.packageChart(source)
+	n.holdfast("helm", "install", "shop", archive)
+	n.write("shop.yaml", n.inlineChart("shop", configMap("shop", "a: b")))
+	n.awaitOutput("kubectl get configmap shop -o name", "configmap/shop")
+	before := n.waitForApp("notes", "login")
+
+	next := t.TempDir()
+	writeFile(t, next+"/other.yaml", configMap("other", "a: b"))
+	n.write("other.yaml", configMap("other", "a: b"))
+	diff, _ := n.try("diff", "--whole", next)
+	n.wantOutput(diff, "it stays as it is and keeps running", "it is kept while Deployment default/notes uses it", "release default/shop stays as it is")
+	if strings.Contains(diff, "pods stop") {
+		t.Errorf("diff says that pods stop:\n%s", diff)
+	}
+
+	n.remove("notes.yaml")
+	n.awaitReleased("deployment/notes")
+	n.awaitOutput("kubectl get configmap unused", "NotFound")
+	n.kubectl("get", "secret", "login")
+	if got := n.waitForApp("notes", "login"); got != before {
+		t.Errorf("the removal of the file has replaced a container: got %s, want %s", got, before)
+	}
+
+	_, command, _ := strings.Cut(diff, "keeps running")
+	command, _, _ = strings.Cut(command, "\n")
+	n.mustShell(remedyScript(t, health.Problem{Hint: command}))
+	n.awaitOutput("kubectl get secret login", "NotFound")
+}
 
 // TestPruningWarnings covers what status and diff say before an edit of the manifest directory costs something.
 func TestPruningWarnings(t *testing.T) {

@@ -88,6 +88,9 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
 	restartOnChange := ptr.Deref(complete.RestartOnChange, in.Defaults >= instance.RestartDefaults)
 	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: restartOnChange})
+	if err := noteAdopted(ctx, in, changes, applied, report.Ready); err != nil {
+		return manifestdiff.Difference{}, err
+	}
 	applications := noteApplications(changes, before, p.after)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteErasures(changes, report.Warnings)
