@@ -92,8 +92,10 @@ func TestSuccessorWaits(t *testing.T) {
 	})
 	n.handOver(dir, "renamed", func() { n.write("db.yaml", lockingDatabase("renamed", dir, "")) })
 
-	n.write("db.yaml", lockingDatabase("renamed", dir, "strategy: {type: RollingUpdate}"))
-	n.awaitProblem(health.RolloutSharesData, "renamed")
+	n.handOver(dir, "renamed", func() {
+		n.write("db.yaml", inRevision(lockingDatabase("renamed", dir, "strategy: {type: RollingUpdate}"), 2))
+	})
+	n.awaitStrategy("renamed", "RollingUpdate")
 }
 
 func TestOneWriterInAChart(t *testing.T) {

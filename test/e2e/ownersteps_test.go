@@ -76,6 +76,7 @@ func ownerSteps() []ownerStep {
 		{"rename", (*owner).renameDeployments},
 		{"rename-file", (*owner).renameFiles},
 		{"rename-by-copy", (*owner).renameByCopy},
+		{"export", (*owner).editExportedManifest},
 		{"wait", (*owner).awaitTrials},
 
 		{"restart-pod", (*owner).restartPods},

@@ -57,19 +57,21 @@ func inRevision(doc string, number int) string {
 // TestRolloutsWithOneWriter edits workloads whose controllers would retain the old pod until a new pod is ready.
 func TestRolloutsWithOneWriter(t *testing.T) {
 	t.Parallel()
-	replicas, set, chart := t.TempDir(), t.TempDir(), t.TempDir()
+	replicas, set, file, chart := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	n := startNode(t)
 	n.importBusybox()
 
 	for revision := range 3 {
 		n.write("replicas.yaml", inRevision(lockingDatabase("replicas", replicas, "replicas: 2"), revision))
 		n.write("set.yaml", strings.Replace(inRevision(lockingDatabase("set", set, "replicas: 2"), revision), "Deployment", "StatefulSet", 1))
-		n.write("chart.yaml", n.inlineChart("chart", inRevision(lockingDatabase("chart", chart, "strategy: {type: RollingUpdate}"), revision)))
-		for _, app := range []string{"replicas", "set", "chart"} {
+		n.write("file.yaml", inRevision(lockingDatabase("file", file, "strategy: {type: RollingUpdate}"), revision))
+		// The annotation of a HelmChart does not cover a single replica.
+		n.write("chart.yaml", annotated(n.inlineChart("chart", inRevision(lockingDatabase("chart", chart, "strategy: {type: RollingUpdate}"), revision)), sharesData))
+		for _, app := range []string{"replicas", "set", "file", "chart"} {
 			n.awaitWriters(app, 1, fmt.Sprint("revision-", revision))
 		}
 	}
-	n.wantNoOverlap(replicas, set, chart)
+	n.wantNoOverlap(replicas, set, file, chart)
 
 	n.awaitProblem(health.DataInUse, "replicas")
 	n.awaitProblem(health.DataInUse, "set")
@@ -80,7 +82,34 @@ func TestRolloutsWithOneWriter(t *testing.T) {
 	}
 }
 
-// TestCopyWaits checks that the original keeps its place, and that each remedy ends the wait.
+// TestSharedClaim runs the writers that the node does not stop: the workloads of one chart, and replicas on ReadWriteMany.
+func TestSharedClaim(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	claim := func(name string) string {
+		return "---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: " + name + "}, spec: {accessModes: [ReadWriteMany], resources: {requests: {storage: 1Mi} } } }\n"
+	}
+	server := func(name, claim, spec string) string {
+		return demoWorkload("Deployment", name, spec, demoImage, "serve", mountsData, "volumes: [{name: data, persistentVolumeClaim: {claimName: "+claim+"}}]")
+	}
+	n.write("shop.yaml", n.inlineChart("shop", claim("uploads")+server("api", "uploads", "")+server("worker", "uploads", "")))
+	n.write("db.yaml", server("db", "many", "replicas: 3")+claim("many"))
+	n.awaitWriters("api", 1)
+	n.awaitWriters("worker", 1)
+	n.awaitWriters("db", 3)
+
+	n.wantOutput(n.holdfast("check", n.root+"/manifests"), "all replicas would write claim default/many")
+	n.wantOutput(n.awaitProblem(health.RolloutSharesData, "db").Message, "claim default/many")
+	n.write("db.yaml", annotated(server("db", "many", "replicas: 3"), sharesData)+claim("many"))
+	n.eventually("no warning is left", func() error {
+		if warnings := n.report().Warnings; health.Has(warnings, health.RolloutSharesData) {
+			return fmt.Errorf("got %v", warnings)
+		}
+		return nil
+	})
+}
+
+// TestCopyWaits checks that the original keeps its reservation, and that each remedy ends the wait.
 func TestCopyWaits(t *testing.T) {
 	t.Parallel()
 	dir, own := t.TempDir(), t.TempDir()
