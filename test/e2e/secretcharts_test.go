@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"encoding/base64"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +12,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
+
+// encodedMarker is the beginning of [testkit.Marker] in base64, as it is in the data of a Secret.
+const encodedMarker = "aHVudGVy"
 
 // unquotedSecret is the template of a chart whose author has forgotten "quote".
 const unquotedSecret = `apiVersion: v1
@@ -66,9 +68,8 @@ func (n *node) wantNoSecret(outputs map[string]string) {
 		outputs[filepath.Base(file)] = string(readBytes(n.t, file))
 	}
 
-	encoded := base64.RawStdEncoding.EncodeToString([]byte(testkit.Marker[:6]))
 	for place, text := range outputs {
-		if i := max(strings.Index(text, testkit.Marker), strings.Index(text, encoded)); i >= 0 {
+		if i := max(strings.Index(text, testkit.Marker), strings.Index(text, encodedMarker)); i >= 0 {
 			n.t.Errorf("%s has the secret after: %s", place, text[max(i-300, 0):i])
 		}
 	}
@@ -156,7 +157,7 @@ func TestUpgradeRemovesQuotedSecrets(t *testing.T) {
 		n.write("db.yaml", n.chartWithPassword("db", "hunter2", unquotedSecret))
 		n.awaitState("db", "Good", "")
 		n.write("db.yaml", n.chartWithPassword("db", "hunter2", unquotedSecret, "values: {pin: 1234}"))
-		n.awaitState("db", "RolledBack", testkit.Marker)
+		n.awaitState("db", "RolledBack", encodedMarker)
 		n.awaitOutput("kubectl get events", testkit.Marker)
 		n.report() // records the problems
 
