@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // standardStream is the name of a backup that is written to standard output or read from standard input.
@@ -134,7 +134,10 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		cfg.Output = cmd.OutOrStdout()
 		out = newMeter(cmd.ErrOrStderr())
 	} else {
-		cfg.File, err = awaitBackupFile(cmd.Context(), in, args, cfg.Volumes)
+		if err := checkDestination(cmd.Context(), args); err != nil {
+			return err
+		}
+		cfg.File, err = backupFile(in, args, cfg.Volumes, time.Now())
 		if err != nil {
 			return err
 		}
@@ -197,12 +200,16 @@ func reportBackup(out *meter, done backupfile.Created) error {
 // destinationTimeout is how long the destination of a backup may take to respond. Its disks may have to spin up first.
 const destinationTimeout = time.Minute
 
-// awaitBackupFile is backupFile for a destination that may be on a hung share.
-func awaitBackupFile(ctx context.Context, in *instance.Instance, args []string, volumes bool) (string, error) {
-	errHung := fmt.Errorf("the destination of the backup has not responded for %v: check its disk or server, or name another", destinationTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, destinationTimeout, errHung)
-	defer cancel()
-	return fscall.Await(ctx, func() (string, error) { return backupFile(in, args, volumes, time.Now()) })
+// checkDestination returns an error if the path in args, or else the working directory, is on a hung share.
+func checkDestination(ctx context.Context, args []string) error {
+	path, err := filepath.Abs(filepath.Join(args...))
+	if err != nil {
+		return err
+	}
+	if err := claimdata.NewProber(destinationTimeout).CheckResponds(ctx, path); err != nil {
+		return fmt.Errorf("write to %s: %w", path, err)
+	}
+	return nil
 }
 
 // backupFile returns the path of the backup to write, without symlinks.

@@ -193,6 +193,9 @@ func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entr
 	for _, pv := range manualVolumes(pvs, entries) {
 		paths = append(paths, pathOf(&pv))
 	}
+	hung := claimdata.NewProber(pathTimeout).CheckAll(ctx, paths)
+	paths = slices.DeleteFunc(paths, func(path string) bool { return hung[path] != nil })
+
 	identities := map[string]diskprobe.Identity{}
 	for i, e := range h.inventory.InspectAll(ctx, paths) {
 		identities[paths[i]] = e.Identity

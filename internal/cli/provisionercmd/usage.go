@@ -2,6 +2,7 @@ package provisionercmd
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -25,6 +27,15 @@ const (
 // measureUsage sets Used for the volumes whose usage the provisioner does not know. A device has a
 // known usage only while it is mounted. It returns the paths of the volumes that did not respond, sorted.
 func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
+	var paths []string
+	for _, row := range rows {
+		if row.needsUsage() {
+			paths = append(paths, row.Path)
+		}
+	}
+	hung := claimdata.NewProber(pathTimeout).CheckAll(ctx, paths)
+	unresponsive = slices.Collect(maps.Keys(hung))
+
 	counting, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	mountPoints := map[uint64]string{}
@@ -37,7 +48,7 @@ func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
 	var mu sync.Mutex // guards unresponsive
 	var wg sync.WaitGroup
 	for i, row := range rows {
-		if row.Used > 0 || !row.hasData() {
+		if !row.needsUsage() || hung[row.Path] != nil {
 			continue
 		}
 		wg.Go(func() {
@@ -70,6 +81,8 @@ func (r DiskRow) withUsage(ctx context.Context, mountPoints map[uint64]string) D
 	}
 	return r
 }
+
+func (r DiskRow) needsUsage() bool { return r.Used <= 0 && r.hasData() }
 
 // hasData reports whether a row is replaced data, or a volume of the provisioner that is present and was used.
 func (r DiskRow) hasData() bool {

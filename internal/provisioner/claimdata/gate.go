@@ -43,7 +43,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -89,11 +88,9 @@ type Config struct {
 
 // A Gate guards the data of one node's claims.
 type Gate struct {
+	*Prober
 	cfg          Config
 	trashChanged notify.Signal
-	// probes tracks the probes of file servers, and serverTimeout limits each.
-	probes        fscall.Tracker
-	serverTimeout time.Duration
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
 	mu       sync.Mutex
@@ -106,12 +103,12 @@ type Gate struct {
 // New returns a Gate. It does no I/O.
 func New(cfg Config) *Gate {
 	return &Gate{
-		cfg:           cfg,
-		trashChanged:  notify.NewSignal(),
-		serverTimeout: serverTimeout,
-		missing:       map[string]missingDisk{},
-		bindings:      map[string]binding{},
-		incomplete:    map[string]string{},
+		cfg:          cfg,
+		trashChanged: notify.NewSignal(),
+		Prober:       NewProber(serverTimeout),
+		missing:      map[string]missingDisk{},
+		bindings:     map[string]binding{},
+		incomplete:   map[string]string{},
 	}
 }
 

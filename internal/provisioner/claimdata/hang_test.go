@@ -101,7 +101,9 @@ func TestBackupBesideHungPool(t *testing.T) {
 	}
 	wantError(t, gate.Open(SessionConfig{}).Check(t.Context(), moved), share+" has not responded")
 	wantError(t, gate.CheckResponds(t.Context(), link+"/backups"), share+" has not responded")
-	testkit.Must(t, gate.CheckResponds(t.Context(), n.host))
+	if errs := gate.CheckAll(t.Context(), []string{n.host, link, share + "/a"}); len(errs) != 2 || errs[n.host] != nil {
+		t.Errorf("got %v, want errors for the two paths on the share", errs)
+	}
 	if _, err := gate.SpareSpace(n.cfg.Owner.Root); err != nil {
 		t.Error(err)
 	}

@@ -165,10 +165,15 @@ const maxSymlinks = 40
 // does not respond must not block the work on other volumes, so the part of the path that is on a remote
 // filesystem is left as it is, even if a symlink leads there.
 func resolveIfLocal(path string) string {
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	return resolveAmong(mounts, path)
+}
+
+// resolveAmong is resolveIfLocal for a mount table that has been read.
+func resolveAmong(mounts []*mountinfo.Info, path string) string {
 	if !filepath.IsAbs(path) {
 		return path
 	}
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
 	resolved, rest := "/", path
 	for links := 0; rest != ""; {
 		var name string

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -15,15 +16,39 @@ import (
 )
 
 // An access to a remote filesystem blocks for as long as its server is away. So a command probes the server
-// before it touches a volume, a pool or a directory of backups.
+// before it touches a volume, a pool or a directory of backups. Abandoning the access itself is not enough: a
+// lookup that waits for the hung lookup of another process cannot be killed, so the command could never exit.
 
 // serverTimeout is how long a file server may take to respond. Its disks may have to spin up first.
 const serverTimeout = time.Minute
 
+// A Prober finds the paths whose file server does not respond, without touching them. It is safe for concurrent use.
+type Prober struct {
+	serverTimeout time.Duration
+	probes        fscall.Tracker
+}
+
+// NewProber returns a Prober that waits that long for each server.
+func NewProber(timeout time.Duration) *Prober { return &Prober{serverTimeout: timeout} }
+
 // CheckResponds returns an error if an absolute path is on a remote filesystem whose server does not respond.
-func (g *Gate) CheckResponds(ctx context.Context, path string) error {
-	m, _ := mountOf(resolveIfLocal(path)) // Without a mount table, every path counts as local.
-	return g.probe(ctx, m)
+func (p *Prober) CheckResponds(ctx context.Context, path string) error {
+	return p.CheckAll(ctx, []string{path})[path]
+}
+
+// CheckAll returns the errors of CheckResponds, by path.
+func (p *Prober) CheckAll(ctx context.Context, paths []string) map[string]error {
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	if !slices.ContainsFunc(mounts, isRemote) {
+		return nil
+	}
+	errs := map[string]error{}
+	for _, path := range paths {
+		if err := p.probe(ctx, mountAbove(mounts, resolveAmong(mounts, path))); err != nil {
+			errs[path] = err
+		}
+	}
+	return errs
 }
 
 // checkVolumeResponds is CheckResponds for the filesystems above and inside a volume.
@@ -69,17 +94,17 @@ func (g *Gate) respondingPools(ctx context.Context) (pools []dirpool.Pool, _ err
 }
 
 // probe calls statfs(2), which no client caches, on a remote filesystem. m may be nil.
-func (g *Gate) probe(ctx context.Context, m *mountinfo.Info) error {
+func (p *Prober) probe(ctx context.Context, m *mountinfo.Info) error {
 	if !isRemote(m) {
 		return nil
 	}
-	_, err := fscall.Do(ctx, &g.probes, m.Mountpoint, g.serverTimeout, func() (unix.Statfs_t, error) {
+	_, err := fscall.Do(ctx, &p.probes, m.Mountpoint, p.serverTimeout, func() (unix.Statfs_t, error) {
 		var stat unix.Statfs_t
 		_ = unix.Statfs(m.Mountpoint, &stat) // An error is a response, and recurs at the next access.
 		return stat, nil
 	})
 	if errors.Is(err, fscall.ErrTimeout) {
-		return fmt.Errorf("the filesystem %s at %s has not responded for %v: check its server", m.Source, m.Mountpoint, g.serverTimeout)
+		return fmt.Errorf("the filesystem %s at %s has not responded for %v: check its server", m.Source, m.Mountpoint, p.serverTimeout)
 	}
 	return err
 }
