@@ -153,6 +153,12 @@ func (a *simApp) syncPod(p *simPod) {
 }
 
 func (a *simApp) startContainer(p *simPod) {
+	// The start of one workload does not bring back a ConfigMap that was pruned while the files were absent.
+	if a.config == nil {
+		a.lastFailedStart = time.Now()
+		p.wait("CreateContainerConfigError", tick)
+		return
+	}
 	c := p.Spec.Containers[0]
 	image, err := a.pull(pinning.Request{Container: c, Digest: imagepin.Of(&p.Pod)[c.Image]})
 	if errors.Is(err, errNoSuchImage) {
