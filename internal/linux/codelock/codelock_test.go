@@ -43,10 +43,15 @@ func runUnderPressure(reclaimFile string) error {
 		_ = unix.Getrusage(unix.RUSAGE_SELF, &usage) // Its arguments are valid.
 		return int64(usage.Majflt)                   //nolint:unconvert // It has 32 bits on some architectures.
 	}
+	// Under cgroup v2 the write fails with EAGAIN, because there is less to reclaim. An os.File would then wait forever.
+	reclaim, err := unix.Open(reclaimFile, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
 	work := func(rounds int) int64 {
 		before := majorFaults()
 		for range rounds {
-			_ = os.WriteFile(reclaimFile, []byte("1G"), 0) // Under v2 it fails, because there is less to reclaim.
+			_, _ = unix.Write(reclaim, []byte("1G"))
 			regexp.MustCompile(`(\pL+) \d+`).ReplaceAllString(fmt.Sprint("round ", rounds), "$1")
 		}
 		return majorFaults() - before
