@@ -5,17 +5,19 @@ SHELL       := /bin/bash
 BIN         := bin
 # Without a tag, the version is a prerelease of the next one: v0.8.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
-VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
-	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
+# Under sudo, git must not rewrite the user's index, which "git diff" and "git describe --dirty" would.
+export GIT_OPTIONAL_LOCKS := 0
+DIRTY       := $(if $(shell git --no-optional-locks status --porcelain --untracked-files=no 2>/dev/null),-dirty)
+VERSION     := $(shell git describe --tags 2>/dev/null || \
+	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h 2>/dev/null || echo $(NEXT))$(DIRTY)
 ifndef GO
 GO          := $(or $(shell ./hack/find-go),go)
 endif
 # Scripts run the same go.
 export PATH := $(if $(filter-out $(shell command -v go),$(filter /%,$(GO))),$(dir $(GO)):)$(PATH)
 export TMPDIR := $(shell ./hack/tmpdir)
-# What kubectl prints and sends as its version, in holdfast and alone. Not ":=":
-# only a build asks for it.
-KUBERNETES   = $(shell $(GO) list -m -f '{{.Version}}' k8s.io/kubernetes)
+# What kubectl prints and sends as its version, in holdfast and alone.
+KUBERNETES  := $(shell awk '$$1 == "k8s.io/kubernetes" { print $$2 }' go.mod)
 KUBENUMBER   = $(subst ., ,$(KUBERNETES:v%=%))
 KUBEFLAGS    = $(foreach of,k8s.io/component-base/version k8s.io/client-go/pkg/version,-X $(of).gitVersion=$(KUBERNETES) \
 	-X $(of).gitMajor=$(word 1,$(KUBENUMBER)) -X $(of).gitMinor=$(word 2,$(KUBENUMBER)))
@@ -33,7 +35,7 @@ ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
 # Each set of uncommitted changes gets its own tag, so that an upgrade to it replaces the pods.
-TAG         := $(VERSION)$(if $(filter %-dirty,$(VERSION)),.$(shell git diff HEAD | sha256sum | cut -c1-8))
+TAG         := $(VERSION)$(if $(filter %-dirty,$(VERSION)),.$(shell git diff-index --patch HEAD | sha256sum | cut -c1-8))
 # systemd reads units from below /usr/local, but from below no other prefix.
 UNITDIR     ?= $(if $(filter /usr/local /usr/local/,$(PREFIX)),/usr/local)/lib/systemd/system
 # "make up" links the binary here unless PATH has a holdfast.
@@ -52,7 +54,7 @@ help: ## list the targets
 ## ---- for users
 
 up: deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
-	@command -v holdfast >/dev/null || ln -sfv $(abspath $(BIN))/holdfast $(LINK) || true
+	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
 test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector; STRICT=1: a skipped test fails)
@@ -112,7 +114,7 @@ install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install pro
 	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
 
 # Removes the link of "make up", which would shadow an installed binary.
-unlink = [[ $$(readlink $(LINK)) != $(abspath $(BIN))/holdfast ]] || rm -f $(LINK) || true
+unlink = [[ $$(readlink $(LINK)) != '$(abspath $(BIN))/holdfast' ]] || rm -f $(LINK) || true
 
 packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm, a tarball and a single file for this machine in dist/ (FORMATS=, MAINTAINER=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
