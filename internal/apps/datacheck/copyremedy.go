@@ -12,8 +12,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -25,16 +28,20 @@ func WithoutDataRemedy(application string) string {
 
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
-func (s *stores) copyRemedy(ctx context.Context, e Edit, losses []loss, switched []move) string {
+// Nor has it any that would copy what another application writes, or replace the files of another workload.
+func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
 	stop, start := "holdfast stop "+shellword.Quote(e.Application), "holdfast start "+shellword.Quote(e.Application)
 	commands, isKnown := []string{stop}, true
-	var notes string
+	writers, users := sets.New[string](), sets.New[string]()
+	var note string
 	for _, l := range losses {
 		if l.target() == "" || s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
 			return ""
 		}
+		writers.Insert(s.otherWriters(e, snapshot, l)...)
 		if !s.inspect(ctx, l.target()).isEmpty() {
-			notes = " (that sets the files in the new volume aside; to keep them, finish your own copy between the stop and the start)"
+			users.Insert(s.usersOf(e, l.target())...)
+			note = " (that sets the files in the new volume aside; to keep them, finish your own copy between the stop and the start)"
 		}
 
 		next := s.copyCommands(ctx, l.source(), l.target())
@@ -42,18 +49,70 @@ func (s *stores) copyRemedy(ctx context.Context, e Edit, losses []loss, switched
 		commands = append(commands, filter(next, func(command string) bool { return !slices.Contains(commands, command) })...)
 	}
 
-	if !isKnown {
-		return fmt.Sprintf(`; or copy all of the data between "%s" and "%s"`, stop, start)
+	list := func(names sets.Set[string]) string { return strings.Join(sets.List(names), " and ") }
+	ownCopies := s.ownCopies(ctx, switched)
+	if isKnown && len(writers)+len(users) == 0 {
+		steps := `; or, to copy the data, run "` + strings.Join(commands, `", "`)
+		if ownCopies == "" {
+			return steps + `", "` + start + `"` + note
+		}
+		return fmt.Sprintf(`%s"%s, then %s, and only then run "%s"`, steps, note, ownCopies, start)
 	}
+
+	remedy := fmt.Sprintf(`; or copy all of the data between "%s" and "%s"`, stop, start)
+	if len(writers) > 0 {
+		remedy += fmt.Sprintf(", and stop %s for that time too, because the data is shared", list(writers))
+	}
+	if len(users) > 0 {
+		remedy += fmt.Sprintf(" (the files in the new volume are used by %s: add to them, and do not replace them)", list(users))
+	}
+	if ownCopies != "" {
+		remedy += "; before the start, also " + ownCopies
+	}
+	return remedy
+}
+
+// ownCopies returns the step for the moves whose new store is not empty, or "". The node cannot tell an earlier
+// copy from other data, so it has no command for them.
+func (s *stores) ownCopies(ctx context.Context, switched []move) string {
+	copies := sets.New[string]()
 	for _, m := range switched {
-		if len(m.to) != 1 || m.to[0].dataAt(m.path) == "" {
-			continue
-		}
-		if note := fmt.Sprintf(" (that does not copy %s to %s)", m.data(), m.to[0].dataAt(m.path)); !strings.Contains(notes, note) {
-			notes += note
+		for _, to := range m.to {
+			if target := to.dataAt(m.path); target != "" && !s.inspect(ctx, target).isEmpty() {
+				copies.Insert(fmt.Sprintf("%s if it is a copy of %s", target, m.data()))
+			}
 		}
 	}
-	return `; or, to copy the data, run "` + strings.Join(append(commands, start), `", "`) + `"` + notes
+	if len(copies) == 0 {
+		return ""
+	}
+	return "update " + strings.Join(sets.List(copies), ", and ") + " (or else the application loses all that it has written since that copy)"
+}
+
+// otherWriters names the workloads that may write either store of a loss although the application is stopped.
+func (s *stores) otherWriters(e Edit, snapshot *rollout.Snapshot, l loss) []string {
+	mayRun := func(d manifest.Document) bool { return d.Key.Kind == "Pod" || snapshot.MayWrite(d.Key) }
+	return mountedBy(filter(e.Others, mayRun), func(m poddata.Mount) bool {
+		return m.WritesData() && (s.dirs.Overlap(m.Location, l.source()) || s.dirs.Overlap(m.Location, l.target()))
+	})
+}
+
+// usersOf names the workloads that mount a store or a part of it before the edit, even if they are stopped.
+func (s *stores) usersOf(e Edit, store poddata.Location) []string {
+	return mountedBy(slices.Concat(e.Before, e.Others), func(m poddata.Mount) bool {
+		return m.Location != "" && s.dirs.Resolve(store).Contains(s.dirs.Resolve(m.Location))
+	})
+}
+
+// mountedBy names the workloads that have a matching mount.
+func mountedBy(docs []manifest.Document, matches func(poddata.Mount) bool) []string {
+	var names []string
+	for _, d := range docs {
+		if slices.ContainsFunc(rollout.MountsOf(d), matches) {
+			names = append(names, d.Key.String())
+		}
+	}
+	return names
 }
 
 // isCertain reports whether the target of a loss is meant for its source. The owner copies data on the strength of

@@ -3,12 +3,13 @@
 //	Where the same image had data at a path, an edit is held if that path would get an empty store, or if it
 //	is a declared VOLUME that would get none.
 //
-// Files that then appear in that store release the edit only once the old pod has stopped, because until then no
-// copy is complete. Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule
+// Files that then appear in that store release the edit only once the old pod has stopped, and if they lack none of
+// its writes. Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule
 // uses only what the owner has declared and what the node can see: a database cannot be recognized.
 //
 //	moves.go        which containers no longer have which data; pure
 //	stores.go       what is in a claim or a directory
+//	outdated.go     whether a copy lacks a write
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data
@@ -21,6 +22,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/utils/ptr"
@@ -62,7 +64,7 @@ type Edit struct {
 
 // Findings say what an edit does to the data of its application.
 type Findings struct {
-	// Problems hold the edit.
+	// Problems hold the edit. All losses are one problem, because their remedy must be followed only once.
 	Problems []manifest.Problem
 	// LeftBehind is [Edit.LeftBehind] once the edit is applied.
 	LeftBehind []LeftBehind
@@ -140,7 +142,10 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 			found.Awaited = append(slices.Clip(found.Awaited), l.target())
 		}
 	}
-	found.Problems = stores.describe(ctx, e, losses, switched)
+	if len(losses) > 0 {
+		remedy := "undo or correct the edit" + stores.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", stores.describe(ctx, losses), remedy)}
+	}
 	found.LeftBehind = e.leftBehind(left, stores.dirs)
 	return found, nil
 }
@@ -233,7 +238,7 @@ func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared, 
 		return isDeclared && !e.Restores
 	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
 		return false
-	case isLive && s.isAwaited(e, l.target()):
+	case s.isAwaited(e, l.target()) && (isLive || s.isOutdated(ctx, l.source(), l.target())):
 		return true
 	case e.Restores:
 		return s.inspectMount(ctx, now) == absent
@@ -290,14 +295,9 @@ func (c *Checker) declaredVolumes(ctx context.Context, e Edit, of container) ([]
 	return paths, nil
 }
 
-// describe returns the problems of losses, which all have the same remedy. switched are the edit's other moves.
-func (s *stores) describe(ctx context.Context, e Edit, losses []loss, switched []move) []manifest.Problem {
-	if len(losses) == 0 {
-		return nil
-	}
-	remedy := "undo or correct the edit" + s.copyRemedy(ctx, e, losses, switched) + "; " + WithoutDataRemedy(e.Application)
-
-	var problems []manifest.Problem
+// describe returns the message for losses. It is reported at the workload of the first.
+func (s *stores) describe(ctx context.Context, losses []loss) string {
+	var facts []string
 	for _, l := range losses {
 		now := l.to.mountAt(l.path)
 		effect := fmt.Sprintf("would start on the empty %s at %s", l.target(), l.path)
@@ -307,17 +307,20 @@ func (s *stores) describe(ctx context.Context, e Edit, losses []loss, switched [
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
 		case !s.inspect(ctx, l.target()).isEmpty():
-			effect = fmt.Sprintf("would start on %s at %s, whose files cannot be a complete copy until the old pod has stopped", l.target(), l.path)
+			effect = fmt.Sprintf("would start on %s at %s, whose files cannot be a complete copy unless you finish it after the old pod has stopped", l.target(), l.path)
 		}
 
 		source := fmt.Sprint("while its data is in ", l.source())
 		if s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
 			source = fmt.Sprintf("and its former %s no longer exists", l.source())
 		}
-		p := l.to.doc.Problem(manifest.ReasonNotApplied, "", fmt.Sprintf("container %s %s, %s", l.to.id.name, effect, source), remedy)
-		if !slices.Contains(problems, p) { // replicas share their other volumes
-			problems = append(problems, p)
+		subject := "container " + l.to.id.name
+		if l.to.id.workload != losses[0].to.id.workload {
+			subject += " of " + l.to.id.workload.String()
+		}
+		if fact := fmt.Sprintf("%s %s, %s", subject, effect, source); !slices.Contains(facts, fact) { // replicas share their other volumes
+			facts = append(facts, fact)
 		}
 	}
-	return problems
+	return strings.Join(facts, "; ")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -217,8 +218,8 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 	testkit.Must(t, err)
 
 	found := n.check(Edit{}, after)
-	if len(found.Problems) != 2 || found.Problems[0].Hint != found.Problems[1].Hint {
-		t.Fatalf("got %v, want two problems with one remedy", found.Problems)
+	if len(found.Problems) != 1 || strings.Count(found.Problems[0].Message, "would start on") != 2 {
+		t.Fatalf("got %v, want one problem that names both volumes", found.Problems)
 	}
 
 	n.shell("mkdir -p new/a b/inner; touch new/a/journal b/inner/journal")
@@ -241,10 +242,11 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 
 func TestRemedyCopiesAllOrNothing(t *testing.T) {
 	for name, tc := range map[string]struct{ second, prepare, want string }{
-		"a temporary volume":      {"emptyDir", "", "undo or correct the edit; or, to start without"},
-		"a typo after mv":         {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
-		"a directory per pod":     {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
-		"a store that is not new": {"host:other", "cp -a b other", "that does not copy hostPath /HOST/b to hostPath /HOST/other"},
+		"a temporary volume":  {"emptyDir", "", "undo or correct the edit; or, to start without"},
+		"a typo after mv":     {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
+		"a directory per pod": {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
+		"a store that is not new": {"host:other", "cp -a b other", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
+			`(or else the application loses all that it has written since that copy), and only then run "holdfast start shop"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
@@ -252,6 +254,84 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 			found := n.check(Edit{}, runs("app", "app", "/a=host:new/a", "/b="+tc.second))
 			if got := strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"); !strings.Contains(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+// TestRemedyForSharedData moves a directory while another application mounts the old or the new one.
+func TestRemedyForSharedData(t *testing.T) {
+	const stopIt, keepFiles = "stop Deployment default/other for that time too", "used by Deployment default/other: add to them"
+	for name, tc := range map[string]struct {
+		mount     string
+		isStopped bool
+		// want is a part of a remedy without commands, or "" for commands.
+		want string
+	}{
+		"it writes the old store":     {"host:old", false, stopIt},
+		"it writes a part of it":      {"host:old/part", false, stopIt},
+		"it writes the new store":     {"host:new", false, stopIt},
+		"it has moved and is stopped": {"host:new", true, keepFiles},
+		"it reads the new store":      {"host:new,readOnly: true", false, keepFiles},
+		"it is stopped":               {"host:old", true, ""},
+		"it reads the old store":      {"host:old,readOnly: true", false, ""},
+		"it has other data":           {"host:older", false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data=host:old"))
+			e := Edit{Awaited: []poddata.Location{poddata.HostPath(n.host + "/new")}}
+			e.Others = n.parse(runs("other", "other", "/data="+tc.mount))
+			n.shell("cp -a old new")
+			testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object))
+			if !tc.isStopped {
+				testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(e.Others[0].Object))
+			}
+
+			got := n.check(e, runs("app", "app", "/data=host:new")).Problems[0].Hint
+			if !strings.Contains(got, tc.want) || strings.Contains(got, "cp -a") != (tc.want == "") {
+				t.Errorf("got %q, want %q, and commands only without that", got, tc.want)
+			}
+		})
+	}
+}
+
+// TestOutdatedCopy checks a held move after a stop. The remedy must release each edit that stays held.
+func TestOutdatedCopy(t *testing.T) {
+	const later = "; sleep 0.03; " // timestamps are coarse
+	const early, write = "cp -a old new" + later, "echo row >>old/table"
+	for name, tc := range map[string]struct{ script, want string }{
+		"a write after the copy":    {early + write, "held"},
+		"a new file after the copy": {early + "mkdir old/wal; touch old/wal/1", "held"},
+		"a write during the copy":   {early + write + later + "touch new/last", "held"},
+		"behind a symbolic link":    {"mv old real; ln -s real old; cp -a real new" + later + write, "held"},
+		"a single file":             {"rm -r old; touch old; " + early + "echo row >old", "held"},
+
+		"nothing to update":    {early + "chmod 600 old/table; touch old/pid; rm old/pid", "warned"},
+		"an update":            {early + write + "; cp -au old/. new", "warned"},
+		"a copy without times": {"touch -d tomorrow old/table; cp -r old new", "warned"},
+		"an omitted file":      {"touch old/log; mkdir new; cp -a old/table new", "warned"},
+		"mv of the files":      {"mkdir new" + later + write + "; mv old/table new", "warned"},
+		"mv of the directory":  {write + "; mv old new", "applied"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data=host:old"))
+			after := runs("app", "app", "/data=host:new")
+			e := Edit{Awaited: n.check(Edit{}, after).Awaited}
+			n.shell(tc.script)
+			found := n.check(e, after)
+			if got := n.outcome(found); !strings.HasPrefix(got, tc.want) {
+				t.Fatalf("got %q, want %q", got, tc.want)
+			}
+			if len(found.Problems) == 0 {
+				return
+			}
+
+			if got := n.outcome(n.check(Edit{Awaited: e.Awaited, WithoutData: true}, after)); got != "applied" {
+				t.Errorf("without the data: got %q, want it applied", got)
+			}
+			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+			if got := n.outcome(n.check(e, after)); !strings.HasPrefix(got, "warned") {
+				t.Errorf("after the remedy: got %q, want a warning", got)
 			}
 		})
 	}

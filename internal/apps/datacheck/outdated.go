@@ -1,0 +1,103 @@
+package datacheck
+
+import (
+	"context"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+)
+
+// isOutdated reports whether a store lacks a write to the store that it is a copy of. It reports false if the node
+// cannot see both, or finds no such write in time.
+func (s *stores) isOutdated(ctx context.Context, from, to poddata.Location) bool {
+	source, hasSource := s.dirs.Resolve(from).HostPath()
+	target, hasTarget := s.dirs.Resolve(to).HostPath()
+	if !hasSource || !hasTarget {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
+	defer cancel()
+	// The comparison has its own key, because a large directory is no dead mount.
+	isOutdated, err := fscall.Do(ctx, &s.checker.dirReads, source+"\x00"+target, dirTimeout, func() (bool, error) {
+		return lacksWrite(ctx, source, target)
+	})
+	return err == nil && isOutdated
+}
+
+// lacksWrite reports whether a file of source was written after it was copied to target. A file that target does not
+// have counts only if it was written after the last change of target, because the owner may have left it out.
+func lacksWrite(ctx context.Context, source, target string) (bool, error) {
+	source, err := filepath.EvalSymlinks(source)
+	if err != nil {
+		return false, err
+	}
+	target, err = filepath.EvalSymlinks(target)
+	if err != nil {
+		return false, err
+	}
+
+	var lastOmitted time.Time
+	hasOlderCopy, err := anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
+		if original.Mode&unix.S_IFMT != unix.S_IFREG {
+			return false
+		}
+		written := writtenAt(original)
+		var copied unix.Stat_t
+		if unix.Lstat(filepath.Join(target, strings.TrimPrefix(name, source)), &copied) == nil {
+			return !mayBeCopiedSince(&copied, written)
+		}
+		if written.After(lastOmitted) {
+			lastOmitted = written
+		}
+		return false
+	})
+	if err != nil || hasOlderCopy || lastOmitted.IsZero() {
+		return hasOlderCopy, err
+	}
+
+	hasChanged, err := anyEntry(ctx, target, nil, func(_ string, entry *unix.Stat_t) bool { return mayBeCopiedSince(entry, lastOmitted) })
+	return !hasChanged, err
+}
+
+// anyEntry reports whether a tree has a readable entry that matches, outside the directories to skip.
+func anyEntry(ctx context.Context, root string, skip []string, matches func(name string, stat *unix.Stat_t) bool) (found bool, _ error) {
+	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
+		var stat unix.Stat_t
+		switch {
+		case err == nil && entry.IsDir() && slices.Contains(skip, name):
+			return fs.SkipDir
+		case unix.Lstat(name, &stat) == nil && matches(name, &stat):
+			found = true
+			return fs.SkipAll
+		default:
+			return ctx.Err()
+		}
+	})
+	return found, err
+}
+
+// writtenAt returns when a file was last written, at a precision that copies keep. A program can set any
+// modification time, but cannot write without advancing the change time.
+func writtenAt(file *unix.Stat_t) time.Time {
+	return time.Unix(0, min(file.Mtim.Nano(), file.Ctim.Nano())).Truncate(time.Millisecond)
+}
+
+// mayBeCopiedSince reports whether a file has changed since a time. Its modification time counts too, because a
+// copy keeps that even if the clock of its filesystem is behind.
+func mayBeCopiedSince(file *unix.Stat_t, since time.Time) bool {
+	return slices.ContainsFunc([]unix.Timespec{file.Ctim, file.Mtim}, func(t unix.Timespec) bool {
+		at := time.Unix(t.Unix())
+		if t.Nsec == 0 { // tar and some filesystems round down, FAT to two seconds
+			at = at.Add(2 * time.Second)
+		}
+		return !at.Before(since)
+	})
+}
