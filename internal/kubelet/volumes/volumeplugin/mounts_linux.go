@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
@@ -74,9 +75,19 @@ func mountedAt(parent int, name string) (bool, error) {
 	return false, nil
 }
 
+// mountTable returns this process's mounts in mount order.
+func mountTable() ([]mount.MountInfo, error) {
+	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`) // the parser leaves the kernel's escapes
+	for i := range infos {
+		infos[i].MountPoint = unescape.Replace(infos[i].MountPoint)
+	}
+	return infos, err
+}
+
 // mountPoints returns this process's mount points in mount order.
 func mountPoints() ([]string, error) {
-	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
+	infos, err := mountTable()
 	if err != nil {
 		return nil, err
 	}

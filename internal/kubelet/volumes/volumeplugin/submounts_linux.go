@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	"k8s.io/mount-utils"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
@@ -92,7 +91,7 @@ func mountsIn(dir *os.File) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
+	infos, err := mountTable()
 	if err != nil {
 		return nil, err
 	}

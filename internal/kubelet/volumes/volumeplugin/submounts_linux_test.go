@@ -62,6 +62,7 @@ func TestTearDownLeft(t *testing.T) {
 			for range 3 { // as on every container start
 				mountIn(t, filepath.Join(path, "a/c"))
 			}
+			mountIn(t, filepath.Join(path, `a space and a \040`))
 			mountIn(t, filepath.Join(part, "d"))
 			busy, err := os.Open(filepath.Join(part, "d/keep"))
 			testkit.Must(t, err)
