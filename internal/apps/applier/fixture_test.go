@@ -107,9 +107,13 @@ func (c cluster) create(resource, text string) {
 		c.t.Fatal(err)
 	}
 	client, _ := c.resource(resource)
-	if _, err := client.Create(c.t.Context(), &obj, metav1.CreateOptions{FieldManager: "operator"}); err != nil {
-		c.t.Fatal(err)
-	}
+	// The API releases the node port of a deleted Service only after the object is gone.
+	eventually(c.t, func() string {
+		if _, err := client.Create(c.t.Context(), &obj, metav1.CreateOptions{FieldManager: "operator"}); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
 }
 
 // patch sends a strategic merge patch, written in YAML, as the field manager "operator".
