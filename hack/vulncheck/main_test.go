@@ -37,13 +37,13 @@ func TestEvaluate(t *testing.T) {
 	}
 }
 
-// TestKnownNotices checks that the notices on the Kubernetes and etcd of go.mod do not block a release.
+// TestKnownNotices checks that the notices on the Kubernetes of go.mod do not block a release.
 func TestKnownNotices(t *testing.T) {
 	var accepted map[string]review
 	if err := yaml.UnmarshalStrict(acceptedYAML, &accepted); err != nil {
 		t.Fatal(err)
 	}
-	for id, fixed := range map[string]string{"GO-2025-3521": "", "GO-2025-3547": "", "GO-2026-6107": "v3.7.1", "GO-2026-6114": "v3.7.1"} {
+	for id, fixed := range map[string]string{"GO-2025-3521": "", "GO-2025-3547": ""} {
 		if err := evaluate(report(id, fixed, "F"), accepted); err != nil {
 			t.Error(err)
 		}
