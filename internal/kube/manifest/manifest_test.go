@@ -76,7 +76,7 @@ func TestParseFileProblems(t *testing.T) {
 		{"white space", "a.yaml", " \n\n", "a.yaml:1: the file is empty; delete the file to remove its objects"},
 		{"too large", "a.yaml", strings.Repeat("#", MaxFileSize+1), "a.yaml:1: larger than 10 MiB; split it into several files"},
 		{"json cut off", "a.json", "{\n\"kind\":\n\"Pod\"", "a.json:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
-		{"text after json", "a.json", "{}\n{}", "a.json:1: not valid JSON: text after the JSON value; check brackets, commas and quotes near this line"},
+		{"text after json", "a.json", "{}\n{}", "a.json:2: not valid JSON: text after the JSON value; check brackets, commas and quotes near this line"},
 		{"json is not yaml", "a.json", "{kind: Pod}", "a.json:1: not valid JSON: invalid character; check brackets, commas and quotes near this line"},
 		{"broken json in a YAML file", "a.yaml", "{\n\"kind\":\n\"Pod\"", "a.yaml:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
 		{"a workload in braces", "a.yaml", "{apiVersion: apps/v1, kind: Deployment, metadata: {name: d}}", "a.yaml:1: Deployment d: kind: Deployment is not supported by this source; apply it with kubectl"},

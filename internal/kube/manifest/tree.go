@@ -213,8 +213,7 @@ func jsonTree(data []byte) (*value, []Problem) {
 	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data)), lines: lineStarts(data)}
 	b.dec.UseNumber()
 	v, err := b.value(0)
-	end := b.dec.InputOffset()
-	if err == nil && len(bytes.TrimSpace(data[end:])) == 0 {
+	if err == nil && len(bytes.TrimSpace(data[b.dec.InputOffset():])) == 0 {
 		return v, nil
 	}
 
@@ -224,7 +223,7 @@ func jsonTree(data []byte) (*value, []Problem) {
 	_, isSyntax := errors.AsType[*json.SyntaxError](err)
 	switch {
 	case err == nil:
-		cause, at = "text after the JSON value", end
+		cause = "text after the JSON value"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), isSyntax && at == int64(len(data)):
 		cause = "unexpected end of input"
 	case isSyntax:
