@@ -109,7 +109,7 @@ func missingFields(written, stored any, path string) []Field {
 
 func remedy(name string) string {
 	if slices.Contains(extendedFields, name) {
-		return `set "extendedPodFields: true" in the node's configuration; that replaces the pods whose manifests have such a field`
+		return `set "extendedPodFields: true" in the node's configuration; that replaces the pods whose manifests have such a field, and runs such Jobs again`
 	}
 	return "remove it; Holdfast does not support it"
 }
