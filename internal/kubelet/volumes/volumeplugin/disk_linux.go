@@ -254,7 +254,7 @@ func topMountOn(path string) (*mount.MountInfo, error) {
 	if err != nil && !stale(err) {
 		return nil, err
 	}
-	infos, err := mountTable()
+	infos, err := readMounts()
 	if err != nil {
 		return nil, err
 	}

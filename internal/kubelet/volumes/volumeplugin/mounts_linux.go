@@ -75,8 +75,8 @@ func mountedAt(parent int, name string) (bool, error) {
 	return false, nil
 }
 
-// mountTable returns this process's mounts in mount order.
-func mountTable() ([]mount.MountInfo, error) {
+// readMounts returns this process's mounts in mount order.
+func readMounts() ([]mount.MountInfo, error) {
 	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`) // the parser leaves the kernel's escapes
 	for i := range infos {
@@ -87,7 +87,7 @@ func mountTable() ([]mount.MountInfo, error) {
 
 // mountPoints returns this process's mount points in mount order.
 func mountPoints() ([]string, error) {
-	infos, err := mountTable()
+	infos, err := readMounts()
 	if err != nil {
 		return nil, err
 	}

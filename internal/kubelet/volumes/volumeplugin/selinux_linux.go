@@ -10,7 +10,7 @@ import (
 // StoresLabels reports whether the filesystem at path stores SELinux labels. On a host without
 // SELinux, no filesystem does. StoresLabels uses only the mount table, so that a hung volume cannot block it.
 func StoresLabels(path string) (bool, error) {
-	mounts, err := mountTable()
+	mounts, err := readMounts()
 	if err != nil {
 		return false, fmt.Errorf("check for SELinux support: %w", err)
 	}

@@ -91,7 +91,7 @@ func mountsIn(dir *os.File) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	infos, err := mountTable()
+	infos, err := readMounts()
 	if err != nil {
 		return nil, err
 	}
