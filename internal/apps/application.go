@@ -39,6 +39,8 @@ type application struct {
 
 	// forward checks the pending change, and back a rollback. Each may be nil.
 	forward, back *check
+	// lastHold is what held the pending edit when the application was suspended, which ends its checks.
+	lastHold hold
 	// request is the update or restart that a command waits for, or nil.
 	request *request
 	// repulled has the "kubectl rollout restart" of each workload that is not in a revision yet.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -67,6 +68,8 @@ type plan struct {
 	// movesNoData tells the Controller, during a pull, that the active revision may run meanwhile. It is the one
 	// field that the copies of a plan share, and is nil outside a check.
 	movesNoData *atomic.Bool
+	// losesData is set if the last attempt has found that the plan would start a program without its data.
+	losesData bool
 	// vacated is [datacheck.Findings.Vacated].
 	vacated bool
 	// immutable are the objects whose deletion is all that the plan waits for.
@@ -101,6 +104,8 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	p.edit.Others = others
 	p.edit.RestartOnChange = c.cfg.RestartOnChange
 	losses := c.checkData(ctx, &p) // also an unchecked edit may leave data behind
+	isLossKnown := p.losesData
+	p.losesData = len(losses) > 0
 	if rollout.SkipsPreflight(p.to.Documents) {
 		// Without a pull, it is unknown whether a tag still names the image that was rolled back.
 		p.unpin(slices.DeleteFunc(p.edit.Images(), func(image rollout.Image) bool { return len(p.rejected[image.Container.Image]) > 0 }))
@@ -114,6 +119,10 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 	}
 	if len(losses)+len(findings.Problems) > 0 {
 		p.problems = slices.Concat(losses, findings.All())
+		// A copy of the data is wasted if an image then holds the edit. The first attempt reports the loss without delay.
+		if isLossKnown && len(findings.Problems) == 0 && !p.pulled {
+			return c.pullBeforeCopy(ctx, p, findings.Images)
+		}
 		return p
 	}
 
@@ -153,6 +162,20 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		_, isDocument := rollout.Find(p.from.Documents, key)
 		return isDocument // the applier replaces its own objects
 	})
+	return p
+}
+
+// pullBeforeCopy pulls the images of a plan that is held for its data. A failure becomes the plan's first problem.
+func (c *Controller) pullBeforeCopy(ctx context.Context, p plan, images []rollout.Image) plan {
+	if p.movesNoData != nil {
+		p.movesNoData.Store(false)
+	}
+	held := p.problems
+	if problem := c.pull(ctx, &p, images); problem != nil {
+		problem.Hint = strings.TrimPrefix(problem.Hint+"; solve this before you copy any data", "; ")
+		p = p.withFetchProblem(problem)
+		p.problems = append(p.problems, held...)
+	}
 	return p
 }
 
@@ -399,9 +422,21 @@ func (a *application) collectChecks() {
 	}
 }
 
+// A hold is the problems of an edit, and the digest of the source that has them.
+type hold struct {
+	source   string
+	problems []manifest.Problem
+}
+
 // dropStaleChecks cancels the checks whose plan is no longer wanted, and reports whether there were any.
 func (a *application) dropStaleChecks(f revision.Facts) bool {
 	forward, back := a.forward, a.back
+	if !a.isSuspended() {
+		a.lastHold = hold{}
+	} else if forward != nil && forward.change == revision.Edited {
+		a.lastHold = hold{source: forward.source, problems: forward.plan.problems}
+	}
+
 	if k := a.forward; k != nil && (a.isSuspended() || k.change != a.Change(f) || k.source != f.Source) {
 		drop(&a.forward)
 	}

@@ -132,6 +132,19 @@ func (a *application) heldProblems() []manifest.Problem {
 	return problems
 }
 
+// lastHoldProblems repeats the hold of a stopped application as warnings, because the stop is only the first step
+// of the remedy for a move.
+func (a *application) lastHoldProblems() []health.Problem {
+	var problems []health.Problem
+	for _, p := range a.lastHold.problems {
+		p = a.attribute(p)
+		p.Severity = health.Warning
+		p.Hint = strings.TrimSuffix(fmt.Sprintf("the change was held before the stop, and is checked again when application %s starts; %s", a.name, p.Hint), "; ")
+		problems = append(problems, p)
+	}
+	return problems
+}
+
 // rolloutProblems returns all other problems of an application. A first revision that fails has none, because
 // the problems of its objects say all.
 func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
@@ -140,10 +153,16 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		problems = append(problems, a.placeOf(health.Object{}).Warning(health.ManifestNotApplied, "", message, remedy))
 	}
 	edited := a.desired != nil && len(a.desired.Documents) > 0 && (a.Active == nil || a.desired.Digest() != a.Active.Digest())
+	isStopped := a.Mode == revision.Stopped || len(a.StoppedWorkloads) > 0
 
 	switch {
 	case f.Invalid && edited:
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
+	case isStopped && a.Change(f) == revision.Edited && a.lastHold.source == f.Source && len(a.lastHold.problems) > 0:
+		problems = append(problems, a.lastHoldProblems()...)
+	case a.Mode == revision.Stopped && a.Change(f) == revision.Edited:
+		warn(fmt.Sprintf("the change waits while application %s is stopped", a.name),
+			fmt.Sprintf(`if it moves data, finish the copy first; then run "holdfast start %s"`, shellword.Quote(a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited && len(a.StoppedWorkloads) > 0:
 		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), fmt.Sprintf(`run "holdfast start %s"`, shellword.Quote(a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
@@ -341,6 +360,9 @@ func (a *application) allDocuments() []manifest.Document {
 func (a *application) view(f revision.Facts) control.Application {
 	state := a.State(f, len(a.forward.problems()) > 0)
 	view := control.Application{Name: a.name, State: string(state), Stopped: state == revision.Stopped}
+	view.Starting = a.run == confirming && a.Active != nil
+	view.AwaitsData = a.run == awaitingData
+	view.PausedByOwner = a.PausedByOwner
 	files := filesOf(a.allDocuments())
 	if a.source != nil {
 		files.Insert(a.source.Invalid...)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -191,4 +192,42 @@ func TestIncompleteUntilTheFirstReport(t *testing.T) {
 			t.Error("the applications count as unknown after the first round")
 		}
 	})
+}
+
+func TestStoppedApplicationShowsItsHeldEdit(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	const remedy = "copy the data"
+	problem := a.documents()[0].Problem(manifest.ReasonNotApplied, "", "the volume is empty", remedy)
+	a.forward = &check{change: revision.Edited, source: "moved", plan: plan{problems: []manifest.Problem{problem}}}
+	wantWarning := func(source, want string) {
+		t.Helper()
+		f := revision.Facts{Source: source}
+		a.dropStaleChecks(f)
+		if got := a.rolloutProblems(f); len(got) != 1 || got[0].IsError() || !strings.Contains(got[0].Hint, want) {
+			t.Errorf("got %+v, want one warning with the remedy %q", got, want)
+		}
+	}
+
+	a.run, a.Mode = stopped, revision.Stopped
+	wantWarning("moved", remedy)
+	wantWarning("moved elsewhere", "finish the copy first")
+	if got := a.rolloutProblems(revision.Facts{Source: a.Active.Digest()}); len(got) > 0 {
+		t.Errorf("after the edit is undone: got %+v, want no problem", got)
+	}
+
+	a.run, a.Mode = confirming, ""
+	a.dropStaleChecks(revision.Facts{Source: "moved"})
+	a.run, a.Mode = stopped, revision.Stopped
+	wantWarning("moved", "finish the copy first")
+}
+
+func TestViewSaysWhetherAStartHasHappened(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	for _, a.run = range []runState{confirming, awaitingData, following} {
+		if got := a.view(c.facts(a)); got.Starting != (a.run == confirming) || got.AwaitsData != (a.run == awaitingData) {
+			t.Errorf("in the state %d: got %+v", a.run, got)
+		}
+	}
 }

@@ -116,7 +116,7 @@ func (o *owner) moveByRename() {
 		content, err := a.render(a.appValues)
 		testkit.Must(o.t, err)
 		o.write(a.file, strings.Replace(content, "metadata:", "metdata:", 1))
-		o.holdfast("start", name)
+		o.fails("holdfast start "+name, "is not started")
 		o.poll("status names the data", func() error {
 			out, _ := o.try("status", "-o", "json") // a held application is an error
 			return containsAll(out, "since the stop", filepath.Join(disks, "old", "db")+" no longer exists")

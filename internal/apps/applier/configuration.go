@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -58,6 +59,9 @@ func configuration(key manifest.Key, d manifest.Document, label string) (*unstru
 	switch kindOf(key) {
 	case secretKind:
 		moveStringData(obj.Object)
+	case schema.GroupKind{Group: "apps", Kind: "Deployment"}:
+		// An exported Deployment has this annotation, which its controller updates at each rollout.
+		delete(mapping(meta, "annotations"), "deployment.kubernetes.io/revision")
 	case clusterRoleKind:
 		if obj.Object["aggregationRule"] != nil {
 			delete(obj.Object, "rules") // the aggregation controller owns them

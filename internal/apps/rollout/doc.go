@@ -16,7 +16,7 @@
 //	verdict.go            the clocks that separate a failure from a slow start
 //	listening.go          the pods that are ready, but no longer accept connections
 //	reconfigure.go        the pods that an edited ConfigMap or Secret replaces
-//	replace.go            the serving pods that an edit stops first; admission.go, fit.go: whether their successors start
+//	replace.go            the serving pods that an edit stops first; admission.go, fit.go, devices.go: whether their successors start
 //	restore.go            what a rollback leaves as it is, and what is pruned early
 //
 // The other files read the API through a [Cluster]. Only sweep.go writes to it.

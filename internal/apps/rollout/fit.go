@@ -31,8 +31,21 @@ func (c *Cluster) checkFit(ctx context.Context, e Edit, s *Snapshot, all []*podR
 
 	misfits := placeAll(binder.NewPreview(objects, c.Preemption), all, s.waitingForRoom(all))
 	for _, r := range all {
+		const message = "its pod would be stopped, and the new pod would not fit the node: "
 		if reasons := misfits[r]; len(reasons) > 0 {
-			f.hold(r.doc, "", "its pod would be stopped, and the new pod would not fit the node: "+strings.Join(reasons, ", "), fitRemedy(reasons[0]))
+			f.hold(r.doc, "", message+strings.Join(reasons, ", "), fitRemedy(reasons[0]))
+		}
+		if r.required == 0 || r.pod == nil || mayProvideDevices(e, all) {
+			continue
+		}
+
+		missing, err := c.missingDevices(ctx, r.pod, objects.Node)
+		if err != nil {
+			return err
+		}
+		if len(missing) > 0 {
+			f.hold(r.doc, "", message+"the node has no "+strings.Join(missing, " and no "),
+				"correct the name of the resource, or install its device plugin first; the edit goes ahead once the node has the resource")
 		}
 	}
 	return nil

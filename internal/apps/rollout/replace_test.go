@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -64,6 +65,8 @@ func TestCheckReplacements(t *testing.T) {
 	const volume = "{apiVersion: v1, kind: PersistentVolume, metadata: {name: pv}, spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /srv}}}"
 	forbidden := func(why string) error { return apierrors.NewForbidden(v1.Resource("pods"), "db-new", errors.New(why)) }
 	insecure, overQuota := forbidden(`violates PodSecurity "restricted:latest"`), forbidden("exceeded quota: cpu, requested: …")
+	withGPU := recreated("db", "1, example.com/gpu: 1", "")
+	plugin := recreated("plugin", "100m", "volumes: [{name: sockets, hostPath: {path: /var/lib/kubelet/device-plugins}}]")
 	neighbor := docs{recreated("other", "1", "")}
 	reader := strings.Replace(recreated("reader", "100m", ""), "resources:", usesGreeting+", resources:", 1)
 
@@ -105,7 +108,6 @@ func TestCheckReplacements(t *testing.T) {
 		"a new sibling":       {before: docs{db}, after: docs{edited, recreated("web", "1500m", "")}, want: "db: Insufficient cpu"},
 		"a hopeless sibling":  {before: docs{db}, after: docs{edited, recreated("web", "3", "")}},
 		"an extra replica":    {before: docs{db}, after: docs{strings.Replace(recreated("db", "1500m", ""), "spec: {", "spec: {replicas: 2, ", 1)}},
-		"a device":            {before: docs{db}, after: docs{recreated("db", "1, example.com/gpu: 1", "")}},
 		"a mistyped nodeName": {before: docs{db}, after: docs{recreated("db", "1", "nodeName: typo")}, want: "db: node name"},
 		"a waiting pod takes the room": {
 			before: docs{db}, after: docs{edited}, others: docs{recreated("other", "1800m", "")}, want: "db: Insufficient cpu",
@@ -118,6 +120,17 @@ func TestCheckReplacements(t *testing.T) {
 			before: docs{db}, others: neighbor, preemption: true,
 			after: docs{recreated("db", "2", "priorityClassName: high"), "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 9}"},
 		},
+
+		"a missing device":    {before: docs{db}, after: docs{withGPU}, want: "db: the node has no example.com/gpu"},
+		"a device, rolling":   {before: docs{db, rolling(recreated("web", "1", ""))}, after: docs{edited, rolling(recreated("web", "1, example.com/gpu: 1", ""))}},
+		"none of a device":    {before: docs{db}, after: docs{recreated("db", "1, example.com/gpu: 0", "")}},
+		"a device of a class": {before: docs{db}, after: docs{recreated("db", "1, example.com/fpga: 1", "")}},
+		"a present device": {
+			before: docs{db}, after: docs{withGPU},
+			prepare: func(s *Snapshot) { s.nodes[0].Status.Allocatable["example.com/gpu"] = resource.MustParse("1") },
+		},
+		"the edit adds the plugin": {before: docs{db}, after: docs{withGPU, plugin}},
+		"the plugin runs already":  {before: docs{db, plugin}, after: docs{withGPU, plugin}, want: "db: the node has no example.com/gpu"},
 
 		"a new claim":      {before: docs{db}, after: withClaim("")},
 		"a mistyped class": {before: docs{db}, after: withClaim("storageClassName: typo"), want: "db: persistent volumes"},
@@ -136,6 +149,7 @@ func TestCheckReplacements(t *testing.T) {
 			c := &Cluster{
 				Client: fake.NewClientset(
 					&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}}},
+					&resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "fpga"}, Spec: resourcev1.DeviceClassSpec{ExtendedResourceName: new("example.com/fpga")}},
 					&v1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "cpu"}, Status: v1.ResourceQuotaStatus{Hard: cpu("1"), Used: cpu("500m")}},
 				),
 				DryRunPod: func(_ context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {

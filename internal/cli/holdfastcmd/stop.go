@@ -1,7 +1,9 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -108,9 +110,21 @@ To start the node, use "holdfast up".` + namesHelp,
 				return err
 			}
 
-			apps, _ := client.Applications(cmd.Context()) // without them, the result only omits a pause
-			isPaused := slices.ContainsFunc(apps, func(app control.Application) bool { return app.Name == name && app.State == appstatus.Paused })
-			fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), startResult(target, isPaused, rootDirFlag(cmd)))
+			done = announceIfSlow(cmd, "Waiting for the checks of "+name)
+			after, err := awaitStart(cmd.Context(), client, name)
+			done()
+			if err != nil {
+				return fmt.Errorf(`the node has accepted the start of %s, but its outcome is unknown; see "holdfast status": %w`, name, err)
+			}
+
+			result, warning, err := startResult(target, after, rootDirFlag(cmd))
+			if err != nil {
+				return err
+			}
+			fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), result)
+			if warning != "" {
+				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Warning: "+warning)
+			}
 			return nil
 		},
 	}
@@ -151,29 +165,87 @@ func checkStoppable(t objectname.Target, command string) error {
 // stopResult describes a stop that has succeeded. The target's application is as it was before.
 func stopResult(t objectname.Target, rootDirFlag string) string {
 	app := t.Application.Name
-	if t.IsApplication() {
-		return fmt.Sprintf(`%[1]s is stopped until "holdfast start %[1]s%[2]s".`, app, rootDirFlag)
+	result := fmt.Sprintf(`%[1]s is stopped until "holdfast start %[1]s%[2]s".`, app, rootDirFlag)
+	if !t.IsApplication() {
+		result = fmt.Sprintf(`%s is stopped until "holdfast start %s%s".`, t.Object, t.WorkloadArg, rootDirFlag)
+		if running, _ := otherWorkloads(t); len(running) > 0 {
+			result += fmt.Sprintf("\nThe rest of %s keeps running, but is paused until then, so its edits wait.", app)
+		}
 	}
-	result := fmt.Sprintf(`%s is stopped until "holdfast start %s%s".`, t.Object, t.WorkloadArg, rootDirFlag)
-	if running, _ := otherWorkloads(t); len(running) > 0 {
-		result += fmt.Sprintf("\nThe rest of %s keeps running, but is paused until then, so its edits wait.", app)
+	if state := t.Application.State; (state == appstatus.Held || state == appstatus.Checking) && !t.Application.AwaitsData {
+		result += fmt.Sprintf("\nAn edit is waiting, and the start may apply it. If it moves data, finish the copy first; see \"holdfast status %s%s\".", app, rootDirFlag)
 	}
 	return result
 }
 
-// startResult is stopResult for a start. isPaused says whether the application is still paused.
-func startResult(t objectname.Target, isPaused bool, rootDirFlag string) string {
+// awaitStart returns an application once the node has decided which of its revisions starts, or after a timeout.
+func awaitStart(ctx context.Context, client *control.Client, name string) (control.Application, error) {
+	const timeout, interval = 20 * time.Second, 200 * time.Millisecond
+	deadline := time.Now().Add(timeout)
+	for {
+		apps, err := client.Applications(ctx)
+		if err != nil {
+			return control.Application{}, err
+		}
+		i := slices.IndexFunc(apps, func(app control.Application) bool { return app.Name == name })
+		if i < 0 {
+			return control.Application{}, errors.New("its files have been moved or removed")
+		}
+		if !isStartUndecided(apps[i]) || time.Now().After(deadline) {
+			return apps[i], nil
+		}
+
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return control.Application{}, ctx.Err()
+		}
+	}
+}
+
+// isStartUndecided reports whether the outcome of a start is about to be known. A check has a message if it takes long.
+func isStartUndecided(app control.Application) bool {
+	if app.State == appstatus.Checking {
+		return app.Message == ""
+	}
+	return app.Starting
+}
+
+// startResult is stopResult for a start. after is the application as awaitStart returns it. The error says why
+// nothing starts.
+func startResult(t objectname.Target, after control.Application, rootDirFlag string) (result, warning string, err error) {
 	app := t.Application.Name
-	if t.IsApplication() {
-		return fmt.Sprintf(`%[1]s is started; "holdfast wait %[1]s%[2]s" waits for its pods.`, app, rootDirFlag)
+	command := func(verb string) string { return fmt.Sprintf(`"holdfast %s %s%s"`, verb, app, rootDirFlag) }
+	subject := app
+	var stopped []string
+	if !t.IsApplication() {
+		subject = t.Object.String()
+		_, stopped = otherWorkloads(t)
 	}
-	if _, stopped := otherWorkloads(t); len(stopped) > 0 {
-		return fmt.Sprintf(`%s is started. %s stays paused until "holdfast start %[2]s%[3]s" also starts %[4]s.`, t.Object, app, rootDirFlag, strings.Join(stopped, ", "))
+
+	switch {
+	case after.AwaitsData && after.State == appstatus.Held:
+		return "", "", fmt.Errorf("%s is not started, because its data is gone: %s; it starts once that is corrected, and %s shows how", app, after.Message, command("status"))
+	case after.Starting, after.AwaitsData:
+		result = fmt.Sprintf("%s is not started yet: %s; %s waits for it.", app, cmp.Or(after.Message, "the node is checking its files and data"), command("wait"))
+	case after.State == appstatus.Held:
+		result = fmt.Sprintf("%s starts at revision %d, without its edit.", app, after.Revision)
+		warning = fmt.Sprintf("the edit is still held: %s; %s shows the remedy", after.Message, command("status"))
+	case after.State == appstatus.Checking:
+		result = fmt.Sprintf("%s starts at revision %d, while its edit is being checked; %s waits for the edit.", app, after.Revision, command("wait"))
+	case len(stopped) > 0 && after.PausedByOwner:
+		result = fmt.Sprintf("%s is started. %s stays paused until %s, which also starts %s.", subject, app, command("resume"), strings.Join(stopped, ", "))
+	case len(stopped) > 0:
+		result = fmt.Sprintf("%s is started. %s stays paused until %s also starts %s.", subject, app, command("start"), strings.Join(stopped, ", "))
+	case after.State == appstatus.Paused:
+		result = fmt.Sprintf("%s is started. %s stays paused until %s.", subject, app, command("resume"))
+	default:
+		result = fmt.Sprintf("%s is started; %s waits for its pods.", subject, command("wait"))
 	}
-	if isPaused {
-		return fmt.Sprintf(`%s is started. %s stays paused until "holdfast resume %[2]s%[3]s".`, t.Object, app, rootDirFlag)
+	if t.Application.PausedByOwner && !after.PausedByOwner {
+		result += fmt.Sprintf("\n%s is no longer paused, so its files apply again.", app)
 	}
-	return fmt.Sprintf(`%s is started; "holdfast wait %s%s" waits for its pods.`, t.Object, app, rootDirFlag)
+	return result, warning, nil
 }
 
 // otherWorkloads returns the workloads beside a target in its application, apart from Jobs.

@@ -24,6 +24,12 @@ type Application struct {
 	// Pending is set while the outcome of the latest change is not known.
 	Pending bool `json:"pending,omitempty"`
 	Stopped bool `json:"stopped,omitempty"`
+	// Starting is set after a start, until the node has checked the data and the pending change.
+	Starting bool `json:"starting,omitempty"`
+	// AwaitsData is set while the applied revision is not started, because its data is gone.
+	AwaitsData bool `json:"awaitsData,omitempty"`
+	// PausedByOwner is set from "holdfast pause" until the application is resumed, or started as a whole.
+	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// StoppedWorkloads were stopped one by one, which pauses the application. StoppedServices lead only to them.
 	StoppedWorkloads []health.Object `json:"stoppedWorkloads,omitempty"`
 	StoppedServices  []health.Object `json:"stoppedServices,omitempty"`
