@@ -103,6 +103,13 @@ func (a *simApp) copyAsPrinted(disk int) {
 	})
 	w.pass(15 * time.Second)
 
+	if hasTypo {
+		namesImage := func(p health.Problem) bool {
+			return p.Object.Name == a.name && strings.Contains(p.Hint, "before you copy any data")
+		}
+		a.require(w.await(time.Minute, func() bool { return slices.ContainsFunc(w.agent.held, namesImage) }), "a mistyped image is reported before the copy")
+	}
+
 	// The owner begins to copy while the application runs.
 	for _, volume := range movedVolumes()[:w.rand.IntN(3)] {
 		testkit.WriteFile(w.t, a.diskDir(disk, volume)+"/table", "")
