@@ -115,6 +115,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
 		a.keepStoppedData(p.edit.After)
+		a.awaitLeftStores(p.edit)
 		a.onActivated()
 		// No pod may get the old images before the record names them. A full disk must not prevent a
 		// rollback, though, so the error is left to the next round, which saves again.

@@ -41,12 +41,23 @@ func (c *Controller) checkData(ctx context.Context, p *plan) []manifest.Problem 
 	return found.Problems
 }
 
-// reviewAwaitedStores ends a move once the files have no pending edit, because that has been applied or undone.
+// awaitLeftStores notes a rollback. The stores that it leaves will lack what the restored revision writes, so they
+// are unfinished copies again.
+func (a *application) awaitLeftStores(rollback rollout.Edit) {
+	all := slices.Concat(a.AwaitedStores, datacheck.Targets(rollout.Edit{Before: rollback.After, After: rollback.Before}))
+	slices.Sort(all)
+	a.AwaitedStores = slices.Compact(all)
+}
+
+// reviewAwaitedStores ends a move once its edit has been applied or undone. A rollback only postpones the move.
 func (a *application) reviewAwaitedStores(f revision.Facts) {
 	f.Requested = revision.NoChange
-	if f.Source != "" && a.Change(f) != revision.Edited {
+	if f.Source == "" || a.Change(f) == revision.Edited {
+		return
+	}
+	a.waived = ""
+	if len(a.AwaitedStores) > 0 && a.Active.Digest() == f.Source {
 		a.AwaitedStores = nil
-		a.waived = ""
 	}
 }
 

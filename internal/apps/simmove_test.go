@@ -3,17 +3,21 @@ package apps
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -130,18 +134,24 @@ func (a *simApp) copyAsPrinted(disk int) {
 	}
 }
 
-var copyPattern = regexp.MustCompile(`to copy the data, run "(.*)"`)
+var quotedPattern = regexp.MustCompile(`"([^"]*)"`)
+
+// copyCommands returns the commands of the remedy that copies the application's data, or none.
+func (a *simApp) copyCommands() (commands []string) {
+	for _, p := range a.w.agent.held {
+		if _, steps, ok := strings.Cut(p.Hint, "to copy the data, run "); ok && p.Object.Name == a.name {
+			for _, match := range quotedPattern.FindAllStringSubmatch(steps, -1) {
+				commands = append(commands, match[1])
+			}
+			break
+		}
+	}
+	return commands
+}
 
 func (a *simApp) followCopyRemedy() {
-	var commands []string
-	a.w.await(time.Minute, func() bool {
-		for _, p := range a.w.agent.held {
-			if match := copyPattern.FindStringSubmatch(p.Hint); match != nil && p.Object.Name == a.name {
-				commands = strings.Split(match[1], `", "`)
-			}
-		}
-		return commands != nil
-	})
+	a.w.await(time.Minute, func() bool { return a.copyCommands() != nil })
+	commands := a.copyCommands()
 	a.require(commands != nil, "a move is held while the old pod runs")
 
 	for _, command := range commands {
@@ -152,6 +162,51 @@ func (a *simApp) followCopyRemedy() {
 			a.require(exec.CommandContext(a.w.t.Context(), "sh", "-c", command).Run() == nil, "the commands of a remedy succeed")
 		}
 	}
+}
+
+// TestRollbackOfMove corrects an edit that has moved the data and failed, after the old revision has written more.
+func TestRollbackOfMove(t *testing.T) {
+	for name, policy := range map[string]rollout.Policy{"automatic": rollout.Always, "manual": rollout.Never} {
+		t.Run(name, func(t *testing.T) {
+			s := newSimulation(t)
+			synctest.Test(t, func(t *testing.T) {
+				w := s.newWorld(t, rand.New(rand.NewPCG(1, 1)))
+				a := w.apps[0]
+				a.stateful, a.policy = true, policy
+				defer w.lock()()
+				defer w.killAgent()
+				w.startAgent()
+				w.pass(80 * time.Second)
+				a.move((*simApp).copyAfterRollback)
+			})
+		})
+	}
+}
+
+// copyAfterRollback follows the remedy for an edit that crashes, and again for its correction.
+func (a *simApp) copyAfterRollback(disk int) {
+	w := a.w
+	a.edit(func(f *files) { f.disk = disk; f.command = wrong })
+	a.followCopyRemedy()
+	dir := a.diskDir(disk, movedVolumes()[0])
+	testkit.WriteFile(w.t, dir+"/from-trial", "")
+	w.pass(longPause)
+	if a.policy == rollout.Never {
+		a.rollBack(0)
+		w.pass(time.Minute)
+	}
+	a.require(a.state() == revision.RolledBack && a.serving() != nil, "the old revision serves after a rollback")
+	a.write()
+	w.restartAgent()
+	w.pass(longPause)
+
+	a.edit(func(f *files) { f.command = right })
+	w.pass(30 * time.Second)
+	a.require(a.state() == revision.Held, "a move that was rolled back needs a new copy")
+	a.write()
+	a.followCopyRemedy()
+	_, err := os.Stat(dir + ".partial/from-trial")
+	a.require(err == nil, "the remedy retains what the failed revision has written")
 }
 
 // renameWhileStopped moves the directories first, and starts the application before its files are right.

@@ -223,6 +223,11 @@ var remedyPattern = regexp.MustCompile(`"holdfast (update|rollback) |annotation 
 
 // followRemedy does one of the things that "holdfast status" advises, the least tried first.
 func (a *simApp) followRemedy(tried map[string]int) {
+	if a.copyCommands() != nil {
+		a.followCopyRemedy()
+		return
+	}
+
 	var remedies []string
 	for _, p := range a.w.agent.problems {
 		if p.Object.Name == a.name {

@@ -52,17 +52,7 @@ func defaultHistories() uint64 {
 func TestSimulation(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, so collections would be frequent
 	seed := testkit.Seed(t)
-	s := &simulation{parser: apikinds.NewParser(), dir: t.TempDir(), parsed: map[string][]manifest.Document{}, triggered: map[string]int{}}
-	for _, e := range events() {
-		s.events = append(s.events, slices.Repeat([]event{e}, e.weight)...)
-	}
-
-	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
-		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
-	}
-	for _, name := range []string{"shop", "wiki"} {
-		(&simApp{w: &world{simulation: s, t: t}, name: name}).resetDisks()
-	}
+	s := newSimulation(t)
 
 	count, ran := *histories, 0
 	if testing.Short() {
@@ -101,6 +91,22 @@ type simulation struct {
 	events []event
 	// triggered counts the histories in which a problem had one of the [triggers].
 	triggered map[string]int
+}
+
+func newSimulation(t *testing.T) *simulation {
+	t.Helper()
+	s := &simulation{parser: apikinds.NewParser(), dir: t.TempDir(), parsed: map[string][]manifest.Document{}, triggered: map[string]int{}}
+	for _, e := range events() {
+		s.events = append(s.events, slices.Repeat([]event{e}, e.weight)...)
+	}
+
+	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
+		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
+	}
+	for _, name := range []string{"shop", "wiki"} {
+		(&simApp{w: &world{simulation: s, t: t}, name: name}).resetDisks()
+	}
+	return s
 }
 
 // A world is the node of one history.

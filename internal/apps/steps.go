@@ -91,6 +91,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
 		a.keepStoppedData(a.back.plan.edit.After)
+		a.awaitLeftStores(a.back.plan.edit)
 		a.onActivated()
 	case revision.Finish:
 		a.Finish(facts.Now)
@@ -147,7 +148,7 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 		if err != nil {
 			return plan{}, err
 		}
-		return plan{from: *a.Active, to: *failed, exact: true}, nil
+		return plan{from: *a.Active, to: *failed, exact: true, awaited: a.AwaitedStores}, nil
 	case revision.Updated, revision.Restarted:
 		return a.request.plan(a), nil
 	case revision.Repulled:

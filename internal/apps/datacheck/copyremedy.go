@@ -163,7 +163,11 @@ const partialSuffix = ".partial"
 func copyOnHost(source, target string, old contents, isStale bool) []string {
 	from, to := shellword.Quote(source), shellword.Quote(target)
 	if old == nonDir {
-		return []string{"mkdir -p " + shellword.Quote(path.Dir(target)), fmt.Sprintf("cp -aT %s %s", from, to)}
+		options := "-aT"
+		if isStale {
+			options += " --backup=numbered"
+		}
+		return []string{"mkdir -p " + shellword.Quote(path.Dir(target)), fmt.Sprintf("cp %s %s %s", options, from, to)}
 	}
 
 	prepare := "mkdir -p " + to

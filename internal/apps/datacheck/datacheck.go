@@ -56,7 +56,8 @@ type Edit struct {
 	Digest func(rollout.Image) string
 	// LeftBehind is what earlier edits have left behind.
 	LeftBehind []LeftBehind
-	// Awaited are the stores that were empty at an earlier check of the pending edit. Their files are a copy in progress.
+	// Awaited are the stores that were empty at an earlier check of the pending edit, or that a rollback has left.
+	// Their files are a copy in progress.
 	Awaited []poddata.Location
 	// WithoutData is set if the owner accepts the losses, which then cause neither a hold nor a warning.
 	WithoutData bool

@@ -167,6 +167,19 @@ func (m move) isVoid(dirs poddata.Directories) bool {
 	return slices.ContainsFunc(m.to, func(to container) bool { return dirs.Resolve(to.dataAt(m.path)) == dirs.Resolve(m.data()) })
 }
 
+// Targets returns the stores that an edit puts at the paths where containers had other data.
+func Targets(e rollout.Edit) []poddata.Location {
+	var targets []poddata.Location
+	for _, m := range movesBetween(containersOf(e.Before...), containersOf(e.After...)) {
+		for _, to := range m.to {
+			if target := to.dataAt(m.path); target != "" {
+				targets = append(targets, target)
+			}
+		}
+	}
+	return targets
+}
+
 // A Switch gives an image other data at the same path. No container had To before, and none has From afterwards.
 type Switch struct{ From, To poddata.Location }
 
