@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
@@ -152,6 +154,19 @@ func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.
 	notes = gate.Release(ctx)
 	for _, pool := range gate.PoolsWithData() {
 		notes = append(notes, "the data of the directory volumes in "+pool+" is kept, and the next node gives it to claims of the same name; remove it manually if it is no longer needed")
+		notes = append(notes, mountNotes(pool)...)
+	}
+	return notes
+}
+
+// mountNotes warns of each mount below a directory that the owner may remove. A privileged pod can leave such a mount in its claim.
+func mountNotes(dir string) (notes []string) {
+	mounts, _ := mountinfo.GetMounts(mountinfo.PrefixFilter(dir)) // The notes are only advice.
+	for _, m := range mounts {
+		note := m.Mountpoint + " is a mount point: unmount it before you remove " + dir + ", or its files are deleted too"
+		if m.Mountpoint != dir && !slices.Contains(notes, note) {
+			notes = append(notes, note)
+		}
 	}
 	return notes
 }
