@@ -65,12 +65,12 @@ func canMount(fsType string) error {
 }
 
 // tempDirIsNot requires the directory for temporary files to be on another type of filesystem than magic.
-func tempDirIsNot(magic int64, description string) error {
+func tempDirIsNot(magic uint32, description string) error {
 	var stat unix.Statfs_t
 	if err := unix.Statfs(os.TempDir(), &stat); err != nil {
 		return err
 	}
-	if int64(stat.Type) == magic {
+	if uint32(stat.Type) == magic {
 		return fmt.Errorf("%s is %s; set TMPDIR to a directory on a disk", os.TempDir(), description)
 	}
 	return nil
