@@ -82,7 +82,12 @@ func (a *agent) request(t *testing.T, r freezer.Request) (net.Conn, <-chan respo
 		conn.Close()
 		running.Wait()
 	})
-	if err := json.NewEncoder(conn).Encode(request{Request: r}); err != nil {
+	// A pipe has no buffer, so an Encoder's final newline could be left unread, which fails the write.
+	text, err := json.Marshal(request{Request: r})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Write(text); err != nil {
 		t.Fatal(err)
 	}
 	return conn, responses
