@@ -118,7 +118,7 @@ func (c *Controller) evaluate(ctx context.Context, p plan, others []manifest.Doc
 		return p
 	}
 	if len(losses)+len(findings.Problems) > 0 {
-		p.problems = slices.Concat(losses, findings.All())
+		p.problems = slices.Concat(datacheck.DeferCopy(losses, findings.Problems), findings.All())
 		// A copy of the data is wasted if an image then holds the edit. The first attempt reports the loss without delay.
 		if isLossKnown && len(findings.Problems) == 0 && !p.pulled {
 			return c.pullBeforeCopy(ctx, p, findings.Images)

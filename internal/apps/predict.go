@@ -127,7 +127,7 @@ func predictHold(ctx context.Context, cluster *rollout.Cluster, edit datacheck.E
 		return nil, err
 	}
 	data, err := checker.Check(ctx, edit)
-	return slices.Concat(data.Problems, findings.All()), err
+	return slices.Concat(datacheck.DeferCopy(data.Problems, findings.Problems), findings.All()), err
 }
 
 // withoutNamespace predicts a problem for each namespace of docs that neither exists nor would be created by all.

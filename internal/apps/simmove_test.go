@@ -16,8 +16,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -168,19 +170,43 @@ func (a *simApp) followCopyRemedy() {
 func TestRollbackOfMove(t *testing.T) {
 	for name, policy := range map[string]rollout.Policy{"automatic": rollout.Always, "manual": rollout.Never} {
 		t.Run(name, func(t *testing.T) {
-			s := newSimulation(t)
-			synctest.Test(t, func(t *testing.T) {
-				w := s.newWorld(t, rand.New(rand.NewPCG(1, 1)))
-				a := w.apps[0]
-				a.stateful, a.policy = true, policy
-				defer w.lock()()
-				defer w.killAgent()
-				w.startAgent()
-				w.pass(80 * time.Second)
-				a.move((*simApp).copyAfterRollback)
-			})
+			simulateMove(t, policy, (*simApp).copyAfterRollback)
 		})
 	}
+}
+
+// TestMoveWithAnotherHold moves the data in an edit that the API rejects at first.
+func TestMoveWithAnotherHold(t *testing.T) {
+	simulateMove(t, rollout.IfSafe, func(a *simApp, disk int) {
+		w := a.w
+		w.agent.cfg.Cluster.DryRun = func(_ context.Context, edits []manifest.Edit) ([]applier.Rejection, error) {
+			d := edits[0].New
+			return []applier.Rejection{{Key: d.Key, Problems: []manifest.Problem{d.Problem(manifest.ReasonNotApplied, "", "invalid value", "correct it")}}}, nil
+		}
+		a.edit(func(f *files) { f.disk = disk })
+		w.pass(30 * time.Second)
+		a.require(w.triggers.Has(onEmptyDir) && a.copyCommands() == nil, "no copy is advised while it would not release the edit")
+
+		w.restartAgent() // with an API that accepts the edit
+		a.followCopyRemedy()
+	})
+}
+
+// simulateMove runs a history that has only one move.
+func simulateMove(t *testing.T, policy rollout.Policy, how func(a *simApp, disk int)) {
+	t.Helper()
+	s := newSimulation(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := s.newWorld(t, rand.New(rand.NewPCG(1, 1)))
+		a := w.apps[0]
+		a.stateful, a.policy = true, policy
+		defer w.lock()()
+		defer w.killAgent()
+		w.startAgent()
+		w.pass(80 * time.Second)
+		a.move(how)
+		a.require(a.disks == 1, "the application is at rest before the move")
+	})
 }
 
 // copyAfterRollback follows the remedy for an edit that crashes, and again for its correction.

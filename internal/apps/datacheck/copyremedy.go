@@ -21,6 +21,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
+// undoRemedy begins the remedy of every loss.
+const undoRemedy = "undo or correct the edit"
+
+// DeferCopy returns [Findings.Problems] without their commands if other problems hold the edit too. The stop would
+// cost downtime for a copy that releases nothing, and the workload might be unable to start again.
+func DeferCopy(losses, others []manifest.Problem) []manifest.Problem {
+	losses = slices.Clone(losses)
+	for i, p := range losses {
+		if len(others) > 0 && strings.HasPrefix(p.Hint, undoRemedy) {
+			losses[i].Hint = undoRemedy + "; to move the data, first solve the edit's other problems, and do not stop the application until then"
+		}
+	}
+	return losses
+}
+
 // WithoutDataRemedy is the last alternative of a remedy: the command with which the owner gives data up.
 func WithoutDataRemedy(application string) string {
 	return "or, to start without the data, run: holdfast start " + shellword.Quote(application) + " --without-data"

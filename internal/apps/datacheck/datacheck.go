@@ -144,7 +144,7 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 		}
 	}
 	if len(losses) > 0 {
-		remedy := "undo or correct the edit" + stores.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+		remedy := undoRemedy + stores.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
 		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", stores.describe(ctx, losses), remedy)}
 	}
 	found.LeftBehind = e.leftBehind(left, stores.dirs)
