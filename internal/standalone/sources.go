@@ -82,9 +82,10 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	}
 	s := &sources{env: env, kubelet: k, pins: pins, services: services, ports: ports, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = manifestevents.New(manifestevents.Config{
-		Node:   env.cfg.NodeName,
-		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
-		Log:    env.logger("problemevents"),
+		Node:      env.cfg.NodeName,
+		Events:    rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
+		HasCharts: true,
+		Log:       env.logger("problemevents"),
 	})
 	parser := apikinds.NewParser()
 	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser, env.requiresSOPSMAC())

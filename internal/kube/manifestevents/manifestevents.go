@@ -52,6 +52,9 @@ type Config struct {
 	Node string
 	// Events is the client for the namespace "default", where upstream puts node events.
 	Events eventClient
+	// HasCharts makes Run delete the events about charts that an earlier agent has written. A kubelet in a
+	// cluster has no such events, and may not list any.
+	HasCharts bool
 	// Retry is the delay after a failed write. The default is 5 s.
 	Retry time.Duration
 	// Log receives write errors.
@@ -137,7 +140,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 
 // write writes the pending events and stops at the first retriable error.
 func (r *Recorder) write(ctx context.Context) error {
-	if !r.isClean {
+	if r.cfg.HasCharts && !r.isClean {
 		if err := r.deleteChartEvents(ctx); err != nil {
 			return err
 		}

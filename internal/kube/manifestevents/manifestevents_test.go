@@ -77,7 +77,7 @@ func TestEarlierChartEventsAreDeleted(t *testing.T) {
 	other := corev1.Event{ObjectMeta: metav1.ObjectMeta{Name: "other"}, Message: "a.yaml:3: bad"}
 	chart := corev1.Event{ObjectMeta: metav1.ObjectMeta{Name: "chart"}, Message: "db.yaml:1: HelmChart default/db: unknown anchor 'hunter2'"}
 	events := &fakeEvents{earlier: []corev1.Event{chart, other}}
-	if err := NewRecorder(RecorderConfig{Events: events}).write(t.Context()); err != nil {
+	if err := New(Config{Events: events, HasCharts: true}).write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(events.earlier, []corev1.Event{other}); diff != "" {
