@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -49,7 +50,8 @@ func (a *application) awaitLeftStores(rollback rollout.Edit) {
 	a.AwaitedStores = slices.Compact(all)
 }
 
-// reviewAwaitedStores ends a move once its edit has been applied or undone. A rollback only postpones the move.
+// reviewAwaitedStores ends a move once its edit has been applied. After a rollback or an undo the owner may make the
+// same move again, and the copy from the first attempt is then outdated.
 func (a *application) reviewAwaitedStores(f revision.Facts) {
 	f.Requested = revision.NoChange
 	if f.Source == "" || a.Change(f) == revision.Edited {
@@ -57,7 +59,10 @@ func (a *application) reviewAwaitedStores(f revision.Facts) {
 	}
 	a.waived = ""
 	if len(a.AwaitedStores) > 0 && a.Active.Digest() == f.Source {
-		a.AwaitedStores = nil
+		inUse := rollout.MountsOf(a.objects...)
+		a.AwaitedStores = slices.DeleteFunc(slices.Clone(a.AwaitedStores), func(store poddata.Location) bool {
+			return slices.ContainsFunc(inUse, func(m poddata.Mount) bool { return m.Location != "" && m.Location.Overlaps(store) })
+		})
 	}
 }
 

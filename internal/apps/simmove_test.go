@@ -175,6 +175,25 @@ func TestRollbackOfMove(t *testing.T) {
 	}
 }
 
+// TestMoveAfterUndo makes a move again whose first attempt was rolled back and undone.
+func TestMoveAfterUndo(t *testing.T) {
+	simulateMove(t, rollout.Always, func(a *simApp, disk int) {
+		w, oldDisk := a.w, a.files.disk
+		a.edit(func(f *files) { f.disk = disk; f.command = wrong })
+		a.followCopyRemedy()
+		w.pass(longPause)
+		a.require(a.state() == revision.RolledBack, "the move is rolled back")
+		a.edit(func(f *files) { f.disk = oldDisk; f.command = right })
+		w.pass(longPause)
+		a.write()
+
+		a.edit(func(f *files) { f.disk = disk })
+		w.pass(30 * time.Second)
+		a.require(a.state() == revision.Held, "the copy from the first attempt releases no edit")
+		a.followCopyRemedy()
+	})
+}
+
 // TestMoveWithAnotherHold moves the data in an edit that the API rejects at first.
 func TestMoveWithAnotherHold(t *testing.T) {
 	simulateMove(t, rollout.IfSafe, func(a *simApp, disk int) {

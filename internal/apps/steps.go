@@ -240,9 +240,6 @@ func (c *Controller) applyChange(ctx context.Context, a *application, snapshot s
 		a.Trial.Backdate()
 		a.Restarts = merged(a.Restarts, a.repulled)
 		a.repulled = nil
-	case revision.Edited:
-		a.AwaitedStores = nil
-		a.Imported = nil
 	default:
 		a.Imported = nil
 	}

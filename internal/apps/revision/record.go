@@ -61,7 +61,7 @@ type Record struct {
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
-	// AwaitedStores are the empty stores for which the pending edit has been held, and those that a rollback has
+	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback has
 	// left; see [datacheck.Edit.Awaited].
 	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`
 	// Active is the applied revision. It is nil before the first.
