@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -82,7 +83,16 @@ func (d *Device) Break() {
 // no partition table.
 func (d *Device) Partition(number int, start, size int64) string {
 	d.t.Helper()
-	Run(d.t, "addpart", d.Path, fmt.Sprint(number), fmt.Sprint(start/512), fmt.Sprint(size/512))
+	disk, err := os.Open(d.Path)
+	testkit.Must(d.t, err)
+	defer disk.Close()
+
+	// This is the call of addpart(8), which Debian 13 does not have.
+	partition := unix.BlkpgPartition{Start: start, Length: size, Pno: int32(number)}
+	request := unix.BlkpgIoctlArg{Op: unix.BLKPG_ADD_PARTITION, Datalen: int32(unsafe.Sizeof(partition)), Data: (*byte)(unsafe.Pointer(&partition))}
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, disk.Fd(), unix.BLKPG, uintptr(unsafe.Pointer(&request))); errno != 0 {
+		d.t.Fatalf("add partition %d to %s: %v", number, d.Path, errno)
+	}
 	return fmt.Sprint(d.Path, "p", number)
 }
 
