@@ -1,6 +1,7 @@
 package secretfiles
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -41,7 +43,7 @@ func TestWarnings(t *testing.T) {
 		testkit.Must(t, os.Chmod(filepath.Join(dir, name), mode))
 	}
 	if !isWorldReadable(filepath.Join(dir, "config.yaml")) {
-		t.Skip("other users cannot reach the temporary directory")
+		testenv.Lack(t, "public-tmpdir", errors.New("other users cannot reach the temporary directory"))
 	}
 
 	set, _, err := manifestdir.Read(manifestdir.ReadConfig{Dir: dir, Recursive: true, Parser: apikinds.NewParser(), Kustomize: kustomize.Build})
