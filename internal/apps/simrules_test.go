@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
@@ -39,6 +41,10 @@ func (a *simApp) digestOf(r *revision.Revision) string {
 func argsOf(r *revision.Revision) []string {
 	pod, _ := r.Documents[len(r.Documents)-1].Pod()
 	return pod.Spec.Containers[0].Args
+}
+
+func replicasOf(r *revision.Revision) int32 {
+	return *r.Documents[len(r.Documents)-1].Object.(*appsv1.Deployment).Spec.Replicas
 }
 
 // onStart notes the start of a container.
@@ -94,9 +100,10 @@ func (a *simApp) prove(r *revision.Revision) {
 }
 
 func (a *simApp) checkAcceptance(r *revision.Revision) {
-	// Without a probe, a container counts as ready until it crashes.
 	image := a.image(a.digestOf(r))
-	a.require(a.stateful || (argsOf(r)[0] != wrong && (image == nil || !image.broken)), "rule 3: a revision that cannot work is never good")
+	canWork := argsOf(r)[0] != wrong && (image == nil || !image.broken)
+	// Without a probe, a container counts as ready until it crashes. Without a replica, nothing can fail.
+	a.require(canWork || a.stateful || replicasOf(r) == 0, "rule 3: a revision that cannot work is never good")
 	if a.proved != nil && a.digestOf(a.proved) != a.digestOf(r) {
 		a.rolledBack = ""
 	}
