@@ -49,6 +49,8 @@ func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snaps
 	commands, isKnown := []string{stop}, true
 	writers, users := sets.New[string](), sets.New[string]()
 	var note string
+	copies, others := s.earlierCopies(ctx, e, snapshot, switched)
+	losses = slices.Concat(losses, copies)
 	for _, l := range losses {
 		if l.target() == "" || s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
 			return ""
@@ -65,13 +67,12 @@ func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snaps
 	}
 
 	list := func(names sets.Set[string]) string { return strings.Join(sets.List(names), " and ") }
-	ownCopies := s.ownCopies(ctx, switched)
 	if isKnown && len(writers)+len(users) == 0 {
 		steps := `; or, to copy the data, run "` + strings.Join(commands, `", "`)
-		if ownCopies == "" {
-			return steps + `", "` + start + `"` + note
+		if ownCopies := s.ownCopies(ctx, others); ownCopies != "" {
+			return fmt.Sprintf(`%s"%s, then %s, and only then run "%s"`, steps, note, ownCopies, start)
 		}
-		return fmt.Sprintf(`%s"%s, then %s, and only then run "%s"`, steps, note, ownCopies, start)
+		return steps + `", "` + start + `"` + note
 	}
 
 	remedy := fmt.Sprintf(`; or copy all of the data between "%s" and "%s"`, stop, start)
@@ -81,14 +82,31 @@ func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snaps
 	if len(users) > 0 {
 		remedy += fmt.Sprintf(" (the files in the new volume are used by %s: add to them, and do not replace them)", list(users))
 	}
-	if ownCopies != "" {
+	if ownCopies := s.ownCopies(ctx, switched); ownCopies != "" {
 		remedy += "; before the start, also " + ownCopies
 	}
 	return remedy
 }
 
-// ownCopies returns the step for the moves whose new store is not empty, or "". The node cannot tell an earlier
-// copy from other data, so it has no command for them.
+// earlierCopies returns the moves to a store that looks like a copy from before the edit, and that commands can
+// replace. They hold no edit, but the remedy must repeat them, because the old pod writes until the stop.
+func (s *stores) earlierCopies(ctx context.Context, e Edit, snapshot *rollout.Snapshot, switched []move) (copies []loss, others []move) {
+	for _, m := range switched {
+		if len(m.to) == 1 {
+			l := loss{from: m.from, to: m.to[0], path: m.path}
+			isExclusive := len(s.otherWriters(e, snapshot, l))+len(s.usersOf(e, l.target())) == 0
+			if l.to.hasSameImage(l.from) && isExclusive && !e.mayCopy(l) && s.resembles(ctx, l.source(), l.target()) {
+				copies = append(copies, l)
+				continue
+			}
+		}
+		others = append(others, m)
+	}
+	return copies, others
+}
+
+// ownCopies returns the step for the moves whose new store is not empty, or "". Its files may be other data, so the
+// step has no command.
 func (s *stores) ownCopies(ctx context.Context, switched []move) string {
 	copies := sets.New[string]()
 	for _, m := range switched {

@@ -9,7 +9,7 @@
 //
 //	moves.go        which containers no longer have which data; pure
 //	stores.go       what is in a claim or a directory
-//	outdated.go     whether a copy lacks a write
+//	outdated.go     whether a store is a copy, and whether that lacks a write
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data

@@ -245,7 +245,7 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 		"a temporary volume":  {"emptyDir", "", "undo or correct the edit; or, to start without"},
 		"a typo after mv":     {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
 		"a directory per pod": {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
-		"a store that is not new": {"host:other", "cp -a b other", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
+		"a store with other files": {"host:other", "mkdir other; touch other/film", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
 			`(or else the application loses all that it has written since that copy), and only then run "holdfast start shop"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -256,6 +256,21 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestRemedyRepeatsACopyFromBeforeTheEdit(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
+	after := runs("app", "app", "/a=host:new/a", "/b=host:early")
+	n.shell("cp -a b early; touch early/journal b/later")
+
+	found := n.check(Edit{}, after)
+	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+	if !n.has("new/a/table") || !n.has("early/later") || n.has("early/journal") || !n.has("early.partial/journal") {
+		t.Errorf("after %q: want exact copies of both volumes, and the earlier copy set aside", found.Problems[0].Hint)
+	}
+	if got := n.outcome(n.check(Edit{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
+		t.Errorf("after the remedy: got %q, want a warning", got)
 	}
 }
 

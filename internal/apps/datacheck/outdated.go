@@ -14,9 +14,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
-// isOutdated reports whether a store lacks a write to the store that it is a copy of. It reports false if the node
-// cannot see both, or finds no such write in time.
+// isOutdated reports whether a store lacks a write to the store that it is a copy of.
 func (s *stores) isOutdated(ctx context.Context, from, to poddata.Location) bool {
+	return s.compare(ctx, from, to, lacksWrite)
+}
+
+// resembles reports whether a store may be a copy of another.
+func (s *stores) resembles(ctx context.Context, from, to poddata.Location) bool {
+	return s.compare(ctx, from, to, sharesFile)
+}
+
+// compare runs a comparison of two stores. It reports false if the node cannot see both, or has no result in time.
+func (s *stores) compare(ctx context.Context, from, to poddata.Location, comparison func(ctx context.Context, source, target string) (bool, error)) bool {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	if !hasSource || !hasTarget {
@@ -26,24 +35,31 @@ func (s *stores) isOutdated(ctx context.Context, from, to poddata.Location) bool
 	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
 	defer cancel()
 	// The comparison has its own key, because a large directory is no dead mount.
-	isOutdated, err := fscall.Do(ctx, &s.checker.dirReads, source+"\x00"+target, dirTimeout, func() (bool, error) {
-		return lacksWrite(ctx, source, target)
+	result, err := fscall.Do(ctx, &s.checker.dirReads, source+"\x00"+target, dirTimeout, func() (bool, error) {
+		source, err := filepath.EvalSymlinks(source)
+		if err != nil {
+			return false, err
+		}
+		target, err := filepath.EvalSymlinks(target)
+		if err != nil {
+			return false, err
+		}
+		return comparison(ctx, source, target)
 	})
-	return err == nil && isOutdated
+	return err == nil && result
+}
+
+// sharesFile reports whether target has a file of the same name as one of source.
+func sharesFile(ctx context.Context, source, target string) (bool, error) {
+	return anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
+		var copied unix.Stat_t
+		return original.Mode&unix.S_IFMT == unix.S_IFREG && unix.Lstat(filepath.Join(target, strings.TrimPrefix(name, source)), &copied) == nil
+	})
 }
 
 // lacksWrite reports whether a file of source was written after it was copied to target. A file that target does not
 // have counts only if it was written after the last change of target, because the owner may have left it out.
 func lacksWrite(ctx context.Context, source, target string) (bool, error) {
-	source, err := filepath.EvalSymlinks(source)
-	if err != nil {
-		return false, err
-	}
-	target, err = filepath.EvalSymlinks(target)
-	if err != nil {
-		return false, err
-	}
-
 	var lastOmitted time.Time
 	hasOlderCopy, err := anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
 		if original.Mode&unix.S_IFMT != unix.S_IFREG {
