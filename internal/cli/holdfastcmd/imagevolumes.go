@@ -13,19 +13,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-const yesUsage = "do not ask before data in a VOLUME of an image is erased"
-
 // announceErasure names the data that is erased with the containers of a target. Unless yes is set, it asks an
 // operator at a terminal for confirmation.
 func announceErasure(cmd *cobra.Command, r *control.Report, target objectname.Target, yes bool) error {
-	workloads := []health.Object{target.Workload}
-	if target.IsApplication() {
-		workloads = target.Application.Workloads
-	}
 	var erasures []string
 	for _, p := range slices.Concat(r.Problems, r.Warnings) {
 		isInImageVolume := p.Code == health.DataInImageVolume || p.Code == health.VolumeHidden
-		if isInImageVolume && slices.Contains(workloads, p.Object) {
+		if isInImageVolume && slices.Contains(workloadsOf(target), p.Object) {
 			erasures = append(erasures, fmt.Sprintf("Warning: this %s erases the files in %s of %s, which are in a VOLUME of its image.\n  Remedy: %s",
 				cmd.Name(), p.Field, p.Object, p.Hint))
 		}
@@ -40,4 +34,11 @@ func announceErasure(cmd *cobra.Command, r *control.Report, target objectname.Ta
 	}
 	fmt.Fprintln(cli.Escape(out), strings.Join(erasures, "\n"))
 	return nil
+}
+
+func workloadsOf(target objectname.Target) []health.Object {
+	if target.IsApplication() {
+		return target.Application.Workloads
+	}
+	return []health.Object{target.Workload}
 }

@@ -59,3 +59,24 @@ func TestStopMentionsAWaitingEdit(t *testing.T) {
 		}
 	}
 }
+
+func TestStopWarnsOfAFailingStart(t *testing.T) {
+	db, web := health.ParseObject("Deployment default/db"), health.ParseObject("Deployment default/web")
+	report := &control.Report{
+		Applications: []control.Application{{Name: "blog", Workloads: []health.Object{db, web}}},
+		Warnings:     []health.Problem{{Code: health.WouldNotRestart, Object: db, Message: "violates PodSecurity"}, {Code: health.LogFlood, Object: web}},
+	}
+	const warning = "Deployment default/db would not start again: violates PodSecurity"
+	for arg, want := range map[string]bool{"blog": true, "db": true, "web": false} {
+		target, err := objectname.OfReport(report).Resolve(arg, defaultScope())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		cmd := newStop(&global{})
+		cmd.SetErr(&out)
+		if err := announceFailingStart(cmd, report, target, false); err != nil || strings.Contains(out.String(), warning) != want {
+			t.Errorf("%s: got %q, %v, want a warning: %t", arg, &out, err, want)
+		}
+	}
+}
