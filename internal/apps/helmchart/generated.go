@@ -64,7 +64,7 @@ func (o *operation) findPasswords(ctx context.Context, args []string) (secretVal
 		return nil, err
 	}
 	if g.obstacle != "" {
-		o.cfg.Log.Warn("cannot retain the generated passwords of a chart; set them in its values", "name", o.release.String(), "reason", g.obstacle)
+		o.cfg.Log.Warn("cannot keep the generated passwords of a chart; set them with valuesSecrets", "name", o.release.String(), "reason", g.obstacle)
 		return nil, nil
 	}
 	return g.values, nil
