@@ -166,7 +166,7 @@ func TestUpgradeRemovesQuotedSecrets(t *testing.T) {
 		n.awaitState("db", "RolledBack", "the upgrade failed")
 		n.awaitOutput("kubectl get events", "unknown anchor ***")
 		n.wantNoSecret(map[string]string{"history": n.holdfast("history", "db", "-o", "json")})
-	}, "v0.6.0")
+	}, "v0.7.0")
 }
 
 func TestSecretFileWarnings(t *testing.T) {

@@ -38,11 +38,12 @@ const (
 	v040    version = "v0.4.0"
 	v050    version = "v0.5.0"
 	v060    version = "v0.6.0"
+	v070    version = "v0.7.0"
 	current version = "current" // the binary under test
 )
 
 // releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040, v050, v060} }
+func releases() []version { return []version{v020, v030, v040, v050, v060, v070} }
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
@@ -103,7 +104,7 @@ func (m *model) released() bool { return m.binary != current }
 // awaitsUpgrade reports whether the application's pod must not be replaced yet. Releases up to 0.5.0 start
 // the new pod beside the old one unless the manifest is careful.
 func (m *model) awaitsUpgrade(a app) bool {
-	return m.released() && m.binary != v060 && a.hasData() && !m.manifests[a.name].careful
+	return m.released() && m.binary < v060 && a.hasData() && !m.manifests[a.name].careful
 }
 
 // hasRecentFeatures reports whether the node runs 0.3.0 or later.

@@ -30,7 +30,7 @@ import (
 const (
 	checkout = "../../.."
 	// lastRelease is the release that TestOperator upgrades from. Its programs are in bin/tools.
-	lastRelease, lastReleaseCommit = "v0.6.0", "5387235e"
+	lastRelease, lastReleaseCommit = "v0.7.0", "074ccfd0"
 	// nextRelease is the tag under which it pushes the checkout's programs.
 	nextRelease = "v9.0.0"
 )
