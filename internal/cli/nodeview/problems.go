@@ -21,7 +21,7 @@ func ProblemLine(p health.Problem) string { return cli.Visible(p.Summary()) }
 
 // printVerdict writes the errors and warnings, or that there are none.
 func printVerdict(w io.Writer, r *control.Report, format cli.Format, width int, now time.Time) {
-	switch starting := startingWorkloads(r); {
+	switch starting := cmp.Or(startingWorkloads(r), startingApplications(r)); {
 	case !r.Ready:
 	case r.Incomplete() != nil:
 		fmt.Fprintln(w, "\nThis report is incomplete, and may omit problems.")
@@ -49,9 +49,24 @@ func startingWorkloads(r *control.Report) string {
 	case 0:
 		return ""
 	case 1:
-		return health.Object{Kind: starting[0].Kind, Namespace: starting[0].Namespace, Name: starting[0].Name}.String() + " is"
+		return starting[0].Object().String() + " is"
 	default:
 		return count(len(starting), "workload") + " are"
+	}
+}
+
+// startingApplications is startingWorkloads for the applications that are being applied, and have no workload yet.
+func startingApplications(r *control.Report) string {
+	starting := slices.DeleteFunc(slices.Clone(r.Applications), func(app control.Application) bool {
+		return !app.Pending || slices.ContainsFunc(r.Workloads, func(w control.Workload) bool { return slices.Contains(app.Workloads, w.Object()) })
+	})
+	switch len(starting) {
+	case 0:
+		return ""
+	case 1:
+		return "application " + cli.Visible(starting[0].Name) + " is"
+	default:
+		return count(len(starting), "application") + " are"
 	}
 }
 

@@ -60,6 +60,23 @@ func TestStartingWorkloadIsNoAllClear(t *testing.T) {
 	}
 }
 
+func TestApplicationWithoutWorkloadsIsNoAllClear(t *testing.T) {
+	web := control.Workload{Kind: "Deployment", Namespace: "a", Name: "web", Desired: 1, Ready: 1}
+	edited := control.Application{Name: "web", Pending: true, Workloads: []health.Object{web.Object()}}
+	added := control.Application{Name: "db", Pending: true}
+	for want, apps := range map[string][]control.Application{
+		"No error so far, but application db is not ready yet.":  {edited, added},
+		"No error so far, but 2 applications are not ready yet.": {added, added},
+		"Nothing is wrong.": {edited, {Name: "settings"}},
+	} {
+		var out strings.Builder
+		printVerdict(&out, &control.Report{Ready: true, Workloads: []control.Workload{web}, Applications: apps}, cli.Table, 0, time.Now())
+		if got := strings.TrimSpace(out.String()); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestTimeline(t *testing.T) {
 	now := time.Now()
 	r := &control.Report{

@@ -47,7 +47,7 @@ func New(apps []control.Application) *Index {
 func OfReport(r *control.Report) *Index {
 	x := New(r.Applications)
 	for _, w := range r.Workloads {
-		x.Add(health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name})
+		x.Add(w.Object())
 	}
 	for _, p := range r.Pods {
 		pod := health.Pod(p.Namespace, p.Name)

@@ -1,5 +1,7 @@
 package control
 
+import "github.com/holdfast-dev/holdfast/internal/lib/health"
+
 // A Workload is a Deployment, StatefulSet, DaemonSet, Job or other controller of pods.
 type Workload struct {
 	Kind      string `json:"kind"`
@@ -13,6 +15,11 @@ type Workload struct {
 	HostPorts []string `json:"hostPorts,omitempty"`
 	// Message is the message of the workload's first problem.
 	Message string `json:"message,omitempty"`
+}
+
+// Object returns the workload as problems and applications name it.
+func (w Workload) Object() health.Object {
+	return health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name}
 }
 
 // IsStarting reports whether a workload is missing ready pods, and has no problem that says why. Such a workload may

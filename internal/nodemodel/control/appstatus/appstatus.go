@@ -38,7 +38,7 @@ func Of(r *control.Report, app control.Application) Details {
 	}
 	d := Details{
 		Application: app,
-		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[workloadRef(w)] }),
+		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[w.Object()] }),
 		Services:    filter(r.Services, func(s control.Service) bool { return objects[serviceRef(s)] }),
 		Pods:        filter(r.Pods, func(p control.Pod) bool { return objects[p.Workload] }),
 		Downloads:   r.Downloads.For(app.Name),
@@ -111,10 +111,10 @@ func Unowned(r *control.Report) ([]control.Workload, []control.Service, []contro
 	}
 	listed := map[health.Object]bool{}
 	for _, w := range r.Workloads {
-		listed[workloadRef(w)] = true
+		listed[w.Object()] = true
 	}
 
-	return filter(r.Workloads, func(w control.Workload) bool { return !owned[workloadRef(w)] }),
+	return filter(r.Workloads, func(w control.Workload) bool { return !owned[w.Object()] }),
 		filter(r.Services, func(s control.Service) bool { return !owned[serviceRef(s)] }),
 		filter(r.Pods, func(p control.Pod) bool { return !listed[p.Workload] })
 }
@@ -149,16 +149,12 @@ func Suspended(app control.Application) bool { return app.Stopped || app.State =
 func (d Details) Unready() []health.Object {
 	return filter(d.Application.Workloads, func(o health.Object) bool {
 		return !isBatch(o.Kind) && !slices.ContainsFunc(d.Workloads, func(w control.Workload) bool {
-			return workloadRef(w) == o && (w.State == control.WorkloadReady || w.State == control.WorkloadPaused)
+			return w.Object() == o && (w.State == control.WorkloadReady || w.State == control.WorkloadPaused)
 		})
 	})
 }
 
 func isBatch(kind string) bool { return kind == "Job" || kind == "CronJob" }
-
-func workloadRef(w control.Workload) health.Object {
-	return health.Object{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name}
-}
 
 func serviceRef(s control.Service) health.Object {
 	return health.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name}
