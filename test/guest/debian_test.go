@@ -23,14 +23,15 @@ ip link add lan type veth peer name eth0 netns outside
 ip address add 192.0.2.1/24 dev lan; ip link set lan up
 ip -n outside address add 192.0.2.2/24 dev eth0; ip -n outside link set eth0 up`
 
-// outdateProfile loads containerd's AppArmor profile without the rules that containerd 2.4.3 added.
+// outdateProfile loads containerd's AppArmor profile without the rules that containerd 2.4.3 added. It must precede
+// the start of a container, whose processes follow only one replacement.
 const outdateProfile = `/usr/libexec/holdfast/ctr apparmor-profile cri-containerd.apparmor.d | grep -v '//&unconfined' | apparmor_parser --replace --skip-cache`
 
 // psql, followed by a quoted statement, runs it in the database of examples/db.
 const psql = "holdfast kubectl exec deployment/db -- psql -U postgres -Atc "
 
 // TestDebian follows a user on a host with systemd, AppArmor and firewalld: install the deb, run an
-// application and PostgreSQL, edit, reload the firewall, upgrade, reboot, remove.
+// application and PostgreSQL, upgrade, edit, reload the firewall, reboot, remove.
 func TestDebian(t *testing.T) {
 	m := newDebian(t, guest.DebianConfig{CPUs: 1, VirtualClock: true, Files: map[string]string{
 		"/srv/first.deb":    release.Package(t, "1.0.0", "deb"),
@@ -50,37 +51,24 @@ func TestDebian(t *testing.T) {
 	n.await("holdfast kubectl exec notes-guest -- /demo write /data/note retained", "")
 	n.expectServing()
 
-	t.Log("start PostgreSQL")
+	t.Log("start PostgreSQL, with the AppArmor profile of an earlier release")
+	sh(t, m, outdateProfile)
 	sh(t, m, "holdfast image load /srv/postgres.tar; cp -r /usr/share/holdfast/examples/db /var/lib/holdfast/manifests")
 	n.await(psql+"'show max_connections'", "100")
 	if got := sh(t, m, "cat /proc/$(pgrep -ox postgres)/attr/current"); !strings.HasPrefix(got, "cri-containerd.apparmor.d//&unconfined ") {
 		t.Errorf("PostgreSQL's AppArmor label is %q, want containerd's profile, stacked as on Ubuntu", got)
 	}
-	// The checkpoint is the work of another process, which gets a signal.
-	sh(t, m, psql+`"create table notes as select 'first' as note; checkpoint"`)
-
-	t.Log("edit PostgreSQL")
-	sh(t, m, `sed -i 's/^\( *\)image: .*/&\n\1args: [-c, max_connections=42]/' /var/lib/holdfast/manifests/db/*.yaml`)
-	n.await(psql+"'show max_connections'", "42")
-	sh(t, m, psql+`"insert into notes values ('second')"`)
-
-	t.Log("reload the firewall")
-	// The deadline of firewall-cmd would not survive a stall of the host.
-	sh(t, m, "busctl call --timeout=infinity org.fedoraproject.FirewallD1 /org/fedoraproject/FirewallD1 org.fedoraproject.FirewallD1 reload")
-	n.expectServing()
-
-	t.Log("upgrade, with the AppArmor profile of an earlier release")
-	const (
-		containers = "pgrep -f '^/demo (serve|sleep)'; pgrep -ox postgres"
-		// This query sends a signal to the server's first process.
-		signal = psql + "'select pg_reload_conf()'"
-	)
-	before := sh(t, m, containers)
-	sh(t, m, outdateProfile)
+	// This query sends a signal to the server's first process.
+	const signal = psql + "'select pg_reload_conf()'"
 	n.await(signal, "f")
 	n.await("holdfast status || true", "cri-containerd.apparmor.d is outdated")
-	const agent = "systemctl show --value -p MainPID holdfast"
-	oldAgent := sh(t, m, agent)
+
+	t.Log("upgrade")
+	const (
+		containers = "pgrep -f '^/demo (serve|sleep)'; pgrep -ox postgres"
+		agent      = "systemctl show --value -p MainPID holdfast"
+	)
+	before, oldAgent := sh(t, m, containers), sh(t, m, agent)
 	sh(t, m, "dpkg --install /srv/second.deb")
 	n.expectServing()
 	if sh(t, m, agent) == oldAgent {
@@ -93,6 +81,18 @@ func TestDebian(t *testing.T) {
 	if got := sh(t, m, containers); got != before {
 		t.Errorf("the containers' processes changed from %q to %q", before, got)
 	}
+	sh(t, m, psql+`"create table notes as select 'first' as note"`)
+
+	t.Log("edit PostgreSQL")
+	sh(t, m, `sed -i 's/^\( *\)image: .*/&\n\1args: [-c, max_connections=42]/' /var/lib/holdfast/manifests/db/*.yaml`)
+	n.await(psql+"'show max_connections'", "42")
+	// The checkpoint is the work of another process, which gets a signal.
+	sh(t, m, psql+`"insert into notes values ('second'); checkpoint"`)
+
+	t.Log("reload the firewall")
+	// The deadline of firewall-cmd would not survive a stall of the host.
+	sh(t, m, "busctl call --timeout=infinity org.fedoraproject.FirewallD1 /org/fedoraproject/FirewallD1 org.fedoraproject.FirewallD1 reload")
+	n.expectServing()
 
 	t.Log("reboot")
 	if err := m.ShutDown(); err != nil {

@@ -6,8 +6,9 @@
 // other. containerd loads its profile only if none of that name is loaded, so the old one outlives
 // an upgrade.
 //
-// A replacement applies to running processes and restarts none. However, every containerd on a
-// host uses the same name, so the profile is replaced only if nothing else uses or defines it.
+// A replacement applies to running processes and restarts none. In Linux 6.12, a process with a
+// stacked label follows only the first replacement after its start. Every containerd on a host uses
+// the same name, so the profile is replaced only if nothing else uses or defines it.
 package apparmor
 
 import (
