@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -146,12 +147,22 @@ func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem 
 
 // createProblems reports the workloads that lack pods because the API rejects them.
 func (e *evaluation) createProblems() []health.Problem {
+	// The ReplicaSet of an earlier revision tries to create pods until it is scaled down.
+	retired := sets.New[types.UID]()
+	for _, r := range e.ReplicaSets {
+		if ptr.Deref(r.Spec.Replicas, 1) == 0 {
+			retired.Insert(r.UID)
+		}
+	}
+
 	rejected := map[health.Object]*v1.Event{}
 	for _, event := range e.Warnings {
 		owner, known := e.owners[event.InvolvedObject.UID]
-		// A backlog is reported through the pods that wait.
-		if !known || event.Reason != "FailedCreate" || strings.Contains(event.Message, workload.ErrBacklog.Error()) {
+		if !known || event.Reason != "FailedCreate" || retired.Has(event.InvolvedObject.UID) {
 			continue
+		}
+		if strings.Contains(event.Message, workload.ErrBacklog.Error()) {
+			continue // A backlog is reported through the pods that wait.
 		}
 		if rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner])) {
 			rejected[owner] = event

@@ -317,6 +317,9 @@ func TestWorkloads(t *testing.T) {
 		"over quota": {
 			[]string{deployment(""), replicaSet, event("web-1", "FailedCreate", "11:58", "exceeded quota")}, "error PodCreateFailed Deployment ns/web: exceeded quota",
 		},
+		"an earlier revision was rejected": {
+			[]string{deployment(""), strings.Replace(replicaSet, "spec: {}", "spec: {replicas: 0}", 1), event("web-1", "FailedCreate", "11:58", "forbidden")}, "",
+		},
 		"creates pods again": {
 			[]string{deployment(""), replicaSet, event("web-1", "FailedCreate", "11:58", "exceeded quota"), pod("a", ofWeb+", creationTimestamp: "+at("11:59"), ready)}, "",
 		},
