@@ -232,6 +232,9 @@ func (h *Host) measurePull(ctx context.Context, store contentStore, p *pull) {
 			h.cfg.Log.Debug("cannot measure a pull", "image", p.image, "err", err)
 			continue
 		}
+		if blobs.written == 0 {
+			blobs = leasedBlobs{} // Only the manifest is known, which may wait for a connection.
+		}
 		h.pulls.mu.Lock()
 		p.progress.record(time.Now(), blobs.written, blobs.total)
 		p.unfinished = blobs.unfinished
