@@ -80,3 +80,17 @@ func TestStopWarnsOfAFailingStart(t *testing.T) {
 		}
 	}
 }
+
+func TestStopNamesRunningJobs(t *testing.T) {
+	db, dump, other := health.ParseObject("Deployment default/db"), health.ParseObject("CronJob default/dump"), health.ParseObject("Job default/other")
+	report := &control.Report{Pods: []control.Pod{
+		{Name: "db-1", Workload: db, Phase: "Running"},
+		{Name: "dump-1", Workload: dump, Phase: "Succeeded"},
+		{Name: "dump-2", Workload: dump, Phase: "Running"},
+		{Name: "other-1", Workload: other, Phase: "Running"},
+	}}
+	got := runningJobs(report, objectname.Target{Application: &control.Application{Name: "shop", Workloads: []health.Object{db, dump}}})
+	if strings.Count(got, "\n") != 1 || !strings.Contains(got, "dump-2 of CronJob default/dump runs to its end") {
+		t.Errorf("got %q, want one line about dump-2", got)
+	}
+}

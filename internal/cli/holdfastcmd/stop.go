@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
@@ -45,7 +46,9 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			// A node that is too busy to report must still be able to stop an application.
 			ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
 			defer cancel()
+			var jobs string
 			if report, err := client.Report(ctx); err == nil {
+				jobs = runningJobs(report, target)
 				if err := announceFailingStart(cmd, report, target, yes); err != nil {
 					return err
 				}
@@ -62,7 +65,7 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			}
 			done()
 			if err == nil {
-				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), stopResult(target, rootDirFlag(cmd)))
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), stopResult(target, rootDirFlag(cmd))+jobs)
 			}
 			return err
 		},
@@ -200,6 +203,18 @@ func stopResult(t objectname.Target, rootDirFlag string) string {
 		result += fmt.Sprintf("\nAn edit is waiting, and the start may apply it. If it moves data, finish the copy first; see \"holdfast status %s%s\".", app, rootDirFlag)
 	}
 	return result
+}
+
+// runningJobs continues the result of a stop with a line for each pod that runs on to the end of its Job.
+func runningJobs(r *control.Report, t objectname.Target) string {
+	var lines strings.Builder
+	for _, pod := range r.Pods {
+		isOfJob := pod.Workload.Kind == "Job" || pod.Workload.Kind == "CronJob"
+		if isOfJob && pod.Phase == string(v1.PodRunning) && slices.Contains(workloadsOf(t), pod.Workload) {
+			fmt.Fprintf(&lines, "\nThe pod %s of %s runs to its end. Wait for that before you copy its data.", pod.Name, pod.Workload)
+		}
+	}
+	return lines.String()
 }
 
 // awaitStart returns an application once the node has decided which of its revisions starts, or after a timeout.
