@@ -62,6 +62,10 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*
 		if unchanged || rollout.SkipsPreflight(app.Documents) {
 			continue
 		}
+		checker := &datacheck.Checker{Cluster: cluster}
+		if missing := checker.MissingHostPaths(ctx, after); len(missing) > 0 {
+			predictions = append(predictions, Prediction{Warnings: missing})
+		}
 		if len(edit.Before) == 0 {
 			rejected, err := withoutNamespace(ctx, cluster, after, all)
 			if err != nil {
@@ -80,7 +84,7 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*
 			}
 		}
 
-		problems, err := predictHold(ctx, cluster, dataEdit(app, records[app.Name], edit))
+		problems, err := predictHold(ctx, checker, dataEdit(app, records[app.Name], edit))
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
@@ -117,11 +121,10 @@ func dataEdit(app grouping.Application, record *revision.Record, edit rollout.Ed
 }
 
 // predictHold returns why the node would hold an edit, apart from its ports.
-func predictHold(ctx context.Context, cluster *rollout.Cluster, edit datacheck.Edit) ([]manifest.Problem, error) {
+func predictHold(ctx context.Context, checker *datacheck.Checker, edit datacheck.Edit) ([]manifest.Problem, error) {
 	if len(edit.Before) == 0 {
 		return nil, nil
 	}
-	checker := &datacheck.Checker{Cluster: cluster}
 	findings, err := checkEdit(ctx, checker, edit.Edit, edit.After, nil)
 	if err != nil {
 		return nil, err

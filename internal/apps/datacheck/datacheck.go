@@ -13,6 +13,7 @@
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data
+//	hostpaths.go    which required host paths are missing
 //
 // The package changes and stores nothing. It starts a goroutine only to read a host directory.
 package datacheck

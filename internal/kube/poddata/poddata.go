@@ -137,3 +137,9 @@ func ReplicaName(set *appsv1.StatefulSet, replica int32) string {
 func contains(dir, name string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }
+
+// MustExist reports whether a hostPath volume fails, rather than being created, if its path is missing.
+func MustExist(source *corev1.HostPathVolumeSource) bool {
+	created := []corev1.HostPathType{corev1.HostPathUnset, corev1.HostPathDirectoryOrCreate, corev1.HostPathFileOrCreate}
+	return source.Type != nil && !slices.Contains(created, *source.Type)
+}

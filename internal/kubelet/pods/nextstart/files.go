@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
@@ -13,7 +14,7 @@ import (
 func (n Node) missingFiles(pod *v1.Pod) []obstacle {
 	var obstacles []obstacle
 	for _, v := range pod.Spec.Volumes {
-		if v.HostPath != nil && mustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
+		if v.HostPath != nil && poddata.MustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
 			obstacles = append(obstacles, obstacle{
 				"the hostPath " + v.HostPath.Path + " of volume " + v.Name + " does not exist",
 				"restore the path, or correct the volume; after you plug a device in again, restart the pod",
@@ -29,12 +30,6 @@ func (n Node) missingFiles(pod *v1.Pod) []obstacle {
 		}
 	}
 	return obstacles
-}
-
-// mustExist reports whether a hostPath volume fails, rather than being created, if its path is missing.
-func mustExist(source *v1.HostPathVolumeSource) bool {
-	created := []v1.HostPathType{v1.HostPathUnset, v1.HostPathDirectoryOrCreate, v1.HostPathFileOrCreate}
-	return !slices.Contains(created, ptr.Deref(source.Type, v1.HostPathUnset))
 }
 
 // seccompProfiles returns the localhost profiles that apply to a pod's containers.
