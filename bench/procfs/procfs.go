@@ -5,12 +5,14 @@ package procfs
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Usage is the resource usage of a process. Sizes are in bytes.
@@ -22,12 +24,7 @@ type Usage struct {
 
 // ReadUsage reads the Usage of one process.
 func ReadUsage(pid int) (Usage, error) {
-	dir := filepath.Join("/proc", strconv.Itoa(pid))
-	status, err := os.ReadFile(filepath.Join(dir, "status"))
-	if err != nil {
-		return Usage{}, err
-	}
-	threads, err := filepath.Glob(filepath.Join(dir, "task", "*", "schedstat"))
+	status, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "status"))
 	if err != nil {
 		return Usage{}, err
 	}
@@ -38,7 +35,7 @@ func ReadUsage(pid int) (Usage, error) {
 	if u.RSS, err = kibField(string(status), "VmRSS:"); err != nil {
 		return Usage{}, err
 	}
-	u.CPU, err = cpuTime(threads)
+	u.CPU, err = cpuTime(pid)
 	return u, err
 }
 
@@ -64,27 +61,18 @@ func numberField(text, field string) (int64, error) {
 	return 0, fmt.Errorf("no %s", field)
 }
 
-// cpuTime sums the run time of threads from /proc/PID/task/TID/schedstat, which is exact.
+// cpuTime reads the CPU clock of a process, which is exact and includes its threads that have exited. A sum
+// over /proc/PID/task would not, and containerd ends a thread for each network namespace that it creates.
 // /proc/PID/stat charges a whole clock tick to the process that is running when the tick fires. On
 // an idle host that is the process which the same tick woke, so it overstates usage several times.
-func cpuTime(threads []string) (time.Duration, error) {
-	var sum time.Duration
-	for _, file := range threads {
-		data, err := os.ReadFile(file)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue // the thread has exited
-		}
-		if err != nil {
-			return 0, err
-		}
-		ran, _, _ := strings.Cut(string(data), " ")
-		ns, err := strconv.ParseInt(ran, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("%s: %w", file, err)
-		}
-		sum += time.Duration(ns)
+func cpuTime(pid int) (time.Duration, error) {
+	const schedulerClock = 2
+	clock := int32(^pid<<3 | schedulerClock) // as clock_getcpuclockid(3) computes it
+	var used unix.Timespec
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		return 0, fmt.Errorf("read the CPU clock of process %d: %w", pid, err)
 	}
-	return sum, nil
+	return time.Duration(used.Nano()), nil
 }
 
 // FindContainerd returns the process of the private containerd in root.
@@ -104,6 +92,31 @@ func FindContainerd(root string) (int, error) {
 		}
 	}
 	return 0, fmt.Errorf("no containerd runs for %s", root)
+}
+
+// FindShims returns the processes of the shims that belong to the containerd with the given socket.
+func FindShims(socket string) ([]int, error) {
+	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
+	if err != nil {
+		return nil, err
+	}
+	var pids []int
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			continue // the process has exited
+		}
+		args := strings.Split(string(data), "\x00")
+		if !strings.HasPrefix(filepath.Base(args[0]), "containerd-shim") || !slices.Contains(args, socket) {
+			continue
+		}
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+		if err != nil {
+			return nil, err
+		}
+		pids = append(pids, pid)
+	}
+	return pids, nil
 }
 
 // A Machine describes the host on which a benchmark ran.

@@ -2,28 +2,56 @@ package procfs
 
 import (
 	"os"
-	"path/filepath"
+	"runtime"
+	"strconv"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-func TestProc(t *testing.T) {
-	dir := t.TempDir()
-	for file, text := range map[string]string{"1": "1500 20 3\n", "2": "500 0 1\n"} {
-		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	threads := []string{filepath.Join(dir, "1"), filepath.Join(dir, "ended"), filepath.Join(dir, "2")}
-	if got, err := cpuTime(threads); err != nil || got != 2*time.Microsecond {
-		t.Errorf("cpuTime: got %v, %v, want 2µs", got, err)
-	}
-	if err := os.WriteFile(threads[0], []byte("x"), 0o600); err != nil {
+func TestCPUIncludesExitedThreads(t *testing.T) {
+	const work = 20 * time.Millisecond
+	before, err := ReadUsage(os.Getpid())
+	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cpuTime(threads); err == nil {
-		t.Error("cpuTime of a non-number: no error")
+
+	thread := make(chan int)
+	var burn func()
+	burn = func() {
+		runtime.LockOSThread() // the thread exits with the goroutine, unless it is the main thread
+		if unix.Gettid() == os.Getpid() {
+			go burn()
+			<-t.Context().Done()
+			runtime.UnlockOSThread()
+			return
+		}
+		for began := threadCPU(t); threadCPU(t)-began < work && !t.Failed(); {
+			runtime.Gosched()
+		}
+		thread <- unix.Gettid()
 	}
+	go burn()
+	for dir := "/proc/self/task/" + strconv.Itoa(<-thread); unix.Access(dir, unix.F_OK) == nil; {
+		time.Sleep(time.Millisecond)
+	}
+
+	after, err := ReadUsage(os.Getpid())
+	if used := after.CPU - before.CPU; err != nil || used < work {
+		t.Errorf("got %v and error %v, want at least %v", used, err, work)
+	}
+}
+
+func threadCPU(t *testing.T) time.Duration {
+	var used unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &used); err != nil {
+		t.Error(err)
+	}
+	return time.Duration(used.Nano())
+}
+
+func TestProc(t *testing.T) {
 	if got, err := numberField("rchar: 1\nwrite_bytes: 4096\n", "write_bytes:"); err != nil || got != 4096 {
 		t.Errorf("numberField: got %d, %v, want 4096", got, err)
 	}
