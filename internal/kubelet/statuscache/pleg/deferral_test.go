@@ -119,8 +119,31 @@ func TestSlowStart(t *testing.T) {
 		"the sync goes on":     {func(rig, *scripted) {}, 0},
 		"the sync ends":        {func(r rig, _ *scripted) { r.Trigger("a") }, 1},
 		"the sync hangs":       {func(rig, *scripted) { time.Sleep(8 * time.Second) }, 1},
-		"the container starts": {func(_ rig, s *scripted) { s.sendEventOf(started, "a", "c") }, 1},
-		"the sandbox stops":    {func(_ rig, s *scripted) { s.sendEventOf(stopped, "a", "sandbox") }, 1},
+		"the container starts": {func(_ rig, s *scripted) { s.sendEventOf(started, "a", "c") }, 0},
+		"the container starts, and the sync goes on": {func(_ rig, s *scripted) {
+			s.sendEventOf(started, "a", "c")
+			time.Sleep(time.Second)
+		}, 1},
+		"the container starts, and the sync ends": {func(r rig, s *scripted) {
+			s.sendEventOf(started, "a", "c")
+			time.Sleep(100 * time.Millisecond)
+			r.Trigger("a")
+			time.Sleep(time.Minute)
+		}, 1},
+		"the container starts and exits": {func(_ rig, s *scripted) {
+			s.sendEventOf(started, "a", "c")
+			s.sendEventOf(stopped, "a", "c")
+		}, 1},
+		"the container starts a minute later, and the sync ends": {func(r rig, s *scripted) {
+			time.Sleep(time.Minute)
+			s.takeInspected()
+			s.sendEventOf(created, "a", "d")
+			time.Sleep(2 * time.Second)
+			s.sendEventOf(started, "a", "d")
+			synctest.Wait()
+			r.Trigger("a")
+		}, 1},
+		"the sandbox stops": {func(_ rig, s *scripted) { s.sendEventOf(stopped, "a", "sandbox") }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runtime := newScripted()
@@ -139,6 +162,37 @@ func TestSlowStart(t *testing.T) {
 				if got := len(runtime.takeInspected()); got != test.want {
 					t.Errorf("got %d inspections, want %d", got, test.want)
 				}
+			})
+		})
+	}
+}
+
+// TestRelistDuringStart checks that a relist leaves a pod that is being prepared to its deferred inspection, and no other pod.
+func TestRelistDuringStart(t *testing.T) {
+	for state, want := range map[observed.State]int{observed.Created: 0, observed.Running: 1, observed.Exited: 1} {
+		t.Run(string(state), func(t *testing.T) {
+			runtime := newScripted()
+			runWith(t, Config{MaxDeferral: time.Hour}, runtime, func(t *testing.T, r rig) {
+				steady(t, r, runtime)
+				r.DeferInspection("a")
+				runtime.set("a", "c", state)
+				runtime.sendEventOf(runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, "a", "c")
+				changed := time.Now()
+				time.Sleep(3 * time.Minute)
+				if got := len(runtime.takeInspected()); got != want {
+					t.Errorf("got %d inspections, want %d", got, want)
+				}
+
+				// The relists must not have passed the cache's old status off as current.
+				go func() {
+					time.Sleep(time.Second)
+					r.Trigger("a")
+				}()
+				status, err := r.cfg.Cache.GetNewerThan(t.Context(), "a", changed)
+				if err != nil || len(status.Containers) != 1 {
+					t.Errorf("got status %+v and error %v, want the container", status, err)
+				}
+				time.Sleep(time.Second)
 			})
 		})
 	}

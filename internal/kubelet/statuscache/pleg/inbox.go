@@ -23,9 +23,9 @@ type inbox struct {
 
 // A mark is the reason for inspecting a pod.
 type mark struct {
-	streamed  bool // the event stream reported a change
-	urgent    bool // one of those events was not preparatory
-	requested bool // Trigger was called
+	streamed  bool    // the event stream reported a change
+	urgency   urgency // the highest of those events
+	requested bool    // Trigger was called
 }
 
 // A streamState is used to decide whether the event stream is reliable.
@@ -44,11 +44,11 @@ func newInbox() inbox {
 	}
 }
 
-func (i *inbox) markStreamed(uid types.UID, preparatory bool) {
+func (i *inbox) markStreamed(uid types.UID, u urgency) {
 	i.mu.Lock()
 	m := i.marks[uid]
 	m.streamed = true
-	m.urgent = m.urgent || !preparatory
+	m.urgency = max(m.urgency, u)
 	i.marks[uid] = m
 	i.mu.Unlock()
 	i.wake.Notify()

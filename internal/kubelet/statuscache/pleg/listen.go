@@ -78,20 +78,24 @@ func (g *Generator) handleEvent(e *runtimeapi.ContainerEventResponse) {
 	// The runtime's timestamp is wall clock time, which may have been set back since.
 	g.metrics.latency.Observe(max(0, now.Sub(time.Unix(0, e.GetCreatedAt()))).Seconds())
 	if uid := podUID(e); uid != "" {
-		g.inbox.markStreamed(uid, isPreparatory(e))
+		g.inbox.markStreamed(uid, urgencyOf(e))
 	} else {
 		g.inbox.markUnowned(e.GetContainerId())
 	}
 }
 
-// isPreparatory reports whether an event announces a new sandbox, or a container that has yet to start.
-// During a sync, neither is news: the worker reports its sandbox itself, and a status shows no container
-// before its start.
-func isPreparatory(e *runtimeapi.ContainerEventResponse) bool {
+func urgencyOf(e *runtimeapi.ContainerEventResponse) urgency {
 	kind := e.GetContainerEventType()
+	isStart := kind == runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT
 	isSandbox := e.GetContainerId() == e.GetPodSandboxStatus().GetId()
-	return kind == runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT ||
-		kind == runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT && isSandbox
+	switch {
+	case kind == runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, isStart && isSandbox:
+		return preparatory
+	case isStart:
+		return containerStart
+	default:
+		return urgent
+	}
 }
 
 // podUID returns the event's pod, or "" if the event names none, as after a sandbox was removed.

@@ -70,8 +70,9 @@ type Config struct {
 	// InspectTimeout bounds the inspection of one pod. The default is 30 seconds.
 	InspectTimeout time.Duration
 	// MaxDeferral bounds the effect of DeferInspection. The default is 1 second, the relist period
-	// of a runtime without events. The events of a new sandbox and of a container's creation may be
-	// deferred ten times as long.
+	// of a runtime without events. For an exit it counts from the start of the sync, and for a container's
+	// start from the event. The events of a new sandbox and of a container's creation may be deferred ten
+	// times as long.
 	MaxDeferral time.Duration
 	// Inspections limits concurrent inspections. The default is 16, the minimum 2.
 	Inspections int

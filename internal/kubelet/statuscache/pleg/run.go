@@ -213,7 +213,7 @@ func (l *loop) readInbox() {
 	}
 	l.stream = in.stream
 	for uid := range in.deferred {
-		l.deferred.begin(uid, now, l.cfg.MaxDeferral)
+		l.deferred.begin(uid, now)
 	}
 
 	for uid, m := range in.marks {
@@ -225,9 +225,9 @@ func (l *loop) readInbox() {
 		case m.requested:
 			l.deferred.end(uid)
 			if in.deferred[uid] { // a new sync began after the Trigger
-				l.deferred.begin(uid, now, l.cfg.MaxDeferral)
+				l.deferred.begin(uid, now)
 			}
-		case l.deferred.absorb(uid, now, !m.urgent):
+		case l.deferred.absorb(uid, m.urgency, now, l.cfg.MaxDeferral):
 			continue
 		}
 		l.slots.mark(l.slots.get(uid))
@@ -247,7 +247,7 @@ func (l *loop) markOwners(ids map[string]struct{}, now time.Time) {
 		})
 		if owns {
 			p.sawStreamEvent()
-			if !l.deferred.absorb(p.uid, now, false) {
+			if !l.deferred.absorb(p.uid, urgent, now, l.cfg.MaxDeferral) {
 				l.slots.mark(p)
 			}
 		}
@@ -316,6 +316,9 @@ func (l *loop) compare(p *slot, pod *observed.Pod, began time.Time) {
 		l.slowPeriod = l.cfg.SlowPeriod // until it is known whether the event was late or missed
 	}
 	l.cfg.Cache.MarkStale(pod.UID, began)
+	if l.deferred.pending(p.uid) && isPreparing(pod) {
+		return // the deferred inspection covers this change
+	}
 	l.slots.mark(p)
 }
 
