@@ -68,7 +68,7 @@ func (c *Collector) nodeTargets(last *Collection) []target {
 
 // podTargets returns the targets for a pod, its sandbox and its running containers. layers is a
 // path on the filesystem of their writable layers.
-func (c *Collector) podTargets(state *podState, summary *statsapi.PodStats, layers string) []target {
+func (c *Collector) podTargets(state *podState, summary *statsapi.PodStats, layers string, sandboxImages map[string]string) []target {
 	pod := cadvisormetrics.Group{ID: state.group, Namespace: state.pod.Namespace, Pod: state.pod.Name, Created: summary.StartTime.Time, Start: summary.StartTime.Time}
 	all := []target{{group: pod}}
 	if sandbox := state.status.ReadySandbox(); sandbox != nil {
@@ -76,7 +76,7 @@ func (c *Collector) podTargets(state *podState, summary *statsapi.PodStats, laye
 		created := time.Unix(0, sandbox.GetCreatedAt())
 		g.ID = c.cfg.PodGroups.Container(state.group, sandbox.GetId())
 		g.Name = sandbox.GetId()
-		g.Image = state.sandboxImage
+		g.Image = sandboxImages[sandbox.GetId()]
 		g.Created = created
 		g.Start = created
 		g.Network = state.network.interfaces
@@ -141,10 +141,10 @@ func (c *Collector) machine() *cadvisormetrics.Machine {
 }
 
 // groups reads the cgroups of a collection that still exist. It may run concurrently with Run.
-func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine) []cadvisormetrics.Group {
+func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine, sandboxImages map[string]string) []cadvisormetrics.Group {
 	targets := c.nodeTargets(last)
 	for i := range last.pods {
-		targets = append(targets, c.podTargets(&last.pods[i], &last.Summary.Pods[i], last.layers)...)
+		targets = append(targets, c.podTargets(&last.pods[i], &last.Summary.Pods[i], last.layers, sandboxImages)...)
 	}
 
 	all := make([]cadvisormetrics.Group, 0, len(targets)+len(last.oomKilled))

@@ -20,9 +20,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.lastErrors = c.failures
 	c.failures = map[failure]string{}
 	lastCPU := c.cpu
-	lastImages := c.sandboxImages
 	c.cpu = make(map[string]cpuReading, len(lastCPU))
-	c.sandboxImages = make(map[string]string, len(lastImages))
 	c.lastOOMs = c.ooms
 	c.ooms = make(map[string]oomCount, len(c.ooms))
 
@@ -55,7 +53,6 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		p, pids := c.pod(lastCPU, &state)
 		if state.status.ReadySandbox() != nil {
 			state.network = c.podNetwork(ctx, &state, pids)
-			state.sandboxImage = c.sandboxImage(ctx, &state, lastImages)
 			p.Network = state.network.stats()
 			collection.activity[string(pod.UID)] = c.activity(&state, pids)
 		}

@@ -2,6 +2,8 @@ package stats
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,6 +85,34 @@ func TestMeteredLayersNeedNoContainerStats(t *testing.T) {
 		}
 		if w.runtimeCalls != 0 {
 			t.Errorf("the runtime was asked for container stats %d times", w.runtimeCalls)
+		}
+	})
+}
+
+// The runtime is queried for a sandbox's image only for the cAdvisor metrics, and only until it has responded.
+func TestSandboxImageOnDemand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		c, stop := run(t, w.config())
+		defer stop()
+		last(t, c)
+
+		for i, step := range []struct {
+			err         error
+			wantImage   string
+			wantQueries int
+		}{{errors.New("unavailable"), "", 1}, {nil, "pause:1", 2}, {nil, "pause:1", 2}} {
+			w.set(func() { w.broken["sandbox"] = step.err })
+			time.Sleep(time.Minute)
+			data, err := c.CadvisorMetrics(t.Context())
+			if want := `image="` + step.wantImage + `",name="sandbox"`; err != nil || !strings.Contains(string(data), want) {
+				t.Errorf("request %d: error %v, or no series with %s", i, err, want)
+			}
+			w.set(func() {
+				if w.imageQueries != step.wantQueries {
+					t.Errorf("request %d: %d queries so far, want %d", i, w.imageQueries, step.wantQueries)
+				}
+			})
 		}
 	})
 }

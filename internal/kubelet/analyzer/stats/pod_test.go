@@ -32,7 +32,7 @@ func collectOnce(t *testing.T, w *world, edit func(*v1.Pod)) (*Collection, strin
 	if got.Failed {
 		t.Fatalf("the collection failed:\n%s", &w.log)
 	}
-	return got, string(cadvisormetrics.Append(nil, nil, c.groups(got, nil)))
+	return got, string(cadvisormetrics.Append(nil, nil, c.groups(got, nil, c.sandboxImages(t.Context(), got.pods))))
 }
 
 func wantSeries(t *testing.T, text string, want ...string) {

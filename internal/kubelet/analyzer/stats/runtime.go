@@ -207,22 +207,41 @@ func readingOf(s *runtimeapi.ContainerStats) *cgroupfs.Reading {
 	return r
 }
 
-// sandboxImage returns the image label of a pod's ready sandbox. The runtime is queried once per
-// sandbox. If it reports no image, the first container's image is used, because dashboards ignore
-// series without an image.
-func (c *Collector) sandboxImage(ctx context.Context, state *podState, lastImages map[string]string) string {
-	id := state.status.ReadySandbox().GetId()
-	image, known := lastImages[id]
-	if !known {
-		var err error
-		image, err = c.cfg.Runtime.ImageOfSandbox(ctx, id)
-		if !c.check("sandbox of pod", state.name(), err) {
-			return ""
+// sandboxImages returns the image of each pod's ready sandbox, by the sandbox's ID. Only the cAdvisor metrics
+// need it, and the query is expensive, so each sandbox is queried once, and only for those metrics. A sandbox
+// is missing if its query has failed. If the runtime reports no image, the first container's image is used,
+// because dashboards ignore series without an image.
+//
+// It may run concurrently with Run.
+func (c *Collector) sandboxImages(ctx context.Context, pods []podState) map[string]string {
+	// Other requests share the result, so it must not depend on this one's deadline.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxWait)
+	defer cancel()
+	known := ptr.Deref(c.knownImages.Load(), nil)
+	images := make(map[string]string, len(pods))
+	logged := false
+	for i := range pods {
+		sandbox := pods[i].status.ReadySandbox()
+		if sandbox == nil {
+			continue
 		}
+		image, ok := known[sandbox.GetId()]
+		if !ok {
+			var err error
+			if image, err = c.cfg.Runtime.ImageOfSandbox(ctx, sandbox.GetId()); err != nil {
+				c.errors.WithLabelValues("sandbox of pod").Inc()
+				if !logged {
+					c.cfg.Log.Warn("cannot read the image of a sandbox; omitting its label", "pod", pods[i].name(), "err", err)
+					logged = true
+				}
+				continue
+			}
+		}
+		if containers := pods[i].pod.Spec.Containers; image == "" && len(containers) > 0 {
+			image = containers[0].Image
+		}
+		images[sandbox.GetId()] = image
 	}
-	if image == "" && len(state.pod.Spec.Containers) > 0 {
-		image = state.pod.Spec.Containers[0].Image
-	}
-	c.sandboxImages[id] = image
-	return image
+	c.knownImages.Store(&images)
+	return images
 }

@@ -73,7 +73,7 @@ func (c *Collector) CadvisorMetrics(ctx context.Context) ([]byte, error) {
 	e := &last.cadvisor
 	e.once.Do(func() {
 		machine := c.machine()
-		e.data = cadvisormetrics.Append(nil, machine, c.groups(last, machine))
+		e.data = cadvisormetrics.Append(nil, machine, c.groups(last, machine, c.sandboxImages(ctx, last.pods)))
 	})
 	return e.data, nil
 }

@@ -166,11 +166,12 @@ type Collector struct {
 	first   chan struct{}   // closed once last is set
 	readers *notify.Readers // requests that wait for a new collection
 	trigger notify.Signal
+	// knownImages has the last result of sandboxImages.
+	knownImages atomic.Pointer[map[string]string]
 
 	// Run owns the fields below, and uses them without a lock.
 
-	cpu           map[string]cpuReading // by cgroup path or system container name
-	sandboxImages map[string]string     // by sandbox ID
+	cpu map[string]cpuReading // by cgroup path or system container name
 	// containers contains the stats that the runtime last reported, by container ID.
 	containers map[string]*runtimeapi.ContainerStats
 	// queried is the request that returned containers. It is zero after a failed request.
@@ -312,9 +313,8 @@ type podState struct {
 	status *observed.Status // nil if unknown
 	group  string           // the pod's cgroup
 	// virtual holds, by ID, the runtime's stats of containers that have no processes on the host.
-	virtual      map[string]*cgroupfs.Reading
-	network      network
-	sandboxImage string
+	virtual map[string]*cgroupfs.Reading
+	network network
 }
 
 func (s *podState) name() string { return s.pod.Namespace + "/" + s.pod.Name }

@@ -34,6 +34,7 @@ type world struct {
 	broken               map[string]error
 	hang                 chan struct{} // runtime calls block until it is closed
 	runtimeCalls         int           // number of runtime calls
+	imageQueries         int           // number of queries for the sandbox's image
 	written              uint64        // bytes in writable layers
 	down                 bool          // no container runs, and there is no cgroup
 	nanos                uint64        // the pod's CPU time
@@ -146,6 +147,7 @@ func (w *world) DefaultInterface() string { return "uplink" }
 func (w *world) Usage(types.UID) ephemeral.Usage { return w.other }
 
 func (w *world) ImageOfSandbox(context.Context, string) (string, error) {
+	w.set(func() { w.imageQueries++ })
 	return "pause:1", w.err("sandbox")
 }
 
