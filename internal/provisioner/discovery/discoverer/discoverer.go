@@ -37,8 +37,24 @@ type Config struct {
 	Warn func(reason, message string)
 }
 
-// maxScanDelay bounds the pause after a scan, which otherwise lasts as long as the scan took.
-const maxScanDelay = 50 * time.Millisecond
+const (
+	// maxScanDelay bounds the pause after a scan.
+	maxScanDelay = 50 * time.Millisecond
+	// maxScanCredit is how long scans may run back to back after a rest. A new volume causes two: one for its
+	// directory, and one for its mount.
+	maxScanCredit = 100 * time.Millisecond
+)
+
+// A pacer limits scans to half of the time, because every pod that starts changes the mount table. Time
+// without a scan counts as credit. The zero value is ready for use.
+type pacer struct{ credit time.Duration }
+
+// pause returns the pause after a scan that took the given time, and that followed a rest.
+func (p *pacer) pause(rest, took time.Duration) time.Duration {
+	left := min(p.credit+rest, maxScanCredit) - took
+	p.credit = max(left, 0)
+	return min(max(-left, 0), maxScanDelay)
+}
 
 // A Discoverer updates the discovery entries in a cache.
 type Discoverer struct {
@@ -67,7 +83,9 @@ func (d *Discoverer) Run(ctx context.Context) error {
 	}
 
 	close(d.scanned)
+	var pace pacer
 	for {
+		resting := time.Now()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -76,8 +94,7 @@ func (d *Discoverer) Run(ctx context.Context) error {
 		}
 		start := time.Now()
 		d.Scan(ctx)
-		// Every pod that starts changes the mount table: do not scan back to back.
-		retry.Sleep(ctx, min(time.Since(start), maxScanDelay))
+		retry.Sleep(ctx, pace.pause(start.Sub(resting), time.Since(start)))
 	}
 }
 
