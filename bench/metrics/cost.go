@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
@@ -200,6 +201,25 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)
 	}
 	return b.String()
+}
+
+// systemRows returns the row in the table of the five systems, if both of its cases have run.
+func systemRows(nodes int, all []*scenario) []page.Row {
+	byName := map[string]*scenario{}
+	for _, s := range all {
+		byName[s.name] = s
+	}
+	ours, upstream := byName["default"], byName["upstream"]
+	if ours == nil || upstream == nil {
+		return nil
+	}
+	return []page.Row{{
+		System: page.MetricsServer, Measure: "CPU per minute / resident memory", Setting: fmt.Sprintf("%d nodes, %d pods", nodes, nodes*podsPerNode),
+		Values: []page.Value{
+			{Unit: "s", Holdfast: ours.cpu / 1e9, Reference: upstream.cpu / 1e9},
+			{Unit: "MB", Holdfast: float64(ours.resident) / 1e6, Reference: float64(upstream.resident) / 1e6},
+		},
+	}}
 }
 
 // validateCosts returns an error if a server did not do the work whose cost was measured.

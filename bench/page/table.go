@@ -26,8 +26,9 @@ type Config struct {
 
 // A Table is a table whose benchmark is running.
 type Table struct {
-	cfg  Config
-	head string
+	cfg     Config
+	version string
+	head    string
 }
 
 // Begin returns an error if the table could not be written: because the page lacks its section, the
@@ -54,7 +55,7 @@ func begin(ctx context.Context, cfg Config, hostCPU cpuClock) (*Table, error) {
 			return nil, err
 		}
 	}
-	return &Table{cfg: cfg, head: Caption(cfg.Part, "Holdfast "+version, m, cfg.Method)}, nil
+	return &Table{cfg: cfg, version: version, head: Caption(cfg.Part, "Holdfast "+version, m, cfg.Method)}, nil
 }
 
 // Finish prints the results below their caption, and writes both into the page, if there is a page.

@@ -11,15 +11,27 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// gone is the state of a pod that has been deleted from the API.
-const gone = "gone"
+// The states of a pod other than its phase.
+const (
+	gone   = "gone"   // it has been deleted from the API
+	exited = "exited" // one of its containers has exited, and may have been restarted
+)
+
+func stateOf(pod *v1.Pod) string {
+	for _, c := range pod.Status.ContainerStatuses {
+		if c.State.Terminated != nil || c.LastTerminationState.Terminated != nil {
+			return exited
+		}
+	}
+	return string(pod.Status.Phase)
+}
 
 // A follower tracks pods through a watch, which it reads only in await. It is not safe for
 // concurrent use.
 type follower struct {
 	client kubernetes.Interface
 	events watch.Interface
-	states map[string]string // by name: the phase, or gone
+	states map[string]string // by name: the phase, exited or gone
 }
 
 func follow(ctx context.Context, client kubernetes.Interface) (*follower, error) {
@@ -40,7 +52,7 @@ func (f *follower) open(ctx context.Context) error {
 		f.states[name] = gone
 	}
 	for i := range list.Items {
-		f.states[list.Items[i].Name] = string(list.Items[i].Status.Phase)
+		f.states[list.Items[i].Name] = stateOf(&list.Items[i])
 	}
 	f.events, err = pods.Watch(ctx, metav1.ListOptions{LabelSelector: label, ResourceVersion: list.ResourceVersion})
 	return err
@@ -57,7 +69,7 @@ func (f *follower) next(ctx, limited context.Context) error {
 		case e.Type == watch.Deleted:
 			f.states[pod.Name] = gone
 		default:
-			f.states[pod.Name] = string(pod.Status.Phase)
+			f.states[pod.Name] = stateOf(pod)
 		}
 		return nil
 	case <-limited.Done():

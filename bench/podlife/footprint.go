@@ -20,8 +20,9 @@ const (
 	restarts, restartSize = 5, 50
 )
 
-// A Footprint is an agent's resource usage while idle.
+// A Footprint is an agent's resource usage while it starts pods and while it is idle.
 type Footprint struct {
+	Start   cost         // of all pods, from create to Running
 	Idle    procfs.Usage // at the end of the minute; CPU: during it
 	Restart Series       // agent start → a previously bound pod is running
 }
@@ -29,6 +30,7 @@ type Footprint struct {
 // MeasureFootprint fills a node step by step. stop stops its agent, and start starts it and returns
 // its process ID. The node has no pods afterwards.
 func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func() (int, error)) (*Footprint, error) {
+	n = n.withDefaults()
 	w, err := follow(ctx, n.Client)
 	if err != nil {
 		return nil, err
@@ -40,7 +42,9 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 		n.Say("%d pods", size)
 		more := crowd(fmt.Sprint("idle-", size), size-len(pods))
 		pods = append(pods, more...)
-		_, err := n.start(ctx, w, more)
+		used, err := n.startCost(ctx, w, more)
+		f.Start.Agent += used.Agent
+		f.Start.Runtime += used.Runtime
 		return err
 	}
 	if err := grow(restartSize); err != nil {
@@ -65,6 +69,28 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 	}
 	_, err = n.remove(ctx, w, pods)
 	return f, err
+}
+
+// startCost starts pods, and returns the cost of all together. It prints their CRI calls.
+func (n Node) startCost(ctx context.Context, w *follower, pods []string) (cost, error) {
+	callsBefore, err := n.runtimeCalls(ctx)
+	if err != nil {
+		return cost{}, err
+	}
+	began, err := n.used()
+	if err != nil {
+		return cost{}, err
+	}
+	if _, err := n.start(ctx, w, pods); err != nil {
+		return cost{}, err
+	}
+	used, err := n.since(began, 1)
+	if err != nil {
+		return cost{}, err
+	}
+	calls, err := n.runtimeCalls(ctx)
+	n.Say("CRI calls per pod: %s", callsPerPod(callsBefore, calls, len(pods)))
+	return used, err
 }
 
 // comeBack binds a pod while the agent is stopped, and returns the time from the agent's restart
@@ -109,6 +135,8 @@ func FootprintTable(ours, upstream *Footprint) string {
 	t := newTable(ours, upstream)
 	t.mib(fmt.Sprintf("anonymous memory, %d pods", fullSize), func(f *Footprint) int64 { return f.Idle.Anon })
 	t.ms(fmt.Sprintf("CPU per idle minute, %d pods", fullSize), func(f *Footprint) time.Duration { return f.Idle.CPU })
+	t.ms(fmt.Sprintf("CPU per pod started, 0 → %d pods", fullSize), func(f *Footprint) time.Duration { return f.Start.Agent / fullSize })
+	t.ms("containerd's CPU per pod started", func(f *Footprint) time.Duration { return f.Start.Runtime / fullSize })
 	t.ms(fmt.Sprintf("restart with %d pods → a pending pod runs, median of %d", restartSize, restarts),
 		func(f *Footprint) time.Duration { return f.Restart.Quantile(0.5) })
 	return t.String()

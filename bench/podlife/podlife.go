@@ -74,8 +74,7 @@ type cost struct {
 	Requests       float64       // to the API server
 }
 
-// Measure runs all measurements on a node. The node has no pods afterwards.
-func Measure(ctx context.Context, n Node) (l *Life, err error) {
+func (n Node) withDefaults() Node {
 	if n.Say == nil {
 		n.Say = func(string, ...any) {}
 	}
@@ -88,6 +87,12 @@ func Measure(ctx context.Context, n Node) (l *Life, err error) {
 	if n.Bursts == 0 {
 		n.Bursts = 3
 	}
+	return n
+}
+
+// Measure runs all measurements on a node. The node has no pods afterwards.
+func Measure(ctx context.Context, n Node) (l *Life, err error) {
+	n = n.withDefaults()
 	w, err := follow(ctx, n.Client)
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -19,8 +20,8 @@ import (
 
 var (
 	upstream = flag.String("upstream", "", "the upstream kubelet binary; if empty, only Holdfast is measured")
-	holdfast = flag.String("holdfast", "", "the holdfast-kubelet binary, for the footprint")
-	out      = flag.String("page", "", "the page to write the footprint to; default: only print it")
+	holdfast = flag.String("holdfast", "", "the holdfast-kubelet binary, for the footprint and the systems")
+	out      = flag.String("page", "", "the page that the results are for, which requires a quiet host; default: only print them")
 )
 
 func TestMain(m *testing.M) { joined.Main(m) }
@@ -77,8 +78,7 @@ func BenchmarkFootprint(b *testing.B) {
 func footprint(b *testing.B, n *joined.Node, what string, k *kubelet) *podlife.Footprint {
 	b.Helper()
 	f, err := podlife.MeasureFootprint(b.Context(), podlife.Node{
-		Name: n.Name, Image: joined.Image, Client: n.Admin, Agent: k.cmd.Process.Pid,
-		Say: func(format string, args ...any) { fmt.Fprintf(os.Stderr, what+": "+format+"\n", args...) },
+		Name: n.Name, Image: joined.Image, Client: n.Admin, Agent: k.cmd.Process.Pid, Runtime: leaks.Containerd(n.Instance), Say: progress(what),
 	}, k.stop, k.start)
 	check(b, err)
 	return f
@@ -89,10 +89,17 @@ func life(b *testing.B, n *joined.Node, what string, agent int, pods string) *po
 	l, err := podlife.Measure(b.Context(), podlife.Node{
 		Name: n.Name, Image: joined.Image, Client: n.Admin, Agent: agent, Runtime: leaks.Containerd(n.Instance), Pods: pods,
 		Requests: func() int { return len(n.Requests("")) },
-		Say:      func(format string, args ...any) { fmt.Fprintf(os.Stderr, what+": "+format+"\n", args...) },
+		Say:      progress(what),
 	})
 	check(b, err)
 	return l
+}
+
+// progress returns a function that prints the steps of a measurement.
+func progress(what string) func(format string, args ...any) {
+	return func(format string, args ...any) {
+		fmt.Fprintf(os.Stderr, "%s %s: %s\n", time.Now().Format(time.TimeOnly), what, fmt.Sprintf(format, args...))
+	}
 }
 
 // awaitAccount waits for the namespace's default service account.

@@ -71,13 +71,15 @@ func startKubelet(b *testing.B, n *joined.Node, edit func(*kubeletv1beta1.Kubele
 		CgroupRoot:               n.Instance.CgroupParent(),
 		FailCgroupV1:             &off,
 		OOMScoreAdj:              new(int32(0)), // a negative value may be rejected
+		StaticPodPath:            n.ManifestDir(),
 		PodLogsDir:               filepath.Join(dir, "logs"),
 		ClusterDomain:            "cluster.local",
 		ContainerRuntimeEndpoint: "unix://" + n.Instance.Run("containerd.sock"),
 		MakeIPTablesUtilChains:   &off, // the node's own are there
 	}
-	// Free space on the host must not affect the results; 100 disables image garbage collection.
-	cfg.EvictionHard = map[string]string{"memory.available": "0%", "nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"}
+	// Free space on the host must not affect the results. Thresholds of zero would disable the checks, whose cost
+	// counts. 100 disables image garbage collection.
+	cfg.EvictionHard = map[string]string{"memory.available": "1Mi", "nodefs.available": "1Mi", "nodefs.inodesFree": "1", "imagefs.available": "1Mi"}
 	cfg.ImageGCHighThresholdPercent, cfg.ImageGCLowThresholdPercent = new(int32(100)), new(int32(99))
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
 	edit(&cfg)

@@ -20,6 +20,7 @@ import (
 var (
 	program  = flag.String("program", "", "the holdfast-provisioner to measure")
 	pageFile = flag.String("page", "", "the page to write the provisioner's table into; default: only print them")
+	rowsDir  = flag.String("rows", "", "the directory in which to save the row for the table of the five systems")
 	mounts   = flag.Int("mounts", 100, "how many new mounts are timed on each node")
 	claims   = flag.Int("claims", 10, "how many deleted claims are timed")
 	foreign  = flag.Int("foreign", 10000, "how many PVs other nodes have")
@@ -46,6 +47,7 @@ func BenchmarkProvisioner(b *testing.B) {
 	var nodes []*node
 	var starts, offers, withdrawals []string
 	var turnarounds []time.Duration
+	var medians []float64 // of the offers, in milliseconds
 	for i, size := range sizes {
 		n := newNode(b, c, fmt.Sprint("node-", size), size)
 		starts = append(starts, fmt.Sprintf("%.2f s", n.start().Seconds()))
@@ -60,6 +62,7 @@ func BenchmarkProvisioner(b *testing.B) {
 			return offer
 		})
 		offers, withdrawals = append(offers, spread(offered, 0.99)), append(withdrawals, spread(withdrawn, 0.99))
+		medians = append(medians, 1000*podlife.Series(offered).Quantile(0.5).Seconds())
 		nodes = append(nodes, n)
 	}
 
@@ -89,6 +92,13 @@ func BenchmarkProvisioner(b *testing.B) {
 		row("CPU per idle minute"+among, cpu...) +
 		row("resident memory"+among, memory...)
 	testkit.Must(b, table.Finish(text))
+
+	last := len(sizes) - 1
+	testkit.Must(b, table.SaveRows(*rowsDir, page.Row{
+		System: page.Provisioner, Measure: "mount → its PersistentVolume, p50", Setting: fmt.Sprint(sizes[last], " volumes"),
+		Reference: fmt.Sprintf("Holdfast with %d volumes", sizes[0]),
+		Values:    []page.Value{{Unit: "ms", Holdfast: medians[last], Reference: medians[0]}},
+	}))
 }
 
 // row formats a table row. Sizes without a cell are left empty.

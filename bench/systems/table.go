@@ -1,0 +1,56 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/bench/page"
+)
+
+// table formats the rows with all their values.
+func table(rows []page.Row) string {
+	var b strings.Builder
+	b.WriteString("| system | measure | load | Holdfast | upstream | Holdfast ÷ upstream |\n|---|---|---|--:|--:|--:|\n")
+	for _, row := range rows {
+		ours := cell(row, func(v page.Value) string { return quantity(v.Holdfast, v.Unit) })
+		reference := cell(row, func(v page.Value) string { return quantity(v.Reference, v.Unit) })
+		if row.Reference != "" {
+			reference = fmt.Sprintf("not measured; %s: %s", row.Reference, reference)
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", row.System, row.Measure, row.Setting, ours, reference, ratios(row))
+	}
+	return b.String()
+}
+
+// ratioTable formats the rows for the README.
+func ratioTable(rows []page.Row) string {
+	var b strings.Builder
+	b.WriteString("| system | measure | load | Holdfast ÷ upstream |\n|---|---|---|--:|\n")
+	for _, row := range rows {
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", row.System, row.Measure, row.Setting, ratios(row))
+	}
+	return b.String()
+}
+
+func ratios(row page.Row) string {
+	text := cell(row, func(v page.Value) string { return fmt.Sprintf("%.2f", v.Holdfast/v.Reference) })
+	if row.Reference != "" {
+		return fmt.Sprintf("%s × %s", text, row.Reference)
+	}
+	return text
+}
+
+func cell(row page.Row, format func(page.Value) string) string {
+	var texts []string
+	for _, v := range row.Values {
+		texts = append(texts, format(v))
+	}
+	return strings.Join(texts, " / ")
+}
+
+func quantity(n float64, unit string) string {
+	if n < 20 {
+		return fmt.Sprintf("%.1f %s", n, unit)
+	}
+	return fmt.Sprintf("%.0f %s", n, unit)
+}
