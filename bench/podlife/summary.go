@@ -3,6 +3,7 @@ package podlife
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -67,7 +68,7 @@ func (n StaticNode) awaitSummary(ctx context.Context, load Load) error {
 	for {
 		err := n.checkSummary(ctx, load)
 		if !retry.Sleep(ctx, summaryPeriod) {
-			return fmt.Errorf("wait for a complete Summary: %w (last error: %w)", ctx.Err(), err)
+			return fmt.Errorf("wait for a complete Summary: %w", errors.Join(ctx.Err(), err))
 		}
 		if err == nil {
 			return nil
