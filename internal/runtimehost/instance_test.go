@@ -139,6 +139,7 @@ func (n node) podConfig(name string) *runtimeapi.PodSandboxConfig {
 	return &runtimeapi.PodSandboxConfig{
 		Metadata:     &runtimeapi.PodSandboxMetadata{Name: name, Namespace: "default", Uid: name},
 		Hostname:     name,
+		DnsConfig:    &runtimeapi.DNSConfig{}, // otherwise containerd needs the host's resolv.conf
 		LogDirectory: filepath.Join(n.cfg.RootDir, "podlogs", name),
 		Linux:        &runtimeapi.LinuxPodSandboxConfig{CgroupParent: n.cfg.CgroupParent + "/" + name},
 	}

@@ -235,7 +235,8 @@ func TestHostCgroup(t *testing.T) {
 	if r.CPU.N == 0 || r.Memory.N == 0 || !r.WorkingSet.Known || !r.RSS.Known || !r.PageFaults.Known || r.Tasks.N != 1 || r.MemoryLimit.Known {
 		t.Errorf("busy process has usage %+v", r)
 	}
-	if tree.V2() && !r.CPUPressure.Known {
+	// Some kernels are built or booted without pressure stall information.
+	if _, err := os.ReadFile("/proc/pressure/cpu"); err == nil && tree.V2() && !r.CPUPressure.Known {
 		t.Error("no pressure")
 	}
 	if err := in.Close(); err != nil {
