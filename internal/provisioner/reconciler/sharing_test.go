@@ -25,7 +25,7 @@ func TestAnotherPVLeadsToAnOfferedVolume(t *testing.T) {
 			return v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: other}}
 		},
 		"a partition": func(n *testNode, _ string) v1.PersistentVolumeSource {
-			testenv.Need(n.t, "losetup", "addpart")
+			testenv.Need(n.t, "losetup")
 			disk := disktest.Loop(n.t, deviceSize)
 			n.link(disk.Path, "a")
 			return v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: disk.Partition(1, deviceSize/4, deviceSize/2)}}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -39,7 +40,7 @@ func capabilities() map[string]func() error {
 func contains(path, text string) error {
 	data, err := os.ReadFile(path)
 	if err == nil && !bytes.Contains(data, []byte(text)) {
-		err = fmt.Errorf("%s contains %.200q", path, data)
+		err = fmt.Errorf("%s does not contain %q", path, strings.TrimSpace(text))
 	}
 	return err
 }
