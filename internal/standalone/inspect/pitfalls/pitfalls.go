@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -33,6 +34,7 @@ func Find(docs []manifest.Document) []health.Problem {
 	in := newInput(docs)
 	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs), writers.Predict(docs))
 	for _, d := range docs {
+		warnings = append(warnings, decimalModes(d)...)
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
 			warnings = append(warnings, loopbackAddress(d, obj)...)
@@ -162,6 +164,27 @@ func barePod(d manifest.Document) []health.Problem {
 	}
 	return warn(d, "kind", "a Pod is a static pod, which is neither checked nor rolled back with its application",
 		"make it a Job if it runs once, or else a Deployment")
+}
+
+// decimalModes warns of the mode of an emptyDir that lacks its leading zero. Unlike other modes it may have the sticky
+// bit, so the API accepts 777, which means 01411.
+func decimalModes(d manifest.Document) []health.Problem {
+	pod, prefix := d.Pod()
+	if pod == nil {
+		return nil
+	}
+	var warnings []health.Problem
+	for i, v := range pod.Spec.Volumes {
+		if v.EmptyDir == nil || v.EmptyDir.Mode == nil {
+			continue
+		}
+		mode := *v.EmptyDir.Mode
+		if meant, err := strconv.ParseUint(fmt.Sprint(mode), 8, 9); err == nil && meant >= 0o600 {
+			warnings = append(warnings, warn(d, fmt.Sprintf("%sspec.volumes[%d].emptyDir.mode", prefix, i),
+				fmt.Sprintf("%d is read as a decimal number, which is the mode %#[1]o", mode), fmt.Sprintf("write %#o in YAML, or %[1]d", meant))...)
+		}
+	}
+	return warnings
 }
 
 func shellProbes(c container) []health.Problem {

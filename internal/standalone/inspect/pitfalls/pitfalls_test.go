@@ -66,6 +66,10 @@ func TestFind(t *testing.T) {
 		"host port":           {web("ports: [{containerPort: 80, hostPort: 80}], "+ready) + service("web", ""), ""},
 		"loopback":            {service("web", "type: LoadBalancer, loadBalancerIP: 127.0.0.1"), "loopback"},
 
+		"decimal mode":      {deployment("web", "", "volumes: [{name: v, emptyDir: {mode: 777}}]"), "the mode 01411"},
+		"octal mode":        {deployment("web", "", "volumes: [{name: v, emptyDir: {mode: 0777}}]"), ""},
+		"sticky on purpose": {deployment("web", "", "volumes: [{name: v, emptyDir: {mode: 01777}}]"), ""},
+
 		"injected port":     {service("db", "") + web(dbHost), "DB_PORT"},
 		"port is set":       {service("db", "") + web("env: [{name: DB_HOST, value: db}, {name: DB_PORT, value: '1'}]"), ""},
 		"port may be set":   {service("db", "") + web(dbHost+", envFrom: [{secretRef: {name: s}}]"), ""},
