@@ -17,7 +17,7 @@ import (
 
 func imagePool(t *testing.T) Pool {
 	t.Helper()
-	testenv.Need(t, "root")
+	testenv.Need(t, "root", "loop")
 	p := Pool(t.TempDir())
 	t.Cleanup(func() { testkit.Must(t, p.DetachAll()) })
 	return p
