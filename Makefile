@@ -53,7 +53,7 @@ help: ## list the targets
 
 ## ---- for users
 
-up: deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
+up: check-root deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
 	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
@@ -63,9 +63,12 @@ test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools
 deps: ## install the packages that a build and a node need
 	@./hack/deps
 
-# Later builds need little more than the first has left in Go's caches.
+check-root:
+	@[[ -n '$(AS_ROOT)' ]] || { echo 'A node needs root: run "sudo make up". To build without starting one, run "make build".' >&2; exit 1; }
+
+# Later builds need little more than the first has left in Go's caches, which each user has for themselves.
 check-host: deps
-	@[[ -e $(BIN)/holdfast || '$(CHECK_HOST)' == 0 ]] || ./hack/check-host
+	@[[ -O $(BIN)/holdfast || '$(CHECK_HOST)' == 0 ]] || ./hack/check-host
 
 deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench:
 	@./hack/deps $(@:deps-%=%)
@@ -79,13 +82,14 @@ build: $(programs) runtime ## build the programs in cmd/ and the runtime beside 
 # a third of this program.
 $(BIN)/holdfast-kubelet: tags := grpcnotrace
 
+# sudo keeps the user's umask, with which only root might be able to run the programs.
 .PHONY: $(programs)
 $(programs):
 	@echo "Building $@$(if $(wildcard $(programs)),, (the first build compiles Kubernetes' libraries: 10 to 25 minutes on two cores))"
-	@CGO_ENABLED=0 ./hack/go-progress build $(if $(tags),-tags $(tags)) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
+	@umask 022 && CGO_ENABLED=0 ./hack/go-progress build $(if $(tags),-tags $(tags)) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
-	@./runtime/build.sh $(BIN)/runtime
+	@umask 022 && ./runtime/build.sh $(BIN)/runtime
 
 images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev'
@@ -391,4 +395,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
+.PHONY: help check-root check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
