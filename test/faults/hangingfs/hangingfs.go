@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -76,7 +77,23 @@ func mount(dir, fsType string) (*FS, error) {
 		return nil, errors.Join(&os.PathError{Op: "mount", Path: dir, Err: err}, f.closeFiles())
 	}
 	go f.serve()
+	if err := disablePolling(dir); err != nil {
+		return nil, errors.Join(fmt.Errorf("disable polling: %w", err), f.close())
+	}
 	return f, nil
+}
+
+// disablePolling lets the kernel find out that the filesystem has no poll operation, after which it sends no such
+// request. Go polls each file that it opens, without releasing the CPU to other goroutines. On a single CPU, or
+// during a garbage collection, the server could then never reply.
+func disablePolling(dir string) error {
+	name := filepath.Join(dir, "poll")
+	fd, err := unix.Open(name, unix.O_CREAT|unix.O_RDONLY|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = poll(0, fd)
+	return errors.Join(err, unix.Close(fd), unix.Unlink(name))
 }
 
 // Hang stops responding, so that all further requests block.
@@ -88,7 +105,7 @@ func (f *FS) Answer() { f.set(func() { f.mu.hangs = false }) }
 // AwaitAsked waits until a request is pending. It fails t after one minute.
 func (f *FS) AwaitAsked(t testing.TB) {
 	t.Helper()
-	pending, err := f.poll(int(time.Minute.Milliseconds()), f.fuse)
+	pending, err := poll(int(time.Minute.Milliseconds()), f.fuse)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +153,7 @@ func (f *FS) serve() {
 		if hangs {
 			wait = wait[:1]
 		}
-		ready, err := f.poll(-1, wait...)
+		ready, err := poll(-1, wait...)
 		if err != nil {
 			return
 		}
@@ -157,7 +174,7 @@ func (f *FS) serve() {
 	}
 }
 
-func (f *FS) poll(timeout int, fds ...int) ([]bool, error) {
+func poll(timeout int, fds ...int) ([]bool, error) {
 	var wait []unix.PollFd
 	for _, fd := range fds {
 		wait = append(wait, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 func TestFilesystem(t *testing.T) {
 	testenv.Need(t, "root")
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the server must run although the test has the only CPU
 	dir := t.TempDir()
 	f := Mount(t, dir)
 	if err := os.MkdirAll(filepath.Join(dir, "a/b"), 0o750); err != nil {
