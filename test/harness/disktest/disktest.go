@@ -83,6 +83,10 @@ func (d *Device) Break() {
 // no partition table.
 func (d *Device) Partition(number int, start, size int64) string {
 	d.t.Helper()
+	// After each write to a disk, udev reads its partition table again, which would remove the partition.
+	if _, err := os.Stat("/run/udev/control"); err == nil {
+		Run(d.t, "udevadm", "settle")
+	}
 	disk, err := os.Open(d.Path)
 	testkit.Must(d.t, err)
 	defer disk.Close()

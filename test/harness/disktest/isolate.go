@@ -32,6 +32,10 @@ func restart(env []string) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return err
 	}
+	// The provisioner would take the namespace of process 1 for the host's, and not find the test's mounts there.
+	if err := unix.Mount("tmpfs", "/proc/1", "tmpfs", unix.MS_RDONLY, ""); err != nil {
+		return fmt.Errorf("hide process 1: %w", err)
+	}
 	// This namespace's copies of other tests' mounts would keep their devices busy in the same way.
 	// They are private by now, so unmounting them does not affect the originals.
 	mounts, err := mountinfo.GetMounts(nil) // of this thread

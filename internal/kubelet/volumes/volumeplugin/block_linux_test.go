@@ -127,9 +127,9 @@ func TestBlockOfUpstream(t *testing.T) {
 	if path != link {
 		t.Errorf("path %s, want %s", path, link)
 	}
-	for range 2 {
-		testkit.Must(t, h.TearDown(t.Context(), uid, id))
-	}
+	// The mount stays busy while udev reads the new loop device. The volume manager retries too.
+	testkit.Eventually(t, "the volume is torn down", func() error { return h.TearDown(t.Context(), uid, id) })
+	testkit.Must(t, h.TearDown(t.Context(), uid, id))
 	if out := tool(t, "losetup", "--list", "--noheadings", "--output", "NAME,BACK-FILE"); strings.Contains(out, mapDir) {
 		t.Errorf("the loop device is left:\n%s", out)
 	}
