@@ -15,7 +15,7 @@ func TestCache(t *testing.T) {
 	// A replaced rule leaves the size of a legacy table unchanged, so those tables are always listed.
 	for backend, wantListings := range map[string]int{"iptables-nft": 2, "iptables-legacy": 6} {
 		t.Run(backend, func(t *testing.T) {
-			testenv.Need(t, "root", "iptables")
+			testenv.Need(t, "root", backend)
 			testenv.EnterNewNetNS(t)
 			counter := filepath.Join(t.TempDir(), "iptables")
 			testkit.Must(t, os.WriteFile(counter, fmt.Appendf(nil, "#!/bin/sh\necho >>\"$0.log\"; exec %s \"$@\"", backend), 0o700))

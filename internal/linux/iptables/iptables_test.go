@@ -40,7 +40,7 @@ func FuzzSplitArgs(f *testing.F) {
 func TestGenerationChangesWithTheRules(t *testing.T) {
 	for _, backend := range []string{"iptables-nft", "iptables-legacy"} {
 		t.Run(backend, func(t *testing.T) {
-			testenv.Need(t, "root", "iptables")
+			testenv.Need(t, "root", backend)
 			testenv.EnterNewNetNS(t)
 			changes := func(args ...string) bool {
 				t.Helper()

@@ -2,10 +2,12 @@ package testenv
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,6 +65,20 @@ func canMount(fsType string) error {
 		return nil // a test that mounts has asked for root
 	}
 	return unix.Close(fd)
+}
+
+// kernelAccepts requires a firewall command to succeed in a new network namespace.
+func kernelAccepts(program string, args ...string) error {
+	if _, err := exec.LookPath(program); err != nil || has("root") != nil {
+		return err // a test that changes the firewall has asked for root
+	}
+	cmd := exec.CommandContext(context.Background(), program, args...)
+	cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		firstLine, _, _ := strings.Cut(string(out), "\n")
+		return fmt.Errorf("the kernel does not support it: %w: %s", err, firstLine)
+	}
+	return nil
 }
 
 // tempDirIsNot requires the directory for temporary files to be on another type of filesystem than magic.

@@ -24,7 +24,8 @@ import (
 // Need skips t unless the host meets every named requirement, and fails t instead if
 // HOLDFAST_REQUIRE lists the missing one. A name is root, loop, runtime (the bundled container
 // runtime; see RuntimeDir), controlplane (see ControlPlane), disk (for temporary files), fuse, one of Capabilities,
-// or an executable in PATH. For mkfs.xfs and mkfs.btrfs, the kernel must also support the filesystem.
+// or an executable in PATH. For mkfs.xfs, mkfs.btrfs, nft, iptables-nft and iptables-legacy, the kernel must also have
+// the feature.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -79,6 +80,10 @@ func has(name string) error {
 			return err
 		}
 		return canMount(strings.TrimPrefix(name, "mkfs."))
+	case "nft":
+		return kernelAccepts(name, "add", "table", "inet", "probe")
+	case "iptables-nft", "iptables-legacy":
+		return kernelAccepts(name, "-w", "-A", "INPUT", "-j", "ACCEPT")
 	case "runtime":
 		if _, err := runtimeDir(); err != nil {
 			return err
