@@ -2,6 +2,7 @@ package provisioner
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -104,6 +105,9 @@ func (n *node) await(change watch.EventType, match func(*v1.PersistentVolume) bo
 
 // mountAndUnmount returns how long a new mount takes to get its PV, and to lose it.
 func (n *node) mountAndUnmount() (offer, withdrawal time.Duration) {
+	// A consistent list may wait for a timer of the API server, which ticks every 100 ms. Without this pause,
+	// each mount would have the same phase.
+	time.Sleep(rand.N(100 * time.Millisecond))
 	path, err := os.MkdirTemp(n.dir, "new-")
 	testkit.Must(n.b, err)
 	start := time.Now()
