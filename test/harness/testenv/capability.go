@@ -2,7 +2,6 @@ package testenv
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -72,7 +71,7 @@ func kernelAccepts(program string, args ...string) error {
 	if _, err := exec.LookPath(program); err != nil || has("root") != nil {
 		return err // a test that changes the firewall has asked for root
 	}
-	cmd := exec.CommandContext(context.Background(), program, args...)
+	cmd := exec.Command(program, args...) //nolint:noctx // Has runs outside of tests too
 	cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		firstLine, _, _ := strings.Cut(string(out), "\n")
