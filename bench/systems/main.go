@@ -3,7 +3,6 @@
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -40,7 +39,10 @@ func run(dir string, docs bool) error {
 	if !docs {
 		return nil
 	}
-	return errors.Join(page.Replace("docs/performance.md", part, text), page.Replace("README.md", part, ratioTable(rows)))
+	if err := page.Replace("docs/performance.md", part, text); err != nil {
+		return err
+	}
+	return page.Replace("README.md", part, ratioTable(rows))
 }
 
 // loadRows returns the row of each system. All must describe the same version.
