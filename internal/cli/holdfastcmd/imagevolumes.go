@@ -13,6 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
+const yesUsage = "do not ask before data in a VOLUME of an image is erased"
+
 // announceErasure names the data that is erased with the containers of a target. Unless yes is set, it asks an
 // operator at a terminal for confirmation.
 func announceErasure(cmd *cobra.Command, r *control.Report, target objectname.Target, yes bool) error {

@@ -70,7 +70,7 @@ terminal, it then asks for confirmation.` + namesHelp,
 	}
 	f.BindSettings(cmd.Flags())
 	cmd.Flags().BoolVarP(&f.Verbose, "verbose", "v", false, "enable debug logging")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before data in a VOLUME of an image is erased")
+	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
 	addNamespaceFlag(cmd)
 	return cmd
 }

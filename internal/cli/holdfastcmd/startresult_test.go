@@ -75,8 +75,9 @@ func TestStopWarnsOfAFailingStart(t *testing.T) {
 		var out strings.Builder
 		cmd := newStop(&global{})
 		cmd.SetErr(&out)
-		if err := announceFailingStart(cmd, report, target, false); err != nil || strings.Contains(out.String(), warning) != want {
-			t.Errorf("%s: got %q, %v, want a warning: %t", arg, &out, err, want)
+		warnOfFailingStart(cmd, report, target)
+		if strings.Contains(out.String(), warning) != want {
+			t.Errorf("%s: got %q, want a warning: %t", arg, &out, want)
 		}
 	}
 }

@@ -31,8 +31,9 @@ The application stays stopped, also after a reboot, until "holdfast start".
 With a workload's name, it removes only that workload. The others keep running,
 but the application is paused until the start, so its edits wait.
 
-If the stop erases data in a VOLUME of an image, or a workload would not start
-again, the command says so first. On a terminal, it then asks for confirmation.
+If the stop erases data in a VOLUME of an image, the command says so first. On a
+terminal, it then asks for confirmation. It also warns if a workload would not
+start again.
 
 To stop the whole node, use "holdfast down".` + namesHelp,
 		Example:           "  holdfast stop shop\n  holdfast stop shop/worker",
@@ -49,9 +50,7 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			var jobs string
 			if report, err := client.Report(ctx); err == nil {
 				jobs = runningJobs(report, target)
-				if err := announceFailingStart(cmd, report, target, yes); err != nil {
-					return err
-				}
+				warnOfFailingStart(cmd, report, target)
 				if err := announceErasure(cmd, report, target, yes); err != nil {
 					return err
 				}
@@ -70,29 +69,18 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
 	addNamespaceFlag(cmd)
 	return cmd
 }
 
-// announceFailingStart names the workloads of a target that would not start again after a stop. Unless yes is set,
-// it asks an operator at a terminal for confirmation.
-func announceFailingStart(cmd *cobra.Command, r *control.Report, target objectname.Target, yes bool) error {
-	out := cmd.ErrOrStderr()
-	var isAffected bool
+// warnOfFailingStart names the workloads of a target that would not start again after a stop.
+func warnOfFailingStart(cmd *cobra.Command, r *control.Report, target objectname.Target) {
 	for _, p := range r.Warnings {
 		if p.Code == health.WouldNotRestart && slices.Contains(workloadsOf(target), p.Object) {
-			isAffected = true
-			fmt.Fprintf(cli.Escape(out), "Warning: %s would not start again: %s\n  Remedy: %s\n", p.Object, p.Message, p.Hint)
+			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s would not start again: %s\n  Remedy: %s\n", p.Object, p.Message, p.Hint)
 		}
 	}
-	if !isAffected || yes {
-		return nil
-	}
-	if in := operatorInput(cmd, out, false); in != nil {
-		return requireYes(cmd.Context(), in, out, "Type yes to stop it anyway: ", errors.New("nothing was stopped"))
-	}
-	return nil
 }
 
 func newStart(g *global) *cobra.Command {
