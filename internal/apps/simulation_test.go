@@ -49,6 +49,7 @@ func defaultHistories() uint64 {
 //	simnode_test.go    pods, images and the registry; simapi_test.go: the API
 //
 // A failure prints its history, and -run 'TestSimulation/^17$' repeats the events of one.
+// The flag -histories sets their number; with -short, only the first 200 run.
 func TestSimulation(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, so collections would be frequent
 	seed := testkit.Seed(t)

@@ -21,6 +21,21 @@ var flagOwnerSteps = flag.String("owner-steps", "", "comma-separated steps for T
 
 // TestOwner does what owners do to PostgreSQL, Redis and nginx, in seeded order. No orderly action may lose an
 // acknowledged write, and "holdfast status" must describe what serves.
+//
+// The node has default settings, and the manifests (ownerapps_test.go) have no strategy, probe, request or
+// annotation. The images are built from the host's packages, and their registry limits the bandwidth and the
+// number of pulls. psql and redis-cli write numbered records throughout. After each step:
+//
+//   - each program runs with the expected setting, pod template and image;
+//   - each database accepts writes, and has every record that it has acknowledged;
+//   - "holdfast status" shows the state, revision and image digest of what serves, and no error but a rollback.
+//
+// To run the steps in another order, or only some of them:
+//
+//	sudo HOLDFAST_SEED=7 go test -tags full ./test/e2e -v -timeout 0 -run '^TestOwner$'
+//	sudo go test -tags full ./test/e2e -v -run '^TestOwner$/charts' -owner-steps typo,reboot
+//
+// HOLDFAST_BINARY selects another build, such as an earlier release.
 func TestOwner(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "nft")

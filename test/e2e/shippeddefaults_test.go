@@ -27,7 +27,20 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// The tests in this file leave alone the settings that other tests change. test/README.md lists both.
+// A test that changes a setting, to save time or to provoke a state, does not show that the default works. Each
+// such default therefore has a test that leaves it alone. Those that wait for minutes are in the soak tier.
+//
+//	the memory threshold                   test/guest TestLeaks
+//	the thresholds of disks and image GC   TestDefaultDiskThresholds
+//	evictionPressureTransitionPeriod       TestDefaultDiskThresholds
+//	log rotation, volumeStatsAggPeriod     TestDefaultPeriods
+//	git polls, heartbeats, snapshots       TestDefaultPeriods, up to the first snapshot
+//	runtimeRequestTimeout                  TestDefaultRuntimeTimeout
+//	crashLoopBackOff                       TestKubectl; internal/kubelet/pods/podsync TestRestartsWithBackOff
+//	the progress deadline                  internal/apps/rollout TestWorkloadMustAcceptConnectionsAgain
+//	backups.schedule                       internal/nodemodel/nodeconfig TestBackupsAreHourlyByDefault
+//
+// The progress deadline passes only in simulated time, and no test waits for the hour between two backups.
 
 // TestDefaultDiskThresholds fills a disk with the owner's files. The node frees a crashed container's layer and
 // an unused image, but loses neither a pod nor a log.
