@@ -34,7 +34,7 @@ func run(dir string, docs bool) error {
 		return fmt.Errorf("describe the host: %w", err)
 	}
 
-	text := page.Caption(part, "Holdfast "+rows[0].Version, machine, "One run.") + table(rows)
+	text := page.Caption(part, "Holdfast "+rows[0].Version, machine, "One run of each benchmark.") + table(rows)
 	fmt.Print(text)
 	if !docs {
 		return nil
