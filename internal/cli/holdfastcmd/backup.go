@@ -72,8 +72,8 @@ briefly if the filesystem can make a reflink copy, and otherwise until the whole
 claim has been read. They are thawed even if the command is killed. If a claim
 cannot be read, the backup is written without it and the exit code is 1.
 
-If FILE contains data that is missing from the new backup, FILE is not overwritten.
-The new backup is then saved next to it, with the time in its name.
+If FILE contains data that is missing from the new backup, both backups are kept.
+The command adds the time to the name of one of them, and says which.
 
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
