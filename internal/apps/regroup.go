@@ -214,6 +214,7 @@ func deferMoves(in *input, records map[string]*application) *input {
 			owner.Name = out.owners[d.Key]
 			owner.Documents = append(owner.Documents, d)
 			owner.Invalid = sets.List(sets.New(owner.Invalid...).Insert(source.Invalid...))
+			owner.KeptBy = cmp.Or(owner.KeptBy, source.KeptBy)
 			owner.Settling = owner.Settling || source.Settling
 			sources[owner.Name] = owner
 		}

@@ -158,6 +158,8 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	switch {
 	case f.Invalid && edited:
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
+	case f.Invalid && a.source.KeptBy != "":
+		warn(fmt.Sprintf("application %s keeps its objects while %s is invalid, because that file may define them", a.name, a.source.KeptBy), "correct that file")
 	case isStopped && a.Change(f) == revision.Edited && a.lastHold.source == f.Source && len(a.lastHold.problems) > 0:
 		problems = append(problems, a.lastHoldProblems()...)
 	case a.Mode == revision.Stopped && a.Change(f) == revision.Edited:
@@ -258,8 +260,9 @@ func (a *application) delayedRollbackProblem() health.Problem {
 func (a *application) rolledBackProblem() health.Problem {
 	p := a.failureProblem(health.RolledBack, "the edit was rolled back", a.Rollback.Failure)
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
-	if left := a.Numbered(a.Rollback.Number); left != nil && left.Outcome == revision.Good {
-		p.Severity = health.Warning // nothing has failed
+	left := a.Numbered(a.Rollback.Number)
+	if a.Rollback.Failure == nil || (left != nil && left.Outcome == revision.Good) {
+		p.Severity = health.Warning // the revision has not failed
 		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
 	}
 	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {

@@ -42,6 +42,54 @@ func TestPlaceOfARequestedRollback(t *testing.T) {
 	}
 }
 
+// The severity must not depend on whether the owner was quicker than the trial.
+func TestRequestedRollbackIsAnErrorOnlyAfterAFailure(t *testing.T) {
+	fail := func(a *application) {
+		a.Trial.Failure = &rollout.Failure{Message: "it keeps exiting"}
+		a.Fail()
+	}
+	for name, tc := range map[string]struct {
+		conclude func(*application)
+		want     health.Severity
+	}{
+		"on trial": {func(*application) {}, health.Warning},
+		"good":     {(*application).Accept, health.Warning},
+		"failed":   {fail, health.Error},
+	} {
+		c := running(t, "web=Deployment/web@v1")
+		follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+		a := c.apps["web"]
+		previous := a.Fallback
+		tc.conclude(a)
+		a.Revert(previous, a.desired.Digest())
+
+		if got := a.rolledBackProblem(); got.Severity != tc.want {
+			t.Errorf("%s: got %s %v, want %s", name, got.Severity, got, tc.want)
+		}
+	}
+}
+
+func TestDelayedRemovalNamesTheInvalidFile(t *testing.T) {
+	for file, want := range map[string]string{
+		"other.yaml": "application web keeps its objects while other.yaml is invalid, because that file may define them",
+		"web.yaml":   "", // the file's own error is enough
+	} {
+		c := running(t, "web=Deployment/web@v1")
+		a := c.apps["web"]
+		docs := a.Active.Documents
+		invalid := manifestdir.InvalidFile{File: file, Retains: []manifest.Key{docs[0].Key}}
+		follow(c, newInput(manifestdir.Set{Documents: docs, Invalid: []manifestdir.InvalidFile{invalid}}, true))
+
+		var messages []string
+		for _, p := range a.rolloutProblems(c.facts(a)) {
+			messages = append(messages, p.Message)
+		}
+		if got := strings.Join(messages, "\n"); got != want {
+			t.Errorf("%s: got %q, want %q", file, got, want)
+		}
+	}
+}
+
 // A rollback is reported until a later revision has passed its trial. Meanwhile the last good version does not run.
 func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	c := running(t, "web=Deployment/web@v1")

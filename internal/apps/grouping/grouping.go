@@ -29,6 +29,8 @@ type Application struct {
 	Documents []manifest.Document
 	// Invalid lists the invalid files that hold the application.
 	Invalid []string
+	// KeptBy is an invalid file to which a removed document of the application may have moved, or "".
+	KeptBy string
 	// Settling is set for a few seconds at most, while a change may be incomplete.
 	Settling bool
 }
@@ -92,6 +94,11 @@ func Group(set manifestdir.Set) []Application {
 	for _, f := range set.Invalid {
 		for _, name := range applicationsOf(l.heldBy(f)) {
 			apps[name].Invalid = append(apps[name].Invalid, f.File)
+		}
+		for _, m := range l.members {
+			if m.File != f.File && slices.Contains(f.Retains, m.Key) {
+				apps[m.app].KeptBy = f.File
+			}
 		}
 	}
 	for _, file := range set.Settling {

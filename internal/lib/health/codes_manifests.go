@@ -22,7 +22,7 @@ const (
 	IneffectiveField Code = "IneffectiveField"
 	// ManifestSuspicious means that "holdfast check" has found a manifest that is valid, but probably a mistake.
 	ManifestSuspicious Code = "ManifestSuspicious"
-	// RolledBack means that an edit has not worked, and the node runs the last good version of the application instead.
+	// RolledBack means that an edit has failed or you have rolled it back, and the node runs an earlier revision of the application instead.
 	RolledBack Code = "RolledBack"
 	// RolloutFailed means that an edit does not work and is not rolled back, usually because it may have changed data.
 	RolloutFailed Code = "RolloutFailed"
