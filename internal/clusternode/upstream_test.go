@@ -115,6 +115,26 @@ func TestCheckStaticPods(t *testing.T) {
 	}
 }
 
+// The upstream kubelet runs the pod of the last file in alphabetical order.
+func TestCheckCopiesOfAManifest(t *testing.T) {
+	const restarts = "static pod default/web-n restarts once: Holdfast uses web.yaml, but the kubelet may have started it from "
+	const rejected = "a manifest would be rejected: "
+	for other, want := range map[string]struct{ unaffected, findings []string }{
+		"web-old.yaml": {[]string{"static pod default/web-n stays"}, []string{rejected + "web-old.yaml"}},
+		"web.yaml.1":   {nil, []string{restarts + "web.yaml.1.", rejected + "web.yaml.1"}},
+		"web.yaml.bak": {nil, []string{restarts + "web.yaml.bak."}},
+	} {
+		n := newUpstreamNode(t)
+		files := map[string]string{"web.yaml": podManifest("web", "priorityClassName: system-node-critical,"), other: podManifest("web", "")}
+		for file, text := range files {
+			testkit.Must(t, os.WriteFile(filepath.Join(n.Kubelet.StaticPodPath, file), []byte(text), 0o644))
+		}
+		last := max("web.yaml", other)
+		n.run("web-n", n.uid(files[last], staticpod.SourceFile, filepath.Join(n.Kubelet.StaticPodPath, last)))
+		n.wantLines(want.unaffected, want.findings...)
+	}
+}
+
 func TestCheckSingleFile(t *testing.T) {
 	n := newUpstreamNode(t)
 	web := podManifest("web", "priorityClassName: system-node-critical,")

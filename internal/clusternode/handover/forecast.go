@@ -137,11 +137,31 @@ func (f *forecast) addDesired(d manifest.Document, source string) error {
 	case isAdopted:
 		f.Unaffected = append(f.Unaffected, fmt.Sprintf("static pod %s stays; without a system priority class, it can be evicted under resource pressure", name))
 	case isRunning:
-		f.Findings = append(f.Findings, fmt.Sprintf("static pod %s restarts once: the kubelet has started it under another minor version, or not from %s", name, d.File))
+		f.Findings = append(f.Findings, fmt.Sprintf("static pod %s restarts once: %s", name, f.restartCause(name, d.File)))
 	default:
 		f.Findings = append(f.Findings, fmt.Sprintf("static pod %s starts: %s:%d defines it, and it is not running now", name, d.File, d.Line))
 	}
 	return nil
+}
+
+// restartCause says why a running pod is not that of the file which Holdfast uses.
+func (f *forecast) restartCause(pod, file string) string {
+	others := f.ignoredFilesOf(pod)
+	for _, p := range f.problems {
+		if f.concerns(p, pod) && p.File != file && !slices.Contains(others, p.File) {
+			others = append(others, p.File)
+		}
+	}
+	if len(others) == 0 {
+		return "the kubelet has started it under another minor version, or not from " + file
+	}
+	return fmt.Sprintf("Holdfast uses %s, but the kubelet may have started it from %s. Compare the files, and keep only the right one in the directory",
+		file, strings.Join(others, " or "))
+}
+
+// concerns reports whether a problem is in a manifest of a pod.
+func (f *forecast) concerns(p manifest.Problem, pod string) bool {
+	return p.Object.Kind == "Pod" && f.nameOf(p.Object.Namespace, p.Object.Name) == pod
 }
 
 // addUndesired describes a running pod that no valid document defines, unless it is a pod of the API.
@@ -163,7 +183,7 @@ func (f *forecast) addUndesired(uid types.UID) {
 func (f *forecast) takeProblems(pod string) string {
 	var causes []string
 	f.problems = slices.DeleteFunc(f.problems, func(p manifest.Problem) bool {
-		isOwn := p.Object.Kind == "Pod" && f.nameOf(p.Object.Namespace, p.Object.Name) == pod
+		isOwn := f.concerns(p, pod)
 		if isOwn {
 			causes = append(causes, p.String())
 		}
@@ -177,20 +197,30 @@ func (f *forecast) takeProblems(pod string) string {
 
 // ignoredManifest returns a cause if a file that is ignored for its name defines a pod, and otherwise "".
 func (f *forecast) ignoredManifest(pod string) string {
+	files := f.ignoredFilesOf(pod)
+	if len(files) == 0 {
+		return ""
+	}
+	file := files[0]
+	if manifestdir.IsBackup(file) {
+		return fmt.Sprintf("its manifest %s has the name of a backup: rename the file", file)
+	}
+	f.problems = slices.DeleteFunc(f.problems, func(p manifest.Problem) bool { return p.File == file })
+	return fmt.Sprintf("its manifest %s does not end in .yaml, .yml or .json: pass --static-pod-files=all", file)
+}
+
+// ignoredFilesOf returns the files that define a pod, and are ignored for their names.
+func (f *forecast) ignoredFilesOf(pod string) []string {
+	var files []string
 	for _, file := range f.ignored {
 		data, _, err := regularfile.ReadAll(filepath.Join(f.static.cfg.Path, file), manifest.MaxFileSize)
 		if err != nil {
 			continue // The upstream kubelet cannot read it either.
 		}
 		definesPod := func(d manifest.Document) bool { return f.nameOf(d.Key.Namespace, d.Key.Name) == pod }
-		if !slices.ContainsFunc(manifest.New().Parse(file, data).Documents, definesPod) {
-			continue
+		if slices.ContainsFunc(manifest.New().Parse(file, data).Documents, definesPod) {
+			files = append(files, file)
 		}
-		if manifestdir.IsBackup(file) {
-			return fmt.Sprintf("its manifest %s has the name of a backup: rename the file", file)
-		}
-		f.problems = slices.DeleteFunc(f.problems, func(p manifest.Problem) bool { return p.File == file })
-		return fmt.Sprintf("its manifest %s does not end in .yaml, .yml or .json: pass --static-pod-files=all", file)
 	}
-	return ""
+	return files
 }

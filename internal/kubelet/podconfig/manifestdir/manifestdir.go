@@ -360,7 +360,7 @@ func (d *Dir) report(before, now Set) {
 	current := identities(now.Problems)
 	for _, f := range now.Problems {
 		if !old[manifest.Identity(f)] {
-			d.log.Warn("invalid manifest; keeping the last valid version", "problem", f.String())
+			d.log.Warn("invalid manifest; keeping the last valid version, if any", "problem", f.String())
 		}
 	}
 	for _, f := range before.Problems {
