@@ -218,7 +218,7 @@ func (r *Recorder) create(ctx context.Context, kind, reason, message string) err
 			// Upstream's naming scheme, with a counter to separate simultaneous events.
 			Name: fmt.Sprintf("%s.%x.%d", r.cfg.Node, now.UnixNano(), r.count),
 		},
-		InvolvedObject: corev1.ObjectReference{Kind: "Node", Name: r.cfg.Node, UID: types.UID(r.cfg.Node)},
+		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: r.cfg.Node, UID: types.UID(r.cfg.Node)},
 		Type:           kind,
 		Reason:         reason,
 		Message:        truncate(message),

@@ -55,7 +55,7 @@ func (f *fakeEvents) Create(_ context.Context, e *corev1.Event, _ metav1.CreateO
 		return nil, apierrors.NewAlreadyExists(corev1.Resource("events"), e.Name)
 	}
 	f.names[e.Name] = true
-	f.events = append(f.events, e.InvolvedObject.Kind+" "+e.InvolvedObject.Name+" "+e.Type+" "+e.Reason+" "+e.Message)
+	f.events = append(f.events, e.InvolvedObject.APIVersion+" "+e.InvolvedObject.Kind+" "+e.InvolvedObject.Name+" "+e.Type+" "+e.Reason+" "+e.Message)
 	return e, nil
 }
 
@@ -102,8 +102,8 @@ func TestRecorder(t *testing.T) {
 		}
 		problem := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
 		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Object: health.Pod("default", "web"), Reason: manifest.ReasonDuplicate, Message: "twice"}
-		const warn = "Node n1 Warning InvalidManifest a.yaml:3: bad"
-		const heal = "Node n1 Normal ManifestHealed resolved: a.yaml:3: bad"
+		const warn = "v1 Node n1 Warning InvalidManifest a.yaml:3: bad"
+		const heal = "v1 Node n1 Normal ManifestHealed resolved: a.yaml:3: bad"
 
 		r.Update("directory", []manifest.Problem{problem})
 		want(warn)
@@ -112,7 +112,7 @@ func TestRecorder(t *testing.T) {
 		r.Update("directory", []manifest.Problem{moved})
 		want()
 		r.Update("api", []manifest.Problem{duplicate})
-		want("Node n1 Warning FailedValidation b.yaml:1: Pod default/web: twice")
+		want("v1 Node n1 Warning FailedValidation b.yaml:1: Pod default/web: twice")
 		r.Update("directory", nil)
 		want(heal)
 		r.Update("directory", []manifest.Problem{problem})

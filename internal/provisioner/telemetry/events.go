@@ -24,7 +24,7 @@ type Reporter struct {
 // NewReporter returns a reporter.
 func NewReporter(recorder record.EventRecorder, nodeName string, log *slog.Logger) *Reporter {
 	// Using the name as UID is the kubelet's convention, which kubectl describe relies on.
-	return &Reporter{recorder, &v1.ObjectReference{Kind: "Node", Name: nodeName, UID: types.UID(nodeName)}, log}
+	return &Reporter{recorder, &v1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: nodeName, UID: types.UID(nodeName)}, log}
 }
 
 // Normal reports on the volume at a host path. The event goes to its PV or, if
