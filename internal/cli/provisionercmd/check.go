@@ -38,7 +38,8 @@ The configuration is the ConfigMap of the provisioner's pod on this node, unless
   blocked   it should be wiped, but needs your attention first
   ignored   the provisioner does not manage it
 
-A warning names each unbound volume that would no longer be offered.
+A warning names each unbound volume that would no longer be offered. The check
+does not predict the effect of a changed deviceSelector.
 The exit status is 1 if any volume is blocked.`,
 		Example: "  MY_NODE_NAME=node-1 " + name + " check --kubeconfig admin.conf",
 		Args:    cobra.NoArgs,

@@ -17,7 +17,7 @@ import (
 // An ignoredKey is a part of the configuration that has no effect.
 type ignoredKey struct {
 	path    string // of the map that has the key
-	key     string // empty for a whole document
+	key     string // empty if all that is at path is ignored
 	message string
 }
 

@@ -105,6 +105,17 @@ func TestSelectorWithIgnoredKeyIsFrozen(t *testing.T) {
 	}
 }
 
+func TestConditionWithoutValue(t *testing.T) {
+	s, warnings, err := Parse(classWith("deviceSelector: {rotational: false, minSize: }"))
+	if err != nil || s.StorageClassMap["fast"].DeviceSelector.Frozen {
+		t.Fatalf("got %+v, %v, want a selector that is not frozen", s, err)
+	}
+	want := []string{"storageClassMap.fast.deviceSelector.minSize: has no value, and so excludes no disk; set a value, or remove the key"}
+	if diff := cmp.Diff(warnings, want); diff != "" {
+		t.Errorf("-got +want:\n%s", diff)
+	}
+}
+
 func TestInvalid(t *testing.T) {
 	for want, data := range map[string]map[string]string{
 		"fast.mountDir: an absolute path":    {"storageClassMap": "fast: {hostDir: /a}"},

@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 )
 
 // A value is a part of the configuration as it was written, with the type of the field that it sets.
@@ -44,6 +46,10 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 			}
 			if other, ok := spellings[field.Name]; ok {
 				ignored = append(ignored, ignoredKey{v.path, other, fmt.Sprintf("%q and %q are the same key; remove one", other, key)})
+			}
+			if object[key] == nil && t == reflect.TypeFor[diskselector.Selector]() {
+				// This may be an unset variable of a template, or deliberate, so it does not freeze the selector.
+				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: "has no value, and so excludes no disk; set a value, or remove the key"})
 			}
 			spellings[field.Name] = key
 			children = append(children, value{v.path + "." + key, object[key], field.Type})
