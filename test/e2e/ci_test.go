@@ -201,6 +201,7 @@ func TestPurge(t *testing.T) {
 	n.wantOutput(n.holdfast("uninstall", "--yes"), "the next node gives it to claims of the same name")
 	n.wantOutput(n.exits(1, "uninstall", "--yes"), "no Holdfast instance here", "--ignore-not-found")
 	n.holdfast("uninstall", "--yes", "--ignore-not-found")
+	n.wantOutput(n.exits(1, "uninstall", "--yes", "--purge"), "erases nothing", "--ignore-not-found to list")
 	n.wantOutput(n.exits(1, "uninstall", "--yes", "--purge", "--ignore-not-found"), "erases nothing", filepath.Join(n.root, "volumes"))
 	n.up()
 	n.running("notes-edge-1")

@@ -61,6 +61,9 @@ now select another root directory.`,
 
 // withoutNode handles a root directory that has no node.
 func (f *uninstallFlags) withoutNode(cmd *cobra.Command, root string) error {
+	if !f.ignoreNotFound && f.purge {
+		return fmt.Errorf("%s: %w, so --purge erases nothing (check --root-dir, or add --ignore-not-found to list what an uninstalled node has left)", root, instance.ErrNone)
+	}
 	if !f.ignoreNotFound {
 		return fmt.Errorf("%s: %w (check --root-dir, or add --ignore-not-found)", root, instance.ErrNone)
 	}

@@ -112,7 +112,7 @@ const replaceClaim = "if the claim exists with another volume, first delete it a
 // been bound since.
 func (n Node) HeldHint(t Tenant, path string) string {
 	if n.Standalone && t.Owns() {
-		return fmt.Sprintf("to get the data back, create the claim %s again (%s); or create another claim in its namespace with the annotation %s=%s; or, %s",
+		return fmt.Sprintf("to get the data back, create the claim %s again, and run a pod that uses it (%s); or create another claim in its namespace with the annotation %s=%s; or, %s",
 			t.Claim, replaceClaim, AnnRecover, t.Volume, n.wipeHint(path))
 	}
 	return fmt.Sprintf("to get the data of claim %s back, %s; or, %s", t.Claim, annotatedClaim(t), n.wipeHint(path))

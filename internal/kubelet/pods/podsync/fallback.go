@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,7 +17,9 @@ import (
 
 // errNoRegistry takes the place of a pull from holdfast.local, a name that any host on the local
 // network could claim through multicast DNS.
-var errNoRegistry = errors.New("the image is not on this node, and images under holdfast.local are never pulled: import its archive")
+func errNoRegistry(image string) error {
+	return fmt.Errorf("image %q is not on this node, and images under holdfast.local are never pulled: import its archive", image)
+}
 
 // history is what is known about a container's earlier runs in its pod.
 type history struct {

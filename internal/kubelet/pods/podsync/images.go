@@ -134,7 +134,7 @@ func (p *puller) ensure(ctx context.Context, req request) (pulled, error) {
 		return pulled{}, err
 	}
 	if criconfig.IsLocal(q.ref) {
-		return pulled{}, p.recordFailure(pod, c, errNoRegistry)
+		return pulled{}, p.recordFailure(pod, c, errNoRegistry(c.Image))
 	}
 
 	waited, release, err := p.lockImage(ctx, q.ref)
