@@ -27,8 +27,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
-	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 )
 
 // BinaryName is the name of restic in the directory of the bundled runtime.
@@ -72,6 +72,8 @@ type Client struct {
 	secrets []string // the credentials in env
 	// hostname is the host name that restic sees, or "" for the real name; see lockHostname.
 	hostname string
+	// startTimeout is how long the process of restic may take to start.
+	startTimeout time.Duration
 	// stallTimeout is how long restic may make no progress.
 	stallTimeout time.Duration
 	known        knownSnapshots
@@ -109,7 +111,7 @@ func New(cfg Config) (*Client, error) {
 	env := slices.Concat(inherited, variables)
 	secrets := secretsIn(env)
 	env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
-	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname, stallTimeout: stallTimeout}, nil
+	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname, startTimeout: time.Minute, stallTimeout: stallTimeout}, nil
 }
 
 // Exec replaces this process with restic.
@@ -181,6 +183,8 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 
 // run runs restic to its end. A failure of restic is an *Error.
 func (c *Client) run(ctx context.Context, call call) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	cmd := c.command(ctx, call.args)
 	if call.stdin != nil {
 		cmd.Stdin = call.stdin
@@ -191,7 +195,7 @@ func (c *Client) run(ctx context.Context, call call) error {
 	log.abort = func() { _ = cmd.Process.Kill() } // it fails only if restic has exited
 	cmd.Stderr = &lineWriter{handle: log.add}
 
-	err := osthread.Run(func() error {
+	err := runIfStarts(ctx, c.startTimeout, func(started func() bool) error {
 		if c.cfg.LowPriority {
 			lowerPriority()
 		}
@@ -203,8 +207,16 @@ func (c *Client) run(ctx context.Context, call call) error {
 				return fmt.Errorf("mount the files for restic: %w", err)
 			}
 		}
-		return child.RunWith(cmd, func() error { return waitWhileBusy(cmd, cmp.Or(call.progress, &progressCounter{}), c.stallTimeout) })
+		return child.RunWith(cmd, func() error {
+			if !started() {
+				log.abort()
+			}
+			return waitWhileBusy(cmd, cmp.Or(call.progress, &progressCounter{}), c.stallTimeout)
+		})
 	})
+	if errors.Is(err, fscall.ErrTimeout) {
+		return &Error{Message: fmt.Sprintf("it did not start within %v: check that the file servers of all volumes respond", c.startTimeout)}
+	}
 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestParseEnvironment(t *testing.T) {
@@ -105,6 +108,22 @@ func TestStalledResticIsKilled(t *testing.T) {
 	client.stallTimeout = 100 * time.Millisecond
 	if _, err := client.Backup(t.Context(), Backup{}); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("got %v, want %v", err, ErrUnreachable)
+	}
+}
+
+func TestStartWithFileOnHungShare(t *testing.T) {
+	client := scripted(t, `echo '{"snapshot_id":"a"}'`)
+	share := t.TempDir()
+	fs := hangingfs.Mount(t, share)
+	file, err := os.Create(filepath.Join(share, "file"))
+	testkit.Must(t, err)
+	defer file.Close()
+	fs.Hang()
+	defer fs.Answer()
+
+	client.startTimeout = 100 * time.Millisecond
+	if _, err := client.Backup(t.Context(), Backup{}); err == nil || !strings.Contains(err.Error(), "did not start") {
+		t.Errorf("got %v, want a timeout of the start", err)
 	}
 }
 

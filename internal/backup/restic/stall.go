@@ -1,6 +1,7 @@
 package restic
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,6 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 )
 
 const (
@@ -19,6 +23,22 @@ const (
 	// lowest limit.
 	minProgress = 128 << 10
 )
+
+// runIfStarts calls run on a thread of its own, and abandons it with [fscall.ErrTimeout] unless it calls started
+// within timeout. started reports whether it was called in time.
+//
+// No program can start while this process has a file open on a hung FUSE filesystem: execve(2) closes the child's
+// copy of the descriptor, and waits for the server to flush it.
+func runIfStarts(ctx context.Context, timeout time.Duration, run func(started func() bool) error) error {
+	ctx, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer abandon(nil)
+	timer := time.AfterFunc(timeout, func() { abandon(fscall.ErrTimeout) })
+	defer timer.Stop()
+	_, err := fscall.Await(ctx, func() (struct{}, error) {
+		return struct{}{}, osthread.Run(func() error { return run(timer.Stop) })
+	})
+	return err
+}
 
 // waitWhileBusy waits for a started restic, and kills it if it makes no progress. Progress is what the
 // process reads, which covers all commands: an upload reads temporary files, and a download the network.
