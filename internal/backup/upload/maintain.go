@@ -45,7 +45,7 @@ func (u *job) maintain(ctx context.Context) error {
 func (u *job) dueTasks() (check, retention bool) {
 	status, now := u.status(), time.Now()
 	check = u.Check || (u.isDamaged && !u.Scheduled) || status.Check.IsDue(offsite.Week, now)
-	retention = check || u.hasDrafts || !u.Scheduled || status.Retention.IsDue(offsite.Day, now)
+	retention = check || u.hasDrafts.Load() || !u.Scheduled || status.Retention.IsDue(offsite.Day, now)
 	return check, retention && !u.Settings.Backups.AppendOnly
 }
 

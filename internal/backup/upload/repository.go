@@ -182,10 +182,10 @@ func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (st
 	if data.Pass == claimdata.Draft {
 		b.DraftDir = catalog.DraftDir
 		b.Tags = catalog.DraftTags(r.Node.ID)
-		r.hasDrafts = true
+		r.hasDrafts.Store(true)
 	}
 	snapshot, err := r.backup(ctx, b)
-	if err != nil && snapshot != "" {
+	if err != nil && snapshot != "" && ctx.Err() == nil {
 		r.discard(ctx, snapshot)
 	}
 	if errors.Is(err, restic.ErrFile) {

@@ -93,6 +93,8 @@ type job struct {
 	// catalog is the content of the repository when it was last listed.
 	catalog atomic.Pointer[catalog.Catalog]
 	sent    atomic.Int64
+	// hasDrafts indicates that the run has stored a [claimdata.Draft], which the retention removes.
+	hasDrafts atomic.Bool
 
 	// The goroutine that stores owns these fields.
 
@@ -101,8 +103,6 @@ type job struct {
 	samples []sample
 	// isDamaged indicates that earlier restic snapshots may lack data.
 	isDamaged bool
-	// hasDrafts indicates that the run has stored a [claimdata.Draft], which the retention removes.
-	hasDrafts bool
 	// hasPassedOver indicates that the run has left some parts to another run.
 	hasPassedOver bool
 

@@ -53,7 +53,10 @@ func (c StoreConfig) loadBaseline(ctx context.Context, v *Volume) baseline {
 
 // saveBaseline ignores failures, because a full disk must not prevent a backup to another disk. The
 // previous baseline remains correct for its own snapshot.
-func (c StoreConfig) saveBaseline(v *Volume, b baseline) {
+func (c StoreConfig) saveBaseline(ctx context.Context, v *Volume, b baseline) {
+	if ctx.Err() != nil {
+		return // The read may have been abandoned, and another run may be storing the volume.
+	}
 	file := c.baselineFile(v)
 	data, err := json.Marshal(b)
 	if err == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {

@@ -21,6 +21,13 @@ var ErrNoData = errors.New("it has no data of its own")
 
 // Check returns an error unless the data of a volume is there, and is the claim's own.
 func (s *Session) Check(ctx context.Context, v *Volume) error {
+	_, err := whileResponding(ctx, s, []*Volume{v}, func(ctx context.Context, s *Session, volumes []*Volume) (struct{}, error) {
+		return struct{}{}, s.checkData(ctx, volumes[0])
+	})
+	return err
+}
+
+func (s *Session) checkData(ctx context.Context, v *Volume) error {
 	if _, err := s.locate(ctx, v); err != nil {
 		return err
 	}
@@ -30,6 +37,12 @@ func (s *Session) Check(ctx context.Context, v *Volume) error {
 // Survey checks that a volume can be read, and sets its size and record. It returns what is inside
 // the volume and will not be read.
 func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
+	return whileResponding(ctx, s, []*Volume{v}, func(ctx context.Context, s *Session, volumes []*Volume) ([]Omission, error) {
+		return s.survey(ctx, volumes[0])
+	})
+}
+
+func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	at, err := s.locate(ctx, v)
 	if err != nil {
 		return nil, err
@@ -116,13 +129,18 @@ func (s *Session) diskDir(v *Volume, at place) string {
 }
 
 // Read writes the data of surveyed volumes to w, all as of one instant. top returns the name of a claim's
-// directory in the stream.
+// directory in the stream. After an error, no Writer of the session may be used again.
 func (s *Session) Read(ctx context.Context, volumes []*Volume, w *Writer, top func(claim string) string) error {
-	g, err := s.newGroup(ctx, volumes)
-	if err != nil {
-		return err
+	_, err := whileResponding(ctx, s, volumes, func(ctx context.Context, s *Session, volumes []*Volume) (time.Time, error) {
+		g, err := s.newGroup(ctx, volumes)
+		if err != nil {
+			return time.Time{}, err
+		}
+		return s.readAtInstant(ctx, g, archiver{s, w, top})
+	})
+	if errors.Is(err, errAbandoned) {
+		s.output.close()
 	}
-	_, err = s.readAtInstant(ctx, g, archiver{s, w, top})
 	return err
 }
 

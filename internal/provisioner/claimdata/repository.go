@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
-// A Repository stores snapshots of volumes incrementally.
+// A Repository stores snapshots of volumes incrementally. A call whose context is cancelled may belong to an
+// abandoned read, and so run concurrently with anything else.
 type Repository interface {
 	// Has reports whether a snapshot exists.
 	Has(ctx context.Context, snapshot string) bool

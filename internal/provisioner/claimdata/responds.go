@@ -18,6 +18,7 @@ import (
 // An access to a remote filesystem blocks for as long as its server is away. So a command probes the server
 // before it touches a volume, a pool or a directory of backups. Abandoning the access itself is not enough: a
 // lookup that waits for the hung lookup of another process cannot be killed, so the command could never exit.
+// For a server that goes away after the probe, see whileResponding.
 
 // serverTimeout is how long a file server may take to respond. Its disks may have to spin up first.
 const serverTimeout = time.Minute
@@ -59,15 +60,26 @@ func (g *Gate) checkVolumeResponds(ctx context.Context, v *Volume) error {
 			return err
 		}
 	}
+	return g.probeAll(ctx, g.sharesOf(v))
+}
 
+// sharesOf returns the remote filesystems above and inside a volume. It touches none of them.
+func (g *Gate) sharesOf(v *Volume) (shares []*mountinfo.Info) {
 	dir := resolveIfLocal(g.confine(v.Path))
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
 	above := mountAbove(mounts, dir)
 	for _, m := range mounts {
-		if m != above && !within(m.Mountpoint, dir) {
-			continue
+		if isRemote(m) && (m == above || within(m.Mountpoint, dir)) {
+			shares = append(shares, m)
 		}
-		if err := g.probe(ctx, m); err != nil {
+	}
+	return shares
+}
+
+// probeAll probes filesystems, up to the first error.
+func (p *Prober) probeAll(ctx context.Context, mounts []*mountinfo.Info) error {
+	for _, m := range mounts {
+		if err := p.probe(ctx, m); err != nil {
 			return err
 		}
 	}

@@ -61,9 +61,10 @@ type Session struct {
 	backups  []string
 
 	volumes  []*Volume       // the volumes of all claims; see SetObjects
-	activity atomic.Uint64   // counts the files and chunks that were copied
+	activity *atomic.Uint64  // counts the files and chunks that were copied
 	attached []poolVolume    // the image files that this session has mounted
 	frozen   map[string]bool // the claims whose pods this session has frozen or excluded
+	output   *fence          // guards the streams of all Writers
 	restore  int64           // identifies the plans of this session in the undo log
 }
 
@@ -80,6 +81,8 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		agent:    cfg.Agent,
 		progress: cfg.Progress,
 		backups:  cfg.Backups,
+		activity: &atomic.Uint64{},
+		output:   &fence{},
 		frozen:   map[string]bool{},
 	}
 }
@@ -116,7 +119,10 @@ type Writer = treetar.Writer
 type Stream = treetar.Stream
 
 // NewWriter returns a Writer to w, which should be buffered.
-func (s *Session) NewWriter(w io.Writer) *Writer { return treetar.NewWriter(w, s.advance) }
+func (s *Session) NewWriter(w io.Writer) *Writer {
+	advance := func(bytes int64) { s.output.do(func() { s.advance(bytes) }) }
+	return treetar.NewWriter(fencedWriter{s.output, w}, advance)
+}
 
 // advance counts bytes that were copied.
 func (s *Session) advance(bytes int64) {

@@ -72,7 +72,13 @@ type job struct {
 //  3. The pods are thawed, and a [treetar.View] of each volume is uploaded.
 //
 // If nothing has changed, nothing is frozen or uploaded.
-func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig) (stored []Stored, _ error) {
+func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig) ([]Stored, error) {
+	return whileResponding(ctx, s, volumes, func(ctx context.Context, s *Session, volumes []*Volume) ([]Stored, error) {
+		return s.store(ctx, volumes, cfg)
+	})
+}
+
+func (s *Session) store(ctx context.Context, volumes []*Volume, cfg StoreConfig) (stored []Stored, _ error) {
 	instant := time.Now()
 	g, err := s.newGroup(ctx, volumes)
 	if err != nil {
@@ -115,6 +121,16 @@ func (j *job) result(instant time.Time) Stored {
 // CompareSample returns an error if the sample of a snapshot, restored into dir, differs from the files of the
 // volume that have not changed since.
 func (s *Session) CompareSample(ctx context.Context, v *Volume, stored Stored, dir string) error {
+	_, err := whileResponding(ctx, s, []*Volume{v}, func(ctx context.Context, s *Session, volumes []*Volume) (struct{}, error) {
+		return struct{}{}, s.compareSample(ctx, volumes[0], stored, dir)
+	})
+	if errors.Is(err, errAbandoned) {
+		return nil // A volume that does not respond says nothing about its snapshot.
+	}
+	return err
+}
+
+func (s *Session) compareSample(ctx context.Context, v *Volume, stored Stored, dir string) error {
 	m := &member{Volume: v}
 	if s.recheck(ctx, m) != nil {
 		return nil //nolint:nilerr // a volume that is gone says nothing about its snapshot
@@ -164,7 +180,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 			return err
 		}
 		j.baseline = baseline{Snapshot: snapshot, Scanned: j.scanned.Started}
-		u.cfg.saveBaseline(m.Volume, j.baseline)
+		u.cfg.saveBaseline(ctx, m.Volume, j.baseline)
 	}
 }
 
@@ -223,7 +239,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 		next.Snapshot, err = u.uploadDirectory(ctx, u.cfg.Repository, m.source(), final)
 	}
 	if errors.Is(err, ErrIncomplete) {
-		u.cfg.saveBaseline(m.Volume, baseline{Snapshot: j.baseline.Snapshot, Incomplete: true})
+		u.cfg.saveBaseline(ctx, m.Volume, baseline{Snapshot: j.baseline.Snapshot, Incomplete: true})
 	}
 	if err != nil {
 		return err
@@ -232,7 +248,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 	j.baseline = next
 	// Without a view, the snapshot is a safe parent only if all of its files were settled.
 	if u.errView == nil || next.Digest != "" {
-		u.cfg.saveBaseline(m.Volume, next)
+		u.cfg.saveBaseline(ctx, m.Volume, next)
 	}
 	return nil
 }

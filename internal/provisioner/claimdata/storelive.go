@@ -30,6 +30,12 @@ var ErrReplaced = errors.New("its data was replaced or deleted while it was read
 // StoreLive stores a surveyed volume while its pods run, so its files may be of different instants.
 // parent is its last snapshot, or "".
 func (s *Session) StoreLive(ctx context.Context, v *Volume, parent string, repository Repository) (Stored, error) {
+	return whileResponding(ctx, s, []*Volume{v}, func(ctx context.Context, s *Session, volumes []*Volume) (Stored, error) {
+		return s.storeLive(ctx, volumes[0], parent, repository)
+	})
+}
+
+func (s *Session) storeLive(ctx context.Context, v *Volume, parent string, repository Repository) (Stored, error) {
 	at, err := s.locate(ctx, v)
 	if err != nil {
 		return Stored{}, err
@@ -52,7 +58,7 @@ func (s *Session) StoreLive(ctx context.Context, v *Volume, parent string, repos
 	}
 
 	after, err := os.Stat(at.path)
-	if err != nil || !os.SameFile(before, after) || s.Check(ctx, v) != nil {
+	if err != nil || !os.SameFile(before, after) || s.checkData(ctx, v) != nil {
 		return stored, ErrReplaced
 	}
 	return stored, nil
