@@ -2,6 +2,7 @@ package provisionercmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -39,7 +40,7 @@ type DiskRow struct {
 // joinDisks joins the host's block devices, the provisioner's entries and manually created
 // PersistentVolumes into one table. A disk thus appears unused only if none of the three lists uses it.
 // Devices come first, in order. inspect identifies the volume at the path of a PersistentVolume.
-func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Identity) []DiskRow {
+func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Entry) []DiskRow {
 	var volumes []DiskRow
 	for _, e := range entries {
 		volumes = append(volumes, DiskRow{Name: cmp.Or(claimdata.VolumeAt(e.Path), e.Path), Status: e, Managed: true})
@@ -135,15 +136,18 @@ func pathOf(pv *corev1.PersistentVolume) string {
 }
 
 // statusOf describes a PersistentVolume that the provisioner does not manage.
-func statusOf(pv *corev1.PersistentVolume, id diskprobe.Identity) lifecycle.Status {
+func statusOf(pv *corev1.PersistentVolume, found diskprobe.Entry) lifecycle.Status {
 	s := lifecycle.Status{
 		Class:    pv.Spec.StorageClassName,
 		Path:     pathOf(pv),
-		Identity: id,
+		Identity: found.Identity,
 		Bytes:    pv.Spec.Capacity.Storage().Value(),
 		PV:       pv.Name,
 		State:    lifecycle.StateOffered,
 		Reason:   "PersistentVolume " + pv.Name + " is not the provisioner's",
+	}
+	if errors.Is(found.Err, diskprobe.ErrTimeout) {
+		s.Reason = "the filesystem of PersistentVolume " + pv.Name + " is not responding"
 	}
 	if ref := pv.Spec.ClaimRef; ref != nil && ref.UID != "" {
 		s.State = lifecycle.StateBound

@@ -40,8 +40,8 @@ func sampleDisks() []DiskRow {
 			{Class: "dir", Path: "/v/pvc-2/data", State: lifecycle.StateHeld},
 		},
 		[]corev1.PersistentVolume{bound("pv-1", "/mnt/one"), bound("sdd", "/by-id/c"), bound("old", "/v/pvc-2/data"), {}},
-		func(path string) diskprobe.Identity {
-			return map[string]diskprobe.Identity{"/by-id/c": device(3, 0)}[path]
+		func(path string) diskprobe.Entry {
+			return map[string]diskprobe.Entry{"/by-id/c": {Identity: device(3, 0)}}[path]
 		},
 	)
 }

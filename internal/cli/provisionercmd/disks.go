@@ -186,9 +186,9 @@ func (h *host) rows(ctx context.Context) ([]DiskRow, error) {
 	return h.withReplaced(ctx, rows, in), ctx.Err()
 }
 
-// identify returns a function for the identity at the path of a manually created PersistentVolume. It inspects all
+// identify returns a function for the entry at the path of a manually created PersistentVolume. It inspects all
 // paths together, so that any number of volumes on a hung share cost one timeout.
-func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entries []lifecycle.Status) func(path string) diskprobe.Identity {
+func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entries []lifecycle.Status) func(path string) diskprobe.Entry {
 	var paths []string
 	for _, pv := range manualVolumes(pvs, entries) {
 		paths = append(paths, pathOf(&pv))
@@ -196,11 +196,14 @@ func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entr
 	hung := claimdata.NewProber(pathTimeout).CheckAll(ctx, paths)
 	paths = slices.DeleteFunc(paths, func(path string) bool { return hung[path] != nil })
 
-	identities := map[string]diskprobe.Identity{}
-	for i, e := range h.inventory.InspectAll(ctx, paths) {
-		identities[paths[i]] = e.Identity
+	found := map[string]diskprobe.Entry{}
+	for path := range hung {
+		found[path] = diskprobe.Entry{Err: diskprobe.ErrTimeout}
 	}
-	return func(path string) diskprobe.Identity { return identities[path] }
+	for i, e := range h.inventory.InspectAll(ctx, paths) {
+		found[paths[i]] = e
+	}
+	return func(path string) diskprobe.Entry { return found[path] }
 }
 
 func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {

@@ -85,4 +85,9 @@ func TestManyVolumesOnHungShare(t *testing.T) {
 	if len(rows) != len(pvs) || rows[len(rows)-1].Identity.Kind != diskprobe.Filesystem {
 		t.Errorf("got %d rows, the last with %+v; want %d, and the last identified", len(rows), rows[len(rows)-1].Identity, len(pvs))
 	}
+	for _, row := range rows {
+		if isHung := row.Path != healthy; strings.Contains(row.Reason, "is not responding") != isHung {
+			t.Errorf("%s: got the reason %q", row.Path, row.Reason)
+		}
+	}
 }
