@@ -3,6 +3,7 @@ package reconciler
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"testing"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -150,6 +152,10 @@ func TestWipeIsConfirmedWithTheAPI(t *testing.T) {
 			},
 			"by-hand",
 		},
+		"another PV has a path that cannot be resolved": {
+			func(n *testNode, _ *v1.PersistentVolume, _ string) { n.claimByHand(deadShare(n.t) + "/link") },
+			"by-hand may share its storage",
+		},
 		"the PVs cannot be listed": {
 			func(n *testNode, _ *v1.PersistentVolume, _ string) { n.fail("list persistentvolumes", errInjected) },
 			errInjected.Error(),
@@ -168,6 +174,20 @@ func TestWipeIsConfirmedWithTheAPI(t *testing.T) {
 			n.wantExists(pv)
 		})
 	}
+}
+
+// deadShare returns the mount point of a FUSE filesystem whose server has exited.
+func deadShare(t *testing.T) string {
+	t.Helper()
+	testenv.Need(t, "fuse")
+	server, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	testkit.Must(t, err)
+	defer server.Close()
+
+	dir := t.TempDir()
+	testkit.Must(t, unix.Mount("dead", dir, "fuse", 0, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0", server.Fd())))
+	t.Cleanup(func() { testkit.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	return dir
 }
 
 func TestChangeStopsWipe(t *testing.T) {
