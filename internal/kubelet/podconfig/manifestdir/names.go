@@ -33,14 +33,14 @@ func IsBackup(base string) bool { return !manifest.IsManifest(base) && backupNam
 
 // originals returns the documents of one key that may be active under [ReadOtherNames], in the order of preference.
 //
-// A file whose name extends that of another, such as etcd-old.yaml or etcd.yaml.20240101, is a copy. It must yield
+// A file whose name extends that of another, such as old-etcd.yaml or etcd.yaml.20240101, is a copy. It must yield
 // even if it is active, because operators restart a static pod by moving its file away and back. Among the
 // other files the last comes first, because that is the file whose pod the upstream kubelet runs.
 func originals(docs []manifest.Document) []manifest.Document {
 	isCopy := func(d manifest.Document) bool {
 		return slices.ContainsFunc(docs, func(other manifest.Document) bool {
 			stem := strings.TrimSuffix(other.File, filepath.Ext(other.File))
-			return len(d.File) > len(other.File) && strings.HasPrefix(d.File, stem)
+			return len(d.File) > len(other.File) && strings.Contains(d.File, stem)
 		})
 	}
 	candidates := slices.DeleteFunc(slices.Clone(docs), isCopy)
@@ -65,8 +65,8 @@ func (w *walk) reportUnread(name, path string) {
 	if slices.Contains(outline.Kinds, "Pod") {
 		w.unread = append(w.unread, manifest.Problem{
 			File: name, Reason: manifest.ReasonRejected,
-			Message: "its pod is not started: this node was set up by Holdfast 0.7.0 or older, and reads only files that end in .yaml, .yml or .json",
-			Hint:    "to start the pod, add .yaml to the name or pass --static-pod-files=all; otherwise move the file out of the directory",
+			Message: "the file is ignored: this node was set up by Holdfast 0.7.0 or older, and reads only files that end in .yaml, .yml or .json",
+			Hint:    "if it is a copy or is disabled, move it out of the directory; to start its pod, add .yaml to the name or pass --static-pod-files=all",
 		})
 	}
 }

@@ -89,6 +89,7 @@ func TestCopiesOfAManifest(t *testing.T) {
 		"a copy that sorts last":         {ReadOtherNames, "etcd.manifest etcd.manifest.20240101", "", "etcd.manifest"},
 		"no extension":                   {ReadOtherNames, "etcd etcd.1 etcd2", "", "etcd"},
 		"the original returns":           {ReadOtherNames, "etcd.yaml etcd.yaml.1", "etcd.yaml.1", "etcd.yaml"},
+		"a copy with a prefix":           {ReadOtherNames, "backup-etcd.yaml etcd.yaml", "backup-etcd.yaml", "etcd.yaml"},
 		"unrelated names, as upstream":   {ReadOtherNames, "a.yaml b.yaml", "", "b.yaml"},
 		"an unrelated name is added":     {ReadOtherNames, "a.yaml b.yaml", "a.yaml", "a.yaml"},
 		"an upgraded node keeps its pod": {ReportOtherNames, "etcd-old.yaml etcd.yaml", "etcd-old.yaml", "etcd-old.yaml"},
