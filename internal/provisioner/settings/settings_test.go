@@ -106,11 +106,12 @@ func TestSelectorWithIgnoredKeyIsFrozen(t *testing.T) {
 }
 
 func TestConditionWithoutValue(t *testing.T) {
-	s, warnings, err := Parse(classWith("deviceSelector: {rotational: false, minSize: }"))
+	s, warnings, err := Parse(classWith("deviceSelector: {rotational: false, models: [], minSize: }"))
 	if err != nil || s.StorageClassMap["fast"].DeviceSelector.Frozen {
 		t.Fatalf("got %+v, %v, want a selector that is not frozen", s, err)
 	}
-	want := []string{"storageClassMap.fast.deviceSelector.minSize: has no value, and so excludes no disk; set a value, or remove the key"}
+	const message = ": has no value, and so has no effect; set a value, or remove the key"
+	want := []string{"storageClassMap.fast.deviceSelector.minSize" + message, "storageClassMap.fast.deviceSelector.models" + message}
 	if diff := cmp.Diff(warnings, want); diff != "" {
 		t.Errorf("-got +want:\n%s", diff)
 	}

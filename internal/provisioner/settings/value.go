@@ -47,9 +47,9 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 			if other, ok := spellings[field.Name]; ok {
 				ignored = append(ignored, ignoredKey{v.path, other, fmt.Sprintf("%q and %q are the same key; remove one", other, key)})
 			}
-			if object[key] == nil && t == reflect.TypeFor[diskselector.Selector]() {
+			if isEmpty(object[key]) && t == reflect.TypeFor[diskselector.Selector]() {
 				// This may be an unset variable of a template, or deliberate, so it does not freeze the selector.
-				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: "has no value, and so excludes no disk; set a value, or remove the key"})
+				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: "has no value, and so has no effect; set a value, or remove the key"})
 			}
 			spellings[field.Name] = key
 			children = append(children, value{v.path + "." + key, object[key], field.Type})
@@ -57,6 +57,11 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 	default: // a scalar
 	}
 	return children, ignored
+}
+
+func isEmpty(tree any) bool {
+	list, isList := tree.([]any)
+	return tree == nil || isList && len(list) == 0
 }
 
 // ignoredKeys returns the keys below v that set no field of their own.
