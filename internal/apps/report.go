@@ -76,7 +76,9 @@ func (c *Controller) report() {
 	var rollouts []health.Problem
 	for _, a := range c.sorted() {
 		facts := c.facts(a)
-		views = append(views, a.view(facts))
+		view := a.view(facts)
+		rollouts = append(rollouts, c.describeStaticPods(&view)...)
+		views = append(views, view)
 		held = slices.Concat(held, a.heldProblems(), a.missingDataProblems())
 		for _, p := range a.rolloutProblems(facts) {
 			if p.Code == health.RolledBack {

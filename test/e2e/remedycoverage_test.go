@@ -21,7 +21,7 @@ var withoutCommand = strings.Fields(`
 	PlaintextSecrets PluginNotRegistered PodConflict PodNetworkFailed PodNetworkOpen PodSyncFailed PodUnschedulable ProbeCannotRun
 	ReadinessFlapping ReservedCPUsUnavailable ResizeDeferred ResizeInfeasible RolloutSharesData RunningFromCheckpoint RunsOverlap
 	RuntimeDatabaseReset RuntimeDown ScrapeFailing ServicePortInUse ServiceRangeOverlaps ServiceRulesFailed ServiceWithoutEndpoints
-	SourceUnreadable StandardPathUnavailable StatusIncomplete StoreDiskFull StoreFull StoreWritesHeavy TargetPortMissing TargetPortRefused
+	SourceUnreadable StandardPathUnavailable StaticPodNotStopped StatusIncomplete StoreDiskFull StoreFull StoreWritesHeavy TargetPortMissing TargetPortRefused
 	VolumeFilling VolumeFillsDisk VolumeFull VolumeHeld VolumeOverSize VolumeQuotaLost VolumeUnavailable WatchFailing`)
 
 // TestEveryRemedyIsRun checks that each problem code has a test that runs its remedy, or is listed above.

@@ -145,7 +145,7 @@ func (s *session) receive() ([]Pod, error) {
 		return nil, errAgentExited
 	case r.InUse:
 		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with "holdfast stop%[2]s NAME", `+
-			`any other workload by scaling it to 0, or all with "holdfast down%[2]s"`, r.Error, s.rootDirFlag)
+			`any other workload by scaling it to 0, a static pod by removing it from its file, or all with "holdfast down%[2]s"`, r.Error, s.rootDirFlag)
 	case r.Error != "":
 		return nil, errors.New(r.Error)
 	default:

@@ -95,3 +95,11 @@ func TestStopNamesRunningJobs(t *testing.T) {
 		t.Errorf("got %q, want one line about dump-2", got)
 	}
 }
+
+func TestStopNamesStaticPods(t *testing.T) {
+	app := &control.Application{Name: "storage", StaticPods: []health.Object{health.Pod("default", "notes")}}
+	got := stopResult(objectname.Target{Application: app}, "")
+	if want := "Pod default/notes is a static pod, so it is NOT stopped"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
+}

@@ -27,6 +27,7 @@ func newStop(g *global) *cobra.Command {
 		Long: `Removes the workloads of an application, and returns when their pods are gone.
 Its claims, Services and other objects are kept, and a Job runs to its end.
 The application stays stopped, also after a reboot, until "holdfast start".
+A static pod, which is a Pod in a manifest, keeps running.
 
 With a workload's name, it removes only that workload. The others keep running,
 but the application is paused until the start, so its edits wait.
@@ -186,6 +187,9 @@ func stopResult(t objectname.Target, rootDirFlag string) string {
 		if running, _ := otherWorkloads(t); len(running) > 0 {
 			result += fmt.Sprintf("\nThe rest of %s keeps running, but is paused until then, so its edits wait.", app)
 		}
+	}
+	for _, pod := range t.Application.StaticPods {
+		result += fmt.Sprintf("\n%s is a static pod, so it is NOT stopped. To stop it, remove it from its file.", pod)
 	}
 	if state := t.Application.State; (state == appstatus.Held || state == appstatus.Checking) && !t.Application.AwaitsData {
 		result += fmt.Sprintf("\nAn edit is waiting, and the start may apply it. If it moves data, finish the copy first; see \"holdfast status %s%s\".", app, rootDirFlag)

@@ -28,4 +28,6 @@ const (
 	RolloutFailed Code = "RolloutFailed"
 	// SecretFileReadable means that every user of the host can read a file that contains a Secret in plain text.
 	SecretFileReadable Code = "SecretFileReadable"
+	// StaticPodNotStopped means that an application is stopped, but a static pod in its files or on its claims is not.
+	StaticPodNotStopped Code = "StaticPodNotStopped"
 )

@@ -136,6 +136,7 @@ var knownCodes = []Code{
 	SnapshotOverdue,
 	SourceUnreadable,
 	StandardPathUnavailable,
+	StaticPodNotStopped,
 	StatusIncomplete,
 	StoreDamaged,
 	StoreDiskFull,
