@@ -70,6 +70,7 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 			Optional:   true,
 			AllowFile:  true,
 			OtherNames: n.cfg.otherNames(),
+			TrackMoves: true,
 			Period:     k.FileCheckFrequency.Duration,
 			StateFile:  filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
 			Parser:     parser,

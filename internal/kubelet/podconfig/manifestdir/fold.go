@@ -20,10 +20,10 @@ type scanResult struct {
 	unread  []manifest.Problem // of the ignored files; see ReportOtherNames
 	git     GitOperation       // zero if none is in progress
 
-	preferOriginals bool     // see originals
-	noRemoval       bool     // see Config.NoRemoval
-	unused          bool     // see Config.Unused
-	revision        Revision // its documents are in files too
+	policy    OtherNames // see Config.OtherNames
+	noRemoval bool       // see Config.NoRemoval
+	unused    bool       // see Config.Unused
+	revision  Revision   // its documents are in files too
 
 	rescanAfter time.Duration // time until a scan is due regardless of events, or 0
 	readError   bool          // an existing path could not be read
@@ -67,6 +67,8 @@ type state struct {
 	active   map[manifest.Key]entry
 	problems []manifest.Problem // the files' problems, which outlast a failed scan
 	set      Set                // derived from active and problems
+
+	formerFiles map[string]string // by key; see copies.go
 }
 
 // An entry is an active document.
@@ -101,7 +103,7 @@ func (s state) equal(o state) bool {
 //   - Among documents with the same key, a document in the active document's file wins, then a
 //     document with the active content, then the first by file and line. The others are problems. A copy
 //     therefore never takes over, and moving a document to another file changes only its position.
-//     Under [ReadOtherNames], the choice is among the [originals], in their order.
+//     copies.go has what differs on a cluster's node.
 //   - A missing document is removed after the settle time ([Config.Settle]). That time begins only once
 //     any [GitOperation] has finished. A commit is complete, so its removals take no time.
 //   - A new document is delayed while a document of the same kind is missing from the same file.
@@ -187,11 +189,7 @@ func (s *state) choose(prev state, r scanResult) {
 	for key, docs := range found {
 		winner, retained := s.active[key]
 		if !retained {
-			candidates := docs
-			if r.preferOriginals {
-				candidates = originals(docs)
-			}
-			winner.document = prefer(candidates, prev.active[key].document)
+			winner.document = prev.winner(key, docs, r.policy)
 			winner.retained = InRevision(winner.document.File) && r.revision.retains(key)
 			s.active[key] = winner
 		}

@@ -82,6 +82,8 @@ type Config struct {
 	AllowFile bool
 	// OtherNames applies to the files that lack the extension of a manifest.
 	OtherNames OtherNames
+	// TrackMoves lets a file that is moved away and back replace the copy that became active meanwhile.
+	TrackMoves bool
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
 	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool
@@ -300,6 +302,9 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	edits := next.edits(d.state)
 	delayed := d.cfg.Gate.Delay(edits)
 	next.revert(d.state, delayed, now)
+	if d.cfg.TrackMoves {
+		next.trackFormerFiles(d.state)
+	}
 	wait = sooner(wait, r.rescanAfter)
 
 	incomplete := wait > 0

@@ -1,10 +1,8 @@
 package manifestdir
 
 import (
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -19,8 +17,7 @@ const (
 	IgnoreOtherNames OtherNames = iota
 	// ReportOtherNames ignores it too, but reports a problem if it contains a pod.
 	ReportOtherNames
-	// ReadOtherNames reads it, unless nothing in it suggests a manifest. Copies with any name are then read too, so
-	// this policy also has its own rule for duplicates; see originals.
+	// ReadOtherNames reads it, unless nothing in it suggests a manifest.
 	ReadOtherNames
 )
 
@@ -30,23 +27,6 @@ var backupName = regexp.MustCompile(`(?i)^#.*#$|~$|(\.|\.(ya?ml|json|manifest)[_
 
 // IsBackup reports whether a file with this base name is ignored under every policy, although it is not hidden.
 func IsBackup(base string) bool { return !manifest.IsManifest(base) && backupName.MatchString(base) }
-
-// originals returns the documents of one key that may be active under [ReadOtherNames], in the order of preference.
-//
-// A file whose name extends that of another, such as old-etcd.yaml or etcd.yaml.20240101, is a copy. It must yield
-// even if it is active, because operators restart a static pod by moving its file away and back. Among the
-// other files the last comes first, because that is the file whose pod the upstream kubelet runs.
-func originals(docs []manifest.Document) []manifest.Document {
-	isCopy := func(d manifest.Document) bool {
-		return slices.ContainsFunc(docs, func(other manifest.Document) bool {
-			stem := strings.TrimSuffix(other.File, filepath.Ext(other.File))
-			return len(d.File) > len(other.File) && strings.Contains(d.File, stem)
-		})
-	}
-	candidates := slices.DeleteFunc(slices.Clone(docs), isCopy)
-	slices.SortStableFunc(candidates, func(a, b manifest.Document) int { return strings.Compare(b.File, a.File) })
-	return candidates
-}
 
 // reads reports whether a file with this base name, which is not hidden, is parsed.
 func (s *scanner) reads(base string) bool {

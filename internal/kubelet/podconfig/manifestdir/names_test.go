@@ -79,34 +79,3 @@ func TestChangesOfOtherNames(t *testing.T) {
 		})
 	}
 }
-
-func TestCopiesOfAManifest(t *testing.T) {
-	for name, test := range map[string]struct {
-		policy              OtherNames
-		files, active, want string
-	}{
-		"a copy that sorts first":        {ReadOtherNames, "etcd-old.yaml etcd.yaml", "", "etcd.yaml"},
-		"a copy that sorts last":         {ReadOtherNames, "etcd.manifest etcd.manifest.20240101", "", "etcd.manifest"},
-		"no extension":                   {ReadOtherNames, "etcd etcd.1 etcd2", "", "etcd"},
-		"the original returns":           {ReadOtherNames, "etcd.yaml etcd.yaml.1", "etcd.yaml.1", "etcd.yaml"},
-		"a copy with a prefix":           {ReadOtherNames, "backup-etcd.yaml etcd.yaml", "backup-etcd.yaml", "etcd.yaml"},
-		"unrelated names, as upstream":   {ReadOtherNames, "a.yaml b.yaml", "", "b.yaml"},
-		"an unrelated name is added":     {ReadOtherNames, "a.yaml b.yaml", "a.yaml", "a.yaml"},
-		"an upgraded node keeps its pod": {ReportOtherNames, "etcd-old.yaml etcd.yaml", "etcd-old.yaml", "etcd-old.yaml"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			files := map[string]string{}
-			for file := range strings.FieldsSeq(test.files) {
-				files[file] = strings.Replace(podNamed("etcd"), "image: i", "image: "+file, 1)
-			}
-			cfg := ReadConfig{Dir: tree(t, files), OtherNames: test.policy, Parser: manifest.New()}
-			cfg.Active = cfg.Parser.Parse(test.active, []byte(files[test.active])).Documents
-
-			set, _, err := Read(cfg)
-			testkit.Must(t, err)
-			if len(set.Documents) != 1 || set.Documents[0].File != test.want || len(set.Problems) != len(files)-1 {
-				t.Errorf("got %q, want the pod of %s, and a problem for each other file", lines(set), test.want)
-			}
-		})
-	}
-}

@@ -111,7 +111,7 @@ func (s *scanner) scan() scanResult {
 // traverse reads the directory, and drops what is cached for files that no longer exist.
 func (s *scanner) traverse() scanResult {
 	r := newScanResult()
-	r.preferOriginals = s.otherNames == ReadOtherNames
+	r.policy = s.otherNames
 	r.follow(s.dir)
 	w := walk{scanner: s, scanResult: &r, ancestors: map[fingerprint]bool{}}
 	if err := w.readRoot(); err != nil {
