@@ -76,7 +76,7 @@ func (r *Record) beforeLastChange(application string, f Facts) (*Revision, error
 	case isUnproven && !r.Trial.Healthy:
 		return good, nil
 	case f.Source == "" || r.Change(f) == Edited:
-		return nil, fmt.Errorf("nothing to roll back: the last change of its files has not been applied, so correct or undo it there; it is at revision %d; %s", r.Active.Number, remedy)
+		return nil, fmt.Errorf("nothing to roll back: the last change of its files is held or still being checked, so correct or undo it there; it is at revision %d; %s", r.Active.Number, remedy)
 	case isUnproven:
 		return good, nil
 	case changedLater >= 0:

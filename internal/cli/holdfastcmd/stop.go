@@ -170,7 +170,7 @@ func checkStoppable(t objectname.Target, command string) error {
 		return fmt.Errorf(`%s belongs to no application, so the node has no file to start it from: run "holdfast kubectl scale %s -n %s --replicas=%d"`,
 			t.Workload, objectname.Of(t.Workload), t.Workload.Namespace, replicas)
 	case t.Application == nil:
-		return fmt.Errorf("%s belongs to no application: it runs until you remove its file, or delete it with kubectl", t.Workload)
+		return fmt.Errorf("%s belongs to no application: if a manifest defines it, remove it from that file; otherwise delete it with kubectl", t.Workload)
 	case t.Object != t.Workload:
 		return fmt.Errorf(`%s is one pod of %s, which starts and replaces its pods: run "holdfast %s %s"`, t.Object, t.Workload, command, t.WorkloadArg)
 	default:

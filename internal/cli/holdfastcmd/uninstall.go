@@ -55,7 +55,7 @@ now select another root directory.`,
 	flags := cmd.Flags()
 	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	flags.BoolVar(&f.purge, "purge", false, "also erase the data of claims, the manifests and the node's other files in the root directory")
-	flags.BoolVar(&f.ignoreNotFound, "ignore-not-found", false, "exit with 0 if the root directory has no node")
+	flags.BoolVar(&f.ignoreNotFound, "ignore-not-found", false, "exit with 0 if the root directory has no node, unless --purge finds data that a node has left")
 	return cmd
 }
 
