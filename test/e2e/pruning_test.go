@@ -101,7 +101,7 @@ func TestPruningWarnings(t *testing.T) {
 
 	// The namespace waits for the static pod, whose next edit would erase the data.
 	n.kubectl("delete", "namespace", "shop", "--wait=false")
-	n.awaitOutput("status -o json", "ClaimDeleting", "its data is erased as soon as its pod stops")
+	n.awaitOutput("status -o json", "ClaimDeleting", "its data is deleted as soon as its pod stops")
 	edited := filepath.Join(t.TempDir(), "app.yaml")
 	if err := os.WriteFile(edited, []byte(strings.Replace(app, "[serve]", "[sleep, forever]", 1)), 0o644); err != nil {
 		t.Fatal(err)

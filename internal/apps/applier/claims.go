@@ -162,8 +162,8 @@ func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field str
 	}
 	r.watch(volumeKind, anyChange)
 
-	effect := "its data is erased"
-	hint := fmt.Sprintf(`to retain the data, first run: holdfast kubectl patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, pv.Name)
+	effect := "its data is deleted"
+	hint := fmt.Sprintf(`to keep the data, first run: holdfast kubectl patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, pv.Name)
 	if pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		effect = "it loses its volume"
 		hint = fmt.Sprintf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)

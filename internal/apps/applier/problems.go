@@ -64,7 +64,7 @@ func detailsOf(err error) metav1.StatusDetails {
 func hint(key manifest.Key, err error) string {
 	switch {
 	case errors.Is(err, errDeleting) && kindOf(key) == claimKind:
-		return "its data is erased then, unless the reclaim policy of its volume is Retain"
+		return "its data is deleted then, unless the reclaim policy of its volume is Retain"
 	case errors.Is(err, errDeleting) && kindOf(key) == namespaceKind, apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 		return "it is applied once the namespace has been created again; the data of the namespace's claims is erased before that, unless their reclaim policy is Retain"
 	case errors.Is(err, errDeleting):

@@ -108,7 +108,7 @@ func TestPruningRetainsData(t *testing.T) {
 			"volumes: [{name: v, persistentVolumeClaim: {claimName: doomed}}]}}"))
 		r.awaitIdle(t)
 		c.delete("persistentvolumeclaims/doomed")
-		awaitText(t, r.warned, "a.yaml:1: Pod default/app: spec.volumes[0]: claim default/doomed is being deleted: its data is erased")
+		awaitText(t, r.warned, "a.yaml:1: Pod default/app: spec.volumes[0]: claim default/doomed is being deleted: its data is deleted")
 		c.patch("persistentvolumes/doomed", "{spec: {persistentVolumeReclaimPolicy: Retain}}")
 		awaitText(t, r.warned, "the data remains in PersistentVolume doomed")
 	})

@@ -85,7 +85,7 @@ func TestCheckFindsWhatHasNoEffect(t *testing.T) {
 func TestDiffWarnsOfADeletedClaim(t *testing.T) {
 	const pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers:\n  - {name: c, image: one}\n"
 	in, dir := appliedInstance(t, map[string]string{"web.yaml": pod})
-	report := control.Report{Warnings: []health.Problem{{Code: health.ClaimDeleting, Object: health.Pod("default", "web"), Message: "its data is erased"}}}
+	report := control.Report{Warnings: []health.Problem{{Code: health.ClaimDeleting, Object: health.Pod("default", "web"), Message: "its data is deleted"}}}
 	for image, want := range map[string]bool{"one": false, "two": true} {
 		write(t, dir, map[string]string{"web.yaml": strings.Replace(pod, "one", image, 1)})
 		got, err := Diff(t.Context(), in, DiffConfig{}, report)

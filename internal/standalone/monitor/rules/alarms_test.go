@@ -213,7 +213,7 @@ func TestClaimDeletedUnderAPod(t *testing.T) {
 		return object("v1", "Pod", "db", meta, "spec: {nodeName: n1, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {"+ready+"}")
 	}
 	expect(t, input(t, claim, user(owned("Cluster", "db"))), "warning ClaimDeleting PersistentVolumeClaim ns/data: "+
-		"the claim is being deleted: as soon as pod db stops, its data is erased, unless the volume's reclaim policy is Retain")
+		"the claim is being deleted: as soon as pod db stops, its data is deleted, unless the volume's reclaim policy is Retain")
 	expect(t, input(t, claim, user("finalizers: [x], deletionTimestamp: "+at("12:00"))))
 
 	in := input(t, claim, user(owned("StatefulSet", "db")))

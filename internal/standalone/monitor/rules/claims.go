@@ -93,8 +93,8 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 		}
 		problems = append(problems, health.Problem{
 			Code: health.ClaimDeleting, Severity: health.Warning, Object: object, Pod: pod.Name, Since: deleted.Time,
-			Message: "the claim is being deleted: as soon as pod " + pod.Name + " stops, its data is erased, unless the volume's reclaim policy is Retain",
-			Hint:    fmt.Sprintf(`to retain the data, first run: %s patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, e.Kubectl, claim.Spec.VolumeName),
+			Message: "the claim is being deleted: as soon as pod " + pod.Name + " stops, its data is deleted, unless the volume's reclaim policy is Retain",
+			Hint:    fmt.Sprintf(`to keep the data, first run: %s patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, e.Kubectl, claim.Spec.VolumeName),
 		})
 	}
 	return problems
