@@ -141,7 +141,7 @@ func TestScheduledBackups(t *testing.T) {
 		writeFile(n.t, filepath.Join(data, "note"), "a mistake\n")
 		n.holdfast("down")
 		n.fails("holdfast restore --latest --claim app", "--overwrite")
-		n.fails("holdfast restore --at 2001-01-01 --claim app", "no backup is as old")
+		n.fails("holdfast restore --at 2001-01-01 --claim app", "to restore the oldest one, use --at")
 		n.wantOutput(n.holdfast("restore", "--latest", "--claim", "app", "--overwrite", "--dry-run"), "verifying its data", "dry run")
 		n.wantOutput(n.holdfast("restore", "--latest", "--claim", "app", "--overwrite"), "restore --undo --claim default/app")
 		if got := n.fingerprint(data); got != want {

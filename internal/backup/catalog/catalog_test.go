@@ -70,7 +70,7 @@ func TestChoose(t *testing.T) {
 	}{
 		{"the newest", nil, Query{}, "a2"},
 		{"an earlier time", nil, Query{At: hour(1).Add(time.Minute)}, "a1"},
-		{"too early", nil, Query{At: hour(0)}, "no backup is as old"},
+		{"too early", nil, Query{At: hour(0)}, "use --at " + FormatTime(hour(1))},
 		{"before a claim was renamed", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, "the first backup of m/db"},
 		{"the remedy for that time", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, " ID:/holdfast/claims/OLD "},
 		{"the clock was set back", run("a", "s", 3, 0, "n/db:u:d3"), Query{}, "a3"},

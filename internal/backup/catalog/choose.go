@@ -151,9 +151,9 @@ func (q Query) copyHint() string {
 func (c *Catalog) errTooEarly(q Query, oldest Run) error {
 	isEarlyEnough := func(r Run) bool { return r.Node == oldest.Node && !q.isTooNew(r) }
 	if !slices.ContainsFunc(c.runs, isEarlyEnough) {
-		return fmt.Errorf("no backup is as old as %s; the oldest is of %s", FormatTime(q.At), FormatTime(oldest.Time))
+		return fmt.Errorf("there is no backup from %s or earlier; to restore the oldest one, use --at %s", FormatTime(q.At), FormatTime(oldest.Time))
 	}
-	return fmt.Errorf(`the first backup of %s is of %s; earlier backups have other volumes, which "holdfast restore --list" shows; %s`,
+	return fmt.Errorf(`the first backup of %s is from %s; earlier backups have other volumes, which "holdfast restore --list" shows; %s`,
 		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), q.copyHint())
 }
 
