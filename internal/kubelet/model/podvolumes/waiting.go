@@ -11,6 +11,9 @@ import (
 // when the object is created or becomes ready.
 var ErrWaiting = errors.New("waiting for an API object")
 
+// ErrInProgress matches the error of a wait that ended while no volume operation had failed or was stuck.
+var ErrInProgress = errors.New("volume operations are in progress")
+
 // ErrCannotGrow matches the error of an infeasible expansion. Retrying does not help: the claim
 // must request less, or the device must be enlarged.
 var ErrCannotGrow = errors.New("the volume cannot grow so far")

@@ -265,7 +265,7 @@ type Config struct {
 	// Metrics registers the image and pod start metrics. Optional.
 	Metrics prometheus.Registerer
 
-	MountNotice time.Duration // wait for volumes before an event is emitted; default 2 s
+	MountNotice time.Duration // how often a wait for volumes is checked for a reason to report; default 2 s
 	MountWait   time.Duration // timeout for mounting and unmounting volumes; default 2 min 3 s, as upstream
 	ResizeRetry time.Duration // delay before a failed resize is retried; default 10 s
 	ConfigRetry time.Duration // delay before a container with a missing object is retried; default 1 s

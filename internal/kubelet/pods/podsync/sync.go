@@ -80,28 +80,27 @@ func (r *run) prepare(ctx context.Context) error {
 	return r.s.waitForVolumes(ctx, r.pod)
 }
 
-// waitForVolumes waits for the pod's volumes. It emits an event after MountNotice and fails after
-// MountWait.
+// waitForVolumes waits for the pod's volumes, and fails after MountWait. At intervals of MountNotice, it emits
+// an event if the pod waits for a new reason. A mount that is only slow gets no event until the wait fails.
 func (s *Syncer) waitForVolumes(ctx context.Context, pod *v1.Pod) error {
-	noticeCtx, cancel := context.WithTimeout(ctx, s.cfg.MountNotice)
-	defer cancel()
-	err := s.cfg.Volumes.WaitForMount(noticeCtx, pod)
-	if err == nil || ctx.Err() != nil {
-		return err
-	}
-	s.mountEvent(pod, err)
-	if noticeCtx.Err() == nil {
-		return fmt.Errorf("mount volumes: %w", err) // a failure, not a timeout
-	}
-	waitCtx, cancel := context.WithTimeout(ctx, s.cfg.MountWait-s.cfg.MountNotice)
-	defer cancel()
-	if err := s.cfg.Volumes.WaitForMount(waitCtx, pod); err != nil {
-		if ctx.Err() == nil {
+	var reported string
+	for left := s.cfg.MountWait; ; left -= s.cfg.MountNotice {
+		waitCtx, cancel := context.WithTimeout(ctx, min(s.cfg.MountNotice, left))
+		err := s.cfg.Volumes.WaitForMount(waitCtx, pod)
+		timedOut := waitCtx.Err() != nil
+		cancel()
+
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return err
+		case !timedOut || left <= s.cfg.MountNotice:
 			s.mountEvent(pod, err)
+			return fmt.Errorf("mount volumes: %w", err)
+		case !errors.Is(err, podvolumes.ErrInProgress) && err.Error() != reported:
+			s.mountEvent(pod, err)
+			reported = err.Error()
 		}
-		return fmt.Errorf("mount volumes: %w", err)
 	}
-	return nil
 }
 
 // mountEvent emits upstream's FailedMount event. Each volume that waits for an object gets its own

@@ -282,9 +282,11 @@ func TestLongOperations(t *testing.T) {
 		mount, part := make(chan struct{}), make(chan struct{})
 		d.hang["setUp v"], d.hang["bindSubPath part"] = mount, part
 		pod := podOf("a", emptyDir("v"))
+		start := time.Now()
 		for range 5 {
 			err := w.mountWithin(pod, 3*time.Second)
-			if !errors.Is(err, context.DeadlineExceeded) {
+			isStuck := time.Since(start) >= stuckAfter
+			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, podvolumes.ErrInProgress) == isStuck {
 				t.Errorf("err = %v", err)
 			}
 		}

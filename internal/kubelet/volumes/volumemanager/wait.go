@@ -146,7 +146,7 @@ func (m *Manager) waitErr(st *podState, cause error) error {
 	defer m.mu.Unlock()
 	err := podvolumes.Join(append(st.stuckLocked(), st.err)...)
 	if err == nil {
-		return fmt.Errorf("volume operations are in progress: %w", cause)
+		return fmt.Errorf("%w: %w", podvolumes.ErrInProgress, cause)
 	}
 	return &waitError{err, cause}
 }
