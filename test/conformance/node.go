@@ -8,7 +8,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
 
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
 
@@ -82,7 +86,23 @@ func (n *Node) Start(ctx context.Context, images []ociimage.Image) error {
 	if _, err := n.holdfast(ctx, "up", "--detach", "--config", config); err != nil {
 		return err
 	}
+	if err := n.awaitImages(ctx, images); err != nil {
+		return fmt.Errorf("wait for the import of the images: %w", err)
+	}
 	return n.Connect(ctx)
+}
+
+// importTimeout bounds the import of all test images.
+const importTimeout = 15 * time.Minute
+
+// awaitImages waits until the node has imported the images. The node is ready before that, but its containers
+// would wait for the import, and the first tests would time out.
+func (n *Node) awaitImages(ctx context.Context, images []ociimage.Image) error {
+	return wait.PollUntilContextTimeout(ctx, 5*time.Second, importTimeout, true, func(ctx context.Context) (bool, error) {
+		listed, err := n.holdfast(ctx, "image", "ls", "-o", "json")
+		isMissing := func(image ociimage.Image) bool { return !bytes.Contains(listed, []byte(strconv.Quote(image.Refs[0]))) }
+		return !slices.ContainsFunc(images, isMissing), err
+	})
 }
 
 // Connect sets Access for a running node.
