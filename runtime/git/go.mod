@@ -5,7 +5,7 @@ go 1.26.8
 require (
 	github.com/go-git/go-git/v5 v5.19.5
 	github.com/hiddeco/sshsig v0.2.0
-	go.yaml.in/yaml/v3 v3.0.4
+	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/crypto v0.60.0
 	golang.org/x/net v0.64.0
 	golang.org/x/sys v0.50.0
