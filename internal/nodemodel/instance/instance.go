@@ -58,8 +58,10 @@ const (
 	RestartDefaults = 4
 	// WriterDefaults is the generation of 0.7.0.
 	WriterDefaults = 5
-	// PodFieldDefaults is the generation since 0.8.0.
+	// PodFieldDefaults is the generation of 0.8.0.
 	PodFieldDefaults = 6
+	// UpstreamDefaults is the generation since 0.9.0.
+	UpstreamDefaults = 7
 )
 
 // HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
@@ -121,7 +123,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: PodFieldDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: UpstreamDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}
