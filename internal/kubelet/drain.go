@@ -6,20 +6,24 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/drain"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
 )
 
 // StopPods stops every pod in the runtime, each within its grace period, and reports each step to
 // progress. Run must have returned. The API objects and the pods' volumes are left unchanged, so
 // that the next kubelet starts the same pods again.
 func (k *Kubelet) StopPods(ctx context.Context, progress func(string)) error {
-	d := drain.Drainer{Runtime: k.env.runtime.client, Syncer: k.pods.syncer, Desired: k.pods.loop.Pods()}
+	d := drain.Drainer{Runtime: k.env.runtime.client, Mark: k.pods.dirs.MarkInterrupted, Syncer: k.pods.syncer, Desired: k.pods.loop.Pods()}
 	return d.Stop(ctx, progress)
 }
 
 // StopAll stops every pod in a runtime that no kubelet is using, and reports each step to progress.
-// Without the pods' specs, it runs no hooks.
-func StopAll(ctx context.Context, endpoint string, progress func(string)) error {
-	return withDrainer(endpoint, func(d drain.Drainer) error { return d.Stop(ctx, progress) })
+// dir is the kubelet's Config.Dir. Without the pods' specs, StopAll runs no hooks.
+func StopAll(ctx context.Context, endpoint, dir string, progress func(string)) error {
+	return withDrainer(endpoint, func(d drain.Drainer) error {
+		d.Mark = poddir.New(dir, "").MarkInterrupted
+		return d.Stop(ctx, progress)
+	})
 }
 
 // RemoveAll removes every container and sandbox from a runtime that no kubelet is using. The pods

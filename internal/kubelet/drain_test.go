@@ -29,7 +29,7 @@ func TestStopAllStopsDeadSandboxes(t *testing.T) {
 	if err := runtime.KillSandbox(sandbox.PodSandboxId); err != nil {
 		t.Fatal(err)
 	}
-	if err := kubelet.StopAll(t.Context(), "unix://"+socket, func(string) {}); err != nil {
+	if err := kubelet.StopAll(t.Context(), "unix://"+socket, t.TempDir(), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	if calls := runtime.Calls("StopPodSandbox"); len(calls) != 1 {

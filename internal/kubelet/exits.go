@@ -1,9 +1,37 @@
 package kubelet
 
 import (
+	"context"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
+
+// A markedRuntime is a runtime whose inspections also say which exits the node has caused.
+type markedRuntime struct {
+	*cri.Runtime
+	dirs *poddir.Dirs
+}
+
+func withMarks(cfg *Config, client *cri.Runtime) markedRuntime {
+	return markedRuntime{client, poddir.New(cfg.Dir, cfg.LogDir)}
+}
+
+// Inspect reads the marks after the runtime's status, because a mark is written before its container exits.
+func (r markedRuntime) Inspect(ctx context.Context, uid types.UID) (*observed.Status, error) {
+	status, err := r.Runtime.Inspect(ctx, uid)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.dirs.ReadMarks(status); err != nil {
+		return nil, err
+	}
+	return status, nil
+}
 
 // newJournal returns nil unless Config.JournalDir is set.
 func newJournal(e *env, dirs *poddir.Dirs) *journal.Recorder {

@@ -50,7 +50,7 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 	cache := observed.NewCache()
 	inspected := notify.NewSignal()
 	generator := pleg.New(pleg.Config{
-		Runtime:    client,
+		Runtime:    withMarks(cfg, client),
 		Cache:      cache,
 		Inspected:  inspected,
 		Threshold:  cfg.PLEGThreshold,

@@ -47,7 +47,7 @@ func TestCriticalPod(t *testing.T) {
 		n.eventually(name+" is preempted", func() error {
 			s := n.pod(name).Status
 			_, c := podutil.GetPodCondition(&s, v1.DisruptionTarget)
-			if s.Phase != v1.PodSucceeded || c == nil || c.Reason != v1.PodReasonTerminationByKubelet { // their processes exit with code 0
+			if s.Phase != v1.PodFailed || c == nil || c.Reason != v1.PodReasonTerminationByKubelet { // although their processes exit with code 0
 				return fmt.Errorf("status: %+v", s)
 			}
 			return nil
@@ -68,7 +68,7 @@ func TestCriticalPod(t *testing.T) {
 	n.write("agent.yaml", fmt.Sprintf(priorityPod, "agent", "system-node-critical", "pause", "{requests: {cpu: 500m}}"))
 	n.running("agent-edge-1")
 	n.eventually("the lower-priority pod is preempted", func() error {
-		if s := n.pod("critical").Status; s.Phase != v1.PodSucceeded {
+		if s := n.pod("critical").Status; s.Phase != v1.PodFailed {
 			return fmt.Errorf("status: %+v", s)
 		}
 		return nil

@@ -36,8 +36,6 @@ func TestNodeShutdown(t *testing.T) {
 	for name, spec := range static {
 		n.write(name+".yaml", classedPod(name, "serve", spec))
 	}
-	// A process that exits with 0 makes its pod Succeeded even during a shutdown, so this one
-	// fails.
 	n.kubectlIn(fmt.Sprintf(taskPod, busyboxImage), "apply", "-f", "-")
 	for name := range static {
 		n.running(name + "-edge-1")

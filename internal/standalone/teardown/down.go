@@ -133,7 +133,7 @@ func downLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 			step("no runtime is listening at " + external + "; its containers are left as they are")
 			return nil
 		}
-		if err := kubelet.StopAll(ctx, external, step); err != nil { // The external runtime itself is left running.
+		if err := kubelet.StopAll(ctx, external, in.KubeletDir(), step); err != nil { // The external runtime itself is left running.
 			return err
 		}
 		return unmountVolumes(in, last)
@@ -142,7 +142,7 @@ func downLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 	log := slog.New(slog.DiscardHandler)
 	endpoint := runtimehost.New(nodeconfig.RuntimeHost(in, log, nil)).Endpoint()
 	return StopRuntime(ctx, in, log, step, func(ctx context.Context) error {
-		return kubelet.StopAll(ctx, endpoint, step)
+		return kubelet.StopAll(ctx, endpoint, in.KubeletDir(), step)
 	})
 }
 

@@ -32,11 +32,12 @@ type container struct {
 
 // A Program is the behaviour of the containers with a given name.
 type Program struct {
-	Exit        *Exit  // exit immediately; if nil, run until stopped or until Fake.Exit
-	IgnoresTerm bool   // run until the grace period expires
-	Output      string // written to the log at start
-	StartError  string // if set, the start fails with this message
-	Memory      uint64 // memory usage in bytes
+	Exit         *Exit  // exit immediately; if nil, run until stopped or until Fake.Exit
+	IgnoresTerm  bool   // run until the grace period expires
+	ExitsCleanly bool   // exit with code 0 on SIGTERM
+	Output       string // written to the log at start
+	StartError   string // if set, the start fails with this message
+	Memory       uint64 // memory usage in bytes
 }
 
 // An Exit is a container's termination status.
@@ -273,10 +274,14 @@ func (f *Fake) term(id string, grace bool) (ended <-chan struct{}) {
 	if c == nil || c.state() != runtimeapi.ContainerState_CONTAINER_RUNNING || !grace {
 		return nil
 	}
-	if f.programs[c.config.GetMetadata().GetName()].IgnoresTerm {
+	switch program := f.programs[c.config.GetMetadata().GetName()]; {
+	case program.IgnoresTerm:
 		return c.ended
+	case program.ExitsCleanly:
+		f.endLocked(c, Exit{})
+	default:
+		f.endLocked(c, Exit{Code: 143})
 	}
-	f.endLocked(c, Exit{Code: 143})
 	return nil
 }
 

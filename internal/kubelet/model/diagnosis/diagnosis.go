@@ -68,9 +68,9 @@ func NeverStarted(exit *v1.ContainerStateTerminated) bool {
 	return exit.Reason == "StartError" || exit.Reason == "ContainerCannotRun"
 }
 
-// WasLost reports whether a container has ended with its host or its runtime, as in a power cut.
+// WasLost reports whether a container has ended with its host or its runtime, as in a power cut or a shutdown.
 func WasLost(exit *v1.ContainerStateTerminated) bool {
-	return exit.Reason == "Unknown" || exit.Reason == reason.ContainerStatusUnknown
+	return exit.Reason == "Unknown" || exit.Reason == reason.ContainerStatusUnknown || exit.Reason == reason.Interrupted
 }
 
 // StartCause returns the error of a start without what the layers of the runtime have put before it.

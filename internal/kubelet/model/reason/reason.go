@@ -29,7 +29,8 @@ const (
 	Error                      = "Error"
 	OOMKilled                  = "OOMKilled"
 	RestartingAllContainers    = "RestartingAllContainers"
-	DataInUse                  = "DataInUse" // specific to Holdfast
+	DataInUse                  = "DataInUse"   // specific to Holdfast
+	Interrupted                = "Interrupted" // the node stopped a container that it starts again; specific to Holdfast
 )
 
 // Evicted is the reason of a pod that was terminated or rejected because of node pressure, and of

@@ -52,6 +52,9 @@ type syncer interface {
 // A Drainer stops and removes the pods in a runtime that no running kubelet manages.
 type Drainer struct {
 	Runtime runtime
+	// Mark is called before a pod gets any hook or signal, and records that its exits are no result. A pod
+	// is stopped even if Mark fails. Stop requires it.
+	Mark func(*observed.Status) error
 
 	// Desired contains the pods whose spec is known, and Syncer stops these pods. Any other pod gets
 	// the grace period recorded on its containers, and no hooks. Both fields are optional.
@@ -70,7 +73,7 @@ func (d Drainer) Stop(ctx context.Context, progress func(string)) error {
 	var errs []error
 	for _, group := range d.stopOrder(pods) {
 		progress("stopping " + describe(group))
-		errs = append(errs, d.stopGroup(ctx, group))
+		errs = append(errs, d.stopGroup(ctx, group, progress))
 	}
 	errs = append(errs, d.stopDeadSandboxes(ctx, pods))
 	return errors.Join(errs...)
@@ -133,25 +136,30 @@ func (d Drainer) stopOrder(pods []observed.Pod) [][]observed.Pod {
 }
 
 // stopGroup stops pods concurrently.
-func (d Drainer) stopGroup(ctx context.Context, pods []observed.Pod) error {
+func (d Drainer) stopGroup(ctx context.Context, pods []observed.Pod, progress func(string)) error {
 	errs := make([]error, len(pods))
+	markErrs := make([]error, len(pods))
 	var wg sync.WaitGroup
 	for i, pod := range pods {
 		wg.Go(func() {
-			if err := d.stopPod(ctx, pod); err != nil {
+			status, err := d.Runtime.Inspect(ctx, pod.UID)
+			if err == nil {
+				markErrs[i] = d.Mark(status)
+				err = d.stopPod(ctx, pod, status)
+			}
+			if err != nil {
 				errs[i] = fmt.Errorf("stop pod %s/%s: %w", pod.Namespace, pod.Name, err)
 			}
 		})
 	}
 	wg.Wait()
+	if err := errors.Join(markErrs...); err != nil {
+		progress("an interrupted Job may count as complete: " + err.Error())
+	}
 	return errors.Join(errs...)
 }
 
-func (d Drainer) stopPod(ctx context.Context, pod observed.Pod) error {
-	status, err := d.Runtime.Inspect(ctx, pod.UID)
-	if err != nil {
-		return err
-	}
+func (d Drainer) stopPod(ctx context.Context, pod observed.Pod, status *observed.Status) error {
 	if spec := d.spec(pod.UID); spec != nil {
 		ctx, cancel := context.WithTimeout(ctx, gracePeriod(spec)+stopTimeout)
 		defer cancel()

@@ -2,6 +2,7 @@ package drain
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -77,6 +78,7 @@ func TestStopOrder(t *testing.T) {
 	}
 	stopper := &slowStopper{now: map[int32]int{}, twins: make(chan struct{})}
 	d := Drainer{Runtime: cri.New(runtime.Conn(), cri.Config{}), Syncer: stopper, Desired: desired}
+	d.Mark = func(*observed.Status) error { return errors.New("disk full") } // must prevent no stop
 	if err := d.Stop(t.Context(), func(string) {}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 // Package poddir manages the kubelet's per-pod files: pod directories, hosts files, termination
-// messages and log directories.
+// messages, the marks of interrupted containers, and log directories.
 //
 // It writes only below the kubelet's root, the pod log directory and the log link directory. A name
 // that would escape them is an error. Methods may be called concurrently for different pods, but

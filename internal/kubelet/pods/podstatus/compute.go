@@ -127,10 +127,8 @@ func setPhase(s *v1.PodStatus, in *Input) {
 		s.Message = in.Previous.Message
 	}
 
-	// A terminal phase is final, unless the kill reason set it before the containers had exited.
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
-		provisional := last == &in.Previous && in.KillReason.appliedTo(last)
-		if terminal(last) && !provisional {
+		if terminal(last) {
 			s.Phase = last.Phase
 			s.Reason = last.Reason
 			s.Message = last.Message
@@ -153,7 +151,7 @@ func lostSandbox(in *Input) bool {
 	if o == nil || len(o.Sandboxes) == 0 || len(o.Containers) == 0 {
 		return false // the pod has not run yet
 	}
-	if o.Running() || in.Ended {
+	if o.Running() || o.Interrupted || in.Ended {
 		return false
 	}
 	return !slices.ContainsFunc(in.Pod.Spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(in.Pod.Spec, c) })
@@ -176,13 +174,13 @@ func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 		if podutil.IsRestartableInitContainer(c) {
 			t.addSidecar(state)
 		} else {
-			t.addInit(state, c, &in.Pod.Spec)
+			t.addInit(state, c, in)
 		}
 	}
 
 	for i := range in.Pod.Spec.Containers {
 		c := &in.Pod.Spec.Containers[i]
-		t.addRegular(findStatus(s.ContainerStatuses, c.Name), c, &in.Pod.Spec)
+		t.addRegular(findStatus(s.ContainerStatuses, c.Name), c, in)
 	}
 
 	initializing := t.initPending || (t.sidecarPending && !regularStarted(in))
@@ -214,15 +212,15 @@ type tally struct {
 
 	unknown, waiting, running, stopped int
 	permanent                          int // stopped and will not restart
-	succeeded                          int // stopped with exit code 0
+	succeeded                          int // has done its work
 }
 
-func (t *tally) addInit(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
+func (t *tally) addInit(cs *v1.ContainerStatus, c *v1.Container, in *Input) {
 	ended := lastTermination(cs)
 	switch {
 	case cs == nil || cs.State.Running != nil || ended == nil:
 		t.initPending = true
-	case ended.ExitCode != 0 && !willRestart(ended, c, spec):
+	case !in.succeeded(c.Name, ended) && !willRestart(ended, c, &in.Pod.Spec):
 		t.initFailed = true
 	}
 }
@@ -246,7 +244,7 @@ func (t *tally) addSidecar(cs *v1.ContainerStatus) {
 	}
 }
 
-func (t *tally) addRegular(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
+func (t *tally) addRegular(cs *v1.ContainerStatus, c *v1.Container, in *Input) {
 	if cs == nil {
 		t.unknown++
 		return
@@ -257,10 +255,10 @@ func (t *tally) addRegular(cs *v1.ContainerStatus, c *v1.Container, spec *v1.Pod
 		t.running++
 	case ended != nil:
 		t.stopped++
-		if !willRestart(ended, c, spec) {
+		if !willRestart(ended, c, &in.Pod.Spec) {
 			t.permanent++
 		}
-		if cs.State.Terminated != nil && ended.ExitCode == 0 {
+		if in.succeeded(c.Name, cs.State.Terminated) {
 			t.succeeded++
 		}
 	case cs.State.Waiting != nil:
@@ -270,10 +268,19 @@ func (t *tally) addRegular(cs *v1.ContainerStatus, c *v1.Container, spec *v1.Pod
 	}
 }
 
-// willRestart reports whether an exited container will be restarted, by its own policy or because
-// another container restarts the whole pod.
+// succeeded reports whether a container's last run, whose end may be nil, has exited with 0 of its own accord.
+func (in *Input) succeeded(container string, ended *v1.ContainerStateTerminated) bool {
+	run := in.Observed.Container(container)
+	return ended != nil && ended.ExitCode == 0 && (run == nil || !run.Interrupted)
+}
+
+// willRestart reports whether an exited container will be restarted: by its own policy, because another
+// container restarts the whole pod, or because the node has interrupted it.
 func willRestart(ended *v1.ContainerStateTerminated, c *v1.Container, spec *v1.PodSpec) bool {
-	return ended.Reason == reason.RestartingAllContainers || podutil.ContainerShouldRestart(*c, *spec, ended.ExitCode)
+	if ended.Reason == reason.RestartingAllContainers || ended.Reason == reason.Interrupted {
+		return true
+	}
+	return podutil.ContainerShouldRestart(*c, *spec, ended.ExitCode)
 }
 
 // lastTermination returns how a container that is not running terminated, or nil if it never ran.

@@ -156,8 +156,11 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 	}
 
 	switch {
+	case c.resumes():
+		s.State = c.creating()
+		s.LastTerminationState = c.lastState(run)
 	case len(c.runs) > 1:
-		s.LastTerminationState = c.state(c.runs[1])
+		s.LastTerminationState = c.lastState(c.runs[1])
 	case c.old == nil:
 	case c.old.ContainerID != s.ContainerID && c.old.State.Terminated != nil:
 		s.LastTerminationState = c.old.State // the previous run was removed from the runtime
@@ -172,6 +175,37 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 		s.RestartCount = c.old.RestartCount + 1
 	}
 	return s
+}
+
+// resumes reports whether the node has interrupted the container's newest run and will start it again, whatever
+// its restart policy. Such a container is waiting. The API does not let it leave the state terminated, so an
+// exit that was published as the pod's end stays final.
+func (c *containerInput) resumes() bool {
+	run := c.runs[0]
+	if !run.Interrupted || c.group == ephemeralContainers {
+		return false
+	}
+	podEnds := c.Ended || c.KillReason != nil || c.Pod.DeletionTimestamp != nil || terminal(&c.Previous)
+	published := c.old != nil && c.old.ContainerID == c.Runtime+"://"+run.ID && c.old.State.Terminated != nil
+	return !podEnds && !published
+}
+
+// creating returns the state of a container that is about to start.
+func (c *containerInput) creating() v1.ContainerState {
+	waitReason := reason.ContainerCreating
+	if len(c.Pod.Spec.InitContainers) > 0 {
+		waitReason = reason.PodInitializing
+	}
+	return v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: waitReason}}
+}
+
+// lastState returns the state of a run that another follows.
+func (c *containerInput) lastState(run *observed.ContainerStatus) v1.ContainerState {
+	state := c.state(run)
+	if run.Interrupted {
+		state.Terminated.Reason = reason.Interrupted
+	}
+	return state
 }
 
 func (c *containerInput) state(run *observed.ContainerStatus) v1.ContainerState {
@@ -203,13 +237,9 @@ func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 		return *c.old.DeepCopy()
 	}
 
-	waitReason := reason.ContainerCreating
-	if len(c.Pod.Spec.InitContainers) > 0 {
-		waitReason = reason.PodInitializing
-	}
 	s := v1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image,
-		State:        v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: waitReason}},
+		State:        c.creating(),
 		VolumeMounts: volumeMounts(c.spec, nil),
 	}
 	if c.old != nil {
@@ -264,7 +294,7 @@ func (c *containerInput) shouldStart() bool {
 	if c.Pod.DeletionTimestamp != nil || c.Ended {
 		return false
 	}
-	if len(c.runs) == 0 {
+	if len(c.runs) == 0 || c.resumes() {
 		return true
 	}
 	run := c.runs[0]
@@ -287,7 +317,7 @@ func (c *containerInput) shouldStart() bool {
 // unready.
 func (c *containerInput) setReady(s *v1.ContainerStatus) {
 	if c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) {
-		s.Ready = s.State.Terminated != nil && s.State.Terminated.ExitCode == 0
+		s.Ready = c.succeeded(c.spec.Name, s.State.Terminated)
 		s.Started = new(s.State.Running != nil)
 		return
 	}

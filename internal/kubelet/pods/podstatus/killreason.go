@@ -27,14 +27,10 @@ func (e *KillReason) condition() v1.PodCondition {
 	}
 }
 
-// apply fails the pod with e's reason, unless its deadline has passed or all its containers have
-// succeeded. An evicted pod fails even then: many programs exit with 0 on SIGTERM, and their Job
-// would count as complete although its work was cut short.
+// apply fails the pod with e's reason, unless its deadline has passed. The exit codes do not matter: many
+// programs exit with 0 on SIGTERM, and their Job would count as complete although its work was cut short.
 func (e *KillReason) apply(s *v1.PodStatus) {
 	if e == nil || s.Reason != "" {
-		return
-	}
-	if s.Phase == v1.PodSucceeded && e.Reason != reason.Evicted {
 		return
 	}
 	s.Phase = v1.PodFailed
@@ -42,14 +38,7 @@ func (e *KillReason) apply(s *v1.PodStatus) {
 	s.Message = e.Message
 }
 
-// appliedTo reports whether the terminal phase in s was set by e. Such a phase may predate the
-// containers' exit and is replaced if they all succeed.
-func (e *KillReason) appliedTo(s *v1.PodStatus) bool {
-	return e != nil && s.Phase == v1.PodFailed && s.Reason == e.Reason && s.Message == e.Message
-}
-
-// SetKillReason makes a pod Failed for a reason that its containers do not show. A pod whose
-// containers then all succeed is Succeeded, as upstream, unless it was evicted.
+// SetKillReason makes a pod Failed for a reason that its containers do not show.
 //
 // Call it before asking the worker to kill the pod. The phase is sent once the pod has stopped. If
 // disrupted is true, the DisruptionTarget condition is sent with it. A pod that is already terminal is

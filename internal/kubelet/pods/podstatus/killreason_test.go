@@ -24,12 +24,13 @@ func TestKilledPodPhase(t *testing.T) {
 	}{
 		{"ready until it has stopped", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running"}, "Failed Terminated True: the node goes down"},
 		{"it was killed", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:137"}, "Failed Terminated False: the node goes down"},
-		{"it succeeded", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:0"}, "Succeeded  False: the node goes down"},
+		{"it exited with 0", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
 		{"it was evicted and succeeded", pod(v1.RestartPolicyNever, "a"), &KillReason{Reason: "Evicted", Message: "low", Disrupted: true}, []string{"a:running", "dead a:0"}, "Failed Evicted False: low"},
 		{"one of two succeeded", pod(v1.RestartPolicyNever, "a", two), shutdown, []string{"a:running b:running", "dead a:0 b:1"}, "Failed Terminated False: the node goes down"},
 		{"it never started", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{""}, "Failed Terminated False: the node goes down"},
 		{"a static pod that succeeded", pod(v1.RestartPolicyAlways, "a", static), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
 		{"its deadline was over", pod(v1.RestartPolicyAlways, "a", deadline), shutdown, []string{"a:running", "dead a:137"}, "Failed DeadlineExceeded False: the node goes down"},
+		{"it was preempted and exited with 0", pod(v1.RestartPolicyNever, "a"), &KillReason{Reason: "Preempting", Disrupted: true}, []string{"a:running", "dead a:0"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
 		{"it was preempted", pod(v1.RestartPolicyAlways, "a"), &KillReason{Reason: "Preempting", Message: "room", Disrupted: true}, []string{"dead a:1"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
 	}
 	for _, tt := range tests {

@@ -135,6 +135,9 @@ func (r *run) stop(ctx context.Context, acts actions) error {
 		if acts.createSandbox {
 			r.s.events.normal(r.pod, reason.SandboxChanged, sandboxChangedText)
 		}
+		if acts.createSandbox && r.pod.Spec.RestartPolicy != v1.RestartPolicyAlways { // an exit with 0 could end the pod
+			r.s.markInterrupted(r.status)
+		}
 		if err := r.s.killPod(ctx, r.pod, r.status, gracePeriod(r.pod, nil)); err != nil {
 			if ctx.Err() == nil {
 				r.s.events.warn(r.pod, reason.FailedKillPod, "error killing pod: %v", err)

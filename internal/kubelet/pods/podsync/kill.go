@@ -76,6 +76,14 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	return errors.Join(sandboxErrs...)
 }
 
+// markInterrupted announces that the node stops a pod's containers for its own reasons. It only logs an error,
+// because an eviction must also work on a full disk.
+func (s *Syncer) markInterrupted(status *observed.Status) {
+	if err := s.cfg.Dirs.MarkInterrupted(status); err != nil {
+		s.log.Warn("cannot record the interruption; an exit with code 0 may count as a success", "pod", status.Namespace+"/"+status.Name, "err", err)
+	}
+}
+
 // recordedPod returns as much of an orphan's spec as the preStop hook of c needs, or nil if c has no
 // hook.
 func recordedPod(status *observed.Status, c *observed.ContainerStatus) *v1.Pod {

@@ -182,7 +182,7 @@ func (p *planner) sandbox(replace bool) {
 func (p *planner) planNewSandbox() {
 	spec := &p.pod.Spec
 	restartable := slices.ContainsFunc(spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(*spec, c) })
-	if !restartable && p.out.replacesSandbox && len(p.status.Containers) > 0 {
+	if !restartable && !p.status.Interrupted && p.out.replacesSandbox && len(p.status.Containers) > 0 {
 		p.out.createSandbox = false // a new sandbox would repeat containers that must run only once
 		return
 	}
@@ -199,7 +199,7 @@ func (p *planner) planNewSandbox() {
 		if last != nil && last.State != observed.Unknown {
 			created = true
 		}
-		if last != nil && last.State == observed.Exited && !podutil.ContainerShouldRestart(*c, *spec, last.ExitCode) {
+		if last != nil && last.State == observed.Exited && !p.restarts(c, last) {
 			continue
 		}
 		starts = append(starts, start{container: c, previous: last})
@@ -280,8 +280,16 @@ func (p *planner) shouldStart(c *v1.Container, last *observed.ContainerStatus) b
 	case last.State != observed.Exited:
 		return true
 	default:
-		return podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
+		return p.restarts(c, last)
 	}
+}
+
+// restarts reports whether an exited container runs again. An interrupted one does so whatever its restart policy.
+func (p *planner) restarts(c *v1.Container, last *observed.ContainerStatus) bool {
+	if last.Interrupted && !p.finished.Has(c.Name) {
+		return true
+	}
+	return podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
 }
 
 // killReason returns why a running container must be killed and whether it restarts. message is
@@ -375,10 +383,10 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 		}
 		return p.sidecar(c, last), false
 	case observed.Exited:
-		if !sidecar && last.ExitCode == 0 {
+		if !sidecar && last.ExitCode == 0 && !last.Interrupted {
 			return true, false
 		}
-		restart = sidecar || podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
+		restart = sidecar || p.restarts(c, last)
 	case observed.Unknown:
 		restart = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // no exit code is available
 	default:
@@ -439,7 +447,7 @@ func (p *planner) active(name string) *observed.ContainerStatus {
 func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 	var lastExit time.Time
 	switch {
-	case s.previous == nil:
+	case s.previous == nil, s.previous.Interrupted:
 		return
 	case s.previous.State == observed.Exited:
 		s.failed = s.previous.FinishedAt

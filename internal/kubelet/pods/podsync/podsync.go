@@ -142,6 +142,8 @@ type hostFiles interface {
 	WriteHosts(uid types.UID, content []byte) (path string, err error)
 	// TerminationLog creates an empty, world-writable file.
 	TerminationLog(uid types.UID, container string, attempt int32) (path string, err error)
+	// MarkInterrupted records that the exits of the containers that run in status will be no result.
+	MarkInterrupted(status *observed.Status) error
 	// HasStaleMounts reports whether a running container's mounts lead into a former pod directory.
 	HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool
 }

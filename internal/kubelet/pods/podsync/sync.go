@@ -122,6 +122,10 @@ func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *obser
 	reported := s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
 	s.cfg.Journal.Terminating(pod, status, reported)
 	s.cfg.Probes.Terminate(pod.UID)
+	if reported.Phase == v1.PodFailed && reported.Reason != "" {
+		// The node kills the pod. A later process would not know why, if this one dies before the API has the status.
+		s.markInterrupted(status)
+	}
 	period := gracePeriod(pod, nil)
 	if grace != nil {
 		period = time.Duration(*grace) * time.Second

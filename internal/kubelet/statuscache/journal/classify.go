@@ -57,6 +57,10 @@ func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns, out
 		return ordinary // The exit code of a debugging shell says nothing about the workload.
 	case r.stop != nil && !c.FinishedAt.Before(r.stop.at):
 		return r.stop.ending
+	case c.Interrupted && spec != nil && !serves:
+		return unfinished
+	case c.Interrupted:
+		return ordinary
 	case outOfMemory:
 		return ending{by: Kernel}
 	case deletedBefore(pod, c.FinishedAt), c.ExitCode == 0 && !serves:

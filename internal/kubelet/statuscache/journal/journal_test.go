@@ -64,6 +64,8 @@ func (w *world) do(t *testing.T, step string) {
 		c := &w.status.Containers[0]
 		c.State, c.FinishedAt = observed.Exited, time.Now()
 		_, _ = fmt.Sscanf(arg, "%d,%s", &c.ExitCode, &c.Reason) // The reason is optional.
+	case "interrupted":
+		w.status.Containers[0].Interrupted = true
 	case "follow":
 		w.recorder.ExpectOOMKills(true)
 		time.Sleep(time.Minute)
@@ -140,6 +142,8 @@ func TestCauses(t *testing.T) {
 		"255 long before a shim dies":    {"exit:255 sync wait sandbox-ends", "itself: exited with code 255"},
 		"Job fails with 255":             {"job exit:255 sync terminate sandbox-ends", "itself: exited with code 255"},
 		"the sandbox dies":               {"sandbox-ends sync stop:request exit:0", "sandbox: ended because its pod's sandbox died"},
+		"stopped by another process":     {"exit:143 interrupted", ""},
+		"Job is interrupted":             {"job kubelet exit:0 interrupted sandbox-ends", "request: was stopped before it finished"},
 		"Job succeeds":                   {"job exit:0", ""},
 		"Job fails":                      {"job exit:1", crashed},
 		"Job is deleted":                 {"job delete terminate exit:143", "request: was stopped before it finished"},

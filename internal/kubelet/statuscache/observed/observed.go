@@ -68,6 +68,10 @@ type Status struct {
 	Sandboxes  []*runtimeapi.PodSandboxStatus // newest first, by attempt
 	Containers []ContainerStatus              // newest first for each name
 	Time       time.Time                      // when the runtime was queried
+
+	// Interrupted means that each container belongs to a sandbox that the node has stopped for its own reasons.
+	// The pod then gets a new sandbox, whatever its restart policy.
+	Interrupted bool
 }
 
 // A ContainerStatus is the inspection of one container.
@@ -94,6 +98,10 @@ type ContainerStatus struct {
 	User          *runtimeapi.ContainerUser
 	Mounts        []*runtimeapi.Mount
 	StopSignal    runtimeapi.Signal // zero if the runtime does not report it
+
+	// Interrupted means that the container has exited because the node stopped it for its own reasons, such as
+	// a shutdown or an eviction. ExitCode is then no result: neither a success nor a crash.
+	Interrupted bool
 
 	// PreStop is the preStop hook that was recorded at the container's creation, or nil. It lets the
 	// kubelet run the hook of a pod whose spec it no longer has.

@@ -176,8 +176,11 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 
 	running := s.State.Running
 	if running == nil {
-		// After a reboot or a single crash, a container is terminated until the kubelet starts it again.
-		expectsStart := (interrupted || record.Count == 1 && serves(pod)) && !diagnosis.NeverStarted(exit)
+		if interrupted && !diagnosis.NeverStarted(exit) {
+			return "" // It has ended with the node. Whatever delays its start is another problem.
+		}
+		// After a single crash, a container is terminated until the kubelet starts it again.
+		expectsStart := record.Count == 1 && serves(pod) && !diagnosis.NeverStarted(exit)
 		waited := min(e.Now.Sub(e.Started), e.Now.Sub(exit.FinishedAt.Time))
 		if exit.ExitCode != 0 && (!expectsStart || waited >= startGrace) {
 			return health.Error

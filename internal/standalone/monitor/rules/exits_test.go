@@ -29,16 +29,17 @@ func TestJournalDecidesWhatIsACrash(t *testing.T) {
 		down     bool
 		want     string
 	}{
-		"several reboots":         {restarts: 3, ran: 10 * time.Second, ago: 5 * time.Second},
-		"about to start again":    {restarts: 3, ran: time.Hour, ago: 5 * time.Second, down: true},
-		"does not start again":    {restarts: 3, ran: time.Hour, ago: 2 * time.Minute, down: true, want: looping},
-		"stopped on request":      {by: journal.Request, restarts: 3, ran: time.Minute, ago: time.Second},
-		"one crash, still down":   {by: journal.Itself, ran: time.Hour, ago: time.Second, down: true, want: crashed},
-		"one crash":               {by: journal.Itself, restarts: 1, ran: time.Hour, ago: time.Minute, want: crashed},
-		"an old crash":            {by: journal.Itself, restarts: 1, ran: time.Hour, ago: 11 * time.Minute},
-		"waited for its database": {by: journal.Itself, restarts: 2, ran: time.Second, ago: time.Minute},
-		"crash loop":              {by: journal.Itself, restarts: 3, ran: 20 * time.Second, ago: time.Second, want: looping},
-		"a probe's kills":         {by: journal.StartupProbe, restarts: 3, ran: 20 * time.Second, want: "error CrashLoop: container c has failed, 3 restarts"},
+		"several reboots":            {restarts: 3, ran: 10 * time.Second, ago: 5 * time.Second},
+		"about to start again":       {restarts: 3, ran: time.Hour, ago: 5 * time.Second, down: true},
+		"not started since the boot": {restarts: 3, ran: time.Hour, ago: 2 * time.Minute, down: true},
+		"does not start again":       {by: journal.Itself, restarts: 3, ran: time.Hour, ago: 2 * time.Minute, down: true, want: looping},
+		"stopped on request":         {by: journal.Request, restarts: 3, ran: time.Minute, ago: time.Second},
+		"one crash, still down":      {by: journal.Itself, ran: time.Hour, ago: time.Second, down: true, want: crashed},
+		"one crash":                  {by: journal.Itself, restarts: 1, ran: time.Hour, ago: time.Minute, want: crashed},
+		"an old crash":               {by: journal.Itself, restarts: 1, ran: time.Hour, ago: 11 * time.Minute},
+		"waited for its database":    {by: journal.Itself, restarts: 2, ran: time.Second, ago: time.Minute},
+		"crash loop":                 {by: journal.Itself, restarts: 3, ran: 20 * time.Second, ago: time.Second, want: looping},
+		"a probe's kills":            {by: journal.StartupProbe, restarts: 3, ran: 20 * time.Second, want: "error CrashLoop: container c has failed, 3 restarts"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ended := now.Add(-tc.ago)
