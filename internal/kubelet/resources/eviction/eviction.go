@@ -16,8 +16,8 @@
 // A container's writable layer is rarely walked unless it has a limit. Such a layer delays no eviction,
 // and is not overlooked by one.
 //
-// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions, Blocking,
-// Problems and RecordOOMKill are safe for concurrent use.
+// Goroutines: Run observes and evicts on a timer. A slow call to the runtime finishes in the background, for the
+// next round, until Run returns. Conditions, Blocking, Problems and RecordOOMKill are safe for concurrent use.
 package eviction
 
 import (
@@ -39,6 +39,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
@@ -50,7 +51,7 @@ type machine interface {
 	Filesystem(path string) (fs stats.FsStats, device uint64, err error)
 }
 
-// runtime is the container runtime. Calls return when their context is done.
+// runtime is the container runtime. Calls have a timeout of their own, and return when their context is done.
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
 	// ContainerStats returns the usage of containers, including those that have exited.
@@ -157,7 +158,7 @@ type Config struct {
 	Log      *slog.Logger
 
 	Period              time.Duration // interval between observations; default 10s, as upstream
-	Timeout             time.Duration // limit of each runtime call; default 5s
+	Timeout             time.Duration // how long a round waits for a runtime call; default 5s
 	CleanupTimeout      time.Duration // how long to wait, beyond the grace period, for an evicted pod to terminate; default 30s, as upstream
 	CleanupPollInterval time.Duration // polling interval during that wait; default 1s, as upstream
 }
@@ -175,6 +176,7 @@ type Manager struct {
 	cfg       Config
 	metrics   metrics
 	oomKilled notify.Signal // notified by RecordOOMKill
+	calls     *slowcall.Tracker
 
 	// Owned by Run, without a lock.
 	history    history
@@ -210,6 +212,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{
 		cfg: cfg.withDefaults(), metrics: newMetrics(), oomKilled: notify.NewSignal(), lastErrors: map[string]string{},
+		calls:     slowcall.NewTracker(staleAfter / 2),
 		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{}, largest: map[Signal]namedVolume{},
 	}
 	m.metrics.register(cfg.Metrics)
@@ -219,6 +222,7 @@ func New(cfg Config) *Manager {
 // Run evaluates the thresholds once per period, and immediately after an evicted pod has
 // terminated, until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
+	defer m.calls.Close()
 	m.started = time.Now()
 	if m.cfg.Known != nil {
 		m.evaluate(ctx)

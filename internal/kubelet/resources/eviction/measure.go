@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 )
 
 // emptyDir is the only volume source that counts. Upstream also counts ConfigMap volumes, but the
@@ -171,22 +172,27 @@ func stillValid(extra ephemeral.Usage, containers []container, volumes []podvolu
 // containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a
 // container that has exited does not count toward limits: the pod cannot free it.
 func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
-	defer cancel()
-	list, err := m.cfg.Runtime.ContainerStats(ctx)
+	type response struct {
+		requested time.Time
+		list      []*runtimeapi.ContainerStats
+	}
+	got, err := slowcall.Do(ctx, m.calls, "container stats", m.cfg.Timeout, func(ctx context.Context) (response, error) {
+		requested := time.Now()
+		list, err := m.cfg.Runtime.ContainerStats(ctx)
+		return response{requested, list}, err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("get container stats: %w", err)
 	}
 
 	all := map[types.UID][]container{}
-	now := time.Now()
-	for _, c := range list {
+	for _, c := range got.list {
 		uid := types.UID(c.GetAttributes().GetLabels()[runtimelabels.PodUID])
 		id := c.GetAttributes().GetId()
 		if !slices.Contains(m.cfg.RunningContainers(uid), id) {
 			continue
 		}
-		usage := containerStats(c, now)
+		usage := containerStats(c, got.requested)
 		if m.cfg.Layers != nil {
 			usage.Rootfs = m.freshLayer(id)
 		}
@@ -195,9 +201,10 @@ func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, er
 	return all, nil
 }
 
-func containerStats(c *runtimeapi.ContainerStats, now time.Time) stats.ContainerStats {
+// containerStats converts the stats of a container, without those that were stale when they were requested.
+func containerStats(c *runtimeapi.ContainerStats, requested time.Time) stats.ContainerStats {
 	out := stats.ContainerStats{Name: c.GetAttributes().GetMetadata().GetName()}
-	fresh := func(nanos int64) bool { return nanos > 0 && now.Sub(time.Unix(0, nanos)) < staleAfter }
+	fresh := func(nanos int64) bool { return nanos > 0 && requested.Sub(time.Unix(0, nanos)) < staleAfter }
 	if memory := c.GetMemory(); memory.GetWorkingSetBytes() != nil && fresh(memory.GetTimestamp()) {
 		out.Memory = &stats.MemoryStats{Time: metav1.Unix(0, memory.GetTimestamp()), WorkingSetBytes: new(memory.GetWorkingSetBytes().GetValue())}
 	}

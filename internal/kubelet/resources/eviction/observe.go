@@ -7,6 +7,8 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 )
 
 // mounts are the mount points of the runtime's images and writable layers; empty if unknown.
@@ -115,9 +117,7 @@ func (m *Manager) updateMounts(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
-	defer cancel()
-	resp, err := m.cfg.Runtime.ImageFS(ctx)
+	resp, err := slowcall.Do(ctx, m.calls, "image filesystem", m.cfg.Timeout, m.cfg.Runtime.ImageFS)
 	if err == nil && mountOf(resp.GetImageFilesystems()) == "" {
 		err = errNoImageFS
 	}
