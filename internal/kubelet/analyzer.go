@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
@@ -71,6 +72,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		System:        stats.SystemCgroups{Kubelet: e.KubeletCgroup, Runtime: e.RuntimeCgroup, Misc: e.SystemCgroup},
 		Statuses:      e.runtime.cache,
 		Pods:          pods.loop.Pods,
+		Removed:       pods.beingRemoved,
 		Groups:        cgroups,
 		PodGroups:     resources.cgroups,
 		Logs:          pods.dirs,
@@ -98,6 +100,16 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		Log: e.logger("systemoom"),
 	}
 	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, layers: layers, stats: collector, systemOOM: systemOOM}, nil
+}
+
+// beingRemoved returns the pods that their source has removed, and whose containers have yet to stop.
+func (g *podGroup) beingRemoved() (pods []*v1.Pod) {
+	for _, info := range g.workers.Snapshot() {
+		if info.Removed && info.Pod != nil && info.State < lifecycle.Terminated {
+			pods = append(pods, info.Pod)
+		}
+	}
+	return pods
 }
 
 // volumePaths provides the paths of both filesystem and block volumes.

@@ -116,10 +116,7 @@ func terminationLogs(root string, pod *v1.Pod) (paths []string) {
 
 // inspect returns a pod's running containers. It queries the runtime only for new ones.
 func (s *scanner) inspect(ctx context.Context, pod *v1.Pod) (running []*container, err error) {
-	status, statusErr := s.cfg.Statuses.Get(pod.UID)
-	if statusErr != nil || status == nil {
-		status = &observed.Status{} // the PLEG reports runtime errors
-	}
+	status, _ := s.cfg.Statuses.Get(pod.UID) // a failed inspection still returns the last known status
 
 	known := s.containers
 	s.containers = map[string]*container{}

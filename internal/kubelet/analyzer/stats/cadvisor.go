@@ -112,9 +112,6 @@ func (c *Collector) containerGroup(state *podState, s *observed.ContainerStatus)
 // ended. The kernel's counter is removed with the cgroup before any scrape sees it rise, so the
 // series is continued for as long as the runtime retains the container.
 func (c *Collector) oomKilled(state *podState) (all []cadvisormetrics.Group) {
-	if state.status == nil {
-		return nil
-	}
 	for i := range state.status.Containers {
 		if s := &state.status.Containers[i]; s.State == observed.Exited && s.Reason == "OOMKilled" {
 			g := c.containerGroup(state, s)

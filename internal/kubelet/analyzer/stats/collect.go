@@ -2,6 +2,7 @@ package stats
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
@@ -24,7 +27,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.lastOOMs = c.ooms
 	c.ooms = make(map[string]oomCount, len(c.ooms))
 
-	pods := c.cfg.Pods()
+	pods := c.pods()
 	node := c.node(ctx, lastCPU)
 	s := &statsapi.Summary{Node: node, Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{
@@ -38,13 +41,9 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.updateLayers(ctx, pods, s.Node.Runtime)
 	c.updateContainers(ctx, pods)
 
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
+	waitUntil := time.Now().Add(c.cfg.Timeout)
 	for _, pod := range pods {
-		state := podState{pod: pod, group: c.cfg.PodGroups.Group(pod), virtual: map[string]*cgroupfs.Reading{}}
-		if status, err := c.cfg.Statuses.Get(pod.UID); err == nil { // the PLEG reports runtime errors
-			state.status = status
-		}
+		state := podState{pod: pod, status: c.status(pod), group: c.cfg.PodGroups.Group(pod), virtual: map[string]*cgroupfs.Reading{}}
 		collection.oomKilled = append(collection.oomKilled, c.oomKilled(&state)...)
 		if pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
 			continue // its volumes are unmounted, and other pods may be writing to its claims
@@ -52,7 +51,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 
 		p, pids := c.pod(lastCPU, &state)
 		if state.status.ReadySandbox() != nil {
-			state.network = c.podNetwork(ctx, &state, pids)
+			state.network = c.podNetwork(ctx, &state, pids, time.Until(waitUntil))
 			p.Network = state.network.stats()
 			collection.activity[string(pod.UID)] = c.activity(&state, pids)
 		}
@@ -61,8 +60,37 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		s.Pods = append(s.Pods, p)
 		collection.pods = append(collection.pods, state)
 	}
-	collection.Failed = len(c.failures) > 0
+	collection.Failed = c.usageIncomplete()
 	return collection
+}
+
+// pods returns the desired pods, and the removed ones that still run. Series identify a pod by its name, so
+// a removed pod gives way once its successor runs.
+func (c *Collector) pods() []*v1.Pod {
+	pods := c.cfg.Pods()
+	if c.cfg.Removed == nil {
+		return pods
+	}
+	for _, removed := range c.cfg.Removed() {
+		if !c.status(removed).Running() {
+			continue
+		}
+		i := slices.IndexFunc(pods, func(p *v1.Pod) bool { return p.Namespace == removed.Namespace && p.Name == removed.Name })
+		switch {
+		case i < 0:
+			pods = append(slices.Clip(pods), removed)
+		case !c.status(pods[i]).Running():
+			pods = slices.Clone(pods)
+			pods[i] = removed
+		}
+	}
+	return pods
+}
+
+// status returns the last known status of a pod.
+func (c *Collector) status(pod *v1.Pod) *observed.Status {
+	status, _ := c.cfg.Statuses.Get(pod.UID) // the PLEG reports a failed inspection
+	return status
 }
 
 // node reads the node's stats.
@@ -70,7 +98,7 @@ func (c *Collector) node(ctx context.Context, lastCPU map[string]cpuReading) sta
 	now := metav1.Now()
 	node := statsapi.NodeStats{NodeName: c.cfg.Node}
 	free, err := c.cfg.Machine.Free()
-	if c.check("machine", "", err) {
+	if c.check(partMachine, "", err) {
 		node.Memory = free.Memory
 		node.Rlimit = free.Rlimit
 		node.Swap = free.Swap
@@ -82,7 +110,7 @@ func (c *Collector) node(ctx context.Context, lastCPU map[string]cpuReading) sta
 		}
 	}
 
-	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", "", err) {
+	if err := c.cfg.Groups.Read("/", &c.reading); c.check(partMachineCgroup, "", err) {
 		r := &c.reading
 		node.CPU = c.cpuStats("/", r, lastCPU)
 		if memory := memoryStats(r); memory != nil {
@@ -123,9 +151,7 @@ func (c *Collector) node(ctx context.Context, lastCPU map[string]cpuReading) sta
 // disks returns the stats of the filesystems on which the runtime stores images and writable
 // layers.
 func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.RuntimeStats {
-	callCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	resp, err := c.cfg.Runtime.ImageFS(callCtx)
+	resp, err := slowcall.Do(ctx, c.calls, "image filesystem", c.cfg.Timeout, c.cfg.Runtime.ImageFS)
 	if c.check("filesystem of images", "", err) {
 		for i, list := range [][]*runtimeapi.FilesystemUsage{resp.GetImageFilesystems(), resp.GetContainerFilesystems()} {
 			if len(list) > 0 {

@@ -14,6 +14,26 @@ type failure struct {
 
 func (f failure) String() string { return strings.TrimSpace(f.part + " " + f.object) }
 
+// The parts from which the CPU and memory usage of the node, its pods and their containers comes.
+const (
+	partMachine         = "machine"
+	partMachineCgroup   = "cgroup of the machine"
+	partPodCgroup       = "cgroup of pod"
+	partContainerCgroup = "cgroup of container"
+)
+
+// usageIncomplete reports whether the current collection could not read some CPU or memory usage. Clients alert
+// on that, and discard the node's own usage, so no other failure counts.
+func (c *Collector) usageIncomplete() bool {
+	for f := range c.failures {
+		switch f.part {
+		case partMachine, partMachineCgroup, partPodCgroup, partContainerCgroup:
+			return true
+		}
+	}
+	return false
+}
+
 // check reports whether err is nil. It counts every error, and logs an error unless the previous
 // collection had the same error. part and object identify what was read; see [failure].
 func (c *Collector) check(part, object string, err error) bool {

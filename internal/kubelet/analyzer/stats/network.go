@@ -3,12 +3,14 @@ package stats
 import (
 	"context"
 	"slices"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 )
 
 // podInterface is the name of a pod's main interface, by the runtimes' convention.
@@ -34,14 +36,17 @@ func (c *Collector) hostNetwork() network {
 // CRI-O runs no pause process, so podNetwork also tries pids, the containers' processes.
 //
 // Containers that run on another kernel have no processes on the host, and the host processes of their
-// sandbox may be in the host's network namespace. For such a pod, podNetwork queries the runtime.
-func (c *Collector) podNetwork(ctx context.Context, state *podState, pids []int) network {
+// sandbox may be in the host's network namespace. For such a pod, podNetwork queries the runtime,
+// and waits for at most timeout.
+func (c *Collector) podNetwork(ctx context.Context, state *podState, pids []int, timeout time.Duration) network {
 	if state.pod.Spec.HostNetwork {
 		return c.host
 	}
 	sandbox := state.status.ReadySandbox().GetId()
 	if len(state.virtual) > 0 {
-		usage, err := c.cfg.Runtime.SandboxNetwork(ctx, sandbox)
+		usage, err := slowcall.Do(ctx, c.calls, "network of "+sandbox, timeout, func(ctx context.Context) (*runtimeapi.NetworkUsage, error) {
+			return c.cfg.Runtime.SandboxNetwork(ctx, sandbox)
+		})
 		c.check("network of pod", state.name(), err)
 		return networkOf(usage)
 	}

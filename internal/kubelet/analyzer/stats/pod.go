@@ -3,7 +3,9 @@ package stats
 import (
 	"context"
 	"slices"
+	"time"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
@@ -19,19 +21,18 @@ func (c *Collector) pod(lastCPU map[string]cpuReading, state *podState) (p stats
 		PodRef:     statsapi.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		Containers: make([]statsapi.ContainerStats, 0, len(pod.Spec.Containers)),
 	}
-	if pod.Status.StartTime != nil {
+	if sandbox := state.status.ReadySandbox(); sandbox != nil {
+		p.StartTime = startTime(time.Unix(0, sandbox.GetCreatedAt()))
+	} else if pod.Status.StartTime != nil {
 		p.StartTime = *pod.Status.StartTime
 	}
-	if err := c.cfg.Groups.Read(state.group, &c.reading); c.checkCgroup("cgroup of pod", state.name(), err) {
+	if err := c.cfg.Groups.Read(state.group, &c.reading); c.checkCgroup(partPodCgroup, state.name(), err) {
 		p.CPU = c.cpuStats(state.group, &c.reading, lastCPU)
 		p.Memory = memoryStats(&c.reading)
 		p.IO = ioStats(&c.reading)
 		p.Swap = swapStats(&c.reading)
 	}
 
-	if state.status == nil {
-		return p, nil
-	}
 	for i := range state.status.Containers {
 		s := &state.status.Containers[i]
 		if s.State != observed.Running || state.status.Container(s.Name) != s {
@@ -50,14 +51,14 @@ func (c *Collector) pod(lastCPU map[string]cpuReading, state *podState) (p stats
 // container reads the cgroup of a running container, and returns its stats and processes. With
 // gVisor or Kata that cgroup is empty or missing, and only the runtime knows the usage.
 func (c *Collector) container(lastCPU map[string]cpuReading, state *podState, s *observed.ContainerStatus) (statsapi.ContainerStats, []int) {
-	stats := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
+	stats := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.CreatedAt)}
 	group := c.cfg.PodGroups.Container(state.group, s.ID)
 	pids, _ := c.cfg.Groups.Processes(group) // a missing cgroup has none
 
 	var r *cgroupfs.Reading
 	if len(pids) > 0 {
 		err := c.cfg.Groups.Read(group, &c.reading)
-		if c.checkCgroup("cgroup of container", state.name()+"/"+s.Name, err) {
+		if c.checkCgroup(partContainerCgroup, state.name()+"/"+s.Name, err) {
 			r = &c.reading
 			c.checkOOM(state.pod, s, group, r, len(pids))
 		}
@@ -78,10 +79,11 @@ func (c *Collector) container(lastCPU map[string]cpuReading, state *podState, s 
 }
 
 // addStorage adds the usage of layers, logs and volumes to p, and their sum with the pod's other
-// files. It returns the measurements behind p.VolumeStats.
+// files, unless a part of that sum is unknown. It returns the measurements behind p.VolumeStats.
 func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state *podState, node *statsapi.NodeStats) []podvolumes.Measurement {
 	logs, err := c.cfg.Logs.LogUsage(ctx, state.pod)
-	if !c.check("logs of pod", state.name(), err) {
+	complete := c.check("logs of pod", state.name(), err)
+	if !complete {
 		logs = nil
 	}
 	other := c.cfg.Files.Usage(state.pod.UID)
@@ -97,6 +99,8 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state 
 		if layer, ok := c.layer(id); ok {
 			container.Rootfs = onDisk(other.Layer(id, layer), layers)
 			sum.add(container.Rootfs)
+		} else {
+			complete = false
 		}
 		if used, ok := logs[container.Name]; ok {
 			container.Logs = onDisk(used, node.Fs)
@@ -119,14 +123,34 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state 
 		}
 		p.VolumeStats = append(p.VolumeStats, v)
 	}
-	p.EphemeralStorage = sum.stats(node.Fs)
+	// The volumes of a pod without running containers may not exist.
+	if complete && (len(p.Containers) == 0 || emptyDirsMeasured(state.pod, measured)) {
+		p.EphemeralStorage = sum.stats(node.Fs)
+	}
 	return measured
 }
 
+// emptyDirsMeasured reports whether measured has every disk-backed emptyDir that a container of pod mounts.
+func emptyDirsMeasured(pod *v1.Pod, measured []podvolumes.Measurement) bool {
+	for i := range pod.Spec.Volumes {
+		v := &pod.Spec.Volumes[i]
+		if !podvolumes.OnDisk(v) || slices.ContainsFunc(measured, func(m podvolumes.Measurement) bool { return m.Name == v.Name }) {
+			continue
+		}
+		mounts := func(c v1.Container) bool {
+			return slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.Name == v.Name })
+		}
+		if slices.ContainsFunc(pod.Spec.Containers, mounts) || slices.ContainsFunc(pod.Spec.InitContainers, mounts) {
+			return false
+		}
+	}
+	return true
+}
+
 // addExitedLayers adds the layers of a pod's exited containers to sum, if Config.Layers is set. Upstream omits
-// them, although they occupy the disk. status may be nil.
+// them, although they occupy the disk.
 func (c *Collector) addExitedLayers(sum *storage, status *observed.Status) {
-	if c.cfg.Layers == nil || status == nil {
+	if c.cfg.Layers == nil {
 		return
 	}
 	for i := range status.Containers {

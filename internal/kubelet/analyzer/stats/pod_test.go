@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,10 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/prometheus/common/expfmt"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 // collectOnce returns a collection of w, whose pod is edited first, and its cAdvisor metrics.
@@ -29,7 +32,7 @@ func collectOnce(t *testing.T, w *world, edit func(*v1.Pod)) (*Collection, strin
 	cfg.Pods = func() []*v1.Pod { return pods }
 	c := New(cfg)
 	got := c.collect(t.Context())
-	if got.Failed {
+	if len(c.failures) > 0 {
 		t.Fatalf("the collection failed:\n%s", &w.log)
 	}
 	return got, string(cadvisormetrics.Append(nil, nil, c.groups(got, nil, c.sandboxImages(t.Context(), got.pods))))
@@ -96,6 +99,74 @@ func TestFinishedPod(t *testing.T) {
 			t.Errorf("%s: pods %+v, series:\n%s", phase, got.Summary.Pods, text)
 		}
 		wantSeries(t, text, oomSeries)
+	}
+}
+
+func TestFailedInspectionKeepsStats(t *testing.T) {
+	w := newWorld()
+	w.broken["inspection"] = errors.New("timed out")
+	got, _ := collectOnce(t, w, nil)
+	if p := got.Summary.Pods[0]; len(p.Containers) != 1 || p.Network == nil {
+		t.Errorf("got %+v, want the last known container and the network", p)
+	}
+}
+
+// runningPods reports the containers of a world only for some pods.
+type runningPods struct {
+	*world
+	uids []types.UID
+}
+
+func (r runningPods) Get(uid types.UID) (*observed.Status, error) {
+	if slices.Contains(r.uids, uid) {
+		return r.world.Get(uid)
+	}
+	return &observed.Status{UID: uid}, nil
+}
+
+func TestRemovedPod(t *testing.T) {
+	for name, test := range map[string]struct {
+		removedName string
+		running     []types.UID
+		want        []string
+	}{
+		"it still runs":            {"other", []types.UID{"u", "removed"}, []string{"u", "removed"}},
+		"it has stopped":           {"other", []types.UID{"u"}, []string{"u"}},
+		"its successor is waiting": {"web", []types.UID{"removed"}, []string{"removed"}},
+		"its successor runs":       {"web", []types.UID{"u", "removed"}, []string{"u"}},
+	} {
+		w := newWorld()
+		removed := w.Pods()
+		removed[0].Name, removed[0].UID = test.removedName, "removed"
+		cfg := w.config()
+		cfg.Statuses = runningPods{w, test.running}
+		cfg.Removed = func() []*v1.Pod { return removed }
+		var got []string
+		for _, p := range New(cfg).collect(t.Context()).Summary.Pods {
+			got = append(got, p.PodRef.UID)
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: got pods %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestTotalNeedsEmptyDirs(t *testing.T) {
+	for name, test := range map[string]struct {
+		volume, mount string
+		wantTotal     bool
+	}{
+		"measured":     {"scratch", "scratch", true},
+		"not measured": {"new", "new", false},
+		"unused":       {"new", "other", true},
+	} {
+		got, _ := collectOnce(t, newWorld(), func(pod *v1.Pod) {
+			pod.Spec.Volumes = []v1.Volume{{Name: test.volume, VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}}}
+			pod.Spec.Containers = []v1.Container{{Name: "app", VolumeMounts: []v1.VolumeMount{{Name: test.mount}}}}
+		})
+		if total := got.Summary.Pods[0].EphemeralStorage; (total != nil) != test.wantTotal {
+			t.Errorf("%s: got the total %+v", name, total)
+		}
 	}
 }
 

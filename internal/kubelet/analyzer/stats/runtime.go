@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
@@ -22,6 +23,12 @@ const maxLayerAge = time.Minute
 type query struct {
 	at   time.Time
 	disk disk // the filesystem of writable layers, as reported just before the request
+}
+
+// A response is the result of a query.
+type response struct {
+	query query
+	list  []*runtimeapi.ContainerStats
 }
 
 // updateContainers queries the runtime for the usage of containers, unless the last response is
@@ -36,16 +43,17 @@ func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 	}
 
 	c.queried = query{}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	list, err := c.cfg.Runtime.ContainerStats(ctx)
+	got, err := slowcall.Do(ctx, c.calls, "container stats", c.cfg.Timeout, func(ctx context.Context) (response, error) {
+		list, err := c.cfg.Runtime.ContainerStats(ctx)
+		return response{now, list}, err
+	})
 	if !c.check("writable layers", "", err) {
 		return
 	}
 
-	c.queried = now
+	c.queried = got.query
 	clear(c.containers)
-	for _, s := range list {
+	for _, s := range got.list {
 		c.containers[s.GetAttributes().GetId()] = s
 	}
 }
@@ -76,10 +84,7 @@ func hasStorageLimit(pod *v1.Pod) bool {
 
 // runningContainers returns the IDs of the newest container of each name, if that is running.
 func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
-	status, err := c.cfg.Statuses.Get(pod.UID)
-	if err != nil || status == nil {
-		return nil
-	}
+	status := c.status(pod)
 	for i := range status.Containers {
 		s := &status.Containers[i]
 		if s.State == observed.Running && status.Container(s.Name).ID == s.ID {
@@ -93,10 +98,7 @@ func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
 func (c *Collector) exitedContainers(pods []*v1.Pod) map[string]bool {
 	ids := map[string]bool{}
 	for _, pod := range pods {
-		status, err := c.cfg.Statuses.Get(pod.UID)
-		if err != nil || status == nil {
-			continue
-		}
+		status := c.status(pod)
 		for i := range status.Containers {
 			if s := &status.Containers[i]; s.State == observed.Exited {
 				ids[s.ID] = true
@@ -123,9 +125,10 @@ func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *sta
 
 	disk := disks.ImageFs
 	diskUsed := ptr.Deref(disk.CapacityBytes, 0) - ptr.Deref(disk.AvailableBytes, 0)
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	err := c.cfg.Layers.Update(ctx, running, c.exitedContainers(pods), diskUsed, maxLayerWait)
+	exited := c.exitedContainers(pods)
+	_, err := slowcall.Do(ctx, c.calls, "layers", c.cfg.Timeout, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, c.cfg.Layers.Update(ctx, running, exited, diskUsed, maxLayerWait)
+	})
 	if c.check("writable layers", "", err) {
 		if bytes, inodes, ok := c.cfg.Layers.Total(); ok {
 			c.allLayers = &statsapi.FsStats{Time: c.oldestWalk(running), UsedBytes: &bytes, InodesUsed: &inodes}
@@ -209,39 +212,56 @@ func readingOf(s *runtimeapi.ContainerStats) *cgroupfs.Reading {
 
 // sandboxImages returns the image of each pod's ready sandbox, by the sandbox's ID. Only the cAdvisor metrics
 // need it, and the query is expensive, so each sandbox is queried once, and only for those metrics. A sandbox
-// is missing if its query has failed. If the runtime reports no image, the first container's image is used,
+// is missing until its query has succeeded. If the runtime reports no image, the first container's image is used,
 // because dashboards ignore series without an image.
 //
 // It may run concurrently with Run.
 func (c *Collector) sandboxImages(ctx context.Context, pods []podState) map[string]string {
-	// Other requests share the result, so it must not depend on this one's deadline.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxWait)
-	defer cancel()
-	known := ptr.Deref(c.knownImages.Load(), nil)
+	ctx = context.WithoutCancel(ctx) // other requests share the result
+	waitUntil := time.Now().Add(maxWait)
 	images := make(map[string]string, len(pods))
+	ready := make(map[any]bool, len(pods))
 	logged := false
 	for i := range pods {
 		sandbox := pods[i].status.ReadySandbox()
 		if sandbox == nil {
 			continue
 		}
-		image, ok := known[sandbox.GetId()]
-		if !ok {
-			var err error
-			if image, err = c.cfg.Runtime.ImageOfSandbox(ctx, sandbox.GetId()); err != nil {
-				c.errors.WithLabelValues("sandbox of pod").Inc()
-				if !logged {
-					c.cfg.Log.Warn("cannot read the image of a sandbox; omitting its label", "pod", pods[i].name(), "err", err)
-					logged = true
-				}
-				continue
+		ready[sandbox.GetId()] = true
+		image, err := c.sandboxImage(ctx, sandbox.GetId(), time.Until(waitUntil))
+		if err != nil {
+			c.errors.WithLabelValues("sandbox of pod").Inc()
+			if !logged {
+				c.cfg.Log.Warn("cannot read the image of a sandbox; omitting its label", "pod", pods[i].name(), "err", err)
+				logged = true
 			}
+			continue
 		}
 		if containers := pods[i].pod.Spec.Containers; image == "" && len(containers) > 0 {
 			image = containers[0].Image
 		}
 		images[sandbox.GetId()] = image
 	}
-	c.knownImages.Store(&images)
+
+	for id := range c.knownImages.Range {
+		if !ready[id] {
+			c.knownImages.Delete(id)
+		}
+	}
 	return images
+}
+
+// sandboxImage returns the image that the runtime reports for a sandbox, and waits for at most timeout.
+func (c *Collector) sandboxImage(ctx context.Context, id string, timeout time.Duration) (string, error) {
+	known, _ := c.knownImages.Load(id)
+	if image, ok := known.(string); ok {
+		return image, nil
+	}
+	return slowcall.Do(ctx, c.calls, "image of "+id, timeout, func(ctx context.Context) (string, error) {
+		image, err := c.cfg.Runtime.ImageOfSandbox(ctx, id)
+		if err == nil {
+			c.knownImages.Store(id, image)
+		}
+		return image, err
+	})
 }

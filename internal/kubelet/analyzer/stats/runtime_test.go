@@ -1,13 +1,19 @@
 package stats
 
 import (
+	"context"
 	"io/fs"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 func TestRuntimeIsQueriedOnlyWhenNeeded(t *testing.T) {
@@ -46,4 +52,62 @@ func TestRuntimeIsQueriedOnlyWhenNeeded(t *testing.T) {
 			})
 		})
 	}
+}
+
+// slowWorld needs 7 s for each call to the runtime and for the logs.
+type slowWorld struct{ *world }
+
+func slowly[T any](ctx context.Context, call func() (T, error)) (result T, err error) {
+	if !retry.Sleep(ctx, 7*time.Second) {
+		return result, ctx.Err()
+	}
+	return call()
+}
+
+func (w slowWorld) ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error) {
+	return slowly(ctx, func() (*runtimeapi.ImageFsInfoResponse, error) { return w.world.ImageFS(ctx) })
+}
+
+func (w slowWorld) ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error) {
+	return slowly(ctx, func() ([]*runtimeapi.ContainerStats, error) { return w.world.ContainerStats(ctx) })
+}
+
+func (w slowWorld) SandboxNetwork(ctx context.Context, id string) (*runtimeapi.NetworkUsage, error) {
+	return slowly(ctx, func() (*runtimeapi.NetworkUsage, error) { return w.world.SandboxNetwork(ctx, id) })
+}
+
+func (w slowWorld) ImageOfSandbox(ctx context.Context, id string) (string, error) {
+	return slowly(ctx, func() (string, error) { return w.world.ImageOfSandbox(ctx, id) })
+}
+
+func (w slowWorld) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]statsapi.FsStats, error) {
+	return slowly(ctx, func() (map[string]statsapi.FsStats, error) { return w.world.LogUsage(ctx, pod) })
+}
+
+// Slow calls reach a client that polls rarely, one collection later.
+func TestSlowCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		w.broken["processes of /pods/podu/new"] = fs.ErrNotExist // so that the network comes from the runtime too
+		cfg := w.config()
+		cfg.Runtime, cfg.Logs = slowWorld{w}, slowWorld{w}
+		c, stop := run(t, cfg)
+		defer stop()
+		if total := last(t, c).Summary.Pods[0].EphemeralStorage; total != nil {
+			t.Errorf("before the runtime has responded: got the total %d, want none", *total.UsedBytes)
+		}
+
+		var text []byte
+		for range 2 {
+			time.Sleep(5 * time.Minute)
+			text, _ = c.CadvisorMetrics(t.Context())
+		}
+		if !strings.Contains(string(text), sandboxLabels) {
+			t.Errorf("no series has the sandbox's image:\n%s", text)
+		}
+		s := last(t, c).Summary
+		if p := s.Pods[0]; s.Node.Runtime == nil || p.Network == nil || p.EphemeralStorage == nil || *p.EphemeralStorage.UsedBytes != 131 {
+			t.Errorf("got filesystems %+v, network %+v, total %+v; want all of them", s.Node.Runtime, p.Network, p.EphemeralStorage)
+		}
+	})
 }

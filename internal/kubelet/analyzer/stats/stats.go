@@ -10,12 +10,13 @@
 // Most stats are read directly from cgroups. The runtime or package layerstats provides the usage of layers,
 // and the runtime everything for containers that run on another kernel, as with gVisor and Kata. Packages
 // volumestats and podfiles provide the other disk usage. The pod list is the desired state, so a pod
-// whose containers are down has volume stats until it has finished. A read error affects only its
-// own entry and is logged once and counted; unknown values are omitted, never reported as 0. The
-// cAdvisor metrics are read on demand, at most once per collection.
+// whose containers are down has volume stats until it has finished; a removed pod is listed while it runs.
+// A read error affects only its own entry and is logged once and counted. Unknown values are omitted, never
+// reported as 0, and so is a total with an unknown part. The cAdvisor metrics are read on demand, at most
+// once per collection.
 //
-// Goroutines: Run collects, and starts no others. A published Collection is immutable, so all other
-// methods are safe for concurrent use.
+// Goroutines: Run collects. A slow call to the runtime finishes in the background, for the next collection,
+// until Run returns. A published Collection is immutable, so all other methods are safe for concurrent use.
 package stats
 
 import (
@@ -39,6 +40,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
@@ -59,7 +61,7 @@ type machine interface {
 	devices
 }
 
-// runtime is the container runtime. Calls return when their context is done.
+// runtime is the container runtime. Calls have a timeout of their own, and return when their context is done.
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
 	ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error)
@@ -84,7 +86,7 @@ type podGroups interface {
 	AllPods() string
 }
 
-// statuses provides the last runtime status of a pod.
+// statuses provides the last known runtime status of a pod, also if its last inspection has failed.
 type statuses interface {
 	Get(uid types.UID) (*observed.Status, error)
 }
@@ -126,6 +128,7 @@ type Config struct {
 	Node      string
 	Dir       string           // the kubelet's root directory, whose filesystem is nodefs
 	Pods      func() []*v1.Pod // the desired pods; must not block
+	Removed   func() []*v1.Pod // the pods that are being stopped after their removal; must not block; optional
 	Statuses  statuses
 	Groups    groups
 	PodGroups podGroups
@@ -146,8 +149,8 @@ type Config struct {
 	// MaxAge is how long a collection is served. The default, 8s, gives a client that polls every 10s
 	// a new one each time.
 	MaxAge time.Duration
-	// Timeout limits each call to the runtime. The reads of all pods' logs and sandboxes share one
-	// Timeout. The default is 5s.
+	// Timeout is how long a collection waits for a call to the runtime, and for the calls about all
+	// sandboxes together. The default is 5s.
 	Timeout time.Duration
 }
 
@@ -166,8 +169,9 @@ type Collector struct {
 	first   chan struct{}   // closed once last is set
 	readers *notify.Readers // requests that wait for a new collection
 	trigger notify.Signal
-	// knownImages has the last result of sandboxImages.
-	knownImages atomic.Pointer[map[string]string]
+	calls   *slowcall.Tracker
+	// knownImages has the image that the runtime has reported for each sandbox, by its ID.
+	knownImages sync.Map
 
 	// Run owns the fields below, and uses them without a lock.
 
@@ -216,7 +220,7 @@ type cpuReading struct {
 func New(cfg Config) *Collector {
 	c := &Collector{
 		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, containers: map[string]*runtimeapi.ContainerStats{},
-		started: time.Now(), readers: notify.NewReaders(maxWait), trigger: notify.NewSignal(),
+		started: time.Now(), readers: notify.NewReaders(maxWait), trigger: notify.NewSignal(), calls: slowcall.NewTracker(2 * idlePeriod),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_stats_errors_total", Help: "Errors reading stats for the Summary, by source",
 		}, []string{"part"}),
@@ -229,6 +233,7 @@ func New(cfg Config) *Collector {
 
 // Run collects until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
+	defer c.calls.Close()
 	for {
 		began := time.Now()
 		collection := c.collect(ctx)
@@ -286,7 +291,7 @@ func (c *Collector) Latest(ctx context.Context) *Collection {
 // A Collection is an immutable snapshot of the node's stats.
 type Collection struct {
 	Summary *statsapi.Summary
-	// Failed reports whether any stats could not be read.
+	// Failed reports whether the CPU or memory usage of the node, a pod or a container could not be read.
 	Failed bool
 	// Volumes holds the volume measurements of each pod, in the order of Summary.Pods.
 	Volumes [][]podvolumes.Measurement
@@ -310,8 +315,8 @@ type Collection struct {
 // A podState is what a collection knows of a pod beyond the Summary.
 type podState struct {
 	pod    *v1.Pod
-	status *observed.Status // nil if unknown
-	group  string           // the pod's cgroup
+	status *observed.Status
+	group  string // the pod's cgroup
 	// virtual holds, by ID, the runtime's stats of containers that have no processes on the host.
 	virtual map[string]*cgroupfs.Reading
 	network network

@@ -36,8 +36,11 @@ func TestSummary(t *testing.T) {
 		if got := *p.CPU.UsageNanoCores; got != 2e8 {
 			t.Errorf("two seconds in ten: %d nanocores", got)
 		}
-		if len(p.Containers) != 1 || p.Containers[0].Name != "app" || p.Containers[0].StartTime.Unix() != 1_600_000_000 {
+		if len(p.Containers) != 1 || p.Containers[0].Name != "app" || p.Containers[0].StartTime.Unix() != 1_590_000_000 {
 			t.Fatalf("containers %+v, want the newest that runs", p.Containers)
+		}
+		if got := p.StartTime.Unix(); got != 1_580_000_000 {
+			t.Errorf("the pod started at %d, want the creation of its sandbox", got)
 		}
 		app := p.Containers[0]
 		if *app.Memory.AvailableBytes != 1100 || *app.Rootfs.UsedBytes != 10 || *app.Rootfs.CapacityBytes != 200 || *app.Logs.UsedBytes != 20 {
@@ -71,7 +74,7 @@ func TestSummary(t *testing.T) {
 	})
 }
 
-// A read error affects only its own entry.
+// A read error affects only its own entry, and the totals that contain it. Only CPU and memory cause a scrape error.
 func TestPartialFailure(t *testing.T) {
 	for part, missing := range map[string]func(*statsapi.Summary) bool{
 		"machine":        func(s *statsapi.Summary) bool { return s.Node.Rlimit == nil },
@@ -85,9 +88,13 @@ func TestPartialFailure(t *testing.T) {
 		"/kubelet":       func(s *statsapi.Summary) bool { return s.Node.Fs == nil },
 		"/images":        func(s *statsapi.Summary) bool { return s.Node.Runtime == nil },
 		"images":         func(s *statsapi.Summary) bool { return s.Node.Runtime == nil },
-		"layers":         func(s *statsapi.Summary) bool { return s.Pods[0].Containers[0].Rootfs == nil },
-		"logs":           func(s *statsapi.Summary) bool { return s.Pods[0].Containers[0].Logs == nil },
-		"network":        func(s *statsapi.Summary) bool { return s.Node.Network == nil && s.Pods[0].Network == nil },
+		"layers": func(s *statsapi.Summary) bool {
+			return s.Pods[0].Containers[0].Rootfs == nil && s.Pods[0].EphemeralStorage == nil
+		},
+		"logs": func(s *statsapi.Summary) bool {
+			return s.Pods[0].Containers[0].Logs == nil && s.Pods[0].EphemeralStorage == nil
+		},
+		"network": func(s *statsapi.Summary) bool { return s.Node.Network == nil && s.Pods[0].Network == nil },
 	} {
 		t.Run(strings.ReplaceAll(part, "/", "_"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -99,10 +106,11 @@ func TestPartialFailure(t *testing.T) {
 				c, stop := run(t, cfg)
 				defer stop()
 				got := last(t, c)
-				if !got.Failed || !missing(got.Summary) {
+				wantFailed := slices.Contains([]string{"machine", "/", "/pods/podu", "/pods/podu/new"}, part)
+				if got.Failed != wantFailed || !missing(got.Summary) {
 					t.Errorf("failed %v, summary %+v", got.Failed, got.Summary)
 				}
-				if text, err := c.ResourceMetrics(t.Context()); err != nil || !strings.Contains(string(text), "resource_scrape_error 1") {
+				if text, err := c.ResourceMetrics(t.Context()); err != nil || strings.Contains(string(text), "resource_scrape_error 1") != wantFailed {
 					t.Errorf("resource metrics: %v\n%s", err, text)
 				}
 				time.Sleep(25 * time.Second)
@@ -273,10 +281,10 @@ func TestRuntimeHangs(t *testing.T) {
 		if since := time.Since(began); since != maxWait || runtimeCalls != 2 {
 			t.Errorf("50 requests took %v and called the runtime %d times", since, runtimeCalls-1)
 		}
-		time.Sleep(4 * time.Second) // past the runtime's timeout
+		time.Sleep(4 * time.Second) // past the collection's wait
 		synctest.Wait()
 		got := last(t, c)
-		if r := got.Summary.Pods[0].Containers[0].Rootfs; r == nil || r.Time.Unix() != 1_700_000_000 || !got.Failed {
+		if r := got.Summary.Pods[0].Containers[0].Rootfs; r == nil || r.Time.Unix() != 1_700_000_000 {
 			t.Errorf("the layer as last known: %+v", r)
 		}
 	})

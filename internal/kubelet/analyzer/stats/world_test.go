@@ -76,14 +76,14 @@ func (w *world) Get(types.UID) (*observed.Status, error) {
 	}
 	return &observed.Status{
 		UID:       "u",
-		Sandboxes: []*runtimeapi.PodSandboxStatus{{Id: "sandbox", State: runtimeapi.PodSandboxState_SANDBOX_READY}},
+		Sandboxes: []*runtimeapi.PodSandboxStatus{{Id: "sandbox", CreatedAt: 1_580_000_000e9, State: runtimeapi.PodSandboxState_SANDBOX_READY}},
 		Containers: []observed.ContainerStatus{
-			{ID: "new", Name: "app", Image: "app:1", State: observed.Running, StartedAt: time.Unix(1_600_000_000, 0)},
+			{ID: "new", Name: "app", Image: "app:1", State: observed.Running, CreatedAt: time.Unix(1_590_000_000, 0), StartedAt: time.Unix(1_600_000_000, 0)},
 			{ID: "old", Name: "app", State: observed.Running},
 			{ID: "ended", Name: "init", State: observed.Exited},
 			{ID: "killed", Name: "app", Image: "app:1", State: observed.Exited, Reason: "OOMKilled"},
 		},
-	}, nil
+	}, w.broken["inspection"]
 }
 
 func (w *world) Read(group string, r *cgroupfs.Reading) error {
