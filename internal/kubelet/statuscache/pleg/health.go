@@ -42,7 +42,6 @@ type health struct {
 	listFailingSince time.Time               // start of the first failed relist after that; zero if none
 	calls            map[call]time.Time      // the calls in progress, and when they began
 	failing          map[types.UID]time.Time // pods whose inspections fail, and since when
-	pods             int                     // the number of pods in the last successful relist
 }
 
 // A call identifies a call in progress. There is at most one per key.
@@ -62,27 +61,17 @@ func newHealth(threshold time.Duration) health {
 }
 
 // Healthy returns nil while relists succeed. Otherwise it returns upstream's error, extended with
-// the calls that hang. Failing inspections make the generator unhealthy only if more than half of
-// the pods have failed for longer than the threshold.
+// the calls that hang. A failing inspection concerns only its pod, whose worker reports it.
 func (g *Generator) Healthy() error {
 	h := &g.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.listedAt.IsZero() {
-		return errors.New("pleg has yet to be successful" + h.hangingLocked(0))
+		return errors.New("pleg has yet to be successful" + h.hangingLocked())
 	}
 	if age := time.Since(h.listedAt); age >= h.threshold {
 		return fmt.Errorf("pleg was last seen active %v ago; threshold is %v%s",
-			age.Round(time.Millisecond), h.threshold, h.hangingLocked(0))
-	}
-	failed := 0
-	for _, since := range h.failing {
-		if time.Since(since) >= h.threshold {
-			failed++
-		}
-	}
-	if failed > 0 && 2*failed > h.pods {
-		return fmt.Errorf("%d of %d pods could not be inspected for %v%s", failed, h.pods, h.threshold, h.hangingLocked(h.threshold))
+			age.Round(time.Millisecond), h.threshold, h.hangingLocked())
 	}
 	return nil
 }
@@ -110,8 +99,8 @@ func (h *health) lastList() time.Time {
 	return h.listedAt
 }
 
-// callsLocked returns the calls that have hung or failed for at least minAge, oldest first.
-func (h *health) callsLocked(minAge time.Duration) []pendingCall {
+// callsLocked returns the calls that are running or have failed, oldest first.
+func (h *health) callsLocked() []pendingCall {
 	oldest := maps.Clone(h.calls)
 	if !h.listFailingSince.IsZero() {
 		oldest[call{name: listCall}] = h.listFailingSince
@@ -121,9 +110,7 @@ func (h *health) callsLocked(minAge time.Duration) []pendingCall {
 	}
 	var calls []pendingCall
 	for c, since := range oldest {
-		if time.Since(since) >= minAge {
-			calls = append(calls, pendingCall{c.name, c.pod, h.name(c.pod), since})
-		}
+		calls = append(calls, pendingCall{c.name, c.pod, h.name(c.pod), since})
 	}
 	slices.SortFunc(calls, func(a, b pendingCall) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pod, b.Pod))
@@ -132,9 +119,9 @@ func (h *health) callsLocked(minAge time.Duration) []pendingCall {
 }
 
 // hangingLocked formats the oldest pending calls as a suffix for an error.
-func (h *health) hangingLocked(minAge time.Duration) string {
+func (h *health) hangingLocked() string {
 	const maxCalls = 3
-	calls := h.callsLocked(minAge)
+	calls := h.callsLocked()
 	var text strings.Builder
 	for _, c := range calls[:min(len(calls), maxCalls)] {
 		text.WriteString("; " + c.String())
@@ -157,12 +144,11 @@ func (h *health) ended(c call) {
 	delete(h.calls, c)
 }
 
-func (h *health) listSucceeded(began time.Time, pods int) {
+func (h *health) listSucceeded(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.listedAt = began
 	h.listFailingSince = time.Time{}
-	h.pods = pods
 }
 
 func (h *health) listFailed(began time.Time) {

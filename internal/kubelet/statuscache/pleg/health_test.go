@@ -64,13 +64,21 @@ func TestMostPodsFail(t *testing.T) {
 		runtime.hung[uid] = i > 0
 	}
 	run(t, runtime, func(t *testing.T, r rig) {
-		time.Sleep(2 * time.Minute)
-		if err := r.Healthy(); err != nil {
-			t.Errorf("unhealthy too soon: %v", err)
+		time.Sleep(10 * time.Minute)
+		if err := r.Healthy(); err != nil || r.failing() != 2 {
+			t.Errorf("health = %v with %d failing pods, want a healthy generator with 2", err, r.failing())
 		}
-		time.Sleep(2 * time.Minute)
-		if err := r.Healthy(); err == nil || !strings.Contains(err.Error(), "2 of 3 pods") {
-			t.Errorf("health = %v", err)
+	})
+}
+
+func TestSlowInspectionSucceeds(t *testing.T) {
+	runtime := newScripted()
+	runtime.noEvents, runtime.takes = true, 50*time.Second
+	runtime.set("a", "c", observed.Running)
+	run(t, runtime, func(t *testing.T, r rig) {
+		time.Sleep(10 * time.Minute)
+		if got, err := r.cache.Get("a"); err != nil || len(got.Containers) != 1 {
+			t.Errorf("got %v, %v; want the container", got.Containers, err)
 		}
 	})
 }

@@ -67,7 +67,8 @@ type Config struct {
 	// Threshold is the age of the last successful relist at which Healthy fails. The default is 3
 	// minutes, as upstream. A value below twice Period makes the node flap.
 	Threshold time.Duration
-	// InspectTimeout bounds the inspection of one pod. The default is 30 seconds.
+	// InspectTimeout bounds the inspection of one pod. After a timeout, the next attempt may take as long
+	// as the pod has been failing. The default is 30 seconds.
 	InspectTimeout time.Duration
 	// MaxDeferral bounds the effect of DeferInspection. The default is 1 second, the relist period
 	// of a runtime without events. For an exit it counts from the start of the sync, and for a container's

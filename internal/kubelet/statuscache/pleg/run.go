@@ -189,8 +189,12 @@ func (l *loop) startInspection(ctx context.Context, calls *sync.WaitGroup, p *sl
 	uid := p.uid
 	began := time.Now()
 	l.health.began(call{inspectCall, uid}, began)
+	timeout := l.cfg.InspectTimeout
+	if p.suspect {
+		timeout = max(timeout, began.Sub(p.failedAt)) // A slow inspection would never fit into the same timeout.
+	}
 	calls.Go(func() {
-		inspectCtx, cancel := context.WithTimeout(ctx, l.cfg.InspectTimeout)
+		inspectCtx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		status, err := l.cfg.Runtime.Inspect(inspectCtx, uid)
 		if ctx.Err() != nil {
@@ -293,7 +297,7 @@ func (l *loop) handleList(result listResult) {
 			l.handleAbsent(p, result.began)
 		}
 	}
-	l.health.listSucceeded(result.began, len(result.pods))
+	l.health.listSucceeded(result.began)
 	l.cfg.Cache.UpdateTime(result.began) // this skips the changed pods, which are marked stale
 }
 
