@@ -124,7 +124,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	// A worker waits for a fresh status before each sync. The pod lifecycle event generator (PLEG)
 	// provides that status, so it must outlive the workers.
 	components.Add("PLEG", k.env.runtime.pleg.Run)
-	components.Add("pod workers", k.pods.workers.Run)
+	components.Add("pod workers", k.runWorkers)
 
 	// These observe the pods or send requests to the workers, and stop before the workers do.
 	if k.analyzer.layers != nil {

@@ -81,6 +81,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Version:         kubeletVersion,
 		Features:        declaredFeatures,
 		Runtime:         e.runtime.client,
+		AwaitReconnect:  e.runtime.awaitStateChange,
 		Machine:         e.host(),
 		MaxPods:         e.Node.MaxPods,
 		PodsPerCore:     e.Node.PodsPerCore,
@@ -99,6 +100,17 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Log:             e.logger("nodestatus"),
 	})
 	return &nodeGroup{reporter: reporter, shutdown: shutdown}
+}
+
+// runWorkers runs the pod workers once the node's addresses and resources have been determined, because a
+// container keeps the values with which it was created.
+func (k *Kubelet) runWorkers(ctx context.Context) error {
+	select {
+	case <-k.env.nodeState.Described():
+		return k.pods.workers.Run(ctx)
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 func newAddressFinder(e *env, hostname string) *nodestatus.AddressFinder {

@@ -71,18 +71,24 @@ func (g *runtimeGroup) close() error {
 // listedRecently reports whether the runtime was relisted recently, so that the cache can be trusted.
 func (g *runtimeGroup) listedRecently() bool { return g.pleg.Healthy() == nil }
 
-// isRunning reports whether any part of a pod is running.
-func (g *runtimeGroup) isRunning(uid types.UID) bool {
-	status, err := g.cache.Get(uid)
-	return err == nil && status.Running()
+// awaitStateChange returns true when the connection to the runtime is lost or restored, and false when ctx is done.
+func (g *runtimeGroup) awaitStateChange(ctx context.Context) bool {
+	return g.conn.WaitForStateChange(ctx, g.conn.GetState())
 }
+
+// lastStatus returns the last known status of a pod, also if its last inspection has failed. The pod's worker
+// reports that failure.
+func (g *runtimeGroup) lastStatus(uid types.UID) *observed.Status {
+	status, _ := g.cache.Get(uid)
+	return status
+}
+
+// isRunning reports whether any part of a pod is running.
+func (g *runtimeGroup) isRunning(uid types.UID) bool { return g.lastStatus(uid).Running() }
 
 // runningContainerIDs returns the IDs of a pod's running containers.
 func (g *runtimeGroup) runningContainerIDs(uid types.UID) (ids []string) {
-	status, err := g.cache.Get(uid)
-	if err != nil || status == nil {
-		return nil
-	}
+	status := g.lastStatus(uid)
 	for i := range status.Containers {
 		if c := &status.Containers[i]; c.State == observed.Running {
 			ids = append(ids, c.ID)
@@ -93,10 +99,7 @@ func (g *runtimeGroup) runningContainerIDs(uid types.UID) (ids []string) {
 
 // exitedContainers returns the names of a pod's exited containers, by ID.
 func (g *runtimeGroup) exitedContainers(uid types.UID) map[string]string {
-	status, err := g.cache.Get(uid)
-	if err != nil || status == nil {
-		return nil
-	}
+	status := g.lastStatus(uid)
 	names := map[string]string{}
 	for i := range status.Containers {
 		if c := &status.Containers[i]; c.State == observed.Exited {
@@ -110,11 +113,7 @@ func (g *runtimeGroup) exitedContainers(uid types.UID) map[string]string {
 func (g *runtimeGroup) runningContainers() []observed.ContainerStatus {
 	var running []observed.ContainerStatus
 	for _, pod := range g.pleg.Pods() {
-		status, err := g.cache.Get(pod.UID)
-		if err != nil {
-			continue // the PLEG reports failed inspections
-		}
-		for _, c := range status.Containers {
+		for _, c := range g.lastStatus(pod.UID).Containers {
 			if c.State == observed.Running {
 				running = append(running, c)
 			}

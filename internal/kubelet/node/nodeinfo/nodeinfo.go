@@ -1,11 +1,12 @@
 // Package nodeinfo answers the other components' queries about this node.
 //
 // The answers come from the Node as last seen in the API. Until the API responds, they come from
-// the checkpointed Node, if there is one. All methods are safe for concurrent use, and callers must
-// not modify the results.
+// the checkpointed Node, if there is one, or else from the host. All methods are safe for concurrent use,
+// and callers must not modify the results.
 package nodeinfo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -26,8 +27,8 @@ var ErrNotRegistered = errors.New("the node is not registered yet")
 type state interface {
 	// Node returns the Node as last seen in the API, or nil before registration.
 	Node() *v1.Node
-	// HostIPs returns the discovered addresses, primary first.
-	HostIPs() []string
+	// LocalNode returns the Node as the host would register it, or nil.
+	LocalNode() *v1.Node
 }
 
 // Config configures an Info.
@@ -52,6 +53,10 @@ func (i *Info) Node() *v1.Node {
 	return i.cfg.Restored()
 }
 
+// described is like Node, but falls back on the host's own description. Admission does not use that, because a
+// rejection is final, and the API's Node may have more labels and resources.
+func (i *Info) described() *v1.Node { return cmp.Or(i.Node(), i.cfg.State.LocalNode()) }
+
 // UID returns the Node's UID, for owner references. It ignores the checkpoint, because the Node may
 // have been recreated since.
 func (i *Info) UID(context.Context) (types.UID, error) {
@@ -68,15 +73,15 @@ func (i *Info) VolumeInUse(name v1.UniqueVolumeName) bool {
 	return node != nil && slices.Contains(node.Status.VolumesInUse, name)
 }
 
-// Reference returns the Node's reference for events. As upstream, the UID is the node's name, which
-// kubectl searches for.
+// Reference returns the Node's reference for events. The UID is the node's name, which is known before
+// registration, and which kubectl searches for too.
 func (i *Info) Reference() *v1.ObjectReference {
 	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: i.cfg.Name, UID: types.UID(i.cfg.Name)}
 }
 
 // Allocatable returns the node's allocatable resources, or nil if they are unknown.
 func (i *Info) Allocatable() v1.ResourceList {
-	if node := i.Node(); node != nil {
+	if node := i.described(); node != nil {
 		return node.Status.Allocatable
 	}
 	return nil
@@ -93,11 +98,45 @@ func (i *Info) Labels() map[string]string {
 // HostIPs returns the node addresses that pods see, primary first. It is empty until they are known.
 func (i *Info) HostIPs() []string {
 	if len(i.cfg.IPs) == 0 {
-		return i.cfg.State.HostIPs()
+		return i.reportedIPs()
 	}
 	ips := make([]string, 0, len(i.cfg.IPs))
 	for _, ip := range i.cfg.IPs {
 		ips = append(ips, ip.String())
+	}
+	return ips
+}
+
+// reportedIPs returns the addresses of the API's Node. Until that has some, those that the host has now come
+// before those of the checkpoint.
+func (i *Info) reportedIPs() []string {
+	for _, source := range []func() *v1.Node{i.cfg.State.Node, i.cfg.State.LocalNode, i.Node} {
+		if node := source(); node != nil {
+			if ips := hostIPs(node.Status.Addresses); ips != nil {
+				return ips
+			}
+		}
+	}
+	return nil
+}
+
+// hostIPs returns the node addresses that pods see: the first reported one, and the first of the
+// other family, if any. Internal addresses take precedence over external ones.
+func hostIPs(reported []v1.NodeAddress) []string {
+	var all []netip.Addr
+	for _, kind := range []v1.NodeAddressType{v1.NodeInternalIP, v1.NodeExternalIP} {
+		for _, address := range reported {
+			if ip, err := netip.ParseAddr(address.Address); err == nil && address.Type == kind {
+				all = append(all, ip)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	ips := []string{all[0].String()}
+	if i := slices.IndexFunc(all, func(ip netip.Addr) bool { return ip.Is4() != all[0].Is4() }); i >= 0 {
+		ips = append(ips, all[i].String())
 	}
 	return ips
 }
@@ -114,7 +153,7 @@ func (i *Info) HostIP() string {
 func (i *Info) CRINode(base criconfig.Node) *criconfig.Node {
 	base.Name = i.cfg.Name
 	base.IPs = i.HostIPs()
-	if node := i.Node(); node != nil {
+	if node := i.described(); node != nil {
 		base.Allocatable = node.Status.Allocatable
 		base.MemoryCapacity = node.Status.Capacity.Memory().Value()
 		if swap := node.Status.NodeInfo.Swap; swap != nil && swap.Capacity != nil {

@@ -19,12 +19,8 @@ import (
 // ProvidedAnnotation passes the addresses of --node-ip to the cloud controller.
 const ProvidedAnnotation = "alpha.kubernetes.io/provided-node-ip"
 
-const (
-	// addressTTL is how long an address that was found through DNS or the default route is cached.
-	addressTTL = time.Minute
-	// lookupTimeout bounds one DNS lookup.
-	lookupTimeout = 2 * time.Second
-)
+// addressTTL is how long an address that was found through DNS or the default route is cached.
+const addressTTL = time.Minute
 
 // AddressConfig contains the settings that determine a node's addresses.
 type AddressConfig struct {
@@ -114,7 +110,7 @@ func (f *AddressFinder) hasSpecificIP() bool {
 }
 
 // Find returns the addresses to report, given those that the Node currently has. InternalIPs come
-// after any ExternalIPs, starting with the primary, then Hostname.
+// after any ExternalIPs, starting with the primary, then Hostname. It waits for DNS as long as the resolver does.
 func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.NodeAddress, error) {
 	if f.fixed {
 		return f.fixedNodeAddresses()
@@ -228,10 +224,8 @@ func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error
 		return netip.Addr{}, fmt.Errorf("list host addresses: %w", err)
 	}
 
-	lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	resolved, _ := f.host.lookup(lookupCtx, f.cfg.Node) // node names often do not resolve
-	var otherFamily netip.Addr                          // the first usable address that is not of the preferred family
+	resolved, _ := f.host.lookup(ctx, f.cfg.Node) // node names often do not resolve
+	var otherFamily netip.Addr                    // the first usable address that is not of the preferred family
 	for _, ip := range resolved {
 		ip = ip.Unmap()
 		if checkUsable(ip, local) != nil {
@@ -277,25 +271,4 @@ func interfaces() ([]netip.Addr, error) {
 		}
 	}
 	return all, nil
-}
-
-// HostIPs returns the node addresses that pods see: the first reported one, and the first of the
-// other family, if any. Internal addresses take precedence over external ones.
-func HostIPs(reported []v1.NodeAddress) []string {
-	var all []netip.Addr
-	for _, kind := range []v1.NodeAddressType{v1.NodeInternalIP, v1.NodeExternalIP} {
-		for _, address := range reported {
-			if ip, err := netip.ParseAddr(address.Address); err == nil && address.Type == kind {
-				all = append(all, ip)
-			}
-		}
-	}
-	if len(all) == 0 {
-		return nil
-	}
-	ips := []string{all[0].String()}
-	if i := slices.IndexFunc(all, func(ip netip.Addr) bool { return ip.Is4() != all[0].Is4() }); i >= 0 {
-		ips = append(ips, all[i].String())
-	}
-	return ips
 }

@@ -198,27 +198,6 @@ func TestAddressCache(t *testing.T) {
 	})
 }
 
-func TestHostIPs(t *testing.T) {
-	for text, want := range map[string][]string{
-		"":                                  nil,
-		"Hostname=n1":                       nil,
-		"InternalIP=10.0.0.1 Hostname=n1":   {"10.0.0.1"},
-		"ExternalIP=192.0.2.1":              {"192.0.2.1"},
-		"ExternalIP=192.0.2.1 InternalIP=a": {"192.0.2.1"},
-		"InternalIP=10.0.0.1 InternalIP=10.0.0.2 InternalIP=fd00::1 InternalIP=fd00::2": {"10.0.0.1", "fd00::1"},
-		"ExternalIP=192.0.2.1 ExternalIP=2001:db8::1 InternalIP=fd00::1":                {"fd00::1", "192.0.2.1"},
-	} {
-		var reported []v1.NodeAddress
-		for pair := range strings.FieldsSeq(text) {
-			kind, address, _ := strings.Cut(pair, "=")
-			reported = append(reported, v1.NodeAddress{Type: v1.NodeAddressType(kind), Address: address})
-		}
-		if got := HostIPs(reported); !slices.Equal(got, want) {
-			t.Errorf("%s: %v, want %v", text, got, want)
-		}
-	}
-}
-
 func TestFixed(t *testing.T) {
 	got, err := FixedAddresses("n1", nil, netip.MustParseAddr("127.0.0.1")).Find(t.Context(), []v1.NodeAddress{{Type: v1.NodeHostName, Address: "old"}})
 	if err != nil || flat(got) != "InternalIP=127.0.0.1 Hostname=n1" {
@@ -226,13 +205,10 @@ func TestFixed(t *testing.T) {
 	}
 }
 
-func TestExternalAddressesComeFirstButAreNoHostIPs(t *testing.T) {
+func TestExternalAddressesComeFirst(t *testing.T) {
 	external := func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil }
 	got, err := FixedAddresses("n1", external, netip.MustParseAddr("10.77.0.1")).Find(t.Context(), nil)
 	if want := "[{ExternalIP 192.0.2.2} {InternalIP 10.77.0.1} {Hostname n1}]"; err != nil || fmt.Sprint(got) != want {
 		t.Errorf("got %v, %v; want %s", got, err, want)
-	}
-	if ips := HostIPs(got); fmt.Sprint(ips) != "[10.77.0.1]" {
-		t.Errorf("pods see %v, want the InternalIP", ips)
 	}
 }

@@ -102,7 +102,10 @@ func (f *fakeAPI) Create(_ context.Context, node *v1.Node, _ metav1.CreateOption
 	return f.node.DeepCopy(), nil
 }
 
-func (f *fakeAPI) Patch(_ context.Context, name string, kind types.PatchType, data []byte, _ metav1.PatchOptions, subresources ...string) (*v1.Node, error) {
+func (f *fakeAPI) Patch(ctx context.Context, name string, kind types.PatchType, data []byte, _ metav1.PatchOptions, subresources ...string) (*v1.Node, error) {
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
 	call := "patch node"
 	if len(subresources) > 0 {
 		call += " " + subresources[0]

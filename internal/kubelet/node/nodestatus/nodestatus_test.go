@@ -325,7 +325,7 @@ func TestAllocatable(t *testing.T) {
 	}
 }
 
-// TestPollsWithoutTheAPI checks that the runtime is polled while the node cannot register, so that
+// TestPollsWithoutTheAPI checks that the runtime and the host are read while the node cannot register, so that
 // already known pods can start.
 func TestPollsWithoutTheAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -336,6 +336,9 @@ func TestPollsWithoutTheAPI(t *testing.T) {
 		after(time.Minute)
 		if reporter.NetworkErr() == nil || !reporter.LastContact().IsZero() {
 			t.Fatalf("network %v, last contact %v", reporter.NetworkErr(), reporter.LastContact())
+		}
+		if local := reporter.LocalNode().Status; local.Addresses[0].Address != "10.0.0.1" || local.Allocatable.Memory().String() != "924Mi" || len(local.RuntimeHandlers) != 1 {
+			t.Errorf("the host's description: %+v", local)
 		}
 		rig.runtime.set(nil, false, true)
 		after(time.Second)

@@ -27,8 +27,8 @@ const (
 // errDeleted is the error of each report while the Node is deleted.
 var errDeleted = errors.New("the Node was deleted; restart the kubelet to register it again")
 
-// register retries until the Node exists in the API. It continues to poll the runtime meanwhile,
-// because pods that are already known may start before registration.
+// register retries until the Node exists in the API. It continues to poll the runtime and the
+// host meanwhile, because pods that are already known may start before registration.
 func (r *Reporter) register(ctx context.Context) error {
 	pollCtx, stopPolling := context.WithCancel(ctx)
 	var poller sync.WaitGroup
@@ -37,12 +37,11 @@ func (r *Reporter) register(ctx context.Context) error {
 	poller.Go(func() {
 		for retry.Sleep(pollCtx, r.pollPeriod()) {
 			r.pollRuntime(pollCtx)
+			r.describeHost(pollCtx)
 		}
 	})
 	for attempt := 1; ; attempt++ {
-		callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
-		err := r.tryRegister(callCtx)
-		cancel()
+		err := r.tryRegister(ctx)
 		if err == nil {
 			r.log.Info("node registered")
 			return nil
@@ -141,21 +140,19 @@ const uninitializedTaint = "node.cloudprovider.kubernetes.io/uninitialized"
 // annotations returns the annotations that the kubelet maintains; an empty value means absent.
 // Without controller-managed-attach-detach, the attach/detach controller would ignore the node.
 func (r *Reporter) annotations() map[string]string {
-	return map[string]string{
-		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
-		ProvidedAnnotation: r.cfg.Addresses.Provided(),
+	all := map[string]string{ProvidedAnnotation: r.cfg.Addresses.Provided()}
+	if !r.cfg.Registration.Never {
+		all["volumes.kubernetes.io/controller-managed-attach-detach"] = "true"
 	}
+	return all
 }
 
 // reconcileMetadata restores the platform labels and the kubelet's annotations if they were removed
 // or the host changed. After the adoption of an existing Node it also corrects the other standard
 // labels, once.
 func (r *Reporter) reconcileMetadata(ctx context.Context, node *v1.Node) (*v1.Node, error) {
-	if r.cfg.Registration.Never {
-		return node, nil
-	}
 	labels := PlatformLabels()
-	if r.adopted {
+	if r.adopted && !r.cfg.Registration.Never {
 		labels = ReconciledLabels(r.newNode().Labels)
 	}
 	data, err := metadataPatch(node, labels, r.annotations())

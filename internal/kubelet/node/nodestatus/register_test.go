@@ -2,6 +2,7 @@ package nodestatus
 
 import (
 	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -118,21 +119,21 @@ func TestReconciles(t *testing.T) {
 	}
 }
 
-// TestCloudAddresses checks that the cloud controller's addresses are preserved and passed to pods.
+// TestCloudAddresses checks that the cloud controller's addresses are preserved.
 func TestCloudAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
 		rig.cfg.Addresses = NewAddressFinder(AddressConfig{Node: "n1", Hostname: "n1", ExternalCloud: true})
 		reporter := rig.start(t)
 		<-reporter.Ready()
-		if got := rig.api.current().Status.Addresses; len(got) != 1 || got[0].Type != v1.NodeHostName || reporter.HostIPs() != nil {
-			t.Errorf("before the cloud: %v, pods %v", got, reporter.HostIPs())
+		if got := rig.api.current().Status.Addresses; len(got) != 1 || got[0].Type != v1.NodeHostName {
+			t.Errorf("before the cloud: %v", got)
 		}
 		cloud := []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "10.5.0.1"}, {Type: v1.NodeExternalIP, Address: "192.0.2.5"}}
 		rig.api.set(func() { rig.api.node.Status.Addresses = cloud })
 		after(time.Minute)
-		if diff := cmp.Diff(rig.api.current().Status.Addresses, cloud); diff != "" || !slices.Equal(reporter.HostIPs(), []string{"10.5.0.1"}) {
-			t.Errorf("pods %v (-got +want):\n%s", reporter.HostIPs(), diff)
+		if diff := cmp.Diff(rig.api.current().Status.Addresses, cloud); diff != "" {
+			t.Errorf("addresses (-got +want):\n%s", diff)
 		}
 	})
 }
@@ -152,11 +153,12 @@ func TestAddressesUnknown(t *testing.T) {
 }
 
 // TestNeverRegisters checks that the Reporter waits for an externally created Node, then maintains
-// its status and Lease.
+// its status, its Lease, the platform labels and the address for the cloud controller.
 func TestNeverRegisters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
 		rig.cfg.Registration.Never = true
+		rig.cfg.Addresses = NewAddressFinder(AddressConfig{IPs: []netip.Addr{netip.MustParseAddr("192.0.2.77")}, ExternalCloud: true})
 		reporter := rig.start(t)
 		after(time.Minute)
 		if rig.api.current() != nil || rig.api.count("create node") != 0 || rig.api.count("create lease") != 0 {
@@ -165,7 +167,8 @@ func TestNeverRegisters(t *testing.T) {
 		rig.api.set(func() { rig.api.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "theirs"}} })
 		<-reporter.Ready()
 		after(time.Second)
-		if node := rig.api.current(); len(node.Labels) != 0 || len(node.Annotations) != 0 || !isReady(node) {
+		wantAnnotations := map[string]string{ProvidedAnnotation: "192.0.2.77"}
+		if node := rig.api.current(); !maps.Equal(node.Labels, PlatformLabels()) || !maps.Equal(node.Annotations, wantAnnotations) || !isReady(node) {
 			t.Errorf("node %+v", node)
 		}
 		if rig.api.count("create lease") != 1 {
@@ -290,11 +293,11 @@ func TestOtherResources(t *testing.T) {
 	})
 }
 
-// TestRebooted checks that a new boot ID causes one event, and none if no boot ID was known.
+// TestRebooted checks that a new boot ID causes one event, and so does a short cordon.
 func TestRebooted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
-		rig.api.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Status: v1.NodeStatus{NodeInfo: v1.NodeSystemInfo{BootID: "before"}}}
+		rig.api.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid"}, Status: v1.NodeStatus{NodeInfo: v1.NodeSystemInfo{BootID: "before"}}}
 		reporter := rig.start(t)
 		<-reporter.Ready()
 		after(time.Minute)
@@ -302,11 +305,14 @@ func TestRebooted(t *testing.T) {
 			t.Errorf("%d events: %s", n, rig.api.recorded())
 		}
 		rig.api.set(func() { rig.api.node.Spec.Unschedulable = true })
-		after(10 * time.Minute)
+		after(15 * time.Second)
 		rig.api.set(func() { rig.api.node.Spec.Unschedulable = false })
-		after(10 * time.Minute)
+		after(15 * time.Second)
 		if recorded := rig.api.recorded(); !strings.HasSuffix(recorded, "NodeNotSchedulable NodeSchedulable") {
 			t.Errorf("events %q", recorded)
+		}
+		if got := reporter.reference().UID; got != "uid" {
+			t.Errorf("the events have the UID %q, want the Node's", got)
 		}
 	})
 }

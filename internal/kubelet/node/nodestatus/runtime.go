@@ -7,6 +7,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
 )
 
 // runtimeDownTimeout is how long the runtime may be unresponsive before the node becomes NotReady.
@@ -30,7 +32,7 @@ func (r *Reporter) pollRuntime(ctx context.Context) bool {
 	before := r.mu.runtimeState
 	r.mu.Unlock()
 
-	current, err := r.queryRuntime(ctx, before)
+	current, err := slowcall.Do(ctx, r.calls, "status", r.cfg.CallTimeout, r.queryRuntime)
 	if ctx.Err() != nil {
 		return false
 	}
@@ -51,24 +53,31 @@ func (r *Reporter) pollRuntime(ctx context.Context) bool {
 	return changed
 }
 
-func (r *Reporter) queryRuntime(ctx context.Context, before runtimeState) (runtimeState, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
+// followConnection forgets the runtime's version whenever the runtime may have been restarted, until ctx is done.
+func (r *Reporter) followConnection(ctx context.Context) {
+	for r.cfg.AwaitReconnect(ctx) {
+		r.runtimeVersion.Store(nil)
+	}
+}
+
+// queryRuntime reads the runtime's status, and its version unless that is known.
+func (r *Reporter) queryRuntime(ctx context.Context) (runtimeState, error) {
+	ctx, cancel := context.WithTimeout(ctx, runtimeDownTimeout)
 	defer cancel()
-	current := runtimeState{version: before.version}
-	// Query the version again after an outage, during which the runtime may have been upgraded.
-	hadOutage := before.runtimeErr != nil || time.Since(before.respondedAt) > 2*r.cfg.PollPeriod
-	if before.version == "" || hadOutage {
-		version, err := r.cfg.Runtime.Version(ctx)
+	version := r.runtimeVersion.Load()
+	if version == nil {
+		got, err := r.cfg.Runtime.Version(ctx)
 		if err != nil {
 			return runtimeState{}, err
 		}
-		current.version = version.GetRuntimeName() + "://" + version.GetRuntimeVersion()
+		version = new(got.GetRuntimeName() + "://" + got.GetRuntimeVersion())
+		r.runtimeVersion.Store(version)
 	}
 	status, err := r.cfg.Runtime.Status(ctx)
 	if err != nil {
 		return runtimeState{}, err
 	}
-	current.respondedAt = time.Now()
+	current := runtimeState{version: *version, respondedAt: time.Now()}
 	current.runtimeErr = conditionErr(status.GetStatus(), runtimeapi.RuntimeReady, "container runtime not ready")
 	current.networkErr = conditionErr(status.GetStatus(), runtimeapi.NetworkReady, "container runtime network not ready")
 	current.handlers = handlersOf(status)

@@ -14,23 +14,27 @@ import (
 type State struct {
 	trigger    notify.Signal // wakes the Reporter
 	refreshed  notify.Signal // fires when a Refresh has completed
+	described  chan struct{} // closed when LocalNode first has a result
 	registered chan struct{} // closed when the Node exists in the API
 	ready      chan struct{} // closed when the node is first reported ready
 
 	mu struct {
 		sync.Mutex
 		runtimeState runtimeState
-		node         *v1.Node         // as last read or written; never modified
-		lastContact  time.Time        // when the API last responded; zero if it never has
-		addresses    []v1.NodeAddress // the addresses last found on the host
-		writeErr     error            // why the last update of the Node failed
-		refresh      chan struct{}    // closed after the next report; nil if no Refresh is pending
+		node         *v1.Node      // as last read or written; never modified
+		lastContact  time.Time     // when the API last responded; zero if it never has
+		local        *v1.Node      // the result of describeHost; never modified
+		writeErr     error         // why the last update of the Node failed
+		refresh      chan struct{} // closed after the next report; nil if no Refresh is pending
 	}
 }
 
 // NewState returns the State of an unregistered node whose runtime has not responded yet.
 func NewState() *State {
-	s := &State{trigger: notify.NewSignal(), refreshed: notify.NewSignal(), registered: make(chan struct{}), ready: make(chan struct{})}
+	s := &State{
+		trigger: notify.NewSignal(), refreshed: notify.NewSignal(),
+		described: make(chan struct{}), registered: make(chan struct{}), ready: make(chan struct{}),
+	}
 	s.mu.runtimeState = runtimeState{runtimeErr: errRuntimeDown, networkErr: errNetworkUnknown}
 	return s
 }
@@ -38,6 +42,9 @@ func NewState() *State {
 // Ready returns a channel that is closed when the node is first ready, after an attempt to report
 // that.
 func (s *State) Ready() <-chan struct{} { return s.ready }
+
+// Described returns a channel that is closed when LocalNode has a result. That needs no API server.
+func (s *State) Described() <-chan struct{} { return s.described }
 
 // Registered returns a channel that is closed when the Node exists in the API, ready or not. From
 // then on, Node does not return nil.
@@ -73,17 +80,12 @@ func (s *State) Node() *v1.Node {
 	return s.mu.node
 }
 
-// HostIPs returns the node addresses that pods see, primary first. They come from the API's Node
-// or, before registration, from local discovery. The result is empty until either is available.
-func (s *State) HostIPs() []string {
+// LocalNode returns the Node as the host described it before registration, or nil. It has the addresses,
+// resources and runtime handlers, but nothing that other clients write. The caller must not modify it.
+func (s *State) LocalNode() *v1.Node {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.node != nil {
-		if ips := HostIPs(s.mu.node.Status.Addresses); ips != nil {
-			return ips
-		}
-	}
-	return HostIPs(s.mu.addresses)
+	return s.mu.local
 }
 
 // LastContact returns when the API last responded about the Node, or the zero time. It advances
