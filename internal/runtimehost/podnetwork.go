@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -27,9 +26,11 @@ type networkReconciler struct {
 	cfg      Config
 	net      podnet.Net
 	problems []health.Problem // last reported
-	// detached is set if the interfaces of pods may no longer be attached to the bridge. It is set at
-	// startup and after a repair of the network, and cleared by updatePods.
-	detached bool
+	// bridgeIndex is the bridge's interface index, and foreignVeths are those of the veth interfaces of other
+	// software, as of the last successful repairPorts.
+	bridgeIndex  int
+	foreignVeths []int
+	detachments  detachments
 	// failed is set if the last reconcile had an error. An error is reported only in the second reconcile in
 	// a row: a single error is usually a race with a pod that stops or a firewall that reloads.
 	failed bool
@@ -43,7 +44,7 @@ func (h *Host) watchNetwork(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &networkReconciler{cfg: h.cfg, net: h.net(), detached: true}
+	r := &networkReconciler{cfg: h.cfg, net: h.net()}
 	r.net.Tables = &iptables.Cache{}
 	done := r.reconcile(ctx)
 	ctx, cancel := context.WithCancel(ctx)
@@ -101,9 +102,6 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 		r.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", r.cfg.Bridge)
 	}
 
-	if changed {
-		r.detached = true
-	}
 	joined, errZone := hostfirewall.JoinZone(ctx, r.cfg.Bridge)
 	check("add the pod bridge to a firewalld zone", errZone)
 	if joined {
@@ -113,6 +111,7 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	pending, err := r.restoreHostPorts(ctx)
 	check("restore host ports", err)
 	check("update the interfaces of pods", r.updatePods())
+	problems = append(problems, r.detachments.problems(r.cfg.Bridge)...)
 	inZone := errZone == nil
 	found, err := r.diagnose(ctx, inZone)
 	check("check the host's firewall and routes", err)
@@ -120,7 +119,8 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 		r.report(append(problems, found...))
 	}
 	r.failed = failed
-	return !failed && !pending
+	// The kernel sends no notification when a network manager stops managing an interface.
+	return !failed && !pending && !r.detachments.recur()
 }
 
 // updatePods gives new and running pods the MTU of the uplink, the host's outgoing interface. It also
@@ -143,31 +143,7 @@ func (r *networkReconciler) updatePods() error {
 		}
 		r.cfg.Log.Info("changed the MTU of pods to the uplink's", "bytes", cmp.Or(mtu, podnet.DefaultMTU))
 	}
-
-	hasMTU, err := r.net.HasMTU(mtu)
-	if err != nil {
-		return err
-	}
-	if hasMTU && !r.detached {
-		return nil
-	}
-
-	dir := r.cfg.criState("netns")
-	namespaces, err := names(dir)
-	if err != nil {
-		return err
-	}
-
-	var errs []error
-	for _, name := range namespaces {
-		errs = append(errs, r.net.RepairPod(filepath.Join(dir, name), mtu))
-	}
-
-	if err := errors.Join(errs...); err != nil {
-		return err
-	}
-	r.detached = false
-	return nil
+	return r.repairPorts(mtu)
 }
 
 // diagnose finds the routes and firewall rules of other software that cut pods off. inZone is false if
