@@ -29,12 +29,18 @@ func Await[T any](ctx context.Context, call func() (T, error)) (T, error) {
 // key one timeout, and repeated attempts do not accumulate threads. The zero value is ready for use, and is
 // safe for concurrent use.
 type Tracker struct {
-	mu        sync.Mutex // guards deadlines
+	mu        sync.Mutex // guards the fields below
 	deadlines map[string][]time.Time
+	// failedLate has the keys whose last call exceeded its timeout and then failed.
+	failedLate map[string]bool
 }
 
+// retryDivisor divides the timeout for a key whose last call failed late. Each access to an automount point
+// without its disk, or to a soft NFS mount without its server, does that, and must not cost a whole timeout.
+const retryDivisor = 10
+
 // Do is like [Await], but returns ErrTimeout after timeout. While a call is blocked beyond its timeout, Do
-// returns ErrTimeout for that key immediately.
+// returns ErrTimeout for that key immediately. If that call then fails, the next one gets a tenth of timeout.
 func Do[T any](ctx context.Context, t *Tracker, key string, timeout time.Duration, call func() (T, error)) (T, error) {
 	return Acquire(ctx, t, key, timeout, call, nil)
 }
@@ -45,16 +51,18 @@ func Acquire[T any](ctx context.Context, t *Tracker, key string, timeout time.Du
 	if ctx.Err() != nil {
 		return none, context.Cause(ctx)
 	}
-	deadline := time.Now().Add(timeout)
-	if !t.begin(key, deadline) {
+	start := time.Now()
+	deadline, ok := t.begin(key, timeout)
+	if !ok {
 		return none, ErrTimeout
 	}
 
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline, ErrTimeout)
 	defer cancel()
 	return await(ctx, func() (T, error) {
-		defer t.end(key, deadline)
-		return call()
+		value, err := call()
+		t.end(key, deadline, err != nil && time.Since(start) >= timeout)
+		return value, err
 	}, release)
 }
 
@@ -87,27 +95,38 @@ func await[T any](ctx context.Context, call func() (T, error), release func(T)) 
 	}
 }
 
-// begin records a call, unless another call with the key is overdue.
-func (t *Tracker) begin(key string, deadline time.Time) bool {
+// begin records a call and returns its deadline, unless another call with the key is overdue.
+func (t *Tracker) begin(key string, timeout time.Duration) (deadline time.Time, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
 	if slices.ContainsFunc(t.deadlines[key], func(other time.Time) bool { return !now.Before(other) }) {
-		return false
+		return time.Time{}, false
 	}
 	if t.deadlines == nil {
 		t.deadlines = map[string][]time.Time{}
+		t.failedLate = map[string]bool{}
 	}
+	if t.failedLate[key] {
+		timeout /= retryDivisor
+	}
+	deadline = now.Add(timeout)
 	t.deadlines[key] = append(t.deadlines[key], deadline)
-	return true
+	return deadline, true
 }
 
-func (t *Tracker) end(key string, deadline time.Time) {
+func (t *Tracker) end(key string, deadline time.Time, failedLate bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.IndexFunc(t.deadlines[key], deadline.Equal)
 	t.deadlines[key] = slices.Delete(t.deadlines[key], i, i+1)
 	if len(t.deadlines[key]) == 0 {
 		delete(t.deadlines, key)
+	}
+
+	if failedLate {
+		t.failedLate[key] = true
+	} else {
+		delete(t.failedLate, key)
 	}
 }

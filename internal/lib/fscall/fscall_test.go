@@ -124,3 +124,29 @@ func TestAcquireReleasesOnlyLateResults(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyThatFailsLateCostsOneTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tracker Tracker
+		for _, step := range []struct {
+			name            string
+			takes, wantWait time.Duration
+			err             error
+		}{
+			{"the disk is absent", 90 * time.Second, timeout, fs.ErrNotExist},
+			{"it is still absent", 90 * time.Second, timeout / retryDivisor, fs.ErrNotExist},
+			{"it is back, and slow", time.Second, timeout / retryDivisor, nil},
+			{"it is known to be back", time.Second, time.Second, nil},
+		} {
+			start := time.Now()
+			_, _ = Do(t.Context(), &tracker, "automount", timeout, func() (int, error) {
+				time.Sleep(step.takes)
+				return 0, step.err
+			})
+			if got := time.Since(start); got != step.wantWait {
+				t.Errorf("%s: waited %v, want %v", step.name, got, step.wantWait)
+			}
+			time.Sleep(step.takes)
+		}
+	})
+}
