@@ -9,6 +9,7 @@
 // Every operation passes the same checks:
 //
 //	responds.go   the file server, if there is one, responds
+//	automount.go  the automount above it, if there is one, succeeds
 //	locate.go     the record names the claim as its owner
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written

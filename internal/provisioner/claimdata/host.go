@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // Host describes the paths of this host. It touches no path on a file server, which might not respond.
@@ -25,7 +27,8 @@ func (Host) FileType(path string) (fs.FileMode, bool) {
 
 // MountPoint returns the mount point above a path, and whether that filesystem stores data across a reboot.
 func (Host) MountPoint(path string) (point string, isDisk bool) {
-	m, _ := mountOf(resolveIfLocal(path)) // Without a mount table, the backup itself fails.
+	mounts, _ := diskprobe.Mounts() // Without a mount table, the backup itself fails.
+	m := topMount(mounts, resolveAmong(mounts, path))
 	if m == nil {
 		return "/", true
 	}

@@ -38,6 +38,9 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 		return err
 	}
 	if v.Kind == Path {
+		if err := g.checkAutomount(ctx, v); err != nil {
+			return err
+		}
 		if err := g.checkDiskForPod(v, g.cfg.WaitForDisks); err != nil {
 			return err
 		}
@@ -224,6 +227,9 @@ func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
 
 // hasChanged reports whether a disk was mounted or a directory taken over since a finding.
 func (g *Gate) hasChanged(found missingDisk) bool {
+	if found.Automount {
+		return g.automountAbove(found.Path) == ""
+	}
 	recorded, err := readMountFile(g.mountFile(found.Mount))
 	if err != nil || recorded != found.Mount {
 		return true

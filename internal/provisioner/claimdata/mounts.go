@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
@@ -41,9 +42,14 @@ type MissingDiskError struct {
 	Mount
 	// Replaced indicates that another filesystem is in the disk's place, and has no data.
 	Replaced bool
+	// Automount indicates that Point is an automount point, which has not mounted its disk. There may be no record.
+	Automount bool
 }
 
 func (e *MissingDiskError) cause() string {
+	if e.Automount {
+		return fmt.Sprintf("the disk of %s does not appear at the automount point %s", e.Path, e.Point)
+	}
 	if e.Volume != "" {
 		return fmt.Sprintf("a part of %s is missing: no disk is mounted at %s", e.Volume, e.Point)
 	}
@@ -54,6 +60,9 @@ func (e *MissingDiskError) cause() string {
 }
 
 func (e *MissingDiskError) remedy() string {
+	if e.Automount {
+		return "attach the disk; if it is gone for good, remove its automount from /etc/fstab, and stop the automount unit"
+	}
 	if e.Volume != "" {
 		return fmt.Sprintf(`mount the disk, or accept the directory as it is with "holdfast disks takeover %s"`, shellword.Quote(e.Volume))
 	}
@@ -139,31 +148,22 @@ func directoryOf(path string) string {
 // mountPointOf returns the mount point of the filesystem that has a path without symlinks. It reads
 // only the mount table, so a filesystem that hangs does not block it.
 func mountPointOf(path string) (string, error) {
-	m, err := mountOf(path)
-	if m == nil {
-		return "/", err
-	}
-	return m.Mountpoint, nil
-}
-
-// mountOf returns the mount that has a path without symlinks. It returns nil if the mount table lacks
-// the root directory, as in a chroot.
-func mountOf(path string) (*mountinfo.Info, error) {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
-		return nil, fmt.Errorf("read the mount table: %w", err)
+		return "/", fmt.Errorf("read the mount table: %w", err)
 	}
-	return mountAbove(mounts, path), nil
+	// An automount point is there even while its disk is not.
+	if m := topMount(slices.DeleteFunc(mounts, isAutomount), path); m != nil {
+		return m.Mountpoint, nil
+	}
+	return "/", nil
 }
 
-// mountAbove is mountOf for a mount table that has been read.
-func mountAbove(mounts []*mountinfo.Info, path string) (found *mountinfo.Info) {
+// topMount returns the mount that an access to a path without symlinks reaches. It returns nil if the
+// mount table has no root directory, as in a chroot.
+func topMount(mounts []*mountinfo.Info, path string) (found *mountinfo.Info) {
 	for _, m := range mounts {
-		// An automount point is there even while its disk is not.
-		if m.FSType == "autofs" || !within(path, m.Mountpoint) {
-			continue
-		}
-		if found == nil || len(m.Mountpoint) >= len(found.Mountpoint) {
+		if within(path, m.Mountpoint) && (found == nil || len(m.Mountpoint) >= len(found.Mountpoint)) {
 			found = m
 		}
 	}

@@ -162,8 +162,8 @@ func (g *Gate) pathOf(v *Volume) string {
 const maxSymlinks = 40
 
 // resolveIfLocal is realPath for a path that is only compared with the volume at hand. A server that
-// does not respond must not block the work on other volumes, so the part of the path that is on a remote
-// filesystem is left as it is, even if a symlink leads there.
+// does not respond must not block the work on other volumes, so the part of the path that is on a
+// filesystem that may hang is left as it is, even if a symlink leads there.
 func resolveIfLocal(path string) string {
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
 	return resolveAmong(mounts, path)
@@ -179,7 +179,7 @@ func resolveAmong(mounts []*mountinfo.Info, path string) string {
 		var name string
 		name, rest, _ = strings.Cut(rest, "/")
 		next := filepath.Join(resolved, name)
-		if isRemote(mountAbove(mounts, next)) {
+		if mayHang(topMount(mounts, next)) {
 			return filepath.Join(next, rest)
 		}
 		target, err := os.Readlink(next)
@@ -199,22 +199,23 @@ func resolveAmong(mounts []*mountinfo.Info, path string) string {
 	return resolved
 }
 
-// remoteMountOf returns the mount point above path if that filesystem is remote, and otherwise "". It does
+// remoteMountOf returns the mount point above path if that filesystem may hang, and otherwise "". It does
 // not touch path.
 func remoteMountOf(path string) string {
-	if m, _ := mountOf(path); isRemote(m) { // Without a mount table, every path counts as local.
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	if m := topMount(mounts, path); mayHang(m) {
 		return m.Mountpoint
 	}
 	return ""
 }
 
-// isRemote reports whether a server or a process provides a filesystem. m may be nil.
-func isRemote(m *mountinfo.Info) bool {
+// mayHang reports whether an access to a result of topMount waits for a server, a process or an automount.
+func mayHang(m *mountinfo.Info) bool {
 	if m == nil {
 		return false
 	}
 	kind, _, _ := strings.Cut(m.FSType, ".") // a FUSE filesystem is fuse.NAME
-	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse"}, kind)
+	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse", "autofs"}, kind)
 }
 
 // poolsNear returns the pools that may be on the same filesystem as dir. It touches none of them.

@@ -27,25 +27,35 @@ const serverTimeout = time.Minute
 type Prober struct {
 	serverTimeout time.Duration
 	probes        fscall.Tracker
+	mounts        func() ([]*mountinfo.Info, error)
 }
 
 // NewProber returns a Prober that waits that long for each server.
-func NewProber(timeout time.Duration) *Prober { return &Prober{serverTimeout: timeout} }
+func NewProber(timeout time.Duration) *Prober {
+	return &Prober{serverTimeout: timeout, mounts: diskprobe.Mounts}
+}
 
-// CheckResponds returns an error if an absolute path is on a remote filesystem whose server does not respond.
+// CheckResponds returns an error if an absolute path is on a remote filesystem whose server does not respond,
+// or on an automount point whose disk does not appear.
 func (p *Prober) CheckResponds(ctx context.Context, path string) error {
 	return p.CheckAll(ctx, []string{path})[path]
 }
 
 // CheckAll returns the errors of CheckResponds, by path.
 func (p *Prober) CheckAll(ctx context.Context, paths []string) map[string]error {
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	if !slices.ContainsFunc(mounts, isRemote) {
+	mounts, _ := p.mounts() // Without a mount table, every path counts as local.
+	if !slices.ContainsFunc(mounts, mayHang) {
 		return nil
 	}
 	errs := map[string]error{}
 	for _, path := range paths {
-		if err := p.probe(ctx, mountAbove(mounts, resolveAmong(mounts, path))); err != nil {
+		var err error
+		if m := topMount(mounts, resolveAmong(mounts, path)); isAutomount(m) {
+			err = p.awaitAutomount(ctx, path, p.serverTimeout)
+		} else {
+			err = p.probe(ctx, m)
+		}
+		if err != nil {
 			errs[path] = err
 		}
 	}
@@ -60,16 +70,20 @@ func (g *Gate) checkVolumeResponds(ctx context.Context, v *Volume) error {
 			return err
 		}
 	}
+	if err := g.awaitAutomount(ctx, g.confine(v.Path), g.serverTimeout); err != nil {
+		return err
+	}
 	return g.probeAll(ctx, g.sharesOf(v))
 }
 
-// sharesOf returns the remote filesystems above and inside a volume. It touches none of them.
+// sharesOf returns the remote filesystems above and inside a volume. It touches none of them. It omits
+// automount points: a read triggers none inside the volume, and keeps the disk above it mounted.
 func (g *Gate) sharesOf(v *Volume) (shares []*mountinfo.Info) {
 	dir := resolveIfLocal(g.confine(v.Path))
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	above := mountAbove(mounts, dir)
+	above := topMount(mounts, dir)
 	for _, m := range mounts {
-		if isRemote(m) && (m == above || within(m.Mountpoint, dir)) {
+		if mayHang(m) && !isAutomount(m) && (m == above || within(m.Mountpoint, dir)) {
 			shares = append(shares, m)
 		}
 	}
@@ -107,7 +121,7 @@ func (g *Gate) respondingPools(ctx context.Context) (pools []dirpool.Pool, _ err
 
 // probe calls statfs(2), which no client caches, on a remote filesystem. m may be nil.
 func (p *Prober) probe(ctx context.Context, m *mountinfo.Info) error {
-	if !isRemote(m) {
+	if !mayHang(m) {
 		return nil
 	}
 	_, err := fscall.Do(ctx, &p.probes, m.Mountpoint, p.serverTimeout, func() (unix.Statfs_t, error) {

@@ -77,7 +77,7 @@ func (g *Gate) acceptSubmounts(path string) error {
 func submounts(mounts []*mountinfo.Info, dir string, skip []string) map[string]string {
 	skip = slices.Clone(skip)
 	for _, m := range mounts {
-		if m.FSType == "autofs" && within(m.Mountpoint, dir) {
+		if isAutomount(m) && within(m.Mountpoint, dir) {
 			skip = append(skip, m.Mountpoint)
 		}
 	}
