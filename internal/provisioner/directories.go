@@ -21,6 +21,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		PodUID:            p.cfg.PodUID,
 		Command:           p.cfg.Command,
 		PodsDir:           p.cfg.PodsDir,
+		CheckHostDir:      p.addHostDirGuard(),
 		Pools:             dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode},
 		EvictionThreshold: p.cfg.EvictionThreshold,
 		NoErase:           p.cfg.NoErase,

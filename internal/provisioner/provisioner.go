@@ -58,6 +58,9 @@ type Config struct {
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use. If it
 	// cannot be read, the provisioner works without it and warns. Default: DefaultPodsDir.
 	PodsDir string
+	// HostMounts is the host's mountinfo file, for a provisioner in a container. If the file exists, Run fails when
+	// the host replaces the directory of a class.
+	HostMounts string
 	// DiscoveryPeriod is the longest time between two scans. Default: 10s.
 	DiscoveryPeriod time.Duration
 	// Namespace (default "default") and JobImage are used for cleanup Jobs. The capacity for

@@ -41,6 +41,7 @@ spec:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
             - {name: provisioner-pods, mountPath: /var/lib/kubelet/pods, readOnly: true, mountPropagation: HostToContainer}
+            - {name: provisioner-host-mounts, mountPath: /etc/provisioner/host-mountinfo, readOnly: true}
             - {name: provisioner-dev, mountPath: /dev}
             - {name: local-disks, mountPath: /mnt/disks, mountPropagation: HostToContainer}
       volumes:
@@ -50,6 +51,8 @@ spec:
           hostPath: {path: /var/lib/holdfast-provisioner/local-static-provisioner, type: DirectoryOrCreate}
         - name: provisioner-pods # change the path if the kubelet has another --root-dir
           hostPath: {path: /var/lib/kubelet/pods, type: DirectoryOrCreate}
+        - name: provisioner-host-mounts # shows when the host replaces the disk of a hostDir
+          hostPath: {path: /proc/1/mountinfo}
         - name: provisioner-dev
           hostPath: {path: /dev}
         - name: local-disks

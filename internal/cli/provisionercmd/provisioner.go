@@ -134,6 +134,7 @@ func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 	registry := prometheus.NewRegistry()
 	componentmetrics.Register(registry)
 	o.Log = log
+	o.HostMounts = provisioner.HostMountsFile
 	o.Registerer = registry
 	o.Client, err = o.client()
 	if err != nil {

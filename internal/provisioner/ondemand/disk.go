@@ -17,13 +17,21 @@ import (
 // A reader reads the node's pools with a timeout, so that a hung filesystem delays the other classes only
 // once. Only Run's goroutine uses it.
 type reader struct {
-	node    dirpool.Node
-	log     *slog.Logger
-	timeout time.Duration
-	reads   fscall.Tracker
+	node         dirpool.Node
+	checkHostDir func(hostDir, mountDir string) error // may be nil
+	log          *slog.Logger
+	timeout      time.Duration
+	reads        fscall.Tracker
 }
 
-func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents, error) {
+func (r *reader) read(ctx context.Context, class dirpool.Class) (dirpool.Contents, error) {
+	pool := class.Pool()
+	if r.checkHostDir != nil {
+		if err := r.checkHostDir(class.HostDir, string(pool)); err != nil {
+			return dirpool.Contents{}, err
+		}
+	}
+
 	contents, err := fscall.Do(ctx, &r.reads, string(pool), r.timeout, func() (dirpool.Contents, error) { return r.readOwn(pool) })
 	if errors.Is(err, fscall.ErrTimeout) {
 		err = fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)

@@ -61,6 +61,8 @@ type Config struct {
 	Command string
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use.
 	PodsDir string
+	// CheckHostDir, if not nil, returns an error if mountDir is no longer the host's hostDir. Such a pool is not used.
+	CheckHostDir func(hostDir, mountDir string) error
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
 	Pools dirpool.Node
 	// NoErase leaves released volumes, the trash and unfinished purges as they are, even if space runs
@@ -137,7 +139,7 @@ func New(cfg Config) (*Provisioner, error) {
 		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
 		placement:  placement{reservations: map[string]allowance{}, ceilings: map[string]allowance{}},
 		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout},
+		disk:       reader{node: cfg.Pools, checkHostDir: cfg.CheckHostDir, log: cfg.Log, timeout: diskTimeout},
 		readyErr:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {

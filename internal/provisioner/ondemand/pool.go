@@ -60,7 +60,7 @@ func (p *Provisioner) readPools(ctx context.Context) []*pool {
 			}
 			next.err = first.err
 		} else {
-			next.Contents, next.err = p.disk.read(ctx, next.Pool())
+			next.Contents, next.err = p.disk.read(ctx, next.Class)
 		}
 		pools = append(pools, next)
 	}

@@ -1,6 +1,7 @@
 package ondemand
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -12,8 +13,8 @@ import (
 
 func TestHungFilesystem(t *testing.T) {
 	testenv.Need(t, "root")
-	pool := dirpool.Pool(t.TempDir())
-	disk := hangingfs.Mount(t, string(pool))
+	pool := dirpool.Class{HostDir: t.TempDir()}
+	disk := hangingfs.Mount(t, pool.HostDir)
 	r := reader{timeout: time.Millisecond}
 	disk.Hang()
 	for range 2 {
@@ -27,4 +28,12 @@ func TestHungFilesystem(t *testing.T) {
 		_, err := r.read(t.Context(), pool)
 		return err
 	})
+}
+
+func TestPoolThatTheHostHasReplacedIsNotRead(t *testing.T) {
+	errReplaced := errors.New("replaced")
+	r := reader{timeout: time.Hour, checkHostDir: func(string, string) error { return errReplaced }}
+	if _, err := r.read(t.Context(), dirpool.Class{HostDir: t.TempDir()}); !errors.Is(err, errReplaced) {
+		t.Errorf("got %v, want %v", err, errReplaced)
+	}
 }

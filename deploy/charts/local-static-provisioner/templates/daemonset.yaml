@@ -78,6 +78,7 @@ spec:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
             - {name: provisioner-pods, mountPath: /var/lib/kubelet/pods, readOnly: true, mountPropagation: HostToContainer}
+            - {name: provisioner-host-mounts, mountPath: /etc/provisioner/host-mountinfo, readOnly: true}
             {{- if $writableRun }}
             - {name: provisioner-run, mountPath: /run} # for the control socket
             {{- end }}
@@ -104,6 +105,9 @@ spec:
           hostPath:
             path: {{ required "kubeletPodsDir must name the kubelet's pods directory" .Values.kubeletPodsDir | quote }}
             type: DirectoryOrCreate
+        - name: provisioner-host-mounts # shows when the host replaces the disk of a hostDir
+          hostPath:
+            path: /proc/1/mountinfo
         {{- if $writableRun }}
         - name: provisioner-run
           emptyDir: {}
