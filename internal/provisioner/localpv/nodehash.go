@@ -48,19 +48,6 @@ func NodeSelector(node string) string {
 	return strings.Join(requirements, ",")
 }
 
-// OtherNodesSelectors returns selectors that together select what [LabelledSelector] does, except the PVs with
-// all [NodeLabels] of node. No PV matches two of them.
-func OtherNodesSelectors(node string) []string {
-	labels := NodeLabels(node)
-	var selectors []string
-	prefix := LabelledSelector
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		selectors = append(selectors, fmt.Sprintf("%s,%s!=%s", prefix, key, labels[key]))
-		prefix = fmt.Sprintf("%s,%s=%s", prefix, key, labels[key])
-	}
-	return selectors
-}
-
 // Hidden reports whether pv has the labels of another node than the given one.
 func Hidden(pv *v1.PersistentVolume, node string) bool {
 	for key, own := range NodeLabels(node) {

@@ -50,36 +50,3 @@ func TestNodeLabelsAreStable(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
-
-// TestOtherNodesSelectors tries each label as the node's own, as another node's, as no digit and as missing.
-func TestOtherNodesSelectors(t *testing.T) {
-	own := NodeLabels("worker")
-	sets := []labels.Set{{}}
-	for key, digit := range own {
-		for _, without := range sets {
-			for _, value := range []string{digit, "0", "worker"} {
-				sets = append(sets, labels.Merge(without, labels.Set{key: value}))
-			}
-		}
-	}
-
-	for _, set := range sets {
-		got := 0
-		for _, text := range OtherNodesSelectors("worker") {
-			selector, err := labels.Parse(text)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if selector.Matches(set) {
-				got++
-			}
-		}
-		want := 0
-		if set.Has(LabelledSelector) && !labels.Equals(set, own) {
-			want = 1
-		}
-		if got != want {
-			t.Errorf("labels %v match %d selectors, want %d", set, got, want)
-		}
-	}
-}

@@ -85,7 +85,7 @@ func New(cfg Config) *Populator {
 		labels:       newNodeLabels(),
 	}
 	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: p.concernsNode})
-	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Match: p.isHidden, Parts: p.withoutOwnPVs})
+	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Match: p.isHidden})
 	return p
 }
 

@@ -16,7 +16,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
@@ -265,45 +264,4 @@ func TestScanUsesPresentLabels(t *testing.T) {
 			t.Errorf("with the label: got %d PVs, %v; want one", len(pvs), err)
 		}
 	})
-}
-
-// A node with many PVs does not request them again to verify its cache, and still finds a hidden PV.
-func TestVerifyOmitsManyOwnPVs(t *testing.T) {
-	for key := range localpv.NodeLabels("me") {
-		t.Run(key, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				client, p := setUp()
-				own := localpv.NodeLabels("me")
-				for i := range manyPVs {
-					pv := newPV("me", fmt.Sprint(i), "")
-					pv.Labels = own
-					testkit.Must(t, client.Tracker().Add(pv))
-				}
-				hidden := newPV("me", "hidden", "")
-				hidden.Labels = maps.Clone(own)
-				hidden.Labels[key] = "0"
-				if own[key] == "0" {
-					hidden.Labels[key] = "1"
-				}
-				testkit.Must(t, client.Tracker().Add(hidden))
-				testkit.Run(t, p.Run)
-				<-p.Synced()
-				synctest.Wait()
-
-				client.PrependReactor("list", "persistentvolumes", func(a clienttesting.Action) (bool, runtime.Object, error) {
-					if selector := a.(clienttesting.ListAction).GetListRestrictions().Labels; !selector.Empty() && selector.Matches(labels.Set(own)) {
-						t.Errorf("the list of %q has the node's own PVs", selector)
-					}
-					return false, nil, nil
-				})
-				if complete, err := p.Verify(t.Context(), time.Now()); complete || err != nil {
-					t.Errorf("Verify: %t, %v; want false", complete, err)
-				}
-				synctest.Wait()
-				if !p.isCached(hidden) {
-					t.Error("the hidden PV is not in the cache")
-				}
-			})
-		})
-	}
 }

@@ -96,18 +96,6 @@ func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
 	return p.concernsNode(pv) && localpv.Hidden(pv, p.cfg.NodeName)
 }
 
-// manyPVs is the number of a node's PVs from which receiving them costs clearly more than two further requests.
-const manyPVs = 200
-
-// withoutOwnPVs returns selectors that omit the PVs with this node's labels, none of which is hidden. It returns
-// nil if those are too few to matter.
-func (p *Populator) withoutOwnPVs() []string {
-	if len(p.cfg.Cache.PVs()) < manyPVs {
-		return nil
-	}
-	return localpv.OtherNodesSelectors(p.cfg.NodeName)
-}
-
 // WatchAllPVs makes the populator watch all PVs, because the selector has hidden a PV of this node.
 func (p *Populator) WatchAllPVs(hidden *v1.PersistentVolume) {
 	if p.completeSince.Load() != nil {

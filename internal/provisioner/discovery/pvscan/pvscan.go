@@ -11,8 +11,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/watchlist"
 
@@ -33,9 +31,6 @@ type Filter struct {
 	Selector string
 	// Match is evaluated by the client.
 	Match func(*v1.PersistentVolume) bool
-	// Parts may return disjoint selectors for [Filter.List] to use instead of Selector. Together they must select
-	// every PersistentVolume that satisfies Selector and Match. Optional.
-	Parts func() []string
 }
 
 // LoopConfig returns the configuration of a loop that delivers the matching PersistentVolumes to
@@ -63,54 +58,10 @@ func LoopConfig(client kubernetes.Interface, sink listwatch.Sink[*v1.PersistentV
 
 // List returns the matching PersistentVolumes, from a consistent read.
 func (f Filter) List(ctx context.Context, client kubernetes.Interface) ([]*v1.PersistentVolume, error) {
-	if f.Parts != nil {
-		if parts := f.Parts(); len(parts) > 0 {
-			// If the server has discarded the snapshot, one list can still succeed.
-			if found, err := f.listParts(ctx, client, parts); !apierrors.IsResourceExpired(err) {
-				return found, err
-			}
-		}
-	}
-
 	var found []*v1.PersistentVolume
 	sink := &listwatch.Funcs[*v1.PersistentVolume]{OnReplace: func(pvs []*v1.PersistentVolume) { found = pvs }}
 	if err := listwatch.New(f.LoopConfig(client, sink)).List(ctx); err != nil {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
-	}
-	return found, nil
-}
-
-// listParts lists each selector. All lists have the resource version of the first, so a PersistentVolume
-// whose labels change meanwhile is in exactly one of them.
-func (f Filter) listParts(ctx context.Context, client kubernetes.Interface, selectors []string) ([]*v1.PersistentVolume, error) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	var found []*v1.PersistentVolume
-	keep := func(pv *v1.PersistentVolume) {
-		pv.ManagedFields = nil
-		if f.Match(pv) {
-			found = append(found, pv)
-		}
-	}
-
-	source := listwatch.Typed[*v1.PersistentVolume](client.CoreV1().PersistentVolumes())
-	var snapshot metav1.ListOptions // empty for the first list, which is a consistent read
-	for _, selector := range selectors {
-		for options := snapshot; ; {
-			options.LabelSelector = selector
-			options.Limit = pageSize
-			page, err := source.List(ctx, options, keep)
-			if err != nil {
-				return nil, fmt.Errorf("list PersistentVolumes: %w", err)
-			}
-			if snapshot.ResourceVersion == "" {
-				snapshot = metav1.ListOptions{ResourceVersion: page.ResourceVersion, ResourceVersionMatch: metav1.ResourceVersionMatchExact}
-			}
-			if page.Continue == "" {
-				break
-			}
-			options = metav1.ListOptions{Continue: page.Continue}
-		}
 	}
 	return found, nil
 }

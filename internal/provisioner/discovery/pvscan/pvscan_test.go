@@ -3,18 +3,13 @@ package pvscan
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
@@ -80,66 +75,4 @@ func TestScansAreShared(t *testing.T) {
 		responses <- nil
 		wantLists(4)
 	})
-}
-
-func TestPartsShareOneSnapshot(t *testing.T) {
-	down := errors.New("connection refused")
-	for name, test := range map[string]struct {
-		err                 error // of the list of the part b
-		wantErr             error
-		wantLists, wantFind []string
-	}{
-		"all parts": {
-			wantLists: []string{"a", "a next", "b 7 Exact", "b next"},
-			wantFind:  []string{"a", "a next", "b 7 Exact", "b next"},
-		},
-		"the snapshot has expired": {
-			err:       apierrors.NewResourceExpired("too old"),
-			wantLists: []string{"a", "a next", "b 7 Exact", "all", "all next"},
-			wantFind:  []string{"all", "all next"},
-		},
-		"a part fails": {err: down, wantErr: down, wantLists: []string{"a", "a next", "b 7 Exact"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var lists []string
-			client := fakewatch.NewClientset()
-			client.PrependReactor("list", "persistentvolumes", func(action clienttesting.Action) (bool, runtime.Object, error) {
-				o := action.(clienttesting.ListActionImpl).ListOptions
-				request := strings.Join(strings.Fields(o.LabelSelector+" "+o.ResourceVersion+" "+string(o.ResourceVersionMatch)+" "+o.Continue), " ")
-				lists = append(lists, request)
-				if o.LabelSelector == "b" && test.err != nil {
-					return true, nil, test.err
-				}
-				labels := map[string]string{o.LabelSelector: ""}
-				page := &v1.PersistentVolumeList{ListMeta: metav1.ListMeta{ResourceVersion: "7"}, Items: []v1.PersistentVolume{
-					{ObjectMeta: metav1.ObjectMeta{Name: request, Labels: labels}},
-					{ObjectMeta: metav1.ObjectMeta{Name: "no match", Labels: labels}},
-				}}
-				if o.Continue == "" {
-					page.Continue = "next"
-				}
-				return true, page, nil
-			})
-
-			pvs, err := Filter{
-				Selector: "all",
-				Match:    func(pv *v1.PersistentVolume) bool { return pv.Name != "no match" },
-				Parts:    func() []string { return []string{"a", "b"} },
-			}.List(t.Context(), client)
-			if !errors.Is(err, test.wantErr) {
-				t.Errorf("got the error %v, want %v", err, test.wantErr)
-			}
-			var found []string
-			for _, pv := range pvs {
-				found = append(found, pv.Name)
-			}
-			slices.Sort(found)
-			if diff := cmp.Diff(test.wantFind, found); diff != "" {
-				t.Errorf("PVs (-want +got):\n%s", diff)
-			}
-			if diff := cmp.Diff(test.wantLists, lists); diff != "" {
-				t.Errorf("requests (-want +got):\n%s", diff)
-			}
-		})
-	}
 }
