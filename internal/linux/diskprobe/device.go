@@ -32,7 +32,11 @@ func (v *view) openDevice(ref *os.File) (*handle, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &handle{file: file, id: id}, nil
+	readOnly, err := unix.IoctlGetUint32(int(file.Fd()), unix.BLKROGET)
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return &handle{file: file, id: id, readOnly: readOnly != 0}, nil
 }
 
 func (v *view) identifyDevice(file *os.File) (Identity, error) {
@@ -43,14 +47,6 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	size, err := v.readableSize(file, stat.Rdev)
 	if err != nil {
 		return Identity{}, err
-	}
-
-	readOnly, err := unix.IoctlGetUint32(int(file.Fd()), unix.BLKROGET)
-	if err != nil {
-		return Identity{}, err
-	}
-	if readOnly != 0 {
-		return Identity{}, ErrReadOnly
 	}
 
 	id := v.describeDevice(stat.Rdev)

@@ -3,7 +3,6 @@ package diskprobe
 import (
 	"cmp"
 	"context"
-	"errors"
 	"os"
 	"slices"
 
@@ -94,12 +93,12 @@ func (v *view) examine(d Disk) Disk {
 	case found.has(InUse):
 		d.State = DiskInUse
 		d.Reason = found[0].Detail
-	case errors.Is(err, ErrReadOnly):
-		d.State = DiskForeign
-		d.Reason = err.Error()
 	case err != nil:
 		d.State = DiskFailed
 		d.Reason = err.Error()
+	case h.readOnly:
+		d.State = DiskForeign
+		d.Reason = ErrReadOnly.Error()
 	case !findings.Empty:
 		d.State = DiskForeign
 		d.Reason = "it contains " + findings.Content

@@ -45,7 +45,7 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	return &handle{file: dir, id: id, mount: m, stamp: stampOf(dir, &stat)}, nil
+	return &handle{file: dir, id: id, readOnly: stat.Flags&unix.ST_RDONLY != 0, mount: m, stamp: stampOf(dir, &stat)}, nil
 }
 
 func openDirectory(parent *os.File, name string) (*os.File, error) {
@@ -85,11 +85,8 @@ func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 }
 
 func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Identity, error) {
-	switch {
-	case stat.Blocks == 0:
+	if stat.Blocks == 0 {
 		return Identity{}, ErrNoCapacity
-	case stat.Flags&unix.ST_RDONLY != 0:
-		return Identity{}, ErrReadOnly
 	}
 
 	id, err := v.backingDevice(m.device())

@@ -43,7 +43,6 @@ var (
 	ErrNotMountPoint = errors.New("not a mount point")
 	ErrUnsupported   = errors.New("not a volume")
 	ErrNoCapacity    = errors.New("its size is zero")
-	ErrReadOnly      = errors.New("it is read-only")
 	ErrBadName       = errors.New("the name is not valid UTF-8, which the path of a PersistentVolume must be")
 	ErrTimeout       = fscall.ErrTimeout
 )
@@ -63,6 +62,7 @@ type Entry struct {
 	Path     string
 	Kind     Kind
 	Size     int64 // bytes: of the device, or of the whole filesystem
+	ReadOnly bool
 	Identity Identity
 	Hardware Hardware
 	// Activity is set by Scan only.
@@ -200,6 +200,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 
 	e.Kind = h.id.Kind
 	e.Size = h.id.Size
+	e.ReadOnly = h.readOnly
 	e.Identity = h.id
 	e.stamp = h.stamp
 	e.Hardware = describeHardware(h.id.Device)
@@ -255,8 +256,9 @@ func (v *view) timeoutKey(path string) string {
 
 // A handle is a volume that is open for reading.
 type handle struct {
-	file *os.File
-	id   Identity
+	file     *os.File
+	id       Identity
+	readOnly bool
 
 	// Set for a Filesystem only.
 	mount   *mount

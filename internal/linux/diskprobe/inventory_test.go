@@ -83,7 +83,7 @@ func TestScan(t *testing.T) {
 	}
 	disktest.Tmpfs(t, entry("\xff", ErrBadName))
 	disktest.Tmpfs(t, entry("parent", ErrNotMountPoint)+"/nested")
-	disktest.Tmpfs(t, entry("read-only", ErrReadOnly))
+	disktest.Tmpfs(t, entry("read-only", nil))
 	testkit.Must(t, unix.Mount("", dir+"/read-only", "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
 	disktest.Bind(t, dir+"/plain/\xfe", entry("bind", nil))
 	disktest.Mount(t, "none", entry("ramfs", ErrNoCapacity), "ramfs")
@@ -117,6 +117,14 @@ func TestScan(t *testing.T) {
 		}
 		if block := e.Name == "loop" || e.Name == "zram"; e.Size != 64*mib || (e.Kind == Block) != block || e.Identity.Volatile == (e.Name == "loop") {
 			t.Errorf("%q: got %v", e.Name, e.Identity)
+		}
+		if want := e.Name == "read-only"; e.ReadOnly != want {
+			t.Errorf("%q: got read-only %t, want %t", e.Name, e.ReadOnly, want)
+		}
+		if e.ReadOnly {
+			if _, err := slowHostInventory().Acquire(t.Context(), e.Path, e.Identity, nil); !errors.Is(err, ErrReadOnly) {
+				t.Errorf("%q: Acquire: got %v, want %v", e.Name, err, ErrReadOnly)
+			}
 		}
 		if parsed, err := ParseIdentity(e.Identity.String()); parsed != e.Identity {
 			t.Errorf("%q: its identity comes back as %v, %v", e.Name, parsed, err)

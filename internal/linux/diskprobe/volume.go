@@ -16,6 +16,9 @@ import (
 // ErrReplaced is matched by the error for a volume that is not provably the expected one.
 var ErrReplaced = errors.New("not the volume that was recorded")
 
+// ErrReadOnly is matched by the error of Acquire for a read-only volume.
+var ErrReadOnly = errors.New("it is read-only")
+
 var errBusy = errors.New("held by another process, or mounted in another namespace")
 
 // A Volume is a device or a mount point that is locked exclusively for cleaning. It is not safe for
@@ -55,6 +58,9 @@ func (v *view) acquire(ctx context.Context, path string, want Identity, allow []
 	defer h.file.Close()
 	if err := checkSame(want, h.id); err != nil {
 		return nil, err
+	}
+	if h.readOnly {
+		return nil, ErrReadOnly
 	}
 	if err := v.checkUnused(h, allow); err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
@@ -34,6 +35,12 @@ func stateOf(pv *v1.PersistentVolume) State {
 
 // inService reports what needs attention on an offered or bound volume.
 func inService(f Facts) Step {
+	if f.isUnwritable() {
+		step := rest(stateOf(f.PV), ReasonReadOnly, unwritable)
+		step.Code = health.VolumeFailed
+		return step
+	}
+
 	step := checkSize(f)
 	err := lastingHazards(f)
 	if err != nil && step.Reason == "" && !f.Record.Retain {
@@ -101,6 +108,8 @@ func released(f Facts) Step {
 func clean(f Facts, waiting State) Step {
 	podHazard := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod })
 	switch {
+	case f.Entry.ReadOnly:
+		return rest(StateFailed, ReasonFailedDelete, "not wiped: %v", diskprobe.ErrReadOnly)
 	case f.CheckErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
 	case f.ConflictsErr != nil:

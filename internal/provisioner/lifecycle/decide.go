@@ -105,6 +105,8 @@ func withoutPV(f Facts) Step {
 		return rest(stateOfUnusable(f.Entry.Err), ReasonNotOffered, "%v", f.Entry.Err)
 	case !f.Class.Accepts(f.Entry.Kind):
 		return rest(StateIgnored, ReasonNotOffered, "is a mount point, but class %q has volumeMode Block", f.ClassName)
+	case f.isUnwritable():
+		return rest(StateFailed, ReasonNotOffered, unwritable)
 	case len(f.Conflicts) > 0:
 		return rest(StateInUse, ReasonNotOffered, "%s", f.Conflicts[0])
 

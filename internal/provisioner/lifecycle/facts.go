@@ -150,6 +150,19 @@ func (f Facts) writtenWhileIdle() bool {
 	return isIdle && wasWritten(f, f.Findings.Hazards)
 }
 
+// isUnwritable reports whether the volume is read-only although its claim may write to it.
+func (f Facts) isUnwritable() bool {
+	modes := []v1.PersistentVolumeAccessMode{f.Class.AccessMode}
+	if f.PV != nil {
+		modes = f.PV.Spec.AccessModes
+	}
+	isForReaders := slices.Equal(modes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
+	return f.Entry.ReadOnly && !isForReaders
+}
+
+// unwritable is the status of a volume for which isUnwritable is true.
+const unwritable = "is read-only; look for disk errors in the kernel's log, and make it writable, unless it is meant for a class with accessMode ReadOnlyMany"
+
 // hazards returns the reasons against both an offer and a wipe, or nil. It needs Findings.
 func (f Facts) hazards() error { return f.Findings.Check(f.Class.Allow) }
 

@@ -148,7 +148,14 @@ var changes = map[string]func(*Facts){
 	"anonymous":   func(f *Facts) { f.Entry.Identity.Serial, f.Entry.Identity.Boot = "", "2" },
 	"volatile":    func(f *Facts) { f.Entry.Identity.Volatile, f.Record.Identity.Volatile = true, true },
 	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
-	"shrunk":      func(f *Facts) { f.Entry.Size /= 2 },
+	"read-only":   func(f *Facts) { f.Entry.ReadOnly = true },
+	"for-readers": func(f *Facts) {
+		f.Class.AccessMode = v1.ReadOnlyMany
+		if f.PV != nil {
+			f.PV.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany}
+		}
+	},
+	"shrunk": func(f *Facts) { f.Entry.Size /= 2 },
 	"ext4": func(f *Facts) {
 		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Filesystem: "ext4", Digest: "ext4"}
 	},
@@ -290,6 +297,15 @@ func TestDecide(t *testing.T) {
 		"clean ext4 old-proof":  held,
 		"clean ext4 old-mkfs":   "create offered",
 		"clean ext4 other-mkfs": held,
+
+		"read-only": "rest failed VolumeNotOffered",
+		"read-only for-readers ext4 Offer allow-all": "create offered",
+		"available read-only":                        "withdraw offered VolumeWithdrawn",
+		"available read-only for-readers":            "rest offered",
+		"bound read-only":                            "rest bound VolumeReadOnly",
+		"bound read-only for-readers":                "rest bound",
+		"bound read-only replaced long":              "rest failed VolumeReplaced",
+		"released read-only for-readers":             "rest failed VolumeFailedDelete",
 
 		"released unresolved": "rest released",
 		"wiping unresolved":   "rest in use",

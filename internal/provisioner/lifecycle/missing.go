@@ -41,7 +41,7 @@ func missing(f Facts, problem Step) Step {
 	case localpv.Unbound(f.PV), volatileDataIsGone:
 		problem.Action = Withdraw
 		return problem
-	case !replaced || len(f.Conflicts) > 0:
+	case !replaced || f.Entry.ReadOnly || len(f.Conflicts) > 0:
 		return problem
 	case stateOf(f.PV) == StateBound && !f.OriginalAttached && checksIdentity:
 		grace = cmp.Or(f.Class.LostVolumeGracePeriod.Duration, settings.DefaultLostVolumeGracePeriod)

@@ -62,6 +62,8 @@ func withdrawalReason(f Facts) string {
 		return "became available before its wipe had finished"
 	case f.Retired:
 		return fmt.Sprintf("class %q is no longer configured for it", f.ClassName)
+	case f.isUnwritable():
+		return unwritable
 	case f.Record.Preserve != "":
 		return f.Record.Preserve
 	case f.OldHostname && f.Record.Phase == PhaseOffered:

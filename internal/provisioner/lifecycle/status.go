@@ -61,6 +61,7 @@ const (
 	ReasonWipeBlocked    = "VolumeWipeBlocked"
 	ReasonGrown          = "VolumeGrown"
 	ReasonShrunk         = "VolumeShrunk"
+	ReasonReadOnly       = "VolumeReadOnly"
 	ReasonClassFailed    = "DiscoveryFailed"
 	ReasonBadConfig      = "ProvisionerConfigInvalid"
 	ReasonPodsNotVisible = "ProvisionerCannotSeePods"

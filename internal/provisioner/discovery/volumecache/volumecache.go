@@ -44,7 +44,7 @@ func (e *Entry) equal(o *Entry) bool {
 		return false
 	}
 
-	sameVolume := e.Size == o.Size && e.Identity == o.Identity && e.Activity == o.Activity
+	sameVolume := e.Size == o.Size && e.ReadOnly == o.ReadOnly && e.Identity == o.Identity && e.Activity == o.Activity
 	if e.Class != o.Class || !sameVolume {
 		return false
 	}
