@@ -64,7 +64,7 @@ func checkSize(f Facts) Step {
 	now := localpv.Capacity(f.Entry.Size)
 	isExpandable := f.StorageClass != nil && ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)
 	switch {
-	case f.Entry.Size < was.Value():
+	case f.Entry.Size < was.Value() && !sharesSpace(f.Entry.Identity):
 		return rest(state, ReasonShrunk, "has shrunk from %s to %s", was, now)
 	case now.Cmp(*was) <= 0:
 		return Step{Action: Rest, State: state}
@@ -74,6 +74,12 @@ func checkSize(f Facts) Step {
 	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
 	step.Capacity = now
 	return step
+}
+
+// sharesSpace reports whether a volume is a filesystem without a device of its own, such as a ZFS dataset or an
+// NFS export. Its size falls whenever its neighbours grow.
+func sharesSpace(id diskprobe.Identity) bool {
+	return id.Kind == diskprobe.Filesystem && id.Device == 0 && !id.Volatile
 }
 
 // released decides about a PV whose claim was deleted.

@@ -149,6 +149,10 @@ var changes = map[string]func(*Facts){
 	"volatile":    func(f *Facts) { f.Entry.Identity.Volatile, f.Record.Identity.Volatile = true, true },
 	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
 	"read-only":   func(f *Facts) { f.Entry.ReadOnly = true },
+	"dataset": func(f *Facts) {
+		id := diskprobe.Identity{Kind: diskprobe.Filesystem, FSType: "zfs", FSID: "1"}
+		f.Entry.Kind, f.Entry.Identity, f.Record.Identity = id.Kind, id, id
+	},
 	"for-readers": func(f *Facts) {
 		f.Class.AccessMode = v1.ReadOnlyMany
 		if f.PV != nil {
@@ -306,6 +310,11 @@ func TestDecide(t *testing.T) {
 		"bound read-only for-readers":                "rest bound",
 		"bound read-only replaced long":              "rest failed VolumeReplaced",
 		"released read-only for-readers":             "rest failed VolumeFailedDelete",
+
+		"available shrunk":         "withdraw offered VolumeShrunk",
+		"available shrunk dataset": "rest offered",
+		"bound shrunk":             "rest bound VolumeShrunk",
+		"bound shrunk dataset":     "rest bound",
 
 		"released unresolved": "rest released",
 		"wiping unresolved":   "rest in use",
