@@ -82,22 +82,12 @@ func checkEmpty(dir *os.File) error {
 	return nil
 }
 
-// neutralRoot returns the attributes for a volume that was already in use when it was first seen.
-// They are those of a new filesystem, except that a directory which root has opened to all users
-// remains open: pods that do not run as root may depend on it.
+// neutralRoot returns the attributes for a volume that was already in use when it was first seen. The
+// owner and the mode stay, as upstream leaves them: an operator may have set them for pods that do not run as
+// root. The rest are those of a new filesystem.
 func neutralRoot(got *diskprobe.RootAttributes) diskprobe.RootAttributes {
 	const operatorFlags = 0x20000000 | 0x800000 | 0x4 // FS_PROJINHERIT_FL, FS_NOCOW_FL, FS_COMPR_FL
-	root := diskprobe.RootAttributes{
-		UID:     uint32(os.Geteuid()),
-		GID:     uint32(os.Getegid()),
-		Mode:    0o755,
-		Flags:   got.Flags & operatorFlags,
-		Project: got.Project,
-	}
-	if got.UID == 0 && got.Mode&0o777 == 0o777 {
-		root.Mode = got.Mode & 0o1777
-	}
-	return root
+	return diskprobe.RootAttributes{UID: got.UID, GID: got.GID, Mode: got.Mode, Flags: got.Flags & operatorFlags, Project: got.Project}
 }
 
 // removeAttributes removes the extended attributes that want, which may be nil, does not have.

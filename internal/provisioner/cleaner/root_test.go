@@ -34,7 +34,8 @@ func TestRootIsRestored(t *testing.T) {
 			d, dir := inMemory(t, "tmpfs", size), t.TempDir()
 			disktest.Mkfs(t, fsType, d.Path)
 			disktest.Mount(t, d.Path, dir, fsType)
-			fresh := rootOf(t, dir)
+			onlyOwnerAndMode := rootOf(t, dir)
+			onlyOwnerAndMode.UID, onlyOwnerAndMode.GID, onlyOwnerAndMode.Mode = 1234, 5678, 0o3770
 			testkit.Must(t, os.Chown(dir, 1000, 1000))
 			testkit.Must(t, unix.Chmod(dir, 0o770))
 			testkit.Must(t, unix.Setxattr(dir, "user.operator", []byte("rack 4"), 0))
@@ -47,7 +48,7 @@ func TestRootIsRestored(t *testing.T) {
 			}{
 				{"built-in", Spec{}, recorded, recorded},
 				{"command", shell(`rm "$LOCAL_PV_FILESYSTEM/file"`), recorded, recorded},
-				{"nothing recorded", Spec{}, nil, fresh},
+				{"nothing recorded", Spec{}, nil, onlyOwnerAndMode},
 			} {
 				soil(t, dir+"/file", 64)
 				testkit.Must(t, os.Chown(dir, 1234, 5678))
