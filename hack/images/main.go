@@ -36,7 +36,7 @@ var recipes = []recipe{
 }
 
 // diskPackages are the Debian packages whose tools cleaner scripts may use.
-var diskPackages = []string{"bash", "coreutils", "dash", "e2fsprogs", "findutils", "grep", "mount", "sed", "util-linux", "xfsprogs"}
+var diskPackages = []string{"bash", "coreutils", "dash", "diffutils", "e2fsprogs", "findutils", "grep", "gzip", "mawk", "mount", "sed", "tar", "util-linux", "xfsprogs"}
 
 const searchPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 

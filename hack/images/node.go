@@ -18,7 +18,7 @@ import (
 )
 
 // nodePackages are the Debian packages whose tools a node runs, or an operator needs in its shell.
-var nodePackages = slices.Concat(diskPackages, []string{"btrfs-progs", "ca-certificates", "iptables", "kmod", "netbase", "nftables", "tar"})
+var nodePackages = slices.Concat(diskPackages, []string{"btrfs-progs", "ca-certificates", "iptables", "kmod", "netbase", "nftables"})
 
 // buildNode writes the image of a whole node for each source. Docker loads only archives with one
 // architecture, so those of several have it in their name.

@@ -55,6 +55,9 @@ func (r rootfs) addPackages(ctx context.Context, packages, tools []string) error
 	if err := checkTools(r.files, tools); err != nil {
 		return err
 	}
+	// This link is an alternative, which no package contains.
+	r.files["/usr/bin/awk"] = ociimage.File{Mode: fs.ModeSymlink | 0o777, Content: []byte("mawk")}
+
 	owners, err := r.owners(ctx, libraries)
 	if err != nil {
 		return err

@@ -13,12 +13,12 @@ import (
 // diskTools are the binaries that the provisioner and its scripts run, and those that the cleaner
 // scripts of users commonly run.
 var diskTools = strings.Fields(`
-	bash blkdiscard blkid cat cp dd dirname e2fsck find grep head ionice mke2fs mkfs.ext2 mkfs.ext3 mkfs.ext4 mkfs.xfs
-	mount resize2fs rm sed sh shred sync tr umount wc wipefs`)
+	bash blkdiscard blkid cat cmp cp dd dirname e2fsck find grep gzip head ionice mawk mke2fs mkfs.ext2 mkfs.ext3 mkfs.ext4
+	mkfs.xfs mount resize2fs rm sed sh shred sync tar tr umount wc wipefs`)
 
 // nodeTools are the binaries that a node runs, itself or through Kubernetes' mount-utils.
 var nodeTools = slices.Concat(diskTools, strings.Fields(`
-	btrfs false fsck fsck.ext4 mkfs.btrfs modprobe nft tar xfs_growfs xtables-nft-multi`))
+	btrfs false fsck fsck.ext4 mkfs.btrfs modprobe nft xfs_growfs xtables-nft-multi`))
 
 // checkTools returns an error that names the tools that are not in an image's PATH. A tool can be
 // missing although its package is installed, because distributions move tools between packages.
