@@ -97,12 +97,30 @@ func AtRelease(f Facts) (Outcome, string) {
 		return OutcomeBlocked, blocker.Error()
 	}
 
+	return OutcomeWiped, describeWipe(f) + conditionsOfWipe(f)
+}
+
+func describeWipe(f Facts) string {
 	how := f.Class.Cleaner(f.Entry.Kind).Describe(f.Entry.Kind)
 	switch {
 	case f.Retired:
-		return OutcomeWiped, fmt.Sprintf("by %s; class %q is not configured for it", how, f.ClassName)
+		return fmt.Sprintf("by %s; class %q is not configured for it", how, f.ClassName)
 	case f.StorageClass == nil:
-		return OutcomeWiped, fmt.Sprintf("by %s, but not offered again: StorageClass %q does not exist", how, f.ClassName)
+		return fmt.Sprintf("by %s, but not offered again: StorageClass %q does not exist", how, f.ClassName)
 	}
-	return OutcomeWiped, fmt.Sprintf("by %s, and offered again", how)
+	return fmt.Sprintf("by %s, and offered again", how)
+}
+
+// conditionsOfWipe returns what may yet stop a wipe that upstream's provisioner would complete, as further clauses.
+func conditionsOfWipe(f Facts) (clauses string) {
+	if f.Class.Cleaner(f.Entry.Kind).Custom(f.Entry.Kind) {
+		clauses += "; the command must work in Holdfast's image, and its result is verified"
+	}
+	id := f.Entry.Identity
+	rebooted := id
+	rebooted.Boot += "+1"
+	if id.Compare(rebooted) == diskprobe.Unknown {
+		clauses += "; it has no stable ID, so after a reboot it is wiped only on request"
+	}
+	return clauses
 }

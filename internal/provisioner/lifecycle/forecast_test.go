@@ -1,6 +1,9 @@
 package lifecycle
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestWithdrawal(t *testing.T) {
 	for facts, want := range map[string]bool{
@@ -22,6 +25,23 @@ func TestWithdrawal(t *testing.T) {
 		f.Findings = nil // The check does not read the volume.
 		if got := Withdrawal(f); (got != "") != want {
 			t.Errorf("%s: got %q, want a reason: %t", facts, got, want)
+		}
+	}
+}
+
+func TestConditionsOfWipe(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*Facts)
+		want   string // the end of the reason
+	}{
+		"none":             {func(*Facts) {}, "and offered again"},
+		"a custom cleaner": {func(f *Facts) { f.Class.BlockCleanerCommand = []string{"/bin/true"} }, "its result is verified"},
+		"no serial number": {func(f *Facts) { f.Entry.Identity.Serial = "" }, "wiped only on request"},
+	} {
+		f := factsOf("bound adopted")
+		tc.change(&f)
+		if outcome, reason := AtRelease(f); outcome != OutcomeWiped || !strings.HasSuffix(reason, tc.want) {
+			t.Errorf("%s: got %s %q, want %s and a reason that ends in %q", name, outcome, reason, OutcomeWiped, tc.want)
 		}
 	}
 }
