@@ -76,14 +76,23 @@ func (s *Settings) freezeSelectors(ignored []ignoredKey) (warnings []string) {
 	for _, name := range s.ClassNames() {
 		selector := s.StorageClassMap[name].DeviceSelector
 		class := "storageClassMap." + name
+		if selector == nil {
+			continue
+		}
+		selector.Incomplete = slices.ContainsFunc(ignored, func(k ignoredKey) bool { return k.isEmptyConditionOf(class) })
 		i := slices.IndexFunc(ignored, func(k ignoredKey) bool { return k.isConditionOf(class) })
-		if selector == nil || i < 0 {
+		if i < 0 {
 			continue
 		}
 		selector.Frozen = true
 		warnings = append(warnings, fmt.Sprintf("%s.deviceSelector: no new disk is selected until the key %q is corrected", class, ignored[i].key))
 	}
 	return warnings
+}
+
+// isEmptyConditionOf reports whether k is a key without a value in the device selector of the class at a path.
+func (k ignoredKey) isEmptyConditionOf(class string) bool {
+	return k.key == "" && strings.HasPrefix(strings.ToLower(k.path), strings.ToLower(class+".deviceSelector."))
 }
 
 // isConditionOf reports whether k was meant for the device selector of the class at a path.

@@ -107,10 +107,13 @@ func TestSelectorWithIgnoredKeyIsFrozen(t *testing.T) {
 
 func TestConditionWithoutValue(t *testing.T) {
 	s, warnings, err := Parse(classWith("deviceSelector: {rotational: false, models: [], minSize: }"))
-	if err != nil || s.StorageClassMap["fast"].DeviceSelector.Frozen {
-		t.Fatalf("got %+v, %v, want a selector that is not frozen", s, err)
+	if err != nil {
+		t.Fatal(err)
 	}
-	const message = ": has no value, and so has no effect; set a value, or remove the key"
+	if got := s.StorageClassMap["fast"].DeviceSelector; got.Frozen || !got.Incomplete {
+		t.Errorf("got %+v, want a selector that is incomplete, and not frozen", got)
+	}
+	const message = ": has no value, so a class that has no disk yet selects none; set a value, or remove the key"
 	want := []string{"storageClassMap.fast.deviceSelector.minSize" + message, "storageClassMap.fast.deviceSelector.models" + message}
 	if diff := cmp.Diff(warnings, want); diff != "" {
 		t.Errorf("-got +want:\n%s", diff)

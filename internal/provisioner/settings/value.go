@@ -48,8 +48,9 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 				ignored = append(ignored, ignoredKey{v.path, other, fmt.Sprintf("%q and %q are the same key; remove one", other, key)})
 			}
 			if isEmpty(object[key]) && t == reflect.TypeFor[diskselector.Selector]() {
-				// This may be an unset variable of a template, or deliberate, so it does not freeze the selector.
-				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: "has no value, and so has no effect; set a value, or remove the key"})
+				// This may be an unset variable of a template.
+				const message = "has no value, so a class that has no disk yet selects none; set a value, or remove the key"
+				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: message})
 			}
 			spellings[field.Name] = key
 			children = append(children, value{v.path + "." + key, object[key], field.Type})

@@ -62,7 +62,7 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	}
 	var errs []error
 	desired := l.desired(s, devices, hostDir)
-	if s.Frozen {
+	if s.Frozen || s.Incomplete && !slices.ContainsFunc(entries, isOwnLink) {
 		maps.DeleteFunc(desired, func(name string, _ diskprobe.Device) bool {
 			isLinked := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 			return !isLinked && !l.claimed(filepath.Join(hostDir, name))
@@ -74,8 +74,7 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 
 	for _, e := range entries {
 		_, isDesired := desired[e.Name()]
-		isOwnLink := strings.HasPrefix(e.Name(), Prefix) && e.Type() == fs.ModeSymlink
-		if isDesired || !isOwnLink {
+		if isDesired || !isOwnLink(e) {
 			continue
 		}
 		errs = append(errs, remove(bootLink(hostDir, e.Name())))
@@ -85,6 +84,10 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+func isOwnLink(e fs.DirEntry) bool {
+	return strings.HasPrefix(e.Name(), Prefix) && e.Type() == fs.ModeSymlink
 }
 
 // desired returns the devices that must have a link, by the link's name. It warns of each selected

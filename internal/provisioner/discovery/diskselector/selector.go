@@ -35,6 +35,9 @@ type Selector struct {
 	// Frozen indicates that a condition may be missing, as after a typo. A [Linker] then keeps the links of
 	// the devices that match, and adds none.
 	Frozen bool `json:"-"`
+	// Incomplete indicates that a condition has no value. That freezes a class which has no disk yet. Earlier
+	// releases accepted such a selector, so a class that has disks goes on selecting more.
+	Incomplete bool `json:"-"`
 }
 
 // Validate returns all errors in s.
