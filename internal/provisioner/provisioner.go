@@ -312,6 +312,14 @@ func (p *Provisioner) Entries() []lifecycle.Status {
 	return slices.Concat(p.reconciler.Entries(), p.directories.Entries())
 }
 
+// EmptyClasses returns a status for the discovery directory of each class that has no entry there.
+func (p *Provisioner) EmptyClasses() []lifecycle.Status {
+	if p.reconciler == nil {
+		return nil
+	}
+	return p.reconciler.EmptyClasses()
+}
+
 // Wipe requests the wipe of the entry at a host path, which must be held because of its data, or be
 // released and unidentified. It returns once the request is persisted; Entries reports the
 // progress.

@@ -33,4 +33,7 @@ func TestNoGoroutineOutlivesRun(t *testing.T) {
 	}
 	defer testkit.Run(t, p.Run)()
 	testkit.Eventually(t, "the provisioner is ready", p.Ready)
+	if got := p.EmptyClasses(); len(got) != 1 || got[0].Path != "/mnt" {
+		t.Errorf("got the empty classes %+v, want one at /mnt", got)
+	}
 }

@@ -27,6 +27,11 @@ func newStatus(name string, client *controlsocket.Client) *cobra.Command {
 			}
 			warnings, _ := client.Warnings(cmd.Context()) // an older provisioner has no such route
 			printWarnings(cmd, warnings)
+			// Scripts read each element of the other formats as an entry.
+			if format == cli.Table || format == cli.Wide {
+				empty, _ := client.EmptyClasses(cmd.Context()) // an older provisioner has no such route
+				entries = append(entries, empty...)
+			}
 			if len(entries) == 0 {
 				cmd.PrintErrln("No entries: the discovery directories are empty, or the provisioner is waiting for its Node. See its log.")
 			}

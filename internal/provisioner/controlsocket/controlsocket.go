@@ -23,6 +23,7 @@ import (
 
 type provisioner interface {
 	Entries() []lifecycle.Status
+	EmptyClasses() []lifecycle.Status
 	Warnings() []string
 	Wipe(ctx context.Context, path string) error
 	Undelete(ctx context.Context, u lifecycle.Undeletion) (outcome string, _ error)
@@ -56,6 +57,9 @@ func Handler(p provisioner) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /entries", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(p.Entries()) // fails only if the client has disconnected
+	})
+	mux.HandleFunc("GET /empty-classes", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(p.EmptyClasses())
 	})
 	mux.HandleFunc("GET /warnings", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(p.Warnings())
@@ -96,6 +100,15 @@ func (c Client) Entries(ctx context.Context) (entries []lifecycle.Status, err er
 		err = json.Unmarshal(body, &entries)
 	}
 	return entries, err
+}
+
+// EmptyClasses returns a status for each discovery directory that has no entry of its class.
+func (c Client) EmptyClasses(ctx context.Context) (empty []lifecycle.Status, err error) {
+	body, err := c.do(ctx, http.MethodGet, "/empty-classes")
+	if err == nil {
+		err = json.Unmarshal(body, &empty)
+	}
+	return empty, err
 }
 
 // Warnings returns the problems of the installation that concern no single entry.

@@ -138,6 +138,34 @@ func (r *Reconciler) Entries() []lifecycle.Status {
 	return entries
 }
 
+// EmptyClasses returns a status for the discovery directory of each class that has no entry there.
+func (r *Reconciler) EmptyClasses() (empty []lifecycle.Status) {
+	scan := r.cfg.Cache.Scan()
+	if scan.Settings == nil {
+		return nil
+	}
+	hasEntry := map[string]bool{}
+	for _, e := range scan.Entries {
+		hasEntry[e.Class] = true
+	}
+
+	for _, name := range scan.Settings.ClassNames() {
+		if hasEntry[name] || scan.Failed[name] != nil {
+			continue
+		}
+		class := scan.Settings.StorageClassMap[name]
+		reason := "has no entry; link a device in it, or mount a filesystem on a subdirectory"
+		switch {
+		case class.DeviceSelector != nil:
+			reason = "has no entry, because the deviceSelector has selected no disk"
+		case class.NamePattern != "*":
+			reason = fmt.Sprintf("has no entry that matches the namePattern %q", class.NamePattern)
+		}
+		empty = append(empty, lifecycle.Status{Class: name, Path: class.HostDir, State: lifecycle.StateIgnored, Reason: reason})
+	}
+	return empty
+}
+
 // PodsWarning returns a warning if inv cannot see which volumes pods use, and otherwise "".
 func PodsWarning(inv *diskprobe.Inventory) string {
 	if err := inv.CheckPodsDir(); err != nil {
