@@ -36,7 +36,7 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 		Settings:  func() *settings.Settings { return cfg.Settings },
 		Acquire:   records.Load,
 		Reserved:  ledger.Subdir,
-		Watch:     func([]string) {},
+		Watch:     func(discoverer.Interest) {},
 		Warn:      func(_, message string) { warnings = append(warnings, message) },
 	}).Scan(ctx)
 	if warning := reconciler.PodsWarning(disks); warning != "" {

@@ -211,7 +211,7 @@ func (p *Provisioner) addDiscovery() {
 		Settings:  p.settings,
 		Acquire:   p.ledger.Acquire,
 		Reserved:  ledger.Subdir,
-		Watch:     watcher.SetDirs,
+		Watch:     watcher.SetInterest,
 		Changed:   rescan,
 		Period:    cfg.DiscoveryPeriod,
 		Warn:      p.events.NodeWarning,

@@ -159,7 +159,7 @@ func (n *testNode) start() {
 		Settings:  currentSettings,
 		Acquire:   p.records.Acquire,
 		Reserved:  diskledger.Subdir,
-		Watch:     func([]string) {},
+		Watch:     func(discoverer.Interest) {},
 		Warn:      events.NodeWarning,
 	})
 	p.deleter = deleter.New(deleter.Config{

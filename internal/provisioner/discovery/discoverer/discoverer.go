@@ -29,8 +29,9 @@ type Config struct {
 	Prepare func(settings.Class) error
 	// Reserved is the name of an entry that is never a volume.
 	Reserved string
-	// Watch receives the directories whose changes must trigger Changed.
-	Watch   func(dirs []string)
+	// Watch receives, after each scan, the changes that must trigger Changed. If they differ from the last, it
+	// must trigger Changed too, because it may have missed one of them.
+	Watch   func(Interest)
 	Changed notify.Signal
 	Period  time.Duration
 	// Warn reports a problem of the node.
@@ -45,7 +46,7 @@ const (
 	maxScanCredit = 100 * time.Millisecond
 )
 
-// A pacer limits scans to half of the time, because every pod that starts changes the mount table. Time
+// A pacer limits scans to half of the time, because changes come in bursts. Time
 // without a scan counts as credit. The zero value is ready for use.
 type pacer struct{ credit time.Duration }
 
@@ -106,14 +107,6 @@ func (d *Discoverer) Scan(ctx context.Context) {
 		Entries:  make(map[string]*volumecache.Entry, len(last.Entries)),
 		Failed:   map[string]error{},
 	}
-	if scan.Settings != last.Settings {
-		var dirs []string
-		for _, class := range scan.Settings.StorageClassMap {
-			dirs = append(dirs, class.MountDir)
-		}
-		d.cfg.Watch(dirs)
-	}
-
 	for _, name := range scan.Settings.ClassNames() {
 		err := d.scanClass(ctx, scan, name)
 		if ctx.Err() != nil {
@@ -129,6 +122,7 @@ func (d *Discoverer) Scan(ctx context.Context) {
 		}
 	}
 	d.cfg.Cache.SetScan(scan)
+	d.cfg.Watch(interestOf(scan))
 }
 
 // scanClass adds the entries of a class. An entry that several classes select is assigned to the

@@ -11,52 +11,57 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // A Watcher signals when the host's volumes may have changed: a filesystem was mounted or
 // unmounted, a block device was added, removed or resized, or a name appeared or disappeared in a
-// discovery directory.
+// discovery directory. It ignores the changes that are outside its [Interest].
 //
 // It does not report what changed, and it misses changes without a kernel notification, such as a
 // growing filesystem or a failing disk. The caller rescans on each signal and also periodically, so
 // an unavailable event source is only logged.
 type Watcher struct {
-	log         *slog.Logger
-	changed     func()
-	dirsChanged notify.Signal
+	log             *slog.Logger
+	changed         func()
+	interestChanged notify.Signal
 
 	mu struct {
 		sync.Mutex
-		dirs []string
+		interest Interest
 	}
 }
+
+// mountPause is how long the mount table is not read again after a change that concerned no volume. The start of a
+// pod is a burst of those.
+const mountPause = 200 * time.Millisecond
 
 // NewWatcher returns a Watcher that calls changed, which must not block, from Run's goroutine:
-// after every change, and whenever it starts a new watch.
+// after every change, and whenever it applies a new Interest.
 func NewWatcher(log *slog.Logger, changed func()) *Watcher {
-	return &Watcher{log: log, changed: changed, dirsChanged: notify.NewSignal()}
+	return &Watcher{log: log, changed: changed, interestChanged: notify.NewSignal()}
 }
 
-// SetDirs replaces the watched directories, which need not exist yet. It may be called from any
-// goroutine, before or during Run.
-func (w *Watcher) SetDirs(dirs []string) {
-	dirs = slices.Sorted(slices.Values(dirs))
+// SetInterest replaces the Interest. It may be called from any goroutine, before or during Run.
+func (w *Watcher) SetInterest(in Interest) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !slices.Equal(w.mu.dirs, dirs) {
-		w.mu.dirs = dirs
-		w.dirsChanged.Notify()
+	if !w.mu.interest.equal(in) {
+		w.mu.interest = in
+		w.interestChanged.Notify()
 	}
 }
 
-func (w *Watcher) dirs() []string {
+func (w *Watcher) interest() Interest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.dirs
+	return w.mu.interest
 }
 
 // Run watches until ctx is done, and then returns nil.
@@ -78,7 +83,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	wg.Go(func() {
 		for done := false; !done; {
 			select {
-			case <-w.dirsChanged:
+			case <-w.interestChanged:
 			case <-ctx.Done():
 				done = true
 			}
@@ -104,20 +109,53 @@ func (w *Watcher) poll(ctx context.Context, interrupt int) error {
 	}
 	watches := dirWatches{log: w.log, inotify: inotify}
 	buf := make([]byte, 16<<10)
+	var table mountFilter
+	var pausedUntil time.Time
 	for changed := true; ctx.Err() == nil; {
 		if changed {
-			watches.set(w.dirs()) // a directory may have been created, replaced or mounted over
+			in := w.interest()
+			watches.set(in.Dirs) // a directory may have been created, replaced or mounted over
+			table.interest = in.withResolvedDirs()
+			table.update() // The scan reads a table that is at least as new.
 			w.changed()
 		}
-		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
+
+		// The kernel keeps the mount table's event until that is polled again.
+		timeout := -1
+		fds[0].Fd = int32(mounts)
+		if pause := time.Until(pausedUntil); pause > 0 {
+			timeout = int(pause.Milliseconds()) + 1
+			fds[0].Fd = -1
+		}
+		if _, err := unix.Poll(fds, timeout); err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("wait for changes of volumes: %w", err)
 		}
-		changed = fds[0].Revents != 0
-		changed = drain(uevents, buf, aboutBlockDevice) || changed
+
+		changed = drain(uevents, buf, table.interest.concernsUevent)
 		changed = drain(inotify, buf, watches.relevant) || changed
 		changed = drain(interrupt, buf, func([]byte) bool { return true }) || changed
+		if fds[0].Revents != 0 && !changed {
+			changed = table.update()
+			if !changed {
+				pausedUntil = time.Now().Add(mountPause)
+			}
+		}
 	}
 	return nil
+}
+
+// A mountFilter remembers the mounts that may concern a volume.
+type mountFilter struct {
+	interest Interest
+	mounts   []mountinfo.Info
+}
+
+// update reads the mount table, and reports whether those mounts have changed or are unknown.
+func (f *mountFilter) update() bool {
+	table, err := diskprobe.Mounts()
+	last := f.mounts
+	f.mounts = f.interest.mountsOfConcern(table)
+	return err != nil || !slices.Equal(f.mounts, last)
 }
 
 // openSource returns the descriptor of a source of events, or -1, which poll(2) ignores.
@@ -147,10 +185,6 @@ func openUevents() (int, error) {
 		return 0, errors.Join(err, unix.Close(fd))
 	}
 	return fd, nil
-}
-
-func aboutBlockDevice(uevent []byte) bool {
-	return bytes.Contains(uevent, []byte("\x00SUBSYSTEM=block\x00"))
 }
 
 // drain reads all that is queued on fd, and reports whether any of it was relevant or lost.

@@ -3,6 +3,7 @@ package discoverer
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -55,7 +56,7 @@ func TestFolderThatComesAndGoes(t *testing.T) {
 		return err == nil
 	})
 	await(false)
-	w.SetDirs([]string{filepath.Dir(entry)})
+	w.SetInterest(Interest{Dirs: []string{filepath.Dir(entry)}})
 	for range 20 {
 		if err := os.MkdirAll(entry, 0o755); err != nil {
 			t.Fatal(err)
@@ -71,7 +72,8 @@ func TestFolderThatComesAndGoes(t *testing.T) {
 func TestMount(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	_, await := watch(t, fileHas("/proc/self/mountinfo", dir))
+	w, await := watch(t, fileHas("/proc/self/mountinfo", dir))
+	w.SetInterest(Interest{Dirs: []string{filepath.Dir(dir)}})
 	await(false)
 	disktest.Tmpfs(t, dir)
 	await(true)
@@ -79,9 +81,37 @@ func TestMount(t *testing.T) {
 	await(false)
 }
 
+func TestUnrelatedChangesCauseNoScan(t *testing.T) {
+	testenv.Need(t, "root")
+	dir, elsewhere := t.TempDir(), t.TempDir()
+	volume := dir + "/volume"
+	testkit.Must(t, os.Mkdir(volume, 0o755))
+	var scans atomic.Int32
+	var isMounted atomic.Bool
+	w := NewWatcher(slog.New(slog.DiscardHandler), func() {
+		scans.Add(1)
+		isMounted.Store(fileHas("/proc/self/mountinfo", volume)())
+	})
+	w.SetInterest(Interest{Dirs: []string{dir}})
+	defer testkit.Run(t, w.Run)()
+	const initial = 2 // one at the start, and one for the Interest
+	testkit.Until(t, "the watcher has started", func() bool { return scans.Load() == initial })
+
+	for i := range 20 {
+		disktest.Tmpfs(t, fmt.Sprint(elsewhere, "/", i))
+	}
+	disktest.Loop(t, 1<<20)
+	disktest.Tmpfs(t, volume)
+	testkit.Until(t, "the volume is announced", isMounted.Load)
+	if got := scans.Load() - initial; got != 1 {
+		t.Errorf("got %d scans, want only the one for the volume", got)
+	}
+}
+
 func TestDeviceGrows(t *testing.T) {
 	d := disktest.Loop(t, 2048*512)
-	_, await := watch(t, fileHas("/sys/block/"+filepath.Base(d.Path)+"/size", "4096"))
+	w, await := watch(t, fileHas("/sys/block/"+filepath.Base(d.Path)+"/size", "4096"))
+	w.SetInterest(Interest{AnyDevice: true})
 	await(false)
 	d.Grow(4096 * 512)
 	await(true)
