@@ -95,8 +95,8 @@ func TestCheckStaticPods(t *testing.T) {
 		"a backup's name":        {file: "web.yaml.bak", text: web, findings: []string{stops + "its manifest web.yaml.bak has the name of a backup"}},
 		"an upgraded node":       {file: "web.manifest", text: web, isUpgraded: true, findings: []string{stops + "its manifest web.manifest does not end in"}},
 		"a relative hostPath": {
-			file: "web.yaml", text: podManifest("web", "volumes: [{name: v, hostPath: {path: data}}],"),
-			findings: []string{"static pod default/web-n cannot start again"},
+			file: "web.yaml", text: podManifest("web", "volumes: [{name: v, hostPath: {path: data}}], initContainers: [{name: i, image: i, volumeMounts: [{name: v, mountPath: /v}]}],"),
+			findings: []string{stops + "its manifest would be rejected"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -101,7 +101,9 @@ func TestEncryption(t *testing.T) {
 	keyFile := filepath.Join(t.TempDir(), "node.key")
 	n.write("secret.yaml", "{apiVersion: v1, kind: Secret, metadata: {name: from-file}, stringData: {password: '"+manifestPassword+"'}}")
 	n.kubectl("create", "secret", "generic", "from-api", "--from-literal", "password="+apiPassword)
-	n.kubectlIn(backendPod("plain", "plain", "")+backendPod("needy", "needy", "volumes: [{name: v, secret: {secretName: from-api}}],"), "apply", "-f", "-")
+	needy := backendPod("needy", "needy", "volumes: [{name: v, secret: {secretName: from-api}}],")
+	needy = strings.Replace(needy, "args: [serve],", "args: [serve], volumeMounts: [{name: v, mountPath: /v}],", 1)
+	n.kubectlIn(backendPod("plain", "plain", "")+needy, "apply", "-f", "-")
 	n.eventually("both Secrets exist", n.hasPasswords)
 	before := containers(n.running("plain")) + containers(n.running("needy"))
 	live := []string{filepath.Join(n.root, "etcd"), filepath.Join(n.root, "state"), filepath.Join(n.root, "logs")}

@@ -398,7 +398,7 @@ func testOwnKubectl(t *testing.T, n *node) {
 }
 
 func testUnsupported(_ *testing.T, n *node) {
-	n.kubectlIn(demoPod("unsupported", "serve", "  volumes:\n  - {name: old, flexVolume: {driver: example.com/disk}}\n"), "apply", "-f", "-")
+	n.kubectlIn(demoPod("unsupported", "serve", "    volumeMounts: [{name: old, mountPath: /old}]\n  volumes:\n  - {name: old, flexVolume: {driver: example.com/disk}}\n"), "apply", "-f", "-")
 	n.eventually("the rejection names the field", func() error {
 		pod := n.pod("unsupported")
 		if pod.Status.Phase != v1.PodPending {

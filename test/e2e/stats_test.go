@@ -20,7 +20,7 @@ import (
 )
 
 // statsPods are a pod with known usage of each resource and a pod that never starts. %[1]s is the
-// image and %[2]s a directory with the subdirectories 0 to 9.
+// image and %[2]s a directory with the subdirectories 0 to 9. %[3]s declares their volumes, and %[4]s mounts them.
 const statsPods = `apiVersion: v1
 kind: PersistentVolume
 metadata: {name: figures}
@@ -60,7 +60,8 @@ spec:
     image: holdfast.local/demo:latest
     imagePullPolicy: IfNotPresent
     args: [serve]
-    volumeMounts: [{name: scratch, mountPath: /scratch}]
+    volumeMounts:
+%[4]s    - {name: scratch, mountPath: /scratch}
   volumes:
   - {name: scratch, emptyDir: {}}
 %[3]s  - {name: v9, persistentVolumeClaim: {claimName: figures}}
@@ -85,8 +86,9 @@ func TestStats(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "disk")
 	dir := t.TempDir()
-	volumes := ""
+	var volumes, mounts string
 	for i := range 10 {
+		mounts += fmt.Sprintf("    - {name: v%d, mountPath: /v%[1]d}\n", i)
 		volumeDir := filepath.Join(dir, strconv.Itoa(i))
 		if err := errors.Join(os.Mkdir(volumeDir, 0o755), os.WriteFile(filepath.Join(volumeDir, "f"), make([]byte, (i+1)<<16), 0o644)); err != nil {
 			t.Fatal(err)
@@ -98,7 +100,7 @@ func TestStats(t *testing.T) {
 	n := newNode(t)
 	n.up()
 	n.importBusybox()
-	n.kubectlIn(fmt.Sprintf(statsPods, busyboxImage, dir, volumes), "apply", "-f", "-")
+	n.kubectlIn(fmt.Sprintf(statsPods, busyboxImage, dir, volumes, mounts), "apply", "-f", "-")
 	pod := n.running("figures")
 	for _, path := range []string{"/scratch/file", "/layer"} {
 		n.kubectl("exec", "figures", "-c", "disk", "--", "/demo", "burn", "disk", path, "3Mi")

@@ -17,7 +17,8 @@ func TestMissingHostPaths(t *testing.T) {
 		"absent, type: CharDevice":        true,
 	} {
 		docs := n.parse(fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: app},
-  spec: {containers: [{name: app, image: app}], volumes: [{name: v, hostPath: {path: %s/%s}}]}}`, n.host, source))
+  spec: {containers: [{name: app, image: app, volumeMounts: [{name: v, mountPath: /v}]}],
+  volumes: [{name: v, hostPath: {path: %s/%s}}, {name: unused, hostPath: {path: %[1]s/absent, type: Directory}}]}}`, n.host, source))
 		got := n.checker.MissingHostPaths(t.Context(), docs)
 		if (len(got) > 0) != want || (want && !strings.Contains(got[0].Summary(), "spec.volumes[0].hostPath.path")) {
 			t.Errorf("%s: got %v, want a warning at the path: %t", source, got, want)

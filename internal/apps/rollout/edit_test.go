@@ -44,8 +44,9 @@ func TestNeeds(t *testing.T) {
 	for name, tc := range map[string]struct{ doc, want string }{
 		"a key":              {web("w", usesGreeting, ""), "containers[0].env[0].valueFrom settings; containers[0].env[0].valueFrom settings greeting"},
 		"a Secret":           {web("w", "envFrom: [{secretRef: {name: a, optional: true}}, {secretRef: {name: b}}]", ""), "containers[0].envFrom[1] b"},
-		"an item":            {web("w", "", "volumes: [{name: v, secret: {secretName: s, items: [{key: k, path: p}]}}]"), "volumes[0] s; volumes[0] s k"},
+		"an item":            {web("w", mount, "volumes: [{name: v, secret: {secretName: s, items: [{key: k, path: p}]}}]"), "volumes[0] s; volumes[0] s k"},
 		"a claim":            {web("w", "", claim), "volumes[0] data"},
+		"an unused Secret":   {web("w", "", "volumes: [{name: v, secret: {secretName: s}}]"), ""},
 		"a claim's template": {set.Replace(web("w", "", claim)), ""},
 		"an account":         {web("w", "", "serviceAccountName: robot"), "serviceAccountName robot"},
 		"a pull secret":      {web("w", "", "imagePullSecrets: [{name: login}]"), ""},

@@ -55,8 +55,8 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 	if cause := relativeHostPath(pod); cause != "" {
 		return cause, nil
 	}
-	for _, v := range pod.Spec.Volumes {
-		name := workload.ClaimName(pod, &v)
+	for _, v := range podvolumes.Used(pod) {
+		name := workload.ClaimName(pod, v)
 		if name == "" {
 			continue
 		}
@@ -86,7 +86,7 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 
 // relativeHostPath describes the first hostPath volume that only the upstream kubelet can mount, or returns "".
 func relativeHostPath(pod *v1.Pod) string {
-	for i, v := range pod.Spec.Volumes {
+	for i, v := range podvolumes.Used(pod) {
 		if v.HostPath != nil && !filepath.IsAbs(v.HostPath.Path) {
 			return fmt.Sprintf("spec.volumes[%d] (%s): hostPath.path %q is relative", i, v.Name, v.HostPath.Path)
 		}

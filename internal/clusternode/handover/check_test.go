@@ -16,7 +16,8 @@ import (
 
 func TestCheckPodsWithRelativePaths(t *testing.T) {
 	pod := func(name, source string) string {
-		return fmt.Sprintf(`{"metadata": {"namespace": "ns", "name": %q, "uid": "uid"}, "spec": {"volumes": [{"name": "v", %s}]}}`, name, source)
+		return fmt.Sprintf(`{"metadata": {"namespace": "ns", "name": %q, "uid": "uid"}, "spec": {
+			"containers": [{"volumeMounts": [{"name": "v"}]}], "volumes": [{"name": "v", %s}, {"name": "unused", "hostPath": {"path": "data"}}]}}`, name, source)
 	}
 	pods := []string{
 		pod("absolute", `"hostPath": {"path": "/data"}`),

@@ -129,9 +129,7 @@ func (f *forecast) addDesired(d manifest.Document, source string) error {
 	isRunning := slices.Contains(slices.Collect(maps.Values(f.running)), name)
 	maps.DeleteFunc(f.running, func(uid types.UID, other string) bool { return uid == pod.UID || other == name })
 
-	switch relative := relativeHostPath(pod); {
-	case relative != "":
-		f.Findings = append(f.Findings, fmt.Sprintf("static pod %s cannot start again: %s: %s. Make the path absolute", name, d.File, relative))
+	switch {
 	case isAdopted && staticpod.IsCritical(pod):
 		f.Unaffected = append(f.Unaffected, fmt.Sprintf("static pod %s stays", name))
 	case isAdopted:

@@ -34,8 +34,8 @@ func corpus(t *testing.T) string {
 		"good.yaml": twoDocuments, "sub/copy.yaml": twoDocuments, "good.yaml.bak": twoDocuments, ".hidden.yaml": "{",
 		"pod-unsupported.yaml": "apiVersion: v1\nkind: Pod\nmetadata: {name: u}\nspec:\n  resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n  containers:\n  - {name: c, image: i}\n",
 		"pod-sysctl.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: s}\nspec:\n  securityContext: {sysctls: [{name: net.core.somaxconn, value: '1'}]}\n  containers:\n  - {name: c, image: i}\n",
-		"pod-volume.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: v}\nspec:\n  volumes:\n  - {name: vol, iscsi: {targetPortal: 192.0.2.1, iqn: 'iqn.2001-04.example:disk', lun: 0}}\n  containers:\n  - {name: c, image: i}\n",
-		"job-unsupported.yaml": "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      volumes: [{name: old, flexVolume: {driver: example.com/disk}}]\n      containers: [{name: c, image: i}]\n",
+		"pod-volume.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: v}\nspec:\n  volumes:\n  - {name: vol, iscsi: {targetPortal: 192.0.2.1, iqn: 'iqn.2001-04.example:disk', lun: 0}}\n  containers:\n  - {name: c, image: i, volumeMounts: [{name: vol, mountPath: /v}]}\n",
+		"job-unsupported.yaml": "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      volumes: [{name: old, flexVolume: {driver: example.com/disk}}]\n      containers: [{name: c, image: i, volumeMounts: [{name: old, mountPath: /v}]}]\n",
 		"pod-elsewhere.yaml":   "apiVersion: v1\nkind: Pod\nmetadata: {name: e}\nspec:\n  nodeName: other\n  containers:\n  - {name: c, image: i}\n",
 	}
 	for i := 0; i < len(corpus.Files); i += 2 {

@@ -167,16 +167,15 @@ func (s *swap) validate(flags []string) {
 		s.t.Errorf("config validate: %v:\n%s", err, out)
 	}
 
-	pod := joined.Pod("iscsi")
+	pod := joined.Pod("flex")
 	pod.Spec.NodeName = s.Name
-	pod.Spec.Volumes = []v1.Volume{{Name: "unused", VolumeSource: v1.VolumeSource{
-		ISCSI: &v1.ISCSIVolumeSource{TargetPortal: "192.0.2.1", IQN: "iqn.2001-04.com.example:disk"}, // no container mounts it
-	}}}
+	pod.Spec.Volumes = []v1.Volume{{Name: "old", VolumeSource: v1.VolumeSource{FlexVolume: &v1.FlexVolumeSource{Driver: "example.com/disk"}}}}
+	pod.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "old", MountPath: "/old"}}
 	s.Create(pod)
-	if out, err := run(); err == nil || !strings.Contains(out, "pod default/iscsi is not supported") {
-		s.t.Errorf("config validate with an iSCSI volume: %v:\n%s", err, out)
+	if out, err := run(); err == nil || !strings.Contains(out, "pod default/flex is not supported") {
+		s.t.Errorf("config validate with a flexVolume: %v:\n%s", err, out)
 	}
-	s.deletePods("iscsi")
+	s.deletePods("flex")
 }
 
 // resize sets the request and the limit of a resource, and waits until the container has them.

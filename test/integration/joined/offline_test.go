@@ -70,7 +70,7 @@ func pod(name string) *v1.Pod {
 	p := joined.Pod(name)
 	c := &p.Spec.Containers[0]
 	c.EnvFrom = []v1.EnvFromSource{{SecretRef: &v1.SecretEnvSource{LocalObjectReference: v1.LocalObjectReference{Name: "settings"}}}}
-	c.VolumeMounts = []v1.VolumeMount{{Name: "settings", MountPath: "/settings"}, {Name: "secret", MountPath: "/secret"}}
+	c.VolumeMounts = []v1.VolumeMount{{Name: "settings", MountPath: "/settings"}, {Name: "secret", MountPath: "/secret"}, {Name: "node", MountPath: "/node"}}
 	p.Spec.Volumes = []v1.Volume{
 		{Name: "settings", VolumeSource: v1.VolumeSource{ConfigMap: &v1.ConfigMapVolumeSource{LocalObjectReference: v1.LocalObjectReference{Name: "settings"}}}},
 		{Name: "secret", VolumeSource: v1.VolumeSource{Secret: &v1.SecretVolumeSource{SecretName: "settings"}}},

@@ -35,6 +35,7 @@ func Example() {
 		{Name: "archive", VolumeSource: v1.VolumeSource{NFS: &v1.NFSVolumeSource{}}},
 		{Name: "cache", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}},
 	}}}
+	pod.Spec.Containers = []v1.Container{{VolumeMounts: []v1.VolumeMount{{Name: "archive"}, {Name: "cache"}}}}
 	analyzer := volumestats.New(volumestats.Config{
 		Pods:     func() []*v1.Pod { return []*v1.Pod{pod} },
 		Paths:    host{},

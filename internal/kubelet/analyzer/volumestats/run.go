@@ -125,8 +125,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (unmounted bool) {
 	}
 
 	mounted := a.cfg.Paths.Paths(pod.UID)
-	for i := range pod.Spec.Volumes {
-		spec := &pod.Spec.Volumes[i]
+	for _, spec := range podvolumes.Used(pod) {
 		if podvolumes.ByRuntime(spec) {
 			continue
 		}
@@ -153,8 +152,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (unmounted bool) {
 // allHavePaths reports whether known has a path for every volume that the kubelet mounts for the pod.
 // A volume whose stats were restored from the disk starts without a path.
 func allHavePaths(pod *v1.Pod, known map[string]*volume) bool {
-	for i := range pod.Spec.Volumes {
-		spec := &pod.Spec.Volumes[i]
+	for _, spec := range podvolumes.Used(pod) {
 		if podvolumes.ByRuntime(spec) {
 			continue
 		}

@@ -51,14 +51,16 @@ func TestFirstMeasurementIsImmediate(t *testing.T) {
 	})
 }
 
-// The runtime mounts an image volume, so the analyzer must not poll for its path.
+// The runtime mounts an image volume, and an unused volume is not mounted, so the analyzer must not poll for their paths.
 func TestImageVolumeIsNotAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
-		p := pod("u", "data", "image")
+		p := pod("u", "data", "image", "unused")
+		p.Spec.Containers = p.Spec.Containers[:2]
 		p.Spec.Volumes[1].VolumeSource = v1.VolumeSource{Image: &v1.ImageVolumeSource{Reference: "app"}}
 		w.pods = []*v1.Pod{p}
 		w.hidden["/u/image"] = true
+		w.hidden["/u/unused"] = true
 		a, stop := run(t, w.config())
 		defer stop()
 		advance(0)

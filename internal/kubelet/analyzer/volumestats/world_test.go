@@ -44,6 +44,7 @@ func pod(uid string, volumes ...string) *v1.Pod {
 	p := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "pod-" + uid, UID: types.UID(uid)}}
 	for _, name := range volumes {
 		p.Spec.Volumes = append(p.Spec.Volumes, v1.Volume{Name: name, VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}})
+		p.Spec.Containers = append(p.Spec.Containers, v1.Container{VolumeMounts: []v1.VolumeMount{{Name: name}}})
 	}
 	return p
 }

@@ -63,16 +63,18 @@ func keyRef(name, key string) string {
 }
 
 func TestMissing(t *testing.T) {
+	const mount = "volumeMounts: [{name: v}]"
 	for name, tc := range map[string]struct{ container, volume, want string }{
-		"complete":                  {container: "env: [" + keyRef("a", "k") + "]", volume: "secret: {secretName: a}"},
+		"complete":                  {container: "env: [" + keyRef("a", "k") + "], " + mount, volume: "secret: {secretName: a}"},
 		"keys":                      {container: "env: [" + keyRef("a", "p") + "," + keyRef("a", "q") + "," + keyRef("a", "p") + "]", want: "ConfigMap a [p q]"},
-		"object, named twice":       {container: "env: [" + keyRef("b", "k") + "]", volume: "configMap: {name: b}", want: "ConfigMap b []"},
+		"object, named twice":       {container: "env: [" + keyRef("b", "k") + "], " + mount, volume: "configMap: {name: b}", want: "ConfigMap b []"},
 		"Secret of envFrom":         {container: "envFrom: [{secretRef: {name: b}}]", want: "Secret b []"},
 		"key of a Secret":           {container: "env: [{name: V, valueFrom: {secretKeyRef: {name: a, key: x}}}]", want: "Secret a [x]"},
-		"optional":                  {container: "envFrom: [{secretRef: {name: b, optional: true}}]", volume: "configMap: {name: a, optional: true, items: [{key: x}]}"},
+		"optional":                  {container: "envFrom: [{secretRef: {name: b, optional: true}}], " + mount, volume: "configMap: {name: a, optional: true, items: [{key: x}]}"},
 		"binaryData in a variable":  {container: "env: [" + keyRef("a", "bin") + "]", want: "ConfigMap a [bin]"},
-		"binaryData in a volume":    {volume: "configMap: {name: a, items: [{key: bin, path: f}]}"},
-		"item of a projection":      {volume: "projected: {sources: [{secret: {name: a, items: [{key: x, path: f}]}}]}", want: "Secret a [x]"},
+		"binaryData in a volume":    {container: mount, volume: "configMap: {name: a, items: [{key: bin, path: f}]}"},
+		"unused volume":             {volume: "secret: {secretName: b}"},
+		"item of a projection":      {container: mount, volume: "projected: {sources: [{secret: {name: a, items: [{key: x, path: f}]}}]}", want: "Secret a [x]"},
 		"an outage proves no cause": {container: "env: [" + keyRef("unknown", "k") + "]"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -21,9 +21,54 @@ func containers(pod *v1.Pod) iter.Seq[*v1.Container] {
 	}
 }
 
-// uses reports whether a pod's containers use a volume as a mount and as a device.
-func uses(pod *v1.Pod, volume string) (mounts, devices bool) {
-	for c := range containers(pod) {
+// allContainers is like containers, with the ephemeral containers at the end.
+func allContainers(pod *v1.Pod) iter.Seq[*v1.Container] {
+	return func(yield func(*v1.Container) bool) {
+		for c := range containers(pod) {
+			if !yield(c) {
+				return
+			}
+		}
+		for i := range pod.Spec.EphemeralContainers {
+			if !yield((*v1.Container)(&pod.Spec.EphemeralContainers[i].EphemeralContainerCommon)) {
+				return
+			}
+		}
+	}
+}
+
+// Used returns the volumes of a pod for which [IsUsed] is true, each with its index in the spec.
+func Used(pod *v1.Pod) iter.Seq2[int, *v1.Volume] {
+	return func(yield func(int, *v1.Volume) bool) {
+		for i := range pod.Spec.Volumes {
+			v := &pod.Spec.Volumes[i]
+			if IsUsed(pod, v.Name) && !yield(i, v) {
+				return
+			}
+		}
+	}
+}
+
+// IsUsed reports whether a container of a pod mounts a volume, has it as a device, or reads a variable from
+// it. As upstream, the node ignores any other volume, so its source need not exist or be supported. Charts
+// often declare a volume always, and mount it only for some values.
+func IsUsed(pod *v1.Pod, volume string) bool {
+	if mounts, devices := usedAs(pod, volume); mounts || devices {
+		return true
+	}
+	for c := range allContainers(pod) {
+		for _, variable := range c.Env {
+			if from := variable.ValueFrom; from != nil && from.FileKeyRef != nil && from.FileKeyRef.VolumeName == volume {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// usedAs reports whether a pod's containers use a volume as a mount and as a device.
+func usedAs(pod *v1.Pod, volume string) (mounts, devices bool) {
+	for c := range allContainers(pod) {
 		for _, m := range c.VolumeMounts {
 			mounts = mounts || m.Name == volume
 		}

@@ -143,7 +143,7 @@ func KindOf(v *v1.Volume) (kind Kind, ok bool) {
 // The runtime cannot create them in a read-only volume, so they must exist beforehand.
 func nestedMountpoints(pod *v1.Pod, volume string) []string {
 	var dirs []string
-	for c := range containers(pod) {
+	for c := range allContainers(pod) {
 		for _, own := range c.VolumeMounts {
 			if own.Name != volume || own.SubPath != "" || own.SubPathExpr != "" {
 				continue

@@ -54,7 +54,8 @@ func (r Ref) String() string {
 // Refs returns, sorted and without duplicates, the objects that a pod refers to: the ConfigMaps,
 // Secrets and claims of its volumes, environment and image pulls, its RuntimeClass, and
 // TrustBundles if it projects any. Service accounts are omitted because their tokens are requested,
-// not watched.
+// not watched. Unused volumes count: an ephemeral container may come to use them, and the digest by which
+// a workload restarts on changes must stay the same between releases.
 func Refs(pod *v1.Pod) []Ref {
 	var refs []Ref
 	add := func(kind RefKind, name string) {
@@ -64,14 +65,19 @@ func Refs(pod *v1.Pod) []Ref {
 	}
 
 	for i := range pod.Spec.Volumes {
-		add(RefClaim, workload.ClaimName(pod, &pod.Spec.Volumes[i]))
-		if projectsBundles(&pod.Spec.Volumes[i]) {
+		v := &pod.Spec.Volumes[i]
+		add(RefClaim, workload.ClaimName(pod, v))
+		if projectsBundles(v) {
 			refs = append(refs, TrustBundles)
 		}
+		for _, u := range VolumeUses(pod, v) {
+			add(u.Object.Kind, u.Object.Name)
+		}
 	}
-
-	for _, u := range Uses(pod) {
-		add(u.Object.Kind, u.Object.Name)
+	for c := range containers(pod) {
+		for _, u := range EnvUses(pod, c) {
+			add(u.Object.Kind, u.Object.Name)
+		}
 	}
 
 	for _, pull := range pod.Spec.ImagePullSecrets {

@@ -264,7 +264,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 // checkVolumeMode returns upstream's error if a container uses a filesystem volume as a device, or
 // the reverse.
 func (r resolver) checkVolumeMode(pv *v1.PersistentVolume) error {
-	mounts, devices := uses(r.pod, r.volume.Name)
+	mounts, devices := usedAs(r.pod, r.volume.Name)
 	switch {
 	case isBlock(pv) && mounts:
 		return fmt.Errorf("volume %s has volumeMode Block, but is specified in volumeMounts", r.volume.Name)

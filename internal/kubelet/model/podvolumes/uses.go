@@ -25,8 +25,8 @@ func newUse(pod *v1.Pod, kind RefKind, name string, optional *bool) Use {
 	return Use{Object: Ref{Kind: kind, Namespace: pod.Namespace, Name: name}, Optional: ptr.Deref(optional, false)}
 }
 
-// Uses returns the uses of a pod's containers and volumes. It omits ephemeral containers, which are never
-// started again.
+// Uses returns the uses of a pod's containers and of its [Used] volumes. It omits the environment of ephemeral
+// containers, which are never started again.
 func Uses(pod *v1.Pod) []Use {
 	var all []Use
 	add := func(format string, i int, found []Use) {
@@ -42,8 +42,8 @@ func Uses(pod *v1.Pod) []Use {
 	for i := range pod.Spec.Containers {
 		add("spec.containers[%d].", i, EnvUses(pod, &pod.Spec.Containers[i]))
 	}
-	for i := range pod.Spec.Volumes {
-		add("spec.volumes[%d]", i, VolumeUses(pod, &pod.Spec.Volumes[i]))
+	for i, v := range Used(pod) {
+		add("spec.volumes[%d]", i, VolumeUses(pod, v))
 	}
 	return all
 }

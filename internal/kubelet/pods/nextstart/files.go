@@ -8,12 +8,13 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // missingFiles checks the files of the host that a pod requires.
 func (n Node) missingFiles(pod *v1.Pod) []obstacle {
 	var obstacles []obstacle
-	for _, v := range pod.Spec.Volumes {
+	for _, v := range podvolumes.Used(pod) {
 		if v.HostPath != nil && poddata.MustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
 			obstacles = append(obstacles, obstacle{
 				"the hostPath " + v.HostPath.Path + " of volume " + v.Name + " does not exist",

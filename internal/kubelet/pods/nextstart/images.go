@@ -18,7 +18,7 @@ import (
 func (n Node) missingImages(pod *v1.Pod) []obstacle {
 	// An image volume is checked like a container that has only an image and a pull policy.
 	containers := criconfig.Containers(pod)
-	for _, v := range pod.Spec.Volumes {
+	for _, v := range podvolumes.Used(pod) {
 		if v.Image != nil {
 			containers = append(containers, &v1.Container{Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
 		}

@@ -91,7 +91,8 @@ func testNode(t *testing.T, value string) Node {
 func TestObstacles(t *testing.T) {
 	const (
 		goneSecret = "envFrom: [{secretRef: {name: gone}}]"
-		token      = "volumes: [{name: t, projected: {sources: [{serviceAccountToken: {path: t}}]}}]"
+		token      = "volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: t}}]}}]"
+		mount      = "volumeMounts: [{name: v}, {name: w}]"
 		profile    = "securityContext: {seccompProfile: {type: Localhost, localhostProfile: gone.json}}"
 	)
 	for name, tc := range map[string]struct{ meta, container, spec, want string }{
@@ -100,13 +101,14 @@ func TestObstacles(t *testing.T) {
 		"key of an init container": {spec: "initContainers: [{name: i, image: app, env: [{name: V, valueFrom: {configMapKeyRef: {name: a, key: x}}}]}]", want: "ConfigMap a has no key x"},
 		"never starts again":       {container: goneSecret, spec: "restartPolicy: Never"},
 		"is replaced":              {meta: "ownerReferences: [{kind: Job, controller: true}]", container: goneSecret, spec: "restartPolicy: Never", want: "Secret gone"},
-		"ServiceAccount":           {spec: "serviceAccountName: gone, " + token, want: "ServiceAccount gone does not exist"},
+		"ServiceAccount":           {container: mount, spec: "serviceAccountName: gone, " + token, want: "ServiceAccount gone does not exist"},
 		"account without a token":  {spec: "serviceAccountName: gone"},
+		"unused volumes":           {spec: "volumes: [{name: a, secret: {secretName: gone}}, {name: b, hostPath: {path: /gone, type: File}}, {name: c, image: {reference: gone}}]"},
 
 		"loaded image":              {container: "image: 'gone:1', imagePullPolicy: Never", want: "gone:1 is no longer on the node: "},
 		"pulled image":              {container: "image: 'gone:1'", want: "its registry may be unavailable"},
 		"image of the last run":     {container: "image: 'gone:1', imagePullPolicy: Always"},
-		"image volume":              {spec: "volumes: [{name: v, image: {reference: 'gone:1'}}]", want: "gone:1 is no longer"},
+		"image volume":              {container: mount, spec: "volumes: [{name: v, image: {reference: 'gone:1'}}]", want: "gone:1 is no longer"},
 		"image of two containers":   {container: "image: 'gone:1'", spec: "initContainers: [{name: i, image: 'gone:1'}]", want: "gone:1 is no longer"},
 		"runtime does not respond":  {container: "image: 'unknown:1'"},
 		"pull secret":               {container: "image: 'private:1'", spec: "imagePullSecrets: [{name: gone}]", want: "Secret gone, which grants access"},
@@ -119,8 +121,8 @@ func TestObstacles(t *testing.T) {
 		"handler":         {spec: "runtimeClassName: kata", want: "has no handler kata"},
 		"program":         {spec: "runtimeClassName: broken", want: "its program is missing"},
 
-		"device":                {spec: "volumes: [{name: v, hostPath: {path: /dev/gone, type: CharDevice}}]", want: "hostPath /dev/gone"},
-		"path that is created":  {spec: "volumes: [{name: v, hostPath: {path: /gone, type: DirectoryOrCreate}}, {name: w, hostPath: {path: /gone}}]"},
+		"device":                {container: mount, spec: "volumes: [{name: v, hostPath: {path: /dev/gone, type: CharDevice}}]", want: "hostPath /dev/gone"},
+		"path that is created":  {container: mount, spec: "volumes: [{name: v, hostPath: {path: /gone, type: DirectoryOrCreate}}, {name: w, hostPath: {path: /gone}}]"},
 		"seccomp profile":       {spec: profile, want: "seccomp profile gone.json"},
 		"profile is overridden": {container: "securityContext: {seccompProfile: {type: RuntimeDefault}}", spec: profile},
 

@@ -84,8 +84,7 @@ func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if len(pod.Spec.ResourceClaims) > 0 && isStatic(pod) {
 		return &Rejection{reason.UnsupportedField, "spec.resourceClaims: not available to static pods: use a Deployment, or create the pod with kubectl"}
 	}
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
+	for i, v := range podvolumes.Used(pod) {
 		if err := podvolumes.Supported(v); err != nil {
 			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %v", i, v.Name, err)}
 		}

@@ -48,6 +48,7 @@ func withVolume(source v1.VolumeSource, from string) func(*v1.Pod) {
 	return func(p *v1.Pod) {
 		p.Annotations = map[string]string{"kubernetes.io/config.source": from}
 		p.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: source}}
+		p.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "v", MountPath: "/v"}}
 	}
 }
 
@@ -226,10 +227,13 @@ func TestAdmit(t *testing.T) {
 			node: func(n *Node) { n.Node = nil },
 			want: &Rejection{"UnsupportedField", "spec.resources.claims: this version does not support it"},
 		},
-		"unsupported volume": {
+		"unsupported volume that no container uses": {
 			pod: func(p *v1.Pod) {
 				p.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{ISCSI: &v1.ISCSIVolumeSource{}}}}
 			},
+		},
+		"unsupported volume": {
+			pod:  withVolume(v1.VolumeSource{ISCSI: &v1.ISCSIVolumeSource{}}, "api"),
 			want: &Rejection{"UnsupportedField", "spec.volumes[0] (v): iscsi: this version cannot mount such volumes"},
 		},
 	}

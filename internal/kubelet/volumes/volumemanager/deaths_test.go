@@ -93,8 +93,7 @@ func mortalPod() *v1.Pod {
 	info := v1.Volume{Name: "info", VolumeSource: v1.VolumeSource{DownwardAPI: &v1.DownwardAPIVolumeSource{Items: []v1.DownwardAPIVolumeFile{
 		{Path: "in/labels", FieldRef: &v1.ObjectFieldSelector{FieldPath: "metadata.labels"}},
 	}}}}
-	pod.Spec.Volumes = append(pod.Spec.Volumes, info, claimed("a", "data").Spec.Volumes[0])
-	return pod
+	return addVolumes(pod, info, claimed("a", "data").Spec.Volumes[0])
 }
 
 // parts returns the pod's subPaths.

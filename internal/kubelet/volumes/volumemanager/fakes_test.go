@@ -362,7 +362,14 @@ func (w *world) restart() {
 }
 
 func podOf(uid types.UID, volumes ...v1.Volume) *v1.Pod {
-	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "pod-" + string(uid), UID: uid}, Spec: v1.PodSpec{Volumes: volumes}}
+	var c v1.Container
+	for _, v := range volumes {
+		c.VolumeMounts = append(c.VolumeMounts, v1.VolumeMount{Name: v.Name, MountPath: "/" + v.Name})
+	}
+	return &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "pod-" + string(uid), UID: uid},
+		Spec:       v1.PodSpec{Volumes: volumes, Containers: []v1.Container{c}},
+	}
 }
 
 func emptyDir(name string) v1.Volume {

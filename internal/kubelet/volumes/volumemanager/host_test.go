@@ -198,24 +198,30 @@ func (n *node) wantFile(path, want string) {
 	})
 }
 
+// addVolumes adds volumes to a pod, each with a container that mounts it.
+func addVolumes(pod *v1.Pod, volumes ...v1.Volume) *v1.Pod {
+	for _, v := range volumes {
+		pod.Spec.Volumes = append(pod.Spec.Volumes, v)
+		pod.Spec.Containers = append(pod.Spec.Containers, v1.Container{Name: v.Name, VolumeMounts: []v1.VolumeMount{{Name: v.Name, MountPath: "/v"}}})
+	}
+	return pod
+}
+
 // claimed returns a pod with one volume from a claim.
 func claimed(uid types.UID, claim string) *v1.Pod {
 	source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
-	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: string(uid), UID: uid}, Spec: v1.PodSpec{Volumes: []v1.Volume{{Name: "data", VolumeSource: source}}}}
+	return addVolumes(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: string(uid), UID: uid}}, v1.Volume{Name: "data", VolumeSource: source})
 }
 
 // fourVolumes returns a pod with one volume of each common kind.
 func fourVolumes(uid types.UID) *v1.Pod {
 	object := v1.LocalObjectReference{Name: "settings"}
-	return &v1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: string(uid), UID: uid},
-		Spec: v1.PodSpec{Volumes: []v1.Volume{
-			{Name: "disk", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}},
-			{Name: "memory", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory}}},
-			{Name: "config", VolumeSource: v1.VolumeSource{ConfigMap: &v1.ConfigMapVolumeSource{LocalObjectReference: object}}},
-			{Name: "secret", VolumeSource: v1.VolumeSource{Secret: &v1.SecretVolumeSource{SecretName: "settings"}}},
-		}},
-	}
+	return addVolumes(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: string(uid), UID: uid}}, []v1.Volume{
+		{Name: "disk", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}},
+		{Name: "memory", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory}}},
+		{Name: "config", VolumeSource: v1.VolumeSource{ConfigMap: &v1.ConfigMapVolumeSource{LocalObjectReference: object}}},
+		{Name: "secret", VolumeSource: v1.VolumeSource{Secret: &v1.SecretVolumeSource{SecretName: "settings"}}},
+	}...)
 }
 
 func TestLostMountsAreRestored(t *testing.T) {
@@ -226,8 +232,7 @@ func TestLostMountsAreRestored(t *testing.T) {
 	}
 	n.putClaim("data", source)
 	n.put("settings", "1")
-	pod := fourVolumes("a")
-	pod.Spec.Volumes = append(pod.Spec.Volumes, claimed("a", "data").Spec.Volumes...)
+	pod := addVolumes(fourVolumes("a"), claimed("a", "data").Spec.Volumes...)
 	n.mount(pod)
 	loseMounts := func() {
 		t.Helper()

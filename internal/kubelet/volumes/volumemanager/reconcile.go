@@ -202,15 +202,14 @@ func (m *Manager) hasIntent(st *podState, want intent) bool {
 	return st.intent == want
 }
 
-// resolve resolves each of a pod's volumes against the API. names contains the IDs of the existing
+// resolve resolves the volumes that a pod uses against the API. names contains the IDs of the existing
 // volumes. A volume that cannot be resolved gets its ID from names, or the zero ID if it is not listed.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]podvolumes.ID) []resolution {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
 	host := m.cfg.Host()
 	var all []resolution
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
+	for _, v := range podvolumes.Used(pod) {
 		if podvolumes.ByRuntime(v) {
 			continue
 		}

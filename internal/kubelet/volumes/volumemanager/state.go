@@ -135,9 +135,9 @@ func (st *podState) broadcast() {
 	st.changed = make(chan struct{})
 }
 
-// sameVolumes reports whether two versions of a pod have the same volumes.
+// sameVolumes reports whether two versions of a pod use the same volumes.
 func sameVolumes(a, b *v1.Pod) bool {
-	return equality.Semantic.DeepEqual(a.Spec.Volumes, b.Spec.Volumes)
+	return equality.Semantic.DeepEqual(maps.Collect(podvolumes.Used(a)), maps.Collect(podvolumes.Used(b)))
 }
 
 // sameContent reports whether two versions of a pod yield the same downward API files and refer to

@@ -106,6 +106,26 @@ func TestPodWithoutVolumes(t *testing.T) {
 	})
 }
 
+// A volume that no container uses is skipped until an ephemeral container mounts it.
+func TestUnusedVolume(t *testing.T) {
+	run(t, newDisk(), func(t *testing.T, w *world) {
+		pod := podOf("a")
+		pod.Spec.Volumes = []v1.Volume{configMap("cm"), claim("disk")}
+		w.mount(pod)
+		w.wantSteps()
+
+		debugged := pod.DeepCopy()
+		debugged.Spec.EphemeralContainers = make([]v1.EphemeralContainer, 1)
+		debugged.Spec.EphemeralContainers[0].VolumeMounts = []v1.VolumeMount{{Name: "cm"}}
+		if err := w.mountWithin(debugged, time.Second); !errors.Is(err, podvolumes.ErrWaiting) {
+			t.Errorf("without the ConfigMap: got %v, want a wait", err)
+		}
+		w.api.set("cm", "1")
+		w.mount(debugged)
+		w.wantSteps("setUp a cm")
+	})
+}
+
 // A transient rejection, such as of a token for a pod that the API server's caches have not seen
 // yet, is retried quickly without a trigger.
 func TestTransientRejection(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// WaitForMount adds a pod to the desired state and waits until all of its volumes are mounted. If
+// WaitForMount adds a pod to the desired state and waits until the volumes that it uses are mounted. If
 // ctx is done first, the error explains each missing volume, and matches podvolumes.ErrWaiting if
 // an API object is missing. Mounting continues in the background. The call is cheap for a pod whose
 // volumes are mounted.
