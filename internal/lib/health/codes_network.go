@@ -6,6 +6,8 @@ const (
 	PodNetworkFailed Code = "PodNetworkFailed"
 	// PodNetworkBlocked means that a route or firewall rule of the host cuts pods off.
 	PodNetworkBlocked Code = "PodNetworkBlocked"
+	// PodNetworkContested means that a network manager of the host keeps detaching pods from their bridge.
+	PodNetworkContested Code = "PodNetworkContested"
 	// PodNetworkOpen means that an upgraded node still admits every host that has a route to its pods.
 	PodNetworkOpen Code = "PodNetworkOpen"
 	// ServiceRulesFailed means that changes to Services do not reach the firewall.
