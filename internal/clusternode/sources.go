@@ -66,17 +66,17 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 		runner.SetManifests(nil)
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
-			Dir:        k.StaticPodPath,
-			Optional:   true,
-			AllowFile:  true,
-			OtherNames: n.cfg.otherNames(),
-			TrackMoves: true,
-			Period:     k.FileCheckFrequency.Duration,
-			StateFile:  filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
-			Parser:     parser,
-			Check:      runner.CheckManifest,
-			Log:        n.log.With("component", "manifests"),
-			Metrics:    n.metrics,
+			Dir:             k.StaticPodPath,
+			Optional:        true,
+			AllowFile:       true,
+			OtherNames:      n.cfg.otherNames(),
+			PreferOriginals: true,
+			Period:          k.FileCheckFrequency.Duration,
+			StateFile:       filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
+			Parser:          parser,
+			Check:           runner.CheckManifest,
+			Log:             n.log.With("component", "manifests"),
+			Metrics:         n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
 				report(staticpod.SourceFile, set.Problems)
 				if set.Known {

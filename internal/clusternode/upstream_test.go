@@ -93,6 +93,7 @@ func TestCheckStaticPods(t *testing.T) {
 		"a reference to the API": {file: "web.yaml", text: podManifest("web", "serviceAccountName: web,"), findings: []string{stops + "its manifest would be rejected"}},
 		"a syntax error":         {file: "web.yaml", text: "{[\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml"}},
 		"a backup's name":        {file: "web.yaml.bak", text: web, findings: []string{stops + "its manifest web.yaml.bak has the name of a backup"}},
+		"a dated name":           {file: "web.yaml.2027", text: web, findings: []string{stops + "its manifest web.yaml.2027 has the name of a backup"}},
 		"an upgraded node":       {file: "web.manifest", text: web, isUpgraded: true, findings: []string{stops + "its manifest web.manifest does not end in"}},
 		"a relative hostPath": {
 			file: "web.yaml", text: podManifest("web", "volumes: [{name: v, hostPath: {path: data}}], initContainers: [{name: i, image: i, volumeMounts: [{name: v, mountPath: /v}]}],"),

@@ -200,10 +200,10 @@ func (f *forecast) ignoredManifest(pod string) string {
 		return ""
 	}
 	file := files[0]
+	f.problems = slices.DeleteFunc(f.problems, func(p manifest.Problem) bool { return p.File == file })
 	if manifestdir.IsBackup(file) {
 		return fmt.Sprintf("its manifest %s has the name of a backup: rename the file", file)
 	}
-	f.problems = slices.DeleteFunc(f.problems, func(p manifest.Problem) bool { return p.File == file })
 	return fmt.Sprintf("its manifest %s does not end in .yaml, .yml or .json: pass --static-pod-files=all", file)
 }
 

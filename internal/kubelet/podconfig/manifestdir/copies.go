@@ -3,57 +3,68 @@ package manifestdir
 import (
 	"bytes"
 	"cmp"
+	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // Operators of clusters keep copies next to a static pod's manifest, and restart the pod by moving the manifest
-// away and back. A copy becomes active meanwhile. No name tells a copy from its original, so the directory remembers
-// the former file of each document, and that file takes over again when it returns.
+// away and back. A copy with the name of a backup is ignored; see [IsBackup]. Any other copy becomes active meanwhile,
+// as under the upstream kubelet, and yields when its original returns.
 
 // winner returns the document that becomes active among those of one key.
-func (s state) winner(key manifest.Key, docs []manifest.Document, policy OtherNames) manifest.Document {
-	active := s.active[key].document
-	for _, d := range docs {
-		// With the active content, the file may be a new copy under an old name. The next edit decides.
-		if d.File == s.formerFiles[key.String()] && !bytes.Equal(d.Written, active.Written) {
-			return d
-		}
-	}
-	if policy == ReadOtherNames {
+func (s state) winner(key manifest.Key, docs []manifest.Document, r scanResult) manifest.Document {
+	if r.policy == ReadOtherNames {
 		docs = slices.SortedStableFunc(slices.Values(docs), byLikelihood)
 	}
-	return prefer(docs, active)
+	active, isActive := s.active[key]
+	winner := prefer(docs, active.document)
+	if !r.preferOriginals || !isActive {
+		return winner
+	}
+	for _, d := range docs {
+		// Only a change to the original replaces the pod. A restart or an upgrade of the agent does not.
+		mayApply := bytes.Equal(d.Written, winner.Written) || s.isNew(d)
+		if mayApply && isCopyOf(winner.File, d.File) {
+			winner = d
+		}
+	}
+	return winner
 }
 
-// byLikelihood orders documents of which none is active. A file with the extension of a manifest precedes one like
-// etcd.yaml.20240101. Otherwise the last name comes first, because the upstream kubelet runs the pod of that file.
+// isNew reports whether a document that is not active has been added or edited since the last scan.
+func (s state) isNew(d manifest.Document) bool {
+	return s.scanned && !slices.ContainsFunc(s.duplicates, func(old manifest.Document) bool {
+		return old.File == d.File && bytes.Equal(old.Written, d.Written)
+	})
+}
+
+// isCopyOf reports whether name is derived from original, as etcd-old.yaml, old-etcd.yaml, etcd2.yaml and
+// etcd.yaml.new are from etcd.yaml.
+func isCopyOf(name, original string) bool {
+	if !hasExtension(original) {
+		return false
+	}
+	stem := strings.TrimSuffix(original, filepath.Ext(original))
+	if hasExtension(name) && strings.TrimSuffix(name, filepath.Ext(name)) == stem {
+		return false // neither of etcd.yaml and etcd.yml is a copy
+	}
+	before, after, found := strings.Cut(name, stem)
+	isWholeWord := strings.TrimRightFunc(before, unicode.IsLetter) == before && strings.TrimLeftFunc(after, unicode.IsLetter) == after
+	return found && isWholeWord
+}
+
+// byLikelihood orders documents of which none is active. A file with the extension of a manifest precedes any other.
+// Otherwise the last name comes first, because the upstream kubelet runs the pod of that file.
 func byLikelihood(a, b manifest.Document) int {
 	rank := func(d manifest.Document) int {
-		if manifest.IsManifest(d.File) || strings.HasSuffix(d.File, ".manifest") {
+		if hasExtension(d.File) {
 			return 0
 		}
 		return 1
 	}
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b.File, a.File))
-}
-
-// trackFormerFiles sets s.formerFiles. A former file is forgotten once it is active again, or the active file is edited.
-func (s *state) trackFormerFiles(prev state) {
-	s.formerFiles = map[string]string{}
-	for key, e := range s.active {
-		before, now := prev.active[key].document, e.document
-		former := prev.formerFiles[key.String()]
-		switch {
-		case now.File != before.File:
-			former = cmp.Or(former, before.File)
-		case !bytes.Equal(now.Written, before.Written):
-			former = ""
-		}
-		if former != "" && former != now.File {
-			s.formerFiles[key.String()] = former
-		}
-	}
 }

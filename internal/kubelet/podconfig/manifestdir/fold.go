@@ -17,13 +17,14 @@ type scanResult struct {
 	files   map[string]file    // by path relative to the directory
 	lost    []lostDir          // subdirectories whose contents are unknown
 	ignored []string           // files that are not manifests
-	unread  []manifest.Problem // of the ignored files; see ReportOtherNames
+	unread  []manifest.Problem // see [walk.reportName]
 	git     GitOperation       // zero if none is in progress
 
-	policy    OtherNames // see Config.OtherNames
-	noRemoval bool       // see Config.NoRemoval
-	unused    bool       // see Config.Unused
-	revision  Revision   // its documents are in files too
+	policy          OtherNames // see Config.OtherNames
+	preferOriginals bool       // see Config.PreferOriginals
+	noRemoval       bool       // see Config.NoRemoval
+	unused          bool       // see Config.Unused
+	revision        Revision   // its documents are in files too
 
 	rescanAfter time.Duration // time until a scan is due regardless of events, or 0
 	readError   bool          // an existing path could not be read
@@ -68,7 +69,8 @@ type state struct {
 	problems []manifest.Problem // the files' problems, which outlast a failed scan
 	set      Set                // derived from active and problems
 
-	formerFiles map[string]string // by key; see copies.go
+	scanned    bool                // the state results from a successful scan
+	duplicates []manifest.Document // the valid documents of that scan that are not active
 }
 
 // An entry is an active document.
@@ -113,7 +115,7 @@ func (s state) equal(o state) bool {
 // is missing.
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
 	r = r.withoutForeign(prev)
-	next := state{active: map[manifest.Key]entry{}, problems: slices.Concat(r.revision.Problems, r.unread)}
+	next := state{active: map[manifest.Key]entry{}, problems: slices.Concat(r.revision.Problems, r.unread), scanned: true}
 	if r.failed != nil {
 		// The repository's revision is applied although the directory is unreadable, provided that the
 		// directory's documents are known.
@@ -189,13 +191,14 @@ func (s *state) choose(prev state, r scanResult) {
 	for key, docs := range found {
 		winner, retained := s.active[key]
 		if !retained {
-			winner.document = prev.winner(key, docs, r.policy)
+			winner.document = prev.winner(key, docs, r)
 			winner.retained = InRevision(winner.document.File) && r.revision.retains(key)
 			s.active[key] = winner
 		}
 		for _, d := range docs {
 			if d.File != winner.document.File || d.Line != winner.document.Line {
 				s.problems = append(s.problems, d.Duplicate(winner.document))
+				s.duplicates = append(s.duplicates, d)
 			}
 		}
 	}

@@ -82,8 +82,8 @@ type Config struct {
 	AllowFile bool
 	// OtherNames applies to the files that lack the extension of a manifest.
 	OtherNames OtherNames
-	// TrackMoves lets a file that is moved away and back replace the copy that became active meanwhile.
-	TrackMoves bool
+	// PreferOriginals lets a file such as etcd.yaml replace an active copy such as etcd-old.yaml.
+	PreferOriginals bool
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
 	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool
@@ -276,6 +276,7 @@ func (d *Dir) debounce(ctx context.Context) bool {
 // sync scans the directory, then saves and publishes the result. It returns the time until the next
 // scan is due regardless of events, or 0.
 func (d *Dir) sync(ctx context.Context) time.Duration {
+	d.scanner.last = d.state
 	r := d.scanner.scan()
 	// A newly watched directory may have changed before its watch was added.
 	added := d.watch.update(r)
@@ -295,6 +296,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		}
 	}
 	r.addRevision(*d.revision.Load())
+	r.preferOriginals = d.cfg.PreferOriginals
 	r.noRemoval = d.cfg.NoRemoval
 	r.unused = d.cfg.Unused
 
@@ -302,9 +304,6 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	edits := next.edits(d.state)
 	delayed := d.cfg.Gate.Delay(edits)
 	next.revert(d.state, delayed, now)
-	if d.cfg.TrackMoves {
-		next.trackFormerFiles(d.state)
-	}
 	wait = sooner(wait, r.rescanAfter)
 
 	incomplete := wait > 0

@@ -3,6 +3,7 @@ package manifestdir
 import (
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -25,17 +26,42 @@ const (
 // a date may follow the suffix, as in web.yaml.bak.20240101.
 var backupName = regexp.MustCompile(`(?i)^#.*#$|~$|(\.|\.(ya?ml|json|manifest)[_-])(bak|backup|bkp|old|orig|rej|save|sw[nopx]|tmp|(dpkg|ucf)-[a-z]+|rpm(new|orig|save))([._-]?\d[\d._:tz-]*)?$`)
 
-// IsBackup reports whether a file with this base name is ignored under every policy, although it is not hidden.
-func IsBackup(base string) bool { return !manifest.IsManifest(base) && backupName.MatchString(base) }
+// datedName matches a manifest's name that a number or a date follows, as in web.yaml.20240101.
+var datedName = regexp.MustCompile(`(?i)\.(ya?ml|json|manifest)([._-]\d|\d\d)`)
 
-// reads reports whether a file with this base name, which is not hidden, is parsed.
-func (s *scanner) reads(base string) bool {
-	return manifest.IsManifest(base) || s.otherNames == ReadOtherNames && !IsBackup(base)
+// IsBackup reports whether a file with this base name starts no pod under any policy, although it is not hidden.
+func IsBackup(base string) bool {
+	return !hasExtension(base) && (backupName.MatchString(base) || datedName.MatchString(base))
 }
 
-// reportUnread records a problem if a regular file that is ignored for its name contains a pod. The file does
-// not count as invalid, and so retains no document.
-func (w *walk) reportUnread(name, path string) {
+// hasExtension reports whether a file's name ends like that of a static pod's manifest.
+func hasExtension(base string) bool {
+	return manifest.IsManifest(base) || strings.HasSuffix(base, ".manifest")
+}
+
+// reads reports whether a file with this base name, which is not hidden, is parsed. A backup is parsed only while
+// its pod is active, because Holdfast 0.8.0 has started pods from dated files.
+func (s *scanner) reads(base string) bool {
+	return manifest.IsManifest(base) || s.otherNames == ReadOtherNames && (!IsBackup(base) || s.last.provides(base))
+}
+
+// reportName records a problem if a regular file contains a pod that it does not start because of its name, unless the
+// name is plainly that of a backup. The file does not count as invalid, and so retains no document.
+func (w *walk) reportName(name, path string) {
+	problem := manifest.Problem{File: name, Reason: manifest.ReasonRejected}
+	switch {
+	case w.otherNames == IgnoreOtherNames, manifest.IsManifest(name), backupName.MatchString(name):
+		return
+	case IsBackup(name):
+		problem.Message = "a file whose name ends in a number or a date counts as a backup, and starts no pod"
+		problem.Hint = "if it is a copy, move it out of the directory; otherwise add .yaml to the name"
+	case w.otherNames == ReportOtherNames:
+		problem.Message = "the file is ignored: this node was set up by Holdfast 0.7.0 or older, and reads only files that end in .yaml, .yml or .json"
+		problem.Hint = "if it is a copy or is disabled, move it out of the directory; to start its pod, add .yaml to the name or pass --static-pod-files=all"
+	default:
+		return
+	}
+
 	data, err := w.fsys.ReadRegular(path)
 	if err != nil {
 		return
@@ -43,10 +69,6 @@ func (w *walk) reportUnread(name, path string) {
 	var outline Outline
 	outline.search(data)
 	if slices.Contains(outline.Kinds, "Pod") {
-		w.unread = append(w.unread, manifest.Problem{
-			File: name, Reason: manifest.ReasonRejected,
-			Message: "the file is ignored: this node was set up by Holdfast 0.7.0 or older, and reads only files that end in .yaml, .yml or .json",
-			Hint:    "if it is a copy or is disabled, move it out of the directory; to start its pod, add .yaml to the name or pass --static-pod-files=all",
-		})
+		w.unread = append(w.unread, problem)
 	}
 }

@@ -17,8 +17,8 @@ func podNamed(name string) string {
 
 func TestIsBackup(t *testing.T) {
 	const backups = "a.yaml~ #a.yaml# a.yaml.bak a.BAK a.yaml_bak a.yaml.bak2 a.yaml.bak.20240101 a.yaml.backup-2024-01-01T12:00 a.manifest.old " +
-		"a.yaml.orig a.yaml.rej a.yaml.save.1 a.yaml.swp a.yaml.tmp a.yaml.dpkg-dist a.yaml.ucf-old a.yaml.rpmsave a.yaml.~1~"
-	const others = "a.yaml a.bak.yaml kube-proxy.manifest etcd etcd-backup kube-proxy-old gold backup a.yaml.disabled a.conf etcd-backup.manifest"
+		"a.yaml.orig a.yaml.rej a.yaml.save.1 a.yaml.swp a.yaml.tmp a.yaml.dpkg-dist a.yaml.ucf-old a.yaml.rpmsave a.yaml.~1~ a.yaml.20270102 a.yml-2027-01-02 a.json.1 a.yaml20270102"
+	const others = "a.yaml a.bak.yaml kube-proxy.manifest etcd etcd-backup kube-proxy-old gold backup a.yaml.disabled a.conf etcd-backup.manifest a.json5 a.yaml.1.manifest etcd.2"
 	for want, names := range map[bool]string{true: backups, false: others} {
 		for name := range strings.FieldsSeq(names) {
 			if got := IsBackup(name); got != want {

@@ -35,6 +35,7 @@ type scanner struct {
 	fsys       filesystem
 	parser     *manifest.Parser
 	check      func(manifest.Document) []manifest.Problem // may be nil
+	last       state                                      // the result of the last scan, or the restored state
 	cache      map[string]cached                          // by path relative to the directory
 	// unterminated tracks the files without a final newline. The key is the path relative to the
 	// directory, or the absolute path for the input of a build.
@@ -259,6 +260,9 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 		w.follow(path)
 	}
 	info, err := w.fsys.Stat(path) // follows symlinks without opening the file
+	if err == nil && info.Mode().IsRegular() {
+		w.reportName(name, path)
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !isSymlink:
 		// Removed during the scan.
@@ -281,9 +285,6 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 		}
 	case !w.reads(e.Name()):
 		w.ignored = append(w.ignored, name)
-		if w.otherNames == ReportOtherNames && info.Mode().IsRegular() && !IsBackup(e.Name()) {
-			w.reportUnread(name, path)
-		}
 	case !info.Mode().IsRegular():
 		w.files[name] = file{problems: []manifest.Problem{{
 			File: name, Reason: manifest.ReasonUnreadable,

@@ -20,8 +20,6 @@ type stateFile struct {
 	Kustomize kustomizeState   `json:"kustomize,omitzero"`
 	// Invalid has the files that retain documents of other files.
 	Invalid []InvalidFile `json:"invalid,omitempty"`
-	// FormerFiles changes only along with Documents; see copies.go.
-	FormerFiles map[string]string `json:"formerFiles,omitempty"`
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
@@ -49,7 +47,6 @@ func (d *Dir) restore() error {
 	for _, doc := range docs {
 		d.state.active[doc.Key] = entry{document: doc}
 	}
-	d.state.formerFiles = saved.FormerFiles
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
 	d.saved = d.state.set.Documents
@@ -105,7 +102,6 @@ func (d *Dir) save() {
 	}
 
 	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations}
-	s.FormerFiles = d.state.formerFiles
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, doc.Saved())
 	}
