@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
@@ -54,14 +55,10 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 			Log:    n.log.With("component", "manifests"),
 		})
 	}
-	report := func(source string, problems []manifest.Problem) {
-		if n.events != nil {
-			n.events.Update(source, problems)
-		}
-	}
+	reportFiles, reportURL := n.reporter(staticpod.SourceFile), n.reporter(staticpod.SourceHTTP)
 
 	k := n.cfg.Kubelet
-	parser := manifest.New()
+	parser := manifest.New().Lenient()
 	if k.StaticPodPath == "" {
 		runner.SetManifests(nil)
 	} else {
@@ -78,7 +75,7 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 			Log:             n.log.With("component", "manifests"),
 			Metrics:         n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
-				report(staticpod.SourceFile, set.Problems)
+				reportFiles(set.Documents, set.Problems)
 				if set.Known {
 					runner.SetManifests(set.Documents)
 				}
@@ -98,7 +95,7 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 		Log:       n.log.With("component", "manifest URL"),
 		Metrics:   n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
-			report(staticpod.SourceHTTP, set.Problems)
+			reportURL(set.Documents, set.Problems)
 			if set.Known {
 				runner.SetURLManifests(set.Documents)
 			}
@@ -108,6 +105,27 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 		return fmt.Errorf("staticPodURL: %w", err)
 	}
 	return nil
+}
+
+// reporter returns a function that emits events for a source's problems, and for the fields that its active documents
+// ignore. It also logs those fields, whereas the source logs its problems.
+func (n *Node) reporter(source string) func(active []manifest.Document, problems []manifest.Problem) {
+	var logged []manifest.Problem
+	return func(active []manifest.Document, problems []manifest.Problem) {
+		var ignored []manifest.Problem
+		for _, d := range active {
+			ignored = append(ignored, d.Ignored()...)
+		}
+		for _, p := range ignored {
+			if !slices.ContainsFunc(logged, manifest.SameAs(p)) {
+				n.log.Warn("ignoring a field of a static pod", "problem", p.String())
+			}
+		}
+		logged = ignored
+		if n.events != nil {
+			n.events.Update(source, slices.Concat(problems, ignored))
+		}
+	}
 }
 
 func urlSource(k *kubeletconfig.KubeletConfiguration) manifesturl.Source {

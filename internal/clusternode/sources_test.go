@@ -132,5 +132,42 @@ func TestRejectedManifestGetsEvent(t *testing.T) {
 	testkit.Must(t, os.Remove(filepath.Join(n.cfg.Kubelet.StaticPodPath, "web.yaml")))
 	wantEvent("Normal", "ManifestHealed", "web.yaml")
 	testkit.Run(t, n.url.Run)
-	wantEvent("Warning", "InvalidManifest", "colour")
+	wantEvent("Warning", "InvalidManifest", "colour: ignored")
+}
+
+// A pod with an unknown field runs, but an edit that adds such a field does not replace it.
+func TestUnknownFields(t *testing.T) {
+	n := newSourcesNode(t, "", map[string]string{"web.yaml": podManifest("web", "colour: red,")})
+	file := filepath.Join(n.cfg.Kubelet.StaticPodPath, "web.yaml")
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		text, _ := os.ReadFile(file) // an empty response fails the comparison
+		_, _ = w.Write(text)
+	}))
+	t.Cleanup(server.Close)
+	n.cfg.Kubelet.StaticPodURL = server.URL
+
+	for _, step := range []struct {
+		fields, want string
+		problems     int
+	}{
+		{"colour: red, hostname: a,", `"hostname":"a"`, 0},
+		{"colour: red, hostname: b,", `"hostname":"b"`, 0},
+		{"colour: red, hostnme: c,", `"hostname":"b"`, 1},
+	} {
+		// Each subtest is one run of the agent.
+		t.Run(step.fields, func(t *testing.T) {
+			testkit.Must(t, os.WriteFile(file, []byte(podManifest("web", step.fields)), 0o644))
+			n.metrics = prometheus.NewRegistry()
+			testkit.Must(t, n.wireSources(make(fakeRunner, 10), nil))
+			testkit.Run(t, n.manifests.Run)
+			testkit.Run(t, n.url.Run)
+			applies := func(docs []manifest.Document, problems []manifest.Problem) bool {
+				return len(docs) == 1 && strings.Contains(string(docs[0].Written), step.want) && len(problems) == step.problems
+			}
+			testkit.Until(t, "both sources have "+step.want, func() bool {
+				dir, url := n.manifests.State(), n.url.State()
+				return applies(dir.Documents, dir.Problems) && applies(url.Documents, url.Problems)
+			})
+		})
+	}
 }

@@ -101,7 +101,7 @@ func (c *Config) readStaticPodPath() (handover.Source, error) {
 		Dir:        c.Kubelet.StaticPodPath,
 		AllowFile:  true,
 		OtherNames: c.otherNames(),
-		Parser:     manifest.New(),
+		Parser:     manifest.New().Lenient(),
 		Check:      kubelet.NewClusterCheck(c.Name, staticpod.SourceFile, c.Kubelet.AllowedUnsafeSysctls),
 	})
 	return handover.Source{Name: staticpod.SourceFile, Documents: set.Documents, Problems: set.Problems, Ignored: set.Ignored}, err
@@ -118,7 +118,7 @@ func (c *Config) readStaticPodURL(ctx context.Context) (handover.Source, error) 
 	url, err := manifesturl.New(manifesturl.Config{
 		Source: urlSource(c.Kubelet),
 		Node:   c.Name,
-		Parser: manifest.New(),
+		Parser: manifest.New().Lenient(),
 		Check:  kubelet.NewClusterCheck(c.Name, staticpod.SourceHTTP, c.Kubelet.AllowedUnsafeSysctls),
 		Log:    slog.New(slog.DiscardHandler),
 		Publish: func(_ context.Context, set manifesturl.Set) {

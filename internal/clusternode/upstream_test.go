@@ -44,7 +44,7 @@ func (n *upstreamNode) run(name string, uid types.UID) {
 
 // uid returns the UID that the upstream kubelet of this version gives the first pod of a manifest.
 func (n *upstreamNode) uid(text, source, location string) types.UID {
-	uids, err := staticpod.UpstreamUIDs(manifest.New().Parse("", []byte(text)).Documents[0].Written, n.Name, source, location)
+	uids, err := staticpod.UpstreamUIDs(manifest.New().Lenient().Parse("", []byte(text)).Documents[0].Written, n.Name, source, location)
 	testkit.Must(n.t, err)
 	return uids[0]
 }
@@ -86,9 +86,15 @@ func TestCheckStaticPods(t *testing.T) {
 			file: "web.yaml", text: web + "---\n" + podManifest("db", ""),
 			unaffected: stays, findings: []string{"static pod default/db-n starts: web.yaml:6"},
 		},
-		"an unknown field": {file: "web.yaml", text: web + "colour: red\n", uid: uidOf134, findings: []string{stops + "its manifest would be rejected: web.yaml:5"}},
-		"an unknown field and an explicit UID": {
-			file: "web.yaml", text: withUID + "colour: red\n", uid: "own-uid", findings: []string{stops + "its manifest would be rejected"},
+		"an unknown field":         {file: "web.yaml", text: web + "colour: red\n", unaffected: stays},
+		"a repeated key":           {file: "web.yaml", text: web + "kind: Pod\n", unaffected: stays},
+		"the name of another node": {file: "web.yaml", text: strings.Replace(web, "spec: {", "spec: {nodeName: other, ", 1), unaffected: stays},
+		"a malformed image": {
+			file: "web.yaml", text: strings.Replace(web, "image: i", "image: I", 1), findings: []string{stops + "its manifest would be rejected: web.yaml:4"},
+		},
+		"a private tag": {file: "web.yaml", text: web + "status: !x y\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml:5"}},
+		"a wrong type and an explicit UID": {
+			file: "web.yaml", text: withUID + "status: 1\n", uid: "own-uid", findings: []string{stops + "its manifest would be rejected"},
 		},
 		"a reference to the API": {file: "web.yaml", text: podManifest("web", "serviceAccountName: web,"), findings: []string{stops + "its manifest would be rejected"}},
 		"a syntax error":         {file: "web.yaml", text: "{[\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml"}},

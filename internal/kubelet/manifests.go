@@ -52,7 +52,7 @@ func NewCheck(node string, unsafeSysctls ...string) func(d manifest.Document) []
 // NewClusterCheck is NewCheck for a source of a cluster's node on this host. Its static pods may not refer to
 // API objects.
 func NewClusterCheck(node, source string, unsafeSysctls []string) func(d manifest.Document) []manifest.Problem {
-	static := podsource.NewStatic(podsource.StaticConfig{Source: source, Node: node})
+	static := podsource.NewStatic(podsource.StaticConfig{Source: source, Node: node, OverwriteNodeName: true})
 	host := podadmit.Node{AppArmor: hoststats.AppArmor(), UnsafeSysctls: unsafeSysctls}
 	return func(d manifest.Document) []manifest.Problem { return checkDocument(static, host, d) }
 }

@@ -27,6 +27,7 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 			Source:             source,
 			Node:               e.NodeName,
 			AllowAPIReferences: e.AllowAPIReferences,
+			OverwriteNodeName:  e.Joined,
 			Classes:            objects.store,
 			AdoptedUID:         e.AdoptedUID,
 			Deliver:            pods.loop.Deliver,

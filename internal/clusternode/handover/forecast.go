@@ -216,7 +216,7 @@ func (f *forecast) ignoredFilesOf(pod string) []string {
 			continue // The upstream kubelet cannot read it either.
 		}
 		definesPod := func(d manifest.Document) bool { return f.nameOf(d.Key.Namespace, d.Key.Name) == pod }
-		if slices.ContainsFunc(manifest.New().Parse(file, data).Documents, definesPod) {
+		if slices.ContainsFunc(manifest.New().Lenient().Parse(file, data).Documents, definesPod) {
 			files = append(files, file)
 		}
 	}

@@ -29,6 +29,7 @@ type decoder struct {
 	inherit  typeMeta // the default type of the enclosing list's items
 	key      Key      // the object's key, as far as it is known yet
 	problems []Problem
+	ignored  []Problem // the problems that a lenient parser accepts
 	// confidential is set if any value of the document may be a secret, whatever its kind.
 	confidential bool
 }
@@ -39,13 +40,17 @@ type typeMeta struct{ apiVersion, kind string }
 // report records a problem at a field path of the document. suggestion is the probable correct
 // spelling, and hint is the remedy. Either may be empty.
 func (d *decoder) report(line, col int, reason Reason, path, message, suggestion, hint string) {
-	if len(d.problems) >= maxProblems {
+	problems := &d.problems
+	if d.ignores(reason) {
+		problems = &d.ignored
+	}
+	if len(*problems) >= maxProblems {
 		return
 	}
 	if d.isConfidential(path) {
 		path = withoutMalformedKey(path)
 	}
-	d.problems = append(d.problems, Problem{
+	*problems = append(*problems, Problem{
 		Line: line, Column: col, Reason: reason,
 		Object: d.key.object(),
 		Field:  path, Message: message, Hint: withSuggestion(suggestion, hint),
@@ -117,7 +122,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 
 	written := d.written(root, k)
 	doc := Document{
-		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root,
+		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, ignored: d.ignored,
 	}
 	if isEncrypted {
 		written = d.written(plain, k)

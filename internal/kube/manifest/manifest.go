@@ -3,7 +3,8 @@
 //
 // Decoding is strict. An unknown, misplaced or duplicate field, a value of the wrong type, and
 // every error of upstream's validation become a [Problem] that names the file, line, object, field
-// and remedy. An invalid document does not affect the other documents of its file.
+// and remedy. An invalid document does not affect the other documents of its file. A cluster's
+// node uses [Parser.Lenient].
 //
 // A returned object has upstream's defaults and has passed upstream's validation. The document is
 // also retained as written, because server-side apply and the UID of a static pod use that form:
@@ -64,14 +65,15 @@ type Document struct {
 	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root     *value  // source positions; nil for a restored or generated document
-	sources  Sources // the objects from which a generated document may come
-	original []byte  // see EncryptedFile
+	root     *value    // source positions; nil for a restored or generated document
+	sources  Sources   // the objects from which a generated document may come
+	original []byte    // see EncryptedFile
+	ignored  []Problem // see Ignored
 }
 
 // Equal reports whether two documents have the same content and position.
 func (d Document) Equal(o Document) bool {
-	return d.File == o.File && d.Line == o.Line && d.Key == o.Key && bytes.Equal(d.Written, o.Written)
+	return d.File == o.File && d.Line == o.Line && d.Key == o.Key && bytes.Equal(d.Written, o.Written) && len(d.ignored) == len(o.ignored)
 }
 
 // Meta returns the object's metadata.
@@ -120,6 +122,8 @@ type Parser struct {
 	extraKinds []Kind
 	// generateName completes metadata.generateName. It is nil if that field is not allowed.
 	generateName func(prefix string) string
+	// lenient is set by [Parser.Lenient].
+	lenient bool
 }
 
 // WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
@@ -155,6 +159,7 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		return r
 	}
 	for _, chunk := range split(file, data) {
+		chunk.mayBeYAML = chunk.mayBeYAML || p.lenient
 		var chunkResult Result
 		root, problems := chunk.tree()
 		switch {
@@ -242,13 +247,17 @@ func (r *Result) addProblems(file string, problems []Problem) {
 
 // read adds the object at root, or the items of the list at root, to r.
 func (p *Parser) read(r *Result, file string, root *value) {
+	if p.lenient {
+		root.keepLast()
+	}
 	d := decoder{parser: p, file: file}
 	if items, inherit, ok := d.list(root); ok {
 		r.addProblems(file, d.problems)
 		r.Lists = append(r.Lists, d.key.Kind)
 		for _, item := range items {
-			d := decoder{parser: p, file: file, inherit: inherit}
-			d.readObject(r, item)
+			itemDecoder := decoder{parser: p, file: file, inherit: inherit, ignored: d.ignored}
+			itemDecoder.readObject(r, item)
+			d.ignored = nil // the first item carries the list's warnings
 		}
 		return
 	}
@@ -287,6 +296,14 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 		return Document{}, fmt.Errorf("restore %s of %s: %w", doc.Key, file, err)
 	}
 	doc.Object = obj
+
+	if p.lenient && !k.isCustom() {
+		d.check(root, k.Scheme.AllKnownTypes()[k.GVK])
+		for _, problem := range d.ignored {
+			problem.Line, problem.Column = line, 0
+			doc.ignored = append(doc.ignored, problem)
+		}
+	}
 	return doc, nil
 }
 

@@ -63,9 +63,12 @@ func (c *checker) wrongType(v *value, path, want, hint string) {
 // duplicates reports the keys that a mapping has more than once.
 func (d *decoder) duplicates(v *value, path string) {
 	for _, m := range v.repeated {
-		first := v.fields[v.index[m.name]].line
-		d.report(m.line, m.col, ReasonDuplicateKey, d.pathOf(path, m),
-			fmt.Sprintf("duplicate key, first written at line %d", first), "", "keep one of the two")
+		other := v.fields[v.index[m.name]].line
+		message := fmt.Sprintf("duplicate key, first written at line %d", other)
+		if d.ignores(ReasonDuplicateKey) {
+			message = fmt.Sprintf("duplicate key, written again at line %d", other)
+		}
+		d.report(m.line, m.col, ReasonDuplicateKey, d.pathOf(path, m), message, "", "keep one of the two")
 	}
 }
 

@@ -36,8 +36,8 @@ type value struct {
 	text string // the source text
 
 	// A mapping has these fields.
-	fields   []member       // the first occurrence of each key
-	repeated []member       // the later occurrences
+	fields   []member       // one occurrence of each key: the first, until keepLast
+	repeated []member       // the other occurrences
 	index    map[string]int // the position of each key in fields
 
 	// A sequence has this field.

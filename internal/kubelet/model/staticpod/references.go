@@ -19,8 +19,8 @@ func References(pod *corev1.Pod) []Reference {
 	var refs references
 	spec := &pod.Spec
 	refs.addIf(spec.ServiceAccountName != "" || spec.DeprecatedServiceAccount != "", "spec.serviceAccountName", "serviceaccounts")
-	for i := range spec.ImagePullSecrets {
-		refs.add(fmt.Sprintf("spec.imagePullSecrets[%d]", i), "secrets")
+	for i, secret := range spec.ImagePullSecrets {
+		refs.addIf(secret.Name != "", fmt.Sprintf("spec.imagePullSecrets[%d]", i), "secrets")
 	}
 	refs.addIf(len(spec.ResourceClaims) > 0, "spec.resourceClaims", "resourceclaims")
 	for i := range spec.InitContainers {
@@ -37,11 +37,9 @@ func References(pod *corev1.Pod) []Reference {
 
 type references []Reference
 
-func (r *references) add(field, resource string) { *r = append(*r, Reference{field, resource}) }
-
 func (r *references) addIf(present bool, field, resource string) {
 	if present {
-		r.add(field, resource)
+		*r = append(*r, Reference{field, resource})
 	}
 }
 

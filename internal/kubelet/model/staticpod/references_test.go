@@ -28,6 +28,7 @@ func TestReferences(t *testing.T) {
 		{"none", "", "", ""},
 		{"service account", "  serviceAccountName: me\n", "spec.serviceAccountName", "serviceaccounts"},
 		{"pull secret", "  imagePullSecrets: [{name: s}]\n", "spec.imagePullSecrets[0]", "secrets"},
+		{"pull secret without a name", "  imagePullSecrets: [{name: ''}]\n", "", ""},
 		{"env from a config map", "    env: [{name: A, value: b}, {name: B, valueFrom: {configMapKeyRef: {name: m, key: k}}}]\n", "spec.containers[0].env[1].valueFrom.configMapKeyRef", "configmaps"},
 		{"env from a secret", "    env: [{name: B, valueFrom: {secretKeyRef: {name: m, key: k}}}]\n", "spec.containers[0].env[0].valueFrom.secretKeyRef", "secrets"},
 		{"all env of a config map", "    envFrom: [{configMapRef: {name: m}}]\n", "spec.containers[0].envFrom[0].configMapRef", "configmaps"},

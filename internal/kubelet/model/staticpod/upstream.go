@@ -2,7 +2,6 @@ package staticpod
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"hash/fnv"
 
@@ -12,6 +11,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	coreconversion "k8s.io/kubernetes/pkg/apis/core/v1"
 	"k8s.io/utils/dump"
+	kjson "sigs.k8s.io/json"
 )
 
 // UpstreamUIDs returns the UIDs that an upstream kubelet of the same minor version may have given
@@ -22,7 +22,7 @@ import (
 // that namespace.
 func UpstreamUIDs(written []byte, node, source, location string) ([]types.UID, error) {
 	var external corev1.Pod
-	if err := json.Unmarshal(written, &external); err != nil {
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(written, &external); err != nil {
 		return nil, fmt.Errorf("compute upstream's pod UID: %w", err)
 	}
 	coreconversion.SetObjectDefaults_Pod(&external)

@@ -106,6 +106,7 @@ func (s state) equal(o state) bool {
 //     document with the active content, then the first by file and line. The others are problems. A copy
 //     therefore never takes over, and moving a document to another file changes only its position.
 //     copies.go has what differs on a cluster's node.
+//   - An edit that adds an unknown field is not applied, even if the parser is lenient.
 //   - A missing document is removed after the settle time ([Config.Settle]). That time begins only once
 //     any [GitOperation] has finished. A commit is complete, so its removals take no time.
 //   - A new document is delayed while a document of the same kind is missing from the same file.
@@ -200,6 +201,12 @@ func (s *state) choose(prev state, r scanResult) {
 				s.problems = append(s.problems, d.Duplicate(winner.document))
 				s.duplicates = append(s.duplicates, d)
 			}
+		}
+
+		old, wasActive := prev.active[key]
+		if typos := (manifest.Edit{Old: old.document, New: winner.document}).CheckFields(); wasActive && len(typos) > 0 {
+			s.problems = append(s.problems, typos...)
+			s.active[key] = entry{document: old.document, retained: true}
 		}
 	}
 }

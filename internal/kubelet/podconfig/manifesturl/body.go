@@ -27,6 +27,9 @@ func (u *URL) parse(r response) (payload, error) {
 		if u.cfg.Check != nil {
 			problems = u.cfg.Check(d)
 		}
+		if old, isActive := u.state.active[d.Key]; isActive {
+			problems = append(problems, manifest.Edit{Old: old.document, New: d}.CheckFields()...)
+		}
 		if len(problems) > 0 {
 			p.problems = append(p.problems, problems...)
 		} else {

@@ -26,8 +26,8 @@ import (
 // maxMessage limits the length of a failure's message, in bytes.
 const maxMessage = 1 << 10
 
-// maxRedirects is how many redirects one request may follow.
-const maxRedirects = 5
+// maxRedirects is how many redirects one request may follow, as in net/http.
+const maxRedirects = 9
 
 // validators are the ETag and Last-Modified headers of a response. A conditional request sends them back,
 // so that the server can respond with 304 Not Modified.

@@ -261,7 +261,7 @@ func TestCheck(t *testing.T) {
 		"no scheme":              {Source{URL: "pods.example/x"}, `manifestURL.url: it has no scheme: want https://host/path`},
 		"another scheme":         {Source{URL: "ftp://h/x"}, `manifestURL.url: unsupported scheme "ftp"`},
 		"no host":                {Source{URL: "https:///x"}, "manifestURL.url: it has no host"},
-		"a fragment":             {Source{URL: "https://h/x#y"}, "manifestURL.url: a fragment (#)"},
+		"a fragment":             {Source{URL: "https://h/x#y"}, ""},
 		"no socket":              {Source{URL: "unix://run/x.sock"}, "manifestURL.url: want unix:// with the whole path"},
 		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a": invalid header name`},
 		"a header's value":       {Source{URL: "https://h", Headers: map[string][]string{"a": {"b\r\nc: d"}}}, "a line break"},

@@ -230,7 +230,7 @@ func bad() map[string]struct {
 		"404":               {status(http.StatusNotFound), "404"},
 		"500":               {status(http.StatusInternalServerError), "500"},
 		"503":               {status(http.StatusServiceUnavailable), "503"},
-		"a redirect round":  {func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/", http.StatusFound) }, "more than 5 redirects"},
+		"a redirect round":  {func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/", http.StatusFound) }, "more than 9 redirects"},
 		"a redirect to nil": {status(http.StatusFound), "without a valid Location"},
 		"too large":         {text("# " + strings.Repeat("x", 5000) + "\n" + twoPods), "larger than 4096 bytes"},
 		"too large packed":  {packed("# "+strings.Repeat("x", 5000)+"\n"+twoPods, 0), "larger than 4096 bytes"},

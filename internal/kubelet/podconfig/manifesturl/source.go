@@ -198,8 +198,6 @@ func parseTarget(text string) (target, error) {
 		return target{}, errors.New("not a URL: " + want)
 	}
 	switch {
-	case u.Fragment != "":
-		return target{}, errors.New("a fragment (#) is never sent; remove it")
 	case u.Scheme == "unix":
 		return parseSocket(u)
 	case u.Scheme == "":

@@ -26,6 +26,9 @@ type StaticConfig struct {
 	// accounts; a pod with a service account then gets its token. The default, false, is upstream's
 	// rule.
 	AllowAPIReferences bool
+	// OverwriteNodeName runs a pod whose spec.nodeName is not this node's, as upstream does. By default
+	// Check rejects it.
+	OverwriteNodeName bool
 	// Classes provides RuntimeClasses. The source acquires the classes that its pods reference, and their
 	// changes must be passed to ObjectChanged.
 	Classes classes
@@ -46,7 +49,7 @@ type Static struct {
 
 	// Accessed only by Run's goroutine.
 
-	warned       map[types.UID]bool              // pods in the last delivery whose priority warning was logged
+	warned       map[types.UID]bool              // pods in the last delivery whose warnings were logged
 	knownClasses map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
 	usesClasses  bool                            // the source has acquired at least one class
 }
@@ -102,6 +105,12 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 		}
 		s.applyClass(static)
 		staticpod.ApplyPriorityClass(static, priorities)
+		if s.namesOtherNode(pod) {
+			warned[static.UID] = true
+			if !s.warned[static.UID] {
+				s.cfg.Log.Warn("ignoring a static pod's spec.nodeName", "pod", d.Key.String(), "file", d.File, "node", pod.Spec.NodeName)
+			}
+		}
 		if text := staticpod.PriorityWarning(pod, priorities); text != "" {
 			warned[static.UID] = true
 			if !s.warned[static.UID] {
@@ -153,7 +162,7 @@ func (s *Static) Check(d manifest.Document) []manifest.Problem {
 		problems = append(problems, d.Problem(manifest.ReasonRejected, "metadata.name",
 			fmt.Sprintf("with the node name appended it is %q: %s", staticpod.Name(pod.Name, s.cfg.Node), bad[0]), "choose a shorter name"))
 	}
-	if pod.Spec.NodeName != "" && pod.Spec.NodeName != s.cfg.Node {
+	if s.namesOtherNode(pod) && !s.cfg.OverwriteNodeName {
 		problems = append(problems, d.Problem(manifest.ReasonRejected, "spec.nodeName",
 			fmt.Sprintf("static pods here run on node %s, not on %s", s.cfg.Node, pod.Spec.NodeName), "remove the field"))
 	}
@@ -165,6 +174,10 @@ func (s *Static) Check(d manifest.Document) []manifest.Problem {
 			"static pods may not reference "+ref.Resource, "create the pod through the API instead"))
 	}
 	return problems
+}
+
+func (s *Static) namesOtherNode(pod *corev1.Pod) bool {
+	return pod.Spec.NodeName != "" && pod.Spec.NodeName != s.cfg.Node
 }
 
 // checkOtherKind checks a document that is not a Pod. It rejects the document if it comes from a URL.
