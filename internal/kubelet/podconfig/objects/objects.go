@@ -33,6 +33,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
@@ -169,6 +170,9 @@ func (s *Store) Run(ctx context.Context) error {
 // references.
 func (s *Store) Acquire(pod *v1.Pod) {
 	s.acquire(pod.UID, podvolumes.Refs(pod))
+	if staticpod.IsStatic(pod) {
+		s.tokens.addStatic(pod.UID)
+	}
 }
 
 // AcquireRuntimeClasses caches exactly these RuntimeClasses for a user that is not a pod.

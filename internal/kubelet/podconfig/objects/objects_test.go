@@ -527,5 +527,13 @@ func TestToken(t *testing.T) {
 		ahead = 0
 		want("t6") // the clock was set back: t5 is not valid yet
 		want("t6")
+
+		request.Spec.BoundObjectRef = &authenticationv1.BoundObjectReference{Kind: "Node", Name: "n"}
+		w.store.Acquire(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "static", Annotations: map[string]string{"kubernetes.io/config.source": "file"}}})
+		want("t7")
+		w.store.Release("p1")
+		want("t7")
+		w.store.Release("static")
+		want("t8")
 	})
 }

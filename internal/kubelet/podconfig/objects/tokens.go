@@ -29,13 +29,15 @@ type tokens struct {
 type tokensMu struct {
 	sync.Mutex
 	cached map[checkpointfile.Key]*authenticationv1.TokenRequest
+	static map[types.UID]bool // the acquired static pods
 }
 
 // clockSlack is the clock skew that the API server tolerates for a token that is not valid yet.
 const clockSlack = time.Minute
 
 func newTokens(cfg Config) tokens {
-	return tokens{cfg.Client, cfg.Log, cfg.Checkpoint, cfg.Timeout, &tokensMu{cached: map[checkpointfile.Key]*authenticationv1.TokenRequest{}}}
+	mu := &tokensMu{cached: map[checkpointfile.Key]*authenticationv1.TokenRequest{}, static: map[types.UID]bool{}}
+	return tokens{cfg.Client, cfg.Log, cfg.Checkpoint, cfg.Timeout, mu}
 }
 
 // get returns a token. Tokens of static pods are bound to the node and shared by
@@ -100,13 +102,22 @@ func (t tokens) fromCheckpoint(namespace, account string, request *authenticatio
 	return token, nil
 }
 
-// forget drops the tokens that are bound to a pod.
+// addStatic records that a pod uses tokens that are bound to the node.
+func (t tokens) addStatic(uid types.UID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.static[uid] = true
+}
+
+// forget drops the tokens that a pod may have used. A static pod can return with a service account that has
+// been created again, for which the old token is invalid.
 func (t tokens) forget(uid types.UID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for key := range t.mu.cached {
-		if key.Owner() == string(uid) {
+		if key.Owner() == string(uid) || key.Owner() == "" && t.mu.static[uid] {
 			delete(t.mu.cached, key)
 		}
 	}
+	delete(t.mu.static, uid)
 }
