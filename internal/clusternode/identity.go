@@ -2,8 +2,9 @@ package clusternode
 
 import (
 	"cmp"
-	"net/netip"
 	"path/filepath"
+
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
@@ -24,21 +25,9 @@ func (n *Node) openIdentity() (err error) {
 		ServerBootstrap: k.ServerTLSBootstrap && n.cfg.Kubeconfig != "",
 		ServingCert:     k.TLSCertFile,
 		ServingKey:      k.TLSPrivateKeyFile,
-		Addresses:       n.addresses,
+		Addresses:       func() []v1.NodeAddress { return n.kubelet.Addresses() }, // n.kubelet is set before Run
 		Metrics:         n.metrics,
 		Log:             n.log,
 	})
 	return err
-}
-
-// addresses returns the node's addresses, if they are known yet. It is first called after the
-// kubelet is created.
-func (n *Node) addresses() []netip.Addr {
-	var all []netip.Addr
-	for _, text := range n.kubelet.HostIPs() {
-		if a, err := netip.ParseAddr(text); err == nil {
-			all = append(all, a)
-		}
-	}
-	return all
 }

@@ -1,7 +1,10 @@
 package kubelet
 
 import (
+	"context"
 	"path/filepath"
+
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
@@ -36,8 +39,10 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 		Stats:          analyzer.stats,
 		Metrics:        e.Metrics,
 		Probes:         pods.probeMetrics,
-		Checks:         []server.Check{{Name: "syncloop", Err: pods.loop.Healthy}, {Name: "pleg", Err: e.runtime.pleg.Healthy}},
+		Checks:         []server.Check{{Name: "syncloop", Err: pods.loop.Healthy}},
+		ExtraChecks:    []server.Check{{Name: "pleg", Err: e.runtime.pleg.Healthy}},
 		Configuration:  e.Configuration,
+		CgroupDriver:   e.activeCgroupDriver,
 		Flags:          e.Flags,
 		SetVerbosity:   e.SetVerbosity,
 		Registerer:     e.Metrics,
@@ -56,4 +61,22 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 		Log:         e.logger("podresources"),
 	})
 	return &serverGroup{http: http, podResources: podResources}
+}
+
+// activeCgroupDriver returns the name of the cgroup driver in use, which may be the runtime's choice.
+func (e *env) activeCgroupDriver(ctx context.Context) (string, error) {
+	driver, err := e.runtime.cgroupDriver(ctx, e.CgroupDriver)
+	if driver.Systemd {
+		return "systemd", err
+	}
+	return "cgroupfs", err
+}
+
+// Addresses returns the addresses under which clients reach the kubelet's API: those of the Node, including any that a
+// cloud provider has added. It is empty until the Node is registered. The caller must not modify the result.
+func (k *Kubelet) Addresses() []v1.NodeAddress {
+	if node := k.env.nodeState.Node(); node != nil {
+		return node.Status.Addresses
+	}
+	return nil
 }

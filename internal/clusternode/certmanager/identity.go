@@ -16,13 +16,14 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
-	"net/netip"
 	"os"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 	certificatesv1 "k8s.io/api/certificates/v1"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
@@ -45,10 +46,10 @@ type Config struct {
 	// ServerBootstrap is upstream's serverTLSBootstrap.
 	ServerBootstrap bool
 	// ServingCert and ServingKey are PEM files, reloaded when they change. Set both or neither.
-	// With ServerBootstrap they are served until a certificate is issued.
+	// With ServerBootstrap they may be missing, and are served until a certificate is issued.
 	ServingCert, ServingKey string
 	// Addresses returns the node's addresses, for its serving certificate. Only Run calls it.
-	Addresses func() []netip.Addr
+	Addresses func() []corev1.NodeAddress
 
 	Metrics prometheus.Registerer
 	Log     *slog.Logger
@@ -99,7 +100,7 @@ func (i *Identity) Client() *rest.Config { return rest.CopyConfig(i.api) }
 // Certificate returns the serving certificate of the kubelet API.
 func (i *Identity) Certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) { return i.serving() }
 
-// openClient selects the credentials for the API:
+// openClient selects the credentials for the API. An empty file counts as missing.
 //
 //	kubeconfig                        bootstrap  result
 //	valid certificate, token or exec  any        the kubeconfig's credentials
@@ -318,7 +319,7 @@ func (i *Identity) manageServing() error {
 	if i.cfg.ServingCert != "" {
 		var err error
 		first, err = readPair(i.cfg.ServingCert, i.cfg.ServingKey)
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("tlsCertFile and tlsPrivateKeyFile: %w", err)
 		}
 	}

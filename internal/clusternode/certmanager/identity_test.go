@@ -128,6 +128,18 @@ func TestOpen(t *testing.T) {
 			f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute))
 			f.cfg.Bootstrap = f.kubeconfig(t, "bootstrap.conf", "token: abc")
 		}, true, false, ""},
+		"empty, with a token": {func(f *nodeDir) {
+			f.cfg.Kubeconfig = write(t, "", 0o600)
+			f.cfg.Bootstrap = f.kubeconfig(t, "bootstrap.conf", "token: abc")
+		}, true, false, ""},
+		"damaged, with a token": {func(f *nodeDir) {
+			f.cfg.Kubeconfig = write(t, "- a", 0o600)
+			f.cfg.Bootstrap = f.kubeconfig(t, "bootstrap.conf", "token: abc")
+		}, false, false, "is not a kubeconfig"},
+		"no serving file until it is issued": {func(f *nodeDir) {
+			f.kubeconfig(t, "kubelet.conf", "token: abc")
+			f.cfg.ServingCert, f.cfg.ServingKey, f.cfg.ServerBootstrap = "/none", "/none", true
+		}, false, false, ""},
 		"nothing":        {func(*nodeDir) {}, false, false, "--bootstrap-kubeconfig"},
 		"no certificate": {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", "client-certificate: x.pem, client-key: x.pem") }, false, false, "does not exist"},
 		"no bootstrap":   {func(f *nodeDir) { f.cfg.Bootstrap = filepath.Join(f.dir, "none") }, false, false, "--bootstrap-kubeconfig: kubeconfig"},

@@ -20,7 +20,7 @@ import (
 
 // The errors of LoadKubeconfig, for errors.Is.
 var (
-	// ErrNoKubeconfig is returned when the file does not exist.
+	// ErrNoKubeconfig is returned when the file does not exist, or is empty as after a power cut.
 	ErrNoKubeconfig = errors.New("no such kubeconfig")
 	// ErrNoCertificate is returned when the file names a client certificate that does not exist, as
 	// on a node whose first request is still pending.
@@ -45,7 +45,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 		note = fmt.Sprintf("%s (mode %04o) contains or refers to credentials and is readable by other users: chmod 600 %s", path, info.Mode().Perm(), path)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
-		return nil, "", fmt.Errorf("kubeconfig %s is empty: write one as kubeadm join or kubectl config does", path)
+		return nil, "", fmt.Errorf("kubeconfig %s is empty: %w", path, ErrNoKubeconfig)
 	}
 
 	config, err := clientcmd.Load(data)
@@ -103,19 +103,11 @@ func check(path string, config *clientcmdapi.Config) error {
 // WriteKubeconfig writes a kubeconfig, mode 0600, for the API of c. pair is the path of the file
 // that contains both the client certificate and its key.
 func WriteKubeconfig(path string, c *rest.Config, pair string) error {
-	ca := c.CAData
-	if len(ca) == 0 && c.CAFile != "" {
-		data, _, err := regularfile.ReadAll(c.CAFile, maxKubeconfigSize)
-		if err != nil {
-			return fmt.Errorf("read the API's CA: %w", err)
-		}
-		ca = data
-	}
-
 	cluster := &clientcmdapi.Cluster{
 		Server:                   c.Host + c.APIPath,
 		InsecureSkipTLSVerify:    c.Insecure,
-		CertificateAuthorityData: ca,
+		CertificateAuthority:     c.CAFile, // not its content, so that the CA can be rotated
+		CertificateAuthorityData: c.CAData,
 		TLSServerName:            c.ServerName,
 	}
 	// clientcmd builds c.Proxy from the kubeconfig's proxy-url, so it returns that URL for any request.

@@ -119,6 +119,14 @@ func TestWrite(t *testing.T) {
 	}
 }
 
+func TestWriteRefersToTheCAFile(t *testing.T) {
+	path, ca := filepath.Join(t.TempDir(), "kubelet.conf"), write(t, "a CA", 0o600)
+	testkit.Must(t, WriteKubeconfig(path, &rest.Config{Host: "https://10.0.0.1", TLSClientConfig: rest.TLSClientConfig{CAFile: ca}}, ca))
+	if c, _, err := LoadKubeconfig(path); err != nil || c.CAFile != ca || len(c.CAData) > 0 {
+		t.Errorf("got %v, %v, want the CA file %s", c, err, ca)
+	}
+}
+
 func FuzzLoad(f *testing.F) {
 	f.Add(text("token: abc"))
 	f.Add(text("exec: {command: x}"))

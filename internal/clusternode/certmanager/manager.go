@@ -57,7 +57,7 @@ type managerConfig struct {
 //	none ──► requesting ──► pending ──► issued ──(due, or new names)──► requesting
 //	             ▲            │ │
 //	             ├────────────┘ └─ denied or failed: backoff, then a new key
-//	             └ request deleted: the same key
+//	             └ request deleted or outdated: the same key
 //
 // The previous certificate remains in use during a renewal. get and state are safe for concurrent
 // use.
@@ -186,8 +186,8 @@ func (m *manager) run(ctx context.Context) {
 			m.metrics.renewed(before)
 			continue
 		}
-		if errors.Is(err, errDeleted) {
-			m.log.Info("pending certificate request was deleted; retrying", "err", err)
+		if errors.Is(err, errDeleted) || errors.Is(err, errOutdated) {
+			m.log.Info("replacing a pending certificate request", "err", err)
 		} else {
 			m.metrics.failed()
 		}

@@ -11,9 +11,9 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/big"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -119,7 +119,7 @@ type world struct {
 
 	mu         sync.Mutex // guards the fields below
 	log        bytes.Buffer
-	addresses  []netip.Addr
+	addresses  []corev1.NodeAddress
 	bootstraps int // requests sent with the bootstrap credentials
 }
 
@@ -139,7 +139,7 @@ func (w *world) logged() string {
 func newWorld(t *testing.T, dir string) *world {
 	return &world{
 		t: t, dir: dir, api: fakewatch.NewClientset().CertificatesV1().CertificateSigningRequests(),
-		auth: newCA(t), life: 10 * time.Hour, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
+		auth: newCA(t), life: 10 * time.Hour, addresses: addresses("n1", "10.0.0.1"),
 	}
 }
 
@@ -410,14 +410,14 @@ func TestOtherAddresses(t *testing.T) {
 			t.Errorf("%d requests, %v, want none before there is an address", len(w.requests()), k.state())
 		}
 		w.mu.Lock()
-		w.addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1")}
+		w.addresses = addresses("n1", "10.0.0.1")
 		w.mu.Unlock()
 		time.Sleep(retryLimit)
 		synctest.Wait()
 		w.approve()
 		w.remove()
 		w.mu.Lock()
-		w.addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}
+		w.addresses = addresses("n1", "10.0.0.1", "fd00::1")
 		w.mu.Unlock()
 		time.Sleep(renewalCheckInterval)
 		synctest.Wait()
@@ -489,6 +489,40 @@ func TestFailuresAreLoggedOnce(t *testing.T) {
 		time.Sleep(time.Hour)
 		if n := strings.Count(w.logged(), "no way there"); n != 1 {
 			t.Errorf("told %d times, want once", n)
+		}
+	})
+}
+
+func addresses(names ...string) []corev1.NodeAddress {
+	var all []corev1.NodeAddress
+	for _, name := range names {
+		all = append(all, corev1.NodeAddress{Address: name})
+	}
+	return all
+}
+
+// A cloud provider replaces the Node's addresses while the first request is pending.
+func TestCloudAddresses(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		defer w.start(w.manager(nil))()
+		w.mu.Lock()
+		w.addresses = addresses("10.0.0.1", "203.0.113.1", "ip-10.internal", "ip-10.internal", "host.example")
+		w.mu.Unlock()
+		time.Sleep(templateCheckInterval + retryLimit)
+		synctest.Wait()
+
+		var got []string
+		for _, request := range w.requests() {
+			block, _ := pem.Decode(request.Spec.Request)
+			r, err := x509.ParseCertificateRequest(block.Bytes)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, fmt.Sprint(r.DNSNames, r.IPAddresses))
+		}
+		slices.Sort(got)
+		if want := []string{"[host.example ip-10.internal] [10.0.0.1 203.0.113.1]", "[n1] [10.0.0.1]"}; !slices.Equal(got, want) {
+			t.Errorf("got requests for %q, want %q", got, want)
 		}
 	})
 }

@@ -9,8 +9,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -20,15 +22,22 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // approvalWarningDelay is how long a request may be pending before a warning is logged. A
 // controller that approves requests does so immediately.
 const approvalWarningDelay = 10 * time.Second
 
+// templateCheckInterval is how often a pending request is compared with the node's names.
+const templateCheckInterval = 10 * time.Second
+
 // errDeleted is returned when a pending request was deleted. The API garbage-collects requests that
 // are pending for a day.
 var errDeleted = errors.New("the CertificateSigningRequest was deleted while pending")
+
+// errOutdated is returned when the node's names have changed while a request was pending.
+var errOutdated = errors.New("the node's addresses have changed")
 
 // errUnusable is returned for an existing request that cannot be resumed.
 var errUnusable = errors.New("the CertificateSigningRequest of this key is unusable")
@@ -48,7 +57,8 @@ func (r *rejection) Error() string {
 	return fmt.Sprintf("CertificateSigningRequest %s %s (reason %q, message %q): see kubectl describe certificatesigningrequest %[1]s", r.request, verb, r.reason, r.message)
 }
 
-// obtain requests a certificate and switches to it. It waits for approval without a timeout.
+// obtain requests a certificate and switches to it. It waits for approval without a timeout, unless the
+// template changes: an approver may never accept outdated names.
 func (m *manager) obtain(ctx context.Context) error {
 	template := m.template()
 	if template == nil {
@@ -64,7 +74,15 @@ func (m *manager) obtain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { cancel(m.awaitChange(ctx, template)) })
 	issued, err := m.request(ctx, client, template, key)
+	cancel(nil)
+	watcher.Wait()
+	if err != nil && errors.Is(context.Cause(ctx), errOutdated) {
+		return errOutdated
+	}
 	if err != nil {
 		_, isRejected := errors.AsType[*rejection](err)
 		if isRejected || errors.Is(err, errUnusable) {
@@ -83,6 +101,17 @@ func (m *manager) obtain(ctx context.Context) error {
 	}
 	m.use(pair.Certificate, pair.Since)
 	m.log.Info("certificate issued", "file", m.store.CurrentFile(), "expires", pair.Leaf.NotAfter)
+	return nil
+}
+
+// awaitChange returns errOutdated once the template has other names than requested, or nil when ctx is done.
+func (m *manager) awaitChange(ctx context.Context, requested *x509.CertificateRequest) error {
+	for retry.Sleep(ctx, templateCheckInterval) {
+		t := m.template()
+		if t != nil && (!slices.Equal(t.DNSNames, requested.DNSNames) || !slices.EqualFunc(t.IPAddresses, requested.IPAddresses, net.IP.Equal)) {
+			return errOutdated
+		}
+	}
 	return nil
 }
 

@@ -8,10 +8,11 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	certutil "k8s.io/client-go/util/cert"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -27,15 +28,27 @@ func subject(node string) pkix.Name {
 	return pkix.Name{CommonName: "system:node:" + node, Organization: []string{"system:nodes"}}
 }
 
-// servingTemplate returns the request for the node's name and addresses, or nil if it has no
-// address yet.
-func servingTemplate(node string, addresses []netip.Addr) *x509.CertificateRequest {
-	if len(addresses) == 0 {
-		return nil
-	}
-	r := &x509.CertificateRequest{Subject: subject(node), DNSNames: []string{node}}
+// servingTemplate returns the request for all of the Node's addresses and host names, or nil if it has no IP
+// address yet. Approvers compare the request with the Node, and clients may connect to any of them.
+func servingTemplate(node string, addresses []corev1.NodeAddress) *x509.CertificateRequest {
+	var names []string
 	for _, a := range addresses {
-		r.IPAddresses = append(r.IPAddresses, net.IP(a.AsSlice()))
+		if a.Address != "" {
+			names = append(names, a.Address)
+		}
+	}
+	slices.Sort(names)
+
+	r := &x509.CertificateRequest{Subject: subject(node)}
+	for _, name := range slices.Compact(names) {
+		if ip := net.ParseIP(name); ip != nil {
+			r.IPAddresses = append(r.IPAddresses, ip)
+		} else {
+			r.DNSNames = append(r.DNSNames, name)
+		}
+	}
+	if len(r.IPAddresses) == 0 {
+		return nil
 	}
 	return r
 }

@@ -173,6 +173,7 @@ func TestSessions(t *testing.T) {
 		{"exit code", "/exec/default/web/app?command=exit&output=1&error=1", "", false, "", "bye", 7, "exec c2 tty=false"},
 		{"terminal", "/exec/default/web/app?command=say&output=1&tty=1", "", true, "say", "", 0, "exec c2 tty=true"},
 		{"attach", "/attach/default/web/app?input=1&output=1&error=1", "typed", false, "typed", "", 0, "attach c2 tty=false"},
+		{"attach as the client asks", "/attach/default/web/app?input=1&output=1&tty=1", "typed", true, "typed", "", 0, "attach c2 tty=true"},
 	}
 	for protocol, executor := range executors {
 		for _, tt := range tests {

@@ -3,26 +3,48 @@ package server
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 )
 
-// serveHealth handles /healthz and /healthz/{check}. It logs the cause of a failure instead of
-// returning it, because the health port is unauthenticated.
-func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
+// processChecks pass while the process serves requests. Logging is unbuffered, so "log" cannot fall behind.
+func processChecks() []Check {
 	alwaysHealthy := func() error { return nil }
-	// The check "log" always passes, because logging is unbuffered and cannot fall behind.
-	checks := append([]Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}, s.cfg.Checks...)
-	if name := r.PathValue("check"); name != "" {
-		checks = selectCheck(checks, name)
-		if len(checks) == 0 {
-			http.NotFound(w, r)
+	return []Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}
+}
+
+// serveLiveness handles /healthz on the health port. As upstream, it shows only that the process lives, because
+// monitors restart a kubelet that fails it.
+func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
+	s.runChecks(w, r, processChecks())
+}
+
+// serveHealth handles /healthz on the other ports.
+func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
+	s.runChecks(w, r, slices.Concat(processChecks(), s.cfg.Checks))
+}
+
+// serveCheck handles /healthz/{check} on every port.
+func (s *Server) serveCheck(w http.ResponseWriter, r *http.Request) {
+	for _, check := range slices.Concat(processChecks(), s.cfg.Checks, s.cfg.ExtraChecks) {
+		if check.Name == r.PathValue("check") {
+			s.runChecks(w, r, []Check{check})
 			return
 		}
 	}
+	http.NotFound(w, r)
+}
 
+// runChecks responds with the result of the checks that the request does not exclude. It logs the cause of a
+// failure instead of returning it, because the health port is unauthenticated.
+func (s *Server) runChecks(w http.ResponseWriter, r *http.Request, checks []Check) {
 	var report strings.Builder
 	healthy := true
 	for _, check := range checks {
+		if slices.Contains(r.URL.Query()["exclude"], check.Name) {
+			fmt.Fprintf(&report, "[+]%s excluded: ok\n", check.Name)
+			continue
+		}
 		err := check.Err()
 		s.checks.observe(check.Name, err)
 		if err != nil {
@@ -45,14 +67,4 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	default:
 		fmt.Fprint(w, "ok")
 	}
-}
-
-// selectCheck returns a list of only the check with that name, or nil.
-func selectCheck(checks []Check, name string) []Check {
-	for _, check := range checks {
-		if check.Name == name {
-			return []Check{check}
-		}
-	}
-	return nil
 }

@@ -50,19 +50,21 @@ func restrictMethods(handler http.HandlerFunc, methods []string) http.Handler {
 // healthRoutes returns the routes of the health port.
 func (s *Server) healthRoutes() []route {
 	return []route{
-		{"/healthz", getAndHead, s.serveHealth},
-		{"/healthz/{check}", getAndHead, s.serveHealth},
+		{"/healthz", getAndHead, s.serveLiveness},
+		{"/healthz/{check}", getAndHead, s.serveCheck},
 	}
 }
 
 // routes returns the routes of upstream's read-only port, followed by extra. Add new routes to
 // authenticatedRoutes, not here: the read-only port is unauthenticated.
 func (s *Server) routes(extra []route) []route {
-	routes := append(s.healthRoutes(),
-		route{"/metrics/slis", getOrDelete, s.serveCheckMetrics},
-		route{"/pods", getOnly, s.servePods},
-		route{"/pods/{$}", getOnly, s.servePods},
-	)
+	routes := []route{
+		{"/healthz", getAndHead, s.serveHealth},
+		{"/healthz/{check}", getAndHead, s.serveCheck},
+		{"/metrics/slis", getOrDelete, s.serveCheckMetrics},
+		{"/pods", getOnly, s.servePods},
+		{"/pods/{$}", getOnly, s.servePods},
+	}
 	if s.cfg.Metrics != nil {
 		routes = append(routes, route{"/metrics", getOnly, serveMetrics(s.cfg.Metrics)})
 	}

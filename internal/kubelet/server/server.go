@@ -121,9 +121,12 @@ type Config struct {
 	Metrics       prometheus.Gatherer // /metrics; optional
 	Probes        prometheus.Gatherer // /metrics/probes; optional
 	Stats         statistics          // /stats/summary, /metrics/resource and /metrics/cadvisor; optional
-	Checks        []Check             // for /healthz, in addition to ping and log
+	Checks        []Check             // for /healthz, in addition to ping and log, except on the health port
+	ExtraChecks   []Check             // served only by name, as /healthz/NAME
 	// Configuration is served at /configz, if not nil. It must not be modified.
 	Configuration *kubeletconfig.KubeletConfiguration
+	// CgroupDriver, if not nil, returns the driver in use, which /configz shows instead of the configured one.
+	CgroupDriver func(context.Context) (string, error)
 	// Flags is served at /flagz, if not nil.
 	Flags map[string]string
 	// SetVerbosity applies the level sent to /debug/flags/v. If nil, the route does not exist.

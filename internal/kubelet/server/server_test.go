@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -51,6 +52,7 @@ func TestHealth(t *testing.T) {
 	var broken error
 	r := newRig(t, func(cfg *Config) {
 		cfg.Checks = []Check{{"syncloop", func() error { return broken }}}
+		cfg.ExtraChecks = []Check{{"pleg", func() error { return errors.New("the runtime is down") }}}
 	})
 	check := func(base, path, token string, wantCode int, want string) {
 		t.Helper()
@@ -61,14 +63,17 @@ func TestHealth(t *testing.T) {
 	}
 	check(r.url, "/healthz", "admin-token", 200, "ok")
 	check(r.health, "/healthz", "", 200, "ok")
-	check(r.health, "/healthz?verbose", "", 200, "[+]ping ok\n[+]log ok\n[+]syncloop ok\nhealthz check passed\n")
+	check(r.health, "/healthz/pleg", "", 500, "[-]pleg failed: reason withheld\nhealthz check failed\n")
+	check(r.url, "/healthz?verbose", "admin-token", 200, "[+]ping ok\n[+]log ok\n[+]syncloop ok\nhealthz check passed\n")
 	check(r.health, "/pods", "", 404, "404 page not found\n")
 	check(r.health, "/healthz/other", "", 404, "404 page not found\n")
 	if code, _, _ := r.do(r.client(), http.MethodHead, r.health+"/healthz", ""); code != 200 {
 		t.Errorf("HEAD /healthz = %d", code)
 	}
 	broken = errors.New("secret detail")
-	check(r.health, "/healthz", "", 500, "[+]ping ok\n[+]log ok\n[-]syncloop failed: reason withheld\nhealthz check failed\n")
+	check(r.health, "/healthz", "", 200, "ok")
+	check(r.url, "/healthz?exclude=syncloop", "admin-token", 200, "ok")
+	check(r.url, "/healthz", "admin-token", 500, "[+]ping ok\n[+]log ok\n[-]syncloop failed: reason withheld\nhealthz check failed\n")
 	check(r.health, "/healthz/syncloop", "", 500, "[-]syncloop failed: reason withheld\nhealthz check failed\n")
 	check(r.health, "/healthz/ping", "", 200, "ok")
 }
@@ -91,7 +96,8 @@ func TestMetrics(t *testing.T) {
 
 func TestConfigz(t *testing.T) {
 	r := newRig(t, func(cfg *Config) {
-		cfg.Configuration = &kubeletconfig.KubeletConfiguration{StaticPodPath: "/etc/pods", MaxPods: 7}
+		cfg.Configuration = &kubeletconfig.KubeletConfiguration{StaticPodPath: "/etc/pods", MaxPods: 7, CgroupDriver: "cgroupfs"}
+		cfg.CgroupDriver = func(context.Context) (string, error) { return "systemd", nil }
 	})
 	code, body := r.get("/configz")
 	var got struct {
@@ -100,7 +106,9 @@ func TestConfigz(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &got); code != 200 || err != nil {
 		t.Fatalf("GET /configz = %d %q, %v", code, body, err)
 	}
-	if diff := cmp.Diff(&got.KubeletConfig, r.cfg.Configuration); diff != "" {
+	want := *r.cfg.Configuration
+	want.CgroupDriver = "systemd"
+	if diff := cmp.Diff(got.KubeletConfig, want); diff != "" {
 		t.Error(diff)
 	}
 }

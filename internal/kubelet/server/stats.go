@@ -13,7 +13,7 @@ import (
 
 // serveSummary handles /stats/summary. As upstream, only_cpu_and_memory must be exactly "true".
 func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
-	onlyCPUAndMemory := r.URL.Query().Get("only_cpu_and_memory") == "true"
+	onlyCPUAndMemory := r.FormValue("only_cpu_and_memory") == "true"
 	s.serveStats(w, r, "application/json", func(ctx context.Context) ([]byte, error) {
 		return s.cfg.Stats.SummaryJSON(ctx, onlyCPUAndMemory)
 	})

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
@@ -38,6 +39,14 @@ func TestStats(t *testing.T) {
 			t.Errorf("GET %s = %d %q, want %q", path, code, body, want)
 		}
 	}
+	form := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/stats/summary", strings.NewReader("only_cpu_and_memory=true"))
+	form.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	response := httptest.NewRecorder()
+	(&Server{cfg: Config{Stats: fakeStats{}}}).serveSummary(response, form)
+	if got := response.Body.String(); got != "small" {
+		t.Errorf("POST with a form = %q, want the small Summary", got)
+	}
+
 	broken := newRig(t, func(c *Config) { c.Stats = fakeStats{errors.New("not yet")} })
 	for _, path := range []string{"/stats/summary", "/metrics/resource", "/metrics/cadvisor"} {
 		if code, _ := broken.get(path); code != http.StatusInternalServerError {
