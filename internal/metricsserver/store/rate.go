@@ -214,6 +214,10 @@ func (s *Series) restarted(sample Sample) bool {
 	return mean(sample.Counter, sample.Start) <= jumpFactor*mean(s.Base, s.Start)
 }
 
+// startupWindows is the age, in shortest windows, below which a container has no usage: 10 s, as upstream. Its
+// mean until then is mostly the cost of starting, for which an autoscaler would add replicas.
+const startupWindows = 5
+
 // sinceStart returns the core-nanoseconds used since a container started, if it is young enough for its mean
 // to be current. The age limit is stricter in the first report, because any container in that report may have
 // run unobserved for a long time.
@@ -221,7 +225,7 @@ func (u *update) sinceStart(sample Sample) (used int64, window time.Duration, ga
 	age := between(sample.Start, sample.Time)
 	isTooOld := age > u.maxAge && (u.isFirst || age > longestWindow)
 	switch {
-	case sample.Start == 0, age < u.minWindow, isTooOld:
+	case sample.Start == 0, age < startupWindows*u.minWindow, isTooOld:
 		return 0, 0, gapFirstSample
 	case !u.afterStep(sample.Start) && u.Received.Sub(u.ClockSet) < age+longestWindow:
 		return 0, 0, gapClock

@@ -68,13 +68,14 @@ func TestRates(t *testing.T) {
 	for name, scrapes := range map[string][]scrape{
 		"the window is the kubelet's":    warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
 		"idle":                           warm(scrape{30, 1015, old, "0m/15s"}),
-		"fresh container":                {{0, 2, -4, "500m/4s"}},
+		"fresh container":                {{0, 5, -10, "500m/10s"}},
+		"still starting":                 {{0, 4, -4, ""}, {15, 7, -4, "200m/15s"}},
 		"fresh and older than a period":  {{0, 10, -40, "250m/40s"}},
 		"too fresh":                      {{0, 0.5, -0.1, ""}, {15, 8, -0.1, "500m/15s"}},
 		"restart":                        warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
 		"restart a moment ago":           warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, "200m/15s"}),
 		"restart with a higher counter":  {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
-		"restart once a period":          {{0, 9, -9, "1000m/9s"}, {15, 10, 5, "1000m/10s"}, {30, 11, 19, "1000m/11s"}},
+		"restart once a period":          {{0, 10, -10, "1000m/10s"}, {15, 10.5, 4.5, "1000m/10.5s"}, {30, 11, 19, "1000m/11s"}},
 		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, "200m/20s"}),
 		"start time drifts":              warm(scrape{30, 1018, -50, "200m/15s"}),
 		"start time jumps":               warm(scrape{30, 1018, 16, held}, scrape{45, 1021, 16, "200m/15s"}),
@@ -114,7 +115,7 @@ func TestSameSampleExpiresAfterTheLongestSamplingPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, began := newStore("a"), time.Now()
 		for {
-			put(s, "a", report(container("app", sample(0, 2, -4))))
+			put(s, "a", report(container("app", sample(0, 2, -10))))
 			if served(s, "a") == "" || time.Since(began) > time.Hour {
 				break
 			}
