@@ -167,9 +167,6 @@ func (k *Kubelet) Synced() <-chan struct{} { return k.pods.loop.Synced() }
 // Healthy returns an error if the sync loop has stalled.
 func (k *Kubelet) Healthy() error { return k.pods.loop.Healthy() }
 
-// HostIPs returns the node's addresses, primary first. It is empty until they are known.
-func (k *Kubelet) HostIPs() []string { return k.env.nodeInfo.HostIPs() }
-
 // Pods returns the node's pods with their latest status.
 func (k *Kubelet) Pods() []*v1.Pod { return k.pods.loop.Pods() }
 
