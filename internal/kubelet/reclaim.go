@@ -60,6 +60,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 	evictionConfig := eviction.Config{
 		Policy:            e.Eviction,
 		SingleNode:        e.PressureTaints,
+		SpareStaticPods:   !e.PressureTaints && !e.noAPI,
 		Dir:               e.Dir,
 		Machine:           machine,
 		Runtime:           e.runtime.client,

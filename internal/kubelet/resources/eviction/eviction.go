@@ -9,7 +9,7 @@
 //   - Missing stats never cause an eviction: a pod of unknown usage is retained.
 //   - A pod is evicted only if it causes the shortage or holds a real share of it; see chooseVictim.
 //   - The agent and its child programs give up memory before any pod.
-//   - Static pods are evicted like any other, unless their priority is critical.
+//   - Outside a cluster, static pods are evicted like any other, unless their priority is critical.
 //
 // Without the last rule, a node that runs only static pods could never evict.
 //
@@ -110,6 +110,8 @@ type Config struct {
 	Policy Policy
 	// SingleNode means that pods have no other node to run on; see Blocking and chooseVictim. Optional.
 	SingleNode bool
+	// SpareStaticPods exempts static pods, as upstream. In a cluster they may be the control plane. Optional.
+	SpareStaticPods bool
 
 	Dir     string // the kubelet's root directory, whose filesystem is nodefs
 	Machine machine
@@ -189,6 +191,7 @@ type Manager struct {
 	baselines  map[Signal]*baseline
 	trends     map[Signal]map[string]volumeTrend // by persistentName
 	largest    map[Signal]namedVolume            // see largestVolume
+	evicted    map[types.UID]bool                // the evicted pods that still have a worker
 	started    time.Time
 	releasedAt time.Time // the last call of ReleaseMemory
 
@@ -212,7 +215,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{
 		cfg: cfg.withDefaults(), metrics: newMetrics(), oomKilled: notify.NewSignal(), lastErrors: map[string]string{},
-		calls:     slowcall.NewTracker(staleAfter / 2),
+		calls: slowcall.NewTracker(staleAfter / 2), evicted: map[types.UID]bool{},
 		baselines: map[Signal]*baseline{}, trends: map[Signal]map[string]volumeTrend{}, largest: map[Signal]namedVolume{},
 	}
 	m.metrics.register(cfg.Metrics)

@@ -11,6 +11,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
@@ -105,12 +106,12 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, largest)
 	}
 
-	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
-		for i := range list {
-			limit := list[i].Resources.Limits.StorageEphemeral()
-			if !limit.IsZero() && usedByContainer[list[i].Name] > limit.Value() {
-				return containerLimit, fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", list[i].Name, limit)
-			}
+	for i, c := range criconfig.Containers(pod) {
+		if i < len(pod.Spec.InitContainers) && !criconfig.IsSidecar(c) {
+			continue // As upstream, only the pod's limit bounds an init container.
+		}
+		if limit := c.Resources.Limits.StorageEphemeral(); !limit.IsZero() && usedByContainer[c.Name] > limit.Value() {
+			return containerLimit, fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", c.Name, limit)
 		}
 	}
 	return "", ""

@@ -57,6 +57,9 @@ func TestOverLimit(t *testing.T) {
 			subjectOf("p", sidecarMayHave(100), layer(80, 1), logs(21, 1)), oneDisk,
 			"ephemeralcontainerfs.limit", `Container c exceeded its local ephemeral storage limit "100". `, false,
 		},
+		"an init container": {
+			subjectOf("p", sidecarMayHave(100), func(s *subject) { s.pod.Spec.InitContainers[0].RestartPolicy = nil }, layer(101, 1)), oneDisk, "", "", false,
+		},
 		"its layer does not count where images are apart": {subjectOf("p", sidecarMayHave(100), layer(80, 1), logs(21, 1)), ownImages, "", "", false},
 	} {
 		t.Run(name, func(t *testing.T) {

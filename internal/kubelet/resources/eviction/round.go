@@ -2,6 +2,7 @@ package eviction
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
 // minGrace is the termination grace period at a hard threshold, in seconds.
@@ -26,6 +28,7 @@ type evicted struct {
 // exceed their storage limits. If there are none, it relieves node pressure by reclaiming unused
 // resources or, failing that, by evicting one pod.
 func (m *Manager) round(ctx context.Context) []evicted {
+	maps.DeleteFunc(m.evicted, func(uid types.UID, _ bool) bool { return m.isGone(uid) })
 	act, seen, l := m.evaluate(ctx)
 	if ctx.Err() != nil {
 		return nil
@@ -234,16 +237,22 @@ func (m *Manager) evict(pod *v1.Pod, e eviction) evicted {
 	m.cfg.Log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "detail", strings.TrimSpace(e.message))
 	m.cfg.Recorder.AnnotatedEventf(pod, e.annotations, v1.EventTypeWarning, reason.Evicted, "%s", e.message)
 	m.cfg.Statuses.SetKillReason(pod.UID, reason.Evicted, e.message, e.disrupted)
+	m.evicted[pod.UID] = true
 	m.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &e.grace})
 	m.metrics.evictions.WithLabelValues(e.signal).Inc()
 	return evicted{uid: pod.UID, grace: e.grace}
 }
 
-// running returns the pods whose workers are syncing them, sorted by UID.
+// running returns, sorted by UID, the running pods that have not been evicted and are not spared. A deleted pod
+// counts during its grace period, which an eviction shortens.
 func (m *Manager) running() []*v1.Pod {
 	var pods []*v1.Pod
 	for _, info := range m.cfg.Workers.Snapshot() {
-		if info.State == lifecycle.Syncing && info.Pod != nil {
+		if info.Pod == nil || m.cfg.SpareStaticPods && staticpod.IsStatic(info.Pod) {
+			continue
+		}
+		inGracePeriod := info.State == lifecycle.Terminating && info.Pod.DeletionTimestamp != nil && !m.evicted[info.UID]
+		if info.State == lifecycle.Syncing || inGracePeriod {
 			pods = append(pods, info.Pod)
 		}
 	}
