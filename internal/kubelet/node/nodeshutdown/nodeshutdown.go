@@ -77,7 +77,8 @@ type Config struct {
 	Pods    pods
 	Events  events
 	Node    *v1.ObjectReference
-	// Known is closed once all running pods are known. The termination waits for that. Default: no wait.
+	// Known is closed once all running pods are known. The termination waits for that until knownTimeout
+	// after the start. Default: no wait.
 	Known     <-chan struct{}
 	Changed   func()                // called after each change of Err; must not block
 	StateFile string                // records when the last shutdown started and ended
@@ -91,6 +92,7 @@ type Config struct {
 type Manager struct {
 	cfg     Config
 	metrics *metrics
+	started time.Time
 
 	release     func() error // releases the inhibitor, if one was acquired; owned by Run
 	termination *termination // nil unless the host is shutting down; owned by Run
@@ -116,7 +118,7 @@ var errDown = errors.New("node is shutting down")
 func New(cfg Config) *Manager {
 	cfg.Reconnect = cmp.Or(cfg.Reconnect, time.Second)
 	cfg.Periods = slices.SortedFunc(slices.Values(cfg.Periods), func(a, b Period) int { return cmp.Compare(a.Priority, b.Priority) })
-	return &Manager{cfg: cfg, metrics: newMetrics(cfg.Metrics)}
+	return &Manager{cfg: cfg, metrics: newMetrics(cfg.Metrics), started: time.Now()}
 }
 
 // Err returns an error while the host is shutting down.

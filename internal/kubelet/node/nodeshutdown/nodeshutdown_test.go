@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -309,6 +310,22 @@ func TestStartedLate(t *testing.T) {
 		close(known)
 		w.want("0s end a in 10s")
 		w.wantHeld(0)
+	})
+}
+
+func TestSourceNeverResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, nil, "a")
+		w.stop()
+		w.known = make(chan struct{})
+		w.start(byPriority)
+		time.Sleep(knownTimeout)
+		w.turn(true)
+		synctest.Wait()
+		w.wantHeld(0)
+		if !slices.Contains(w.log, "10s end a in 10s") {
+			t.Errorf("the known pod was not terminated immediately: %q", w.log)
+		}
 	})
 }
 

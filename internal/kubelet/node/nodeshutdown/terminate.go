@@ -7,6 +7,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
+// knownTimeout is how long the pods may take to become known. An API server that has been unreachable since the
+// start must not cost the other pods their grace period.
+const knownTimeout = 10 * time.Second
+
 // terminatePods terminates all pods group by group, each group within its period, and returns the
 // pods whose termination it requested. A pod that overruns its period does not delay the next
 // group.
@@ -16,6 +20,7 @@ func (m *Manager) terminatePods(ctx context.Context) (terminated []*v1.Pod) {
 		case <-ctx.Done():
 			return nil
 		case <-m.cfg.Known:
+		case <-time.After(time.Until(m.started.Add(knownTimeout))):
 		}
 	}
 
