@@ -275,9 +275,9 @@ func (t tree) write(controller, group, name, value string) error {
 	dir := filepath.Join(mount, group)
 	have, err := os.ReadFile(filepath.Join(dir, name))
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) && t.unified {
+		if errors.Is(err, fs.ErrNotExist) {
 			if _, statErr := os.Stat(dir); statErr == nil {
-				return nil // a v2 host without that controller
+				return nil // a kernel without that controller or feature, such as CFS quotas
 			}
 		}
 		return err

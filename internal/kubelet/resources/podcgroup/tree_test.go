@@ -37,3 +37,13 @@ func TestSetV1AfterFailedCPUWrite(t *testing.T) {
 		})
 	}
 }
+
+func TestSetV1WithoutCFSQuotas(t *testing.T) {
+	host := tree{dirs: map[string]string{"cpu": t.TempDir()}}
+	if err := host.setV1("/", limits{period: defaultPeriod}); err != nil {
+		t.Errorf("a pod cannot start on a kernel without CFS quotas: %v", err)
+	}
+	if err := host.setV1("/missing", limits{period: defaultPeriod}); err == nil {
+		t.Error("a missing cgroup caused no error")
+	}
+}
