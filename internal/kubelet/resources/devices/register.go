@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -132,12 +133,13 @@ type registration struct {
 	dir string
 }
 
-// Register registers a plugin whose socket is beside the registration socket.
+// Register registers a plugin whose socket is in or below the directory of the registration socket.
 func (r registration) Register(ctx context.Context, req *pluginapi.RegisterRequest) (*pluginapi.Empty, error) {
-	if name := req.GetEndpoint(); name == "" || name != filepath.Base(name) {
-		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", name, r.dir)
+	path := filepath.Join(r.dir, req.GetEndpoint())
+	if !strings.HasPrefix(path, filepath.Clean(r.dir)+"/") {
+		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", req.GetEndpoint(), r.dir)
 	}
-	err := r.m.Register(ctx, req.GetResourceName(), filepath.Join(r.dir, req.GetEndpoint()), []string{req.GetVersion()})
+	err := r.m.Register(ctx, req.GetResourceName(), path, []string{req.GetVersion()})
 	if err != nil {
 		return nil, err
 	}
