@@ -29,7 +29,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
-	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 // podGroup runs the pods. The sync loop dispatches changes to the workers, each worker calls the
@@ -70,7 +69,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	podFreezer := newFreezer(e, resources)
 	probeMetrics := prometheus.NewRegistry()
 	probes := prober.New(prober.Config{
-		Handler:  prober.NewHandler(e.runtime.client, version.Kubernetes),
+		Handler:  prober.NewHandler(e.runtime.client),
 		Statuses: e.runtime.cache,
 		Reported: e.podView,
 		Frozen:   podFreezer.FrozenSince,

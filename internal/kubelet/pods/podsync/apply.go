@@ -93,7 +93,6 @@ func (r *run) do(ctx context.Context) error {
 		return err
 	}
 
-	r.s.cfg.Probes.AddPod(r.pod)
 	r.sandboxID = acts.sandboxID
 	if acts.createSandbox {
 		err := r.createSandbox(ctx, acts)

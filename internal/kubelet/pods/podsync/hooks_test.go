@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podconn"
 )
 
 // TestHookKinds checks that a hook type that the API accepts and the upstream kubelet cannot run
@@ -150,4 +152,44 @@ func TestHooks(t *testing.T) {
 			t.Errorf("got %s for %s with %v", r.URL, r.Host, r.Header)
 		}
 	})
+}
+
+func TestHTTPHookResponses(t *testing.T) {
+	mux := http.NewServeMux()
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	address := server.Listener.Addr().(*net.TCPAddr)
+	seen := make(chan string, 1)
+	mux.HandleFunc("/seen", func(_ http.ResponseWriter, r *http.Request) {
+		seen <- fmt.Sprint(r.Header["User-Agent"], r.Header["Accept"])
+	})
+	mux.Handle("/here", http.RedirectHandler("/seen", http.StatusFound))
+	mux.Handle("/away", http.RedirectHandler(fmt.Sprintf("http://localhost:%d/seen", address.Port), http.StatusFound))
+	mux.HandleFunc("/short", func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "100") })
+	syncer := &Syncer{cfg: Config{}.withDefaults()}
+
+	for name, tc := range map[string]struct {
+		path    string
+		headers []v1.HTTPHeader
+		want    string // the user agent and Accept header of the request for /seen, if any
+	}{
+		"redirect on the host":     {path: "/here", want: "[" + podconn.UserAgent("lifecycle") + "] [*/*]"},
+		"redirect to another host": {path: "/away"},
+		"truncated body":           {path: "/short"},
+		"own headers":              {"/seen", []v1.HTTPHeader{{Name: "user-agent", Value: "me"}, {Name: "Accept", Value: "text/x"}}, "[me] [text/x]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			get := &v1.HTTPGetAction{Port: intstr.FromInt(address.Port), Path: tc.path, HTTPHeaders: tc.headers}
+			if err := syncer.httpHook(t.Context(), &v1.Pod{}, &v1.Container{}, get, []string{address.IP.String()}); err != nil {
+				t.Error(err)
+			}
+			var got string
+			if len(seen) > 0 {
+				got = <-seen
+			}
+			if got != tc.want {
+				t.Errorf("the server saw %q, want %q", got, tc.want)
+			}
+		})
+	}
 }

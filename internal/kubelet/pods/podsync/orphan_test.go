@@ -14,7 +14,7 @@ import (
 // hookRecorder records the URLs of HTTP hooks without sending them.
 type hookRecorder struct{ urls []string }
 
-func (h *hookRecorder) Do(req *http.Request) (*http.Response, error) {
+func (h *hookRecorder) Do(req *http.Request, _ *v1.HTTPProtocol) (*http.Response, error) {
 	h.urls = append(h.urls, req.URL.String())
 	return &http.Response{Body: http.NoBody}, nil
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podconn"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
@@ -164,7 +165,7 @@ type logFiles interface {
 // probes is the prober.
 type probes interface {
 	results
-	// AddPod starts a pod's probes, or makes running ones recheck the pod.
+	// AddPod starts to probe the containers that run now. It must not be called during a postStart hook.
 	AddPod(pod *v1.Pod)
 	// Terminate stops the startup and liveness probes.
 	Terminate(uid types.UID)
@@ -203,7 +204,7 @@ func (noDevices) Container(context.Context, *v1.Pod, *v1.Container) (criconfig.D
 
 // doer sends the HTTP requests of lifecycle hooks.
 type doer interface {
-	Do(req *http.Request) (*http.Response, error)
+	Do(req *http.Request, protocol *v1.HTTPProtocol) (*http.Response, error)
 }
 
 // Config configures a Syncer. All fields up to Users are required.
@@ -261,8 +262,7 @@ type Config struct {
 	PrepareClaims func(context.Context, *v1.Pod) error
 	// WaitDrained blocks, for a bounded time, while Services send new connections to an address. Optional.
 	WaitDrained func(context.Context, netip.Addr)
-	// HTTP sends the requests of lifecycle hooks. The default, like upstream's, uses no proxy and
-	// does not verify certificates.
+	// HTTP sends the requests of lifecycle hooks. The default is the client that probes use too.
 	HTTP doer
 	// Metrics registers the image and pod start metrics. Optional.
 	Metrics prometheus.Registerer
@@ -317,7 +317,7 @@ func (c Config) withDefaults() Config {
 		c.PrepareClaims = func(context.Context, *v1.Pod) error { return nil }
 	}
 	if c.HTTP == nil {
-		c.HTTP = hookClient(false)
+		c.HTTP = podconn.NewClient()
 	}
 
 	c.MountNotice = cmp.Or(c.MountNotice, 2*time.Second)

@@ -32,6 +32,7 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		return true, nil
 	}
 
+	s.cfg.Probes.AddPod(pod) // before any step that can fail or take long
 	r.restartAll = restartsAll(&reported)
 	r.finished = finished(pod, &reported)
 	restarts := s.takeRestarts(pod.UID)

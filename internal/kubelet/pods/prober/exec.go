@@ -12,8 +12,8 @@ import (
 )
 
 // probeExec runs an exec probe, which succeeds if it exits with 0 in time. The command runs in the
-// container's environment. $(NAME) expands only variables with a literal value in the spec, because
-// the others are not known here.
+// container's environment. As upstream, $(NAME) expands to the variable's literal value in the spec,
+// which is empty for a variable with valueFrom.
 func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
 	expanded := slices.Clone(command)
 	for i := range expanded {
@@ -35,10 +35,11 @@ func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Contain
 	return false, string(output[:min(len(output), maxOutput)]), nil
 }
 
+// literalEnv returns the value of the last variable with that name.
 func literalEnv(c *v1.Container, name string) (string, bool) {
-	for i := range c.Env {
-		if c.Env[i].Name == name && c.Env[i].ValueFrom == nil {
-			return c.Env[i].Value, true
+	for _, v := range slices.Backward(c.Env) {
+		if v.Name == name {
+			return v.Value, true
 		}
 	}
 	return "", false

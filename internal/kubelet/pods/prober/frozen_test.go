@@ -18,7 +18,7 @@ func TestFrozenPodIsNotProbed(t *testing.T) {
 		w.run()
 		w.results(always(false, "timeout", nil))
 		w.runs("c1", time.Now())
-		w.p.AddPod(pod(probe(liveness, 5, 5, 1, 1)))
+		w.p.AddPod(pod(probe(liveness, 0, 5, 1, 1)))
 		w.until(59)
 		w.want("5 Liveness c1 at 10.1.0.2")
 		wantResult(t, w.p.Liveness, "c1", "-")

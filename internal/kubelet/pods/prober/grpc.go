@@ -5,22 +5,25 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	health "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podconn"
 )
 
-// probeGRPC runs a gRPC probe, which succeeds if the health service reports SERVING.
-func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, podIP string, timeout time.Duration) (bool, string, error) {
-	host, err := hostOr("", podIP)
+// probeGRPC runs a gRPC probe, which succeeds if the health service reports SERVING. It tries to connect
+// until the timeout.
+func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, c *v1.Container, podIP string, timeout time.Duration) (bool, string, error) {
+	addr, err := podconn.Address("", intstr.FromInt32(action.Port), c, podIP)
 	if err != nil {
 		return false, "", err
 	}
@@ -29,13 +32,10 @@ func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, podIP st
 		creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}) // as for HTTPS
 	}
 
-	addr := net.JoinHostPort(host, strconv.Itoa(int(action.Port)))
 	conn, err := grpc.NewClient("passthrough:///"+addr,
-		grpc.WithUserAgent(h.agent),
+		grpc.WithUserAgent(podconn.UserAgent(purpose)),
 		grpc.WithTransportCredentials(creds),
-		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return dialer().DialContext(ctx, "tcp", addr)
-		}))
+		grpc.WithContextDialer(podconn.Dial))
 	if err != nil {
 		return false, "", err
 	}
@@ -45,12 +45,14 @@ func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, podIP st
 	if action.Service != nil {
 		service = *action.Service
 	}
-	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service})
+	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.WaitForReady(true))
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return false, "", ctx.Err()
+	case status.Code(err) == codes.DeadlineExceeded && conn.GetState() != connectivity.Ready:
+		return false, fmt.Sprintf("timeout: failed to connect service %q within %v: %s", addr, timeout, status.Convert(err).Message()), nil
 	case err != nil:
-		return false, grpcFailure(err, addr, timeout), nil
+		return false, grpcFailure(err, timeout), nil
 	case resp.GetStatus() != health.HealthCheckResponse_SERVING:
 		return false, fmt.Sprintf("service unhealthy (responded with %q)", resp.GetStatus()), nil
 	default:
@@ -58,14 +60,12 @@ func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, podIP st
 	}
 }
 
-func grpcFailure(err error, addr string, timeout time.Duration) string {
+func grpcFailure(err error, timeout time.Duration) string {
 	switch status.Code(err) {
 	case codes.Unimplemented:
 		return fmt.Sprintf("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): %s", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
 		return fmt.Sprintf("timeout: health rpc did not complete within %v", timeout)
-	case codes.Unavailable:
-		return fmt.Sprintf("error: failed to connect service at %q: %v", addr, err)
 	default:
 		return fmt.Sprintf("error: health rpc probe failed: %v", err)
 	}

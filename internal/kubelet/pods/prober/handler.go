@@ -3,17 +3,15 @@ package prober
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
-	"net/http"
-	"strings"
-	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podconn"
 )
+
+// purpose names probes in their user agent.
+const purpose = "probe"
 
 // maxOutput is the number of bytes of probe output that are retained.
 const maxOutput = 10 << 10
@@ -27,22 +25,13 @@ type executor interface {
 // A Handler runs a single exec, HTTP, TCP or gRPC probe. Its failure messages appear in events and
 // match the upstream kubelet's. It is safe for concurrent use.
 type Handler struct {
-	exec  executor
-	agent string // the User-Agent of HTTP and gRPC probes
-	http  *http.Client
-	h2c   *http.Client // for HTTP/2 without TLS
+	exec executor
+	http *podconn.Client
 }
 
-// NewHandler returns a Handler for a Kubernetes version such as v1.37.2. Its user agent is then
-// kube-probe/1.37, which servers use to recognize probes.
-func NewHandler(exec executor, version string) *Handler {
-	return &Handler{exec: exec, agent: agent(version), http: httpClient(false), h2c: httpClient(true)}
-}
-
-func agent(version string) string {
-	major, rest, _ := strings.Cut(strings.TrimPrefix(version, "v"), ".")
-	minor, _, _ := strings.Cut(rest, ".")
-	return "kube-probe/" + major + "." + minor
+// NewHandler returns a Handler that runs commands with exec.
+func NewHandler(exec executor) *Handler {
+	return &Handler{exec: exec, http: podconn.NewClient()}
 }
 
 // Probe probes a container once, within the probe's timeout. output is the cause of a failure, or a
@@ -60,48 +49,8 @@ func (h *Handler) Probe(ctx context.Context, probe *v1.Probe, c *v1.Container, c
 	case probe.TCPSocket != nil:
 		return h.probeTCP(ctx, probe.TCPSocket, c, podIP)
 	case probe.GRPC != nil:
-		return h.probeGRPC(ctx, probe.GRPC, podIP, timeout)
+		return h.probeGRPC(ctx, probe.GRPC, c, podIP, timeout)
 	default:
 		return false, "", errors.New("the probe has no handler")
 	}
-}
-
-// hostOr returns host, or the pod's IP if host is empty.
-func hostOr(host, podIP string) (string, error) {
-	switch {
-	case host != "":
-		return host, nil
-	case podIP != "":
-		return podIP, nil
-	default:
-		return "", errors.New("the pod has no address yet")
-	}
-}
-
-// portOf resolves a port number or name.
-func portOf(port intstr.IntOrString, c *v1.Container) (int32, error) {
-	number := port.IntVal
-	if port.Type == intstr.String {
-		for _, p := range c.Ports {
-			if p.Name == port.StrVal {
-				return p.ContainerPort, nil
-			}
-		}
-		return 0, fmt.Errorf("port %q not found", port.StrVal)
-	}
-	if number < 1 || number > 65535 {
-		return 0, fmt.Errorf("invalid port number: %d", number)
-	}
-	return number, nil
-}
-
-// dialer returns a dialer that sets SO_LINGER to one second on each connection, as upstream's prober
-// does (kubernetes/kubernetes#89898).
-func dialer() *net.Dialer {
-	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
-		return raw.Control(func(fd uintptr) {
-			// Best effort: the probe works without it.
-			_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1, Linger: 1})
-		})
-	}}
 }

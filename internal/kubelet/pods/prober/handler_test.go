@@ -20,6 +20,8 @@ import (
 	health "google.golang.org/grpc/health/grpc_health_v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 // fakeExec implements `code N` and `sleep`, and echoes the command as output.
@@ -82,7 +84,7 @@ type want struct {
 
 func check(t *testing.T, probe v1.Probe, c *v1.Container, ip string, want want) {
 	t.Helper()
-	ok, output, err := NewHandler(fakeExec{}, "v1.37.2").Probe(t.Context(), &probe, c, "c1", ip)
+	ok, output, err := NewHandler(fakeExec{}).Probe(t.Context(), &probe, c, "c1", ip)
 	if (err != nil) != (want.err != "") || (err != nil && !strings.Contains(err.Error(), want.err)) {
 		t.Errorf("error %v, want %q", err, want.err)
 	}
@@ -92,7 +94,7 @@ func check(t *testing.T, probe v1.Probe, c *v1.Container, ip string, want want) 
 }
 
 func TestExec(t *testing.T) {
-	c := &v1.Container{Env: []v1.EnvVar{{Name: "A", Value: "1"}, {Name: "B", ValueFrom: &v1.EnvVarSource{}}}}
+	c := &v1.Container{Env: []v1.EnvVar{{Name: "A", Value: "0"}, {Name: "A", Value: "1"}, {Name: "B", ValueFrom: &v1.EnvVarSource{}}}}
 	tests := []struct {
 		name string
 		cmd  []string
@@ -100,7 +102,7 @@ func TestExec(t *testing.T) {
 	}{
 		{"ends with 0", []string{"ok"}, want{ok: true}},
 		{"ends with 1", []string{"code", "1"}, want{output: "code|1@c1"}},
-		{"variables", []string{"a=$(A)", "b=$(B)", "$$(A)"}, want{output: "a=1|b=$(B)|$(A)@c1"}},
+		{"variables", []string{"a=$(A)", "b=$(B)", "c=$(C)", "$$(A)"}, want{output: "a=1|b=|c=$(C)|$(A)@c1"}},
 		{"takes too long", []string{"sleep"}, want{output: "timed out after 3s"}},
 		{"cannot run", []string{"broken"}, want{err: "container not found"}},
 		{"long output", []string{strings.Repeat("x", 2*maxOutput)}, want{output: strings.Repeat("x", maxOutput)}},
@@ -179,14 +181,15 @@ func TestHTTPGet(t *testing.T) {
 		})
 	}
 
+	agent := "kube-probe/" + version.Kubernetes[1:strings.LastIndex(version.Kubernetes, ".")]
 	headers := []struct {
 		name                string
 		set                 []v1.HTTPHeader
 		agent, accept, host string
 	}{
-		{"defaults", nil, "kube-probe/1.37", "*/*", strings.TrimPrefix(server.URL, "http://")},
+		{"defaults", nil, agent, "*/*", strings.TrimPrefix(server.URL, "http://")},
 		{"own", []v1.HTTPHeader{{Name: "user-agent", Value: "me"}, {Name: "Accept", Value: "text/x"}, {Name: "Host", Value: "site.example"}}, "me", "text/x", "site.example"},
-		{"none", []v1.HTTPHeader{{Name: "Accept", Value: ""}}, "kube-probe/1.37", "", strings.TrimPrefix(server.URL, "http://")},
+		{"none", []v1.HTTPHeader{{Name: "Accept", Value: ""}}, agent, "", strings.TrimPrefix(server.URL, "http://")},
 	}
 	for _, tt := range headers {
 		t.Run("headers "+tt.name, func(t *testing.T) {
@@ -266,7 +269,7 @@ func TestGRPC(t *testing.T) {
 		{"unknown service", v1.GRPCAction{Port: port, Service: new("x")}, "127.0.0.1", want{output: "error: health rpc probe failed"}},
 		{"no health service", v1.GRPCAction{Port: serveGRPC(t, nil)}, "127.0.0.1", want{output: "does not implement the grpc health protocol"}},
 		{"takes too long", v1.GRPCAction{Port: serveGRPC(t, slowHealth{})}, "127.0.0.1", want{output: "timeout: health rpc did not complete within 1s"}},
-		{"no listener", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "error: failed to connect service at"}},
+		{"no listener", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "timeout: failed to connect service"}},
 		{"TLS", v1.GRPCAction{Port: secure, Mode: new(v1.GRPCProbeModeTLS)}, "127.0.0.1", want{ok: true}},
 		{"no address", v1.GRPCAction{Port: port}, "", want{err: "no address"}},
 	}
@@ -290,7 +293,7 @@ func TestCancelled(t *testing.T) {
 		"none":    {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, _, err := NewHandler(fakeExec{}, "v1.37.2").Probe(ctx, &v1.Probe{ProbeHandler: handler}, &v1.Container{}, "c1", "127.0.0.1")
+			_, _, err := NewHandler(fakeExec{}).Probe(ctx, &v1.Probe{ProbeHandler: handler}, &v1.Container{}, "c1", "127.0.0.1")
 			if err == nil || (name != "none" && !errors.Is(err, context.Canceled)) {
 				t.Errorf("error %v, want it cancelled", err)
 			}

@@ -8,6 +8,8 @@
 // kubelet restart, callers retain the previous state, so a restart neither makes a pod unready nor
 // kills a container.
 //
+// No probe kills a container earlier than upstream's could, and a success counts immediately; see [schedule].
+//
 // Run's goroutine sends the updates and starts one goroutine per probe. That goroutine owns the
 // probe's timer and counters, and exits when the probe is removed or the context is done. All
 // methods are safe for concurrent use.
@@ -128,35 +130,43 @@ func New(cfg Config) *Prober {
 	}
 }
 
-// AddPod starts the probes of a pod's containers and sidecars. Probes that are already running
-// recheck the pod's status. It does not block.
+// AddPod starts to probe those of a pod's containers and sidecars that are running now. It does not block.
+//
+// Each sync of the pod calls it before starting anything. So a container is first probed after the sync that started
+// it, when its postStart hook has returned and the containers that it may depend on have been started too.
 func (p *Prober) AddPod(pod *v1.Pod) {
+	status, _ := p.cfg.Statuses.Get(pod.UID) // the last known status is good enough
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
 		if c.RestartPolicy != nil && *c.RestartPolicy == v1.ContainerRestartPolicyAlways {
-			p.addLocked(pod, c)
+			p.addLocked(pod, c, status)
 		}
 	}
 	for i := range pod.Spec.Containers {
-		p.addLocked(pod, &pod.Spec.Containers[i])
+		p.addLocked(pod, &pod.Spec.Containers[i], status)
 	}
 }
 
-func (p *Prober) addLocked(pod *v1.Pod, c *v1.Container) {
+func (p *Prober) addLocked(pod *v1.Pod, c *v1.Container, status *observed.Status) {
+	var target string
+	if run := status.Container(c.Name); run != nil && run.State == observed.Running {
+		target = run.ID
+	}
 	for k, probe := range map[kind]*v1.Probe{startup: c.StartupProbe, liveness: c.LivenessProbe, readiness: c.ReadinessProbe} {
 		if probe == nil {
 			continue
 		}
 		name := key{pod.UID, c.Name, k}
-		if w := p.workers[name]; w != nil {
-			w.wake.Notify()
-			continue
+		w := p.workers[name]
+		if w == nil {
+			w = newWorker(p, name, pod, c, probe)
+			p.workers[name] = w
+			p.unstarted = append(p.unstarted, w)
 		}
-		w := newWorker(p, name, pod, c, probe)
-		p.workers[name] = w
-		p.unstarted = append(p.unstarted, w)
+		w.target = target
+		w.wake.Notify()
 	}
 	p.wake.Notify()
 }
@@ -189,6 +199,13 @@ func (p *Prober) remove(uid types.UID, kinds ...kind) {
 			}
 		}
 	}
+}
+
+// target returns the ID of the container that a worker may probe, or "".
+func (p *Prober) target(w *worker) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return w.target
 }
 
 // Startup returns the result of a container's startup probe. known is false before the first

@@ -50,12 +50,12 @@ func TestLivenessFails(t *testing.T) {
 		w.results(always(false, "cat: no such file", nil))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 5, 5, 1, 3)))
-		w.until(14)
+		w.until(19)
 		wantResult(t, w.p.Liveness, "c1", "-")
 		w.until(100)
 		failed := "event Unhealthy on spec.containers{app}: Liveness probe failed: cat: no such file"
-		w.want("5 Liveness c1 at 10.1.0.2", "5 "+failed, "10 Liveness c1 at 10.1.0.2", "10 "+failed,
-			"15 Liveness c1 at 10.1.0.2", "15 "+failed, "15 update u1")
+		w.want("10 Liveness c1 at 10.1.0.2", "10 "+failed, "15 Liveness c1 at 10.1.0.2", "15 "+failed,
+			"20 Liveness c1 at 10.1.0.2", "20 "+failed, "20 update u1")
 		wantResult(t, w.p.Liveness, "c1", "false")
 
 		t.Log("the container is started again")
@@ -64,30 +64,72 @@ func TestLivenessFails(t *testing.T) {
 		w.p.AddPod(pod(probe(liveness, 5, 5, 1, 3)))
 		synctest.Wait()
 		wantResult(t, w.p.Liveness, "c1", "-")
-		w.until(106)
-		w.want("105 Liveness c2 at 10.1.0.2", "105 update u1")
+		w.until(111)
+		w.want("110 Liveness c2 at 10.1.0.2", "110 update u1")
 		wantResult(t, w.p.Liveness, "c2", "true")
 	})
 }
 
-// TestLongDelay checks that a probe with a delay and a period of 300 s runs at 300 s and that its
-// failures take effect (podman#19366).
-func TestLongDelay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.results(always(false, "x", nil))
-		w.runs("c1", time.Now())
-		w.p.AddPod(pod(probe(liveness, 300, 300, 1, 3)))
-		w.until(299)
-		w.want("")
-		w.until(899)
-		wantResult(t, w.p.Liveness, "c1", "-")
-		w.until(901)
-		wantResult(t, w.p.Liveness, "c1", "false")
-		failed := " event Unhealthy on spec.containers{app}: Liveness probe failed: x"
-		w.want("300 Liveness c1 at 10.1.0.2", "300"+failed, "600 Liveness c1 at 10.1.0.2", "600"+failed,
-			"900 Liveness c1 at 10.1.0.2", "900"+failed, "900 update u1")
-	})
+// TestTiming checks when a probe has its first result. The container starts at 0, and passes from a given time on.
+func TestTiming(t *testing.T) {
+	const never = 1e6
+	type spec = []func(*v1.Container)
+	for name, tc := range map[string]struct {
+		probes   spec
+		kind     kind    // the probe under test; any other passes from second 40 on
+		syncEnds float64 // when the postStart hook and the other containers' pulls are over
+		takes    time.Duration
+		passes   float64
+		want     string
+	}{
+		"liveness gets whole periods":      {probes: spec{probe(liveness, 0, 10, 1, 3)}, kind: liveness, passes: never, want: "false at 30"},
+		"a slow start survives":            {probes: spec{probe(liveness, 0, 10, 1, 3)}, kind: liveness, passes: 29, want: "true at 30"},
+		"a threshold of one":               {probes: spec{probe(liveness, 0, 10, 1, 1)}, kind: liveness, passes: 9, want: "true at 10"},
+		"a long delay (podman#19366)":      {probes: spec{probe(liveness, 300, 300, 1, 3)}, kind: liveness, passes: never, want: "false at 1200"},
+		"liveness counts from the hook":    {probes: spec{probe(liveness, 5, 2, 1, 3)}, kind: liveness, syncEnds: 60, passes: never, want: "false at 71"},
+		"liveness counts from the startup": {probes: spec{probe(startup, 40, 10, 1, 3), probe(liveness, 5, 10, 1, 1)}, kind: liveness, passes: never, want: "false at 50"},
+		"startup gets whole periods":       {probes: spec{probe(startup, 5, 10, 1, 3)}, kind: startup, passes: never, want: "false at 35"},
+		"startup counts from the hook":     {probes: spec{probe(startup, 5, 10, 1, 3)}, kind: startup, syncEnds: 60, passes: never, want: "false at 95"},
+		"slow startup probes all count":    {probes: spec{probe(startup, 0, 1, 1, 3)}, kind: startup, takes: 5 * time.Second, passes: never, want: "false at 20"},
+		"startup passes immediately":       {probes: spec{probe(startup, 0, 10, 1, 3)}, kind: startup, want: "true at 0"},
+		"startup passes after the hook":    {probes: spec{probe(startup, 5, 10, 1, 3)}, kind: startup, syncEnds: 60, want: "true at 60"},
+		"startup is retried":               {probes: spec{probe(startup, 0, 10, 1, 1)}, kind: startup, passes: 2.5, want: "true at 3"},
+		"readiness keeps its delay":        {probes: spec{probe(readiness, 15, 10, 1, 3)}, kind: readiness, want: "true at 15"},
+		"readiness waits for the hook":     {probes: spec{probe(readiness, 5, 10, 1, 3)}, kind: readiness, syncEnds: 60, want: "true at 60"},
+		"readiness is retried":             {probes: spec{probe(readiness, 0, 300, 1, 3)}, kind: readiness, passes: 0.5, want: "true at 1"},
+		"retries back off":                 {probes: spec{probe(readiness, 0, 300, 1, 3)}, kind: readiness, passes: 20, want: "true at 24"},
+		"retries come every minute":        {probes: spec{probe(readiness, 1000, 3600, 1, 3)}, kind: readiness, passes: 1001, want: "true at 1060"},
+		"a heavy probe is not retried":     {probes: spec{probe(readiness, 0, 10, 1, 3)}, kind: readiness, takes: 2 * time.Second, passes: 3, want: "true at 12"},
+		"failed retries do not count":      {probes: spec{probe(readiness, 0, 10, 1, 3)}, kind: readiness, passes: never, want: "false at 20"},
+		"successes keep their period":      {probes: spec{probe(readiness, 0, 10, 3, 3)}, kind: readiness, want: "true at 11"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.takes = tc.takes
+				w.results(func(use kind, _ string) (bool, string, error) {
+					age := time.Since(w.start).Seconds()
+					return use == tc.kind && age >= tc.passes || use != tc.kind && age >= 40, "", nil
+				})
+				w.p.AddPod(pod(tc.probes...))
+				w.runs("c1", time.Now())
+				w.until(tc.syncEnds)
+				w.want("")
+				w.p.AddPod(pod(tc.probes...))
+
+				got := "no result"
+				for second := tc.syncEnds; second <= 1200 && got == "no result"; second++ {
+					w.until(second)
+					if healthy, known := w.p.result("c1", tc.kind); known {
+						got = fmt.Sprint(healthy, " at ", second)
+					}
+				}
+				if got != tc.want {
+					t.Errorf("got %s, want %s", got, tc.want)
+				}
+			})
+		})
+	}
 }
 
 func TestReadinessThresholds(t *testing.T) {
@@ -97,22 +139,22 @@ func TestReadinessThresholds(t *testing.T) {
 		w.p.AddPod(pod(probe(readiness, 0, 10, 2, 2)))
 		synctest.Wait()
 		wantResult(t, w.p.Readiness, "c1", "-")
-		w.until(11)
+		w.until(12)
 		wantResult(t, w.p.Readiness, "c1", "true")
 		w.results(always(false, "", nil))
-		w.until(21)
+		w.until(22)
 		wantResult(t, w.p.Readiness, "c1", "true") // one failure of two
 		w.results(always(true, "", nil))
-		w.until(31)
+		w.until(32)
 		w.results(always(false, "", nil))
-		w.until(41)
+		w.until(42)
 		wantResult(t, w.p.Readiness, "c1", "true") // not two in a row
 		w.until(51)
 		wantResult(t, w.p.Readiness, "c1", "false")
 		w.results(always(true, "", nil))
 		w.until(61)
-		wantResult(t, w.p.Readiness, "c1", "false")
-		w.until(71)
+		wantResult(t, w.p.Readiness, "c1", "false") // the retry at 52 is one success of two
+		w.until(62)
 		wantResult(t, w.p.Readiness, "c1", "true")
 	})
 }
@@ -123,15 +165,16 @@ func TestStartupHoldsTheOthers(t *testing.T) {
 		w.results(func(use kind, _ string) (bool, string, error) { return use != startup, "not yet", nil })
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(startup, 0, 10, 1, 30), probe(liveness, 0, 60, 1, 3), probe(readiness, 0, 60, 1, 3)))
-		w.until(15)
-		failed := " event Unhealthy on spec.containers{app}: Startup probe failed: not yet"
-		w.want("0 Startup c1 at 10.1.0.2", "0"+failed, "10 Startup c1 at 10.1.0.2", "10"+failed)
+		w.until(19.9)
+		if got := w.events(); strings.Contains(got, "Readiness") || strings.Count(got, "Startup probe failed: not yet") != 1 {
+			t.Errorf("want only startup probes, and an event only for the regular one:\n%s", got)
+		}
 		wantResult(t, w.p.Startup, "c1", "-")
 		w.results(always(true, "", nil))
 		w.until(79)
 		// Ready as soon as startup has succeeded, and the startup probe does not run again.
 		got := w.events()
-		for _, line := range []string{"20 Startup c1 at 10.1.0.2", "20 Liveness c1 at 10.1.0.2", "20 Readiness c1 at 10.1.0.2", "20 update u1"} {
+		for _, line := range []string{"20 Startup c1 at 10.1.0.2", "20 Readiness c1 at 10.1.0.2", "20 update u1"} {
 			if !strings.Contains(got, line) {
 				t.Errorf("no %q in:\n%s", line, got)
 			}
@@ -153,8 +196,8 @@ func TestStartupFails(t *testing.T) {
 		w.until(20)
 		wantResult(t, w.p.Startup, "c1", "false")
 		wantResult(t, w.p.Liveness, "c1", "-")
-		if got := strings.Count(w.events(), "Startup c1"); got != 3 {
-			t.Errorf("startup was probed %d times, want 3", got)
+		if got := strings.Count(w.events(), "Startup c1"); got != 4 {
+			t.Errorf("startup was probed %d times, want once at the start and once after each period", got)
 		}
 	})
 }
@@ -221,9 +264,9 @@ func TestProbeError(t *testing.T) {
 		w.results(always(false, "", errAway))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 0, 10, 1, 1)))
-		w.until(5)
-		w.want("0 Liveness c1 at 10.1.0.2", "0 Liveness c1 at 10.1.0.2", "0 Liveness c1 at 10.1.0.2",
-			"0 event Unhealthy on spec.containers{app}: Liveness probe errored and resulted in unknown state: runtime is away")
+		w.until(15)
+		w.want("10 Liveness c1 at 10.1.0.2", "10 Liveness c1 at 10.1.0.2", "10 Liveness c1 at 10.1.0.2",
+			"10 event Unhealthy on spec.containers{app}: Liveness probe errored and resulted in unknown state: runtime is away")
 		wantResult(t, w.p.Liveness, "c1", "-")
 	})
 }
@@ -248,13 +291,13 @@ func TestSlowContainer(t *testing.T) {
 		w.takes = 15 * time.Second
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 0, 10, 1, 1)))
-		w.until(31)
-		w.want("0 Liveness c1 at 10.1.0.2", "15 Liveness c1 at 10.1.0.2", "15 update u1", "30 Liveness c1 at 10.1.0.2")
+		w.until(41)
+		w.want("10 Liveness c1 at 10.1.0.2", "25 Liveness c1 at 10.1.0.2", "25 update u1", "40 Liveness c1 at 10.1.0.2")
 	})
 }
 
 func TestEndOfPods(t *testing.T) {
-	spec := []func(*v1.Container){probe(liveness, 0, 10, 1, 1), probe(readiness, 0, 10, 1, 1)}
+	spec := []func(*v1.Container){probe(startup, 0, 10, 1, 1), probe(liveness, 0, 10, 1, 1), probe(readiness, 0, 10, 1, 1)}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.runs("c1", time.Now())
@@ -263,7 +306,7 @@ func TestEndOfPods(t *testing.T) {
 		w.p.Terminate("u1")
 		w.events()
 		w.results(always(false, "", nil))
-		w.until(11)
+		w.until(10)
 		w.want("10 Readiness c1 at 10.1.0.2", "10 event Unhealthy on spec.containers{app}: Readiness probe failed: ", "10 update u1")
 		wantResult(t, w.p.Liveness, "c1", "-")
 		wantResult(t, w.p.Readiness, "c1", "false")
@@ -272,10 +315,10 @@ func TestEndOfPods(t *testing.T) {
 		w.mu.Lock()
 		w.takes = 5 * time.Second
 		w.mu.Unlock()
-		w.until(21)
+		w.until(12)
 		w.p.RemovePod("u1")
 		w.until(60)
-		w.want("20 Readiness c1 at 10.1.0.2")
+		w.want("11 Readiness c1 at 10.1.0.2")
 		wantResult(t, w.p.Readiness, "c1", "-")
 		w.p.mu.Lock()
 		defer w.p.mu.Unlock()
@@ -296,8 +339,8 @@ func TestRemovedBeforeItBegan(t *testing.T) {
 		w.p.RemovePod("u1")
 		w.p.AddPod(pod(probe(liveness, 0, 10, 1, 1)))
 		w.run()
-		w.until(1)
-		w.want("0 Liveness c1 at 10.1.0.2", "0 update u1")
+		w.until(11)
+		w.want("10 Liveness c1 at 10.1.0.2", "10 update u1")
 	})
 }
 
@@ -315,15 +358,20 @@ func TestWaitsForTheContainer(t *testing.T) {
 		w.until(4)
 		w.want("3 Readiness c1 at 10.1.0.2", "3 update u1")
 
-		t.Log("it is replaced without a call to AddPod")
-		w.reports(observed.ContainerStatus{ID: "c1", Name: "app", State: observed.Exited})
+		t.Log("its state is unknown for a while")
+		w.reports(observed.ContainerStatus{ID: "c1", Name: "app", State: observed.Unknown})
 		w.until(310)
 		w.want("")
+		w.runs("c1", w.start.Add(3*time.Second))
+		w.until(610)
+		w.want("603 Readiness c1 at 10.1.0.2")
+
+		t.Log("it is replaced, and the sync that did so goes on")
 		w.runs("c2", time.Now())
-		w.until(321)
-		if got := w.events(); !strings.Contains(got, "Readiness c2") {
-			t.Errorf("the new container is not probed within maxPollInterval: %q", got)
-		}
+		w.until(1000)
+		w.want("")
+		w.p.AddPod(pod(spec))
+		w.want("1000 Readiness c2 at 10.1.0.2", "1000 update u1")
 	})
 }
 
@@ -341,8 +389,8 @@ func TestSidecarsAndHostNetwork(t *testing.T) {
 		w.reports(observed.ContainerStatus{ID: "s1", Name: "side", State: observed.Running, StartedAt: time.Now()},
 			observed.ContainerStatus{ID: "o1", Name: "once", State: observed.Running, StartedAt: time.Now()})
 		w.p.AddPod(p)
-		w.until(1)
-		w.want("0 Liveness s1 at 10.0.0.1", "0 event Unhealthy on spec.initContainers{side}: Liveness probe failed: no", "0 update u1")
+		w.until(11)
+		w.want("10 Liveness s1 at 10.0.0.1", "10 event Unhealthy on spec.initContainers{side}: Liveness probe failed: no", "10 update u1")
 	})
 }
 
@@ -356,7 +404,7 @@ func TestMetrics(t *testing.T) {
 		})
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(readiness, 0, 10, 1, 3)))
-		w.until(21)
+		w.until(20)
 		want := `
 # HELP prober_probe_total Number of container probes, by probe type and result.
 # TYPE prober_probe_total counter
@@ -410,10 +458,10 @@ func TestProbeCannotRun(t *testing.T) {
 			w.p.AddPod(pod(probe(k, 0, 10, 1, 3)))
 			w.until(15)
 			w.wantProblems("")
-			w.until(25)
+			w.until(35)
 			w.wantProblems(want)
 			w.results(always(true, "", nil))
-			w.until(35)
+			w.until(45)
 			w.wantProblems("")
 		})
 	}
@@ -452,8 +500,8 @@ func TestNextDue(t *testing.T) {
 		"below the threshold":      {v1.Probe{PeriodSeconds: 10, SuccessThreshold: 2}, true, 3700, 13_700},
 		"exec":                     {v1.Probe{PeriodSeconds: 10, ProbeHandler: exec}, true, 3700, 13_700},
 	} {
-		w := worker{probe: &tc.probe, lastOK: tc.ok, streak: 1}
-		if got := w.nextDue(time.UnixMilli(tc.began)).UnixMilli(); got != tc.want {
+		s := schedule{probe: &tc.probe, lastOK: tc.ok, streak: 1}
+		if got := s.nextDue(time.UnixMilli(tc.began)).UnixMilli(); got != tc.want {
 			t.Errorf("%s: the next probe is at %d ms, want %d", name, got, tc.want)
 		}
 	}

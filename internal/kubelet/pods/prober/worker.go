@@ -13,33 +13,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
+// attempts is how often a probe is run before an error is reported, as upstream.
+const attempts = 3
+
+// A phase is a worker's progress with one run of its container.
+//
+//	                 startup probe              liveness failed,
+//	                 has succeeded              or startup decided
+//	awaitingStartup ───────────────► probing ─────────────────────► done
+//	       ▲                            │                             │
+//	       └──── container replaced ────┴─────────────────────────────┘
+type phase int
+
 const (
-	// attempts is how often a probe is run before an error is reported, as upstream.
-	attempts = 3
-
-	// maxPollInterval bounds the wait for a container that is not running. AddPod normally wakes
-	// the worker; the poll is a fallback.
-	maxPollInterval = 10 * time.Second
-
-	// minAlignedPeriod is the shortest period for which a shift by half a second does not matter.
-	minAlignedPeriod = 5 * time.Second
-
-	// sharedTick is the interval at which most probes of healthy containers run. It divides the usual periods.
-	sharedTick = 5 * time.Second
+	awaitingStartup phase = iota
+	probing
+	// A worker that is done does not probe: an exec in a container that is being killed can corrupt it
+	// (kubernetes/kubernetes#21751), and a startup probe has only one result.
+	done
 )
 
 // A worker runs one probe of one container.
-//
-//	         container runs, startup          due
-//	         probe has succeeded        ┌────────────┐
-//	polling ─────────────────────► waiting           ▼
-//	 ▲   ▲                          │   ▲         probing
-//	 │   └── container exited or ───┘   └─ result ─┘ │ liveness failed, or
-//	 │       was replaced                            ▼ startup decided
-//	 └────────────── container replaced ───────── paused
-//
-// A paused worker does not probe: an exec in a container that is being killed can corrupt it
-// (kubernetes/kubernetes#21751), and a startup probe is done after its first result.
 type worker struct {
 	p     *Prober
 	key   key
@@ -51,24 +45,19 @@ type worker struct {
 	// Guarded by p.mu.
 	removed  bool
 	cancel   func() // nil until started
+	target   string // the container that was running at the last AddPod; may be empty
 	resultID string // the container for which p.results contains this worker's result
 	symptoms symptoms
 
 	// Accessed only by the worker's goroutine.
-	id     string    // the container last seen
-	due    time.Time // time of the next probe
-	paused bool
-	lastOK bool // the last result
-	streak int  // how many consecutive probes had that result
+	id       string // the container last seen
+	phase    phase
+	schedule schedule
 }
 
 func newWorker(p *Prober, name key, pod *v1.Pod, c *v1.Container, probe *v1.Probe) *worker {
 	return &worker{p: p, key: name, pod: pod, c: c, probe: probe, wake: notify.NewSignal()}
 }
-
-func (w *worker) period() time.Duration { return seconds(max(w.probe.PeriodSeconds, 1)) }
-
-func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
 // run probes until ctx is done.
 func (w *worker) run(ctx context.Context) {
@@ -82,92 +71,86 @@ func (w *worker) run(ctx context.Context) {
 		case <-w.wake:
 		case <-timer.C:
 		}
-		timer.Reset(w.step(ctx, time.Now()))
+		timer.Stop()
+		if next := w.step(ctx, time.Now()); !next.IsZero() {
+			timer.Reset(time.Until(next))
+		}
 	}
 }
 
-// step probes the container if that is due, and returns the delay before the next step.
-func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
-	poll := min(w.period(), maxPollInterval)
+// step probes the container if that is due. It returns the time of the next step, or zero if the worker
+// has nothing to do until it is woken.
+func (w *worker) step(ctx context.Context, now time.Time) time.Time {
+	target := w.p.target(w)
 	status, _ := w.p.cfg.Statuses.Get(w.key.uid) // the last known status is good enough
 	container := status.Container(w.key.container)
-	if container == nil || container.ID == "" || container.State == observed.Created {
-		return poll
-	}
-	if container.ID != w.id && !w.adopt(container, now) {
-		return poll
-	}
-	if container.State != observed.Running || w.paused || w.awaitsStartup() {
+	if container == nil || container.ID != target || container.State != observed.Running {
 		w.p.setError(w, nil)
-		return poll
+		if target == "" {
+			return time.Time{}
+		}
+		return now.Add(period(w.probe)) // the runtime may have lost sight of the container only briefly
 	}
-	if wait := w.due.Sub(now); wait > 0 {
-		return wait
-	}
-	if w.adoptStartupResult(container) { // a static pod's mirror may have arrived since adopt
-		return poll
-	}
-	w.runProbe(ctx, w.ip(status))
-	w.due = w.nextDue(now)
-	return max(time.Until(w.due), 0)
-}
 
-// nextDue returns the time of the probe that follows one which began at now. The probes of healthy
-// containers move to a common tick, so that they wake the node together: to the preceding sharedTick if
-// that divides their period, and otherwise to the nearest whole second. Exec probes are too heavy to be
-// run in bursts, and results count toward a threshold at their exact period.
-func (w *worker) nextDue(now time.Time) time.Time {
-	due := now.Add(w.period())
-	if !w.lastOK || w.streak < int(w.probe.SuccessThreshold) || w.probe.Exec != nil || w.period() < minAlignedPeriod {
-		return due
+	if container.ID != w.id && !w.adopt(container, now) {
+		return time.Time{}
 	}
-	tick := time.Second
-	if w.period()%sharedTick == 0 {
-		tick = sharedTick
+	if w.phase == awaitingStartup && w.hasStarted() {
+		w.phase = probing
+		w.schedule.begin(now)
 	}
-	// The half second also keeps a probe on its tick if the timer has fired early.
-	return notify.Align(due.Add(time.Second/2-tick), tick, 0)
+	if w.phase == probing {
+		w.adoptStartupResult(container) // at each step, because a static pod's mirror may arrive late
+	}
+	if w.phase == probing && !now.Before(w.schedule.next()) {
+		w.runProbe(ctx, w.ip(status), now)
+	}
+	if w.phase != probing {
+		return time.Time{}
+	}
+	return w.schedule.next()
 }
 
 // adopt resets the worker for a new container. It returns false while it is unknown whether that
 // container has already passed its startup probe.
 func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
-	predatesKubelet := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
-	if predatesKubelet && w.key.kind == startup {
+	if w.predatesKubelet(c) && w.key.kind == startup {
 		if _, known := w.p.cfg.Reported.Get(w.key.uid); !known {
 			return false
 		}
 	}
 	w.p.forget(w)
 	w.id = c.ID
-	w.paused = false
-	w.streak = 0
-	w.due = now
+	w.phase = awaitingStartup
+
+	delay := seconds(w.probe.InitialDelaySeconds)
+	w.schedule = schedule{kind: w.key.kind, probe: w.probe, earliest: now.Add(delay), counted: now.Add(delay)}
 	if !c.StartedAt.IsZero() {
-		w.due = c.StartedAt.Add(seconds(w.probe.InitialDelaySeconds))
+		w.schedule.earliest = c.StartedAt.Add(delay)
 	}
-	if predatesKubelet {
-		if spread := now.Add(w.key.offset(w.period())); w.due.Before(spread) {
-			w.due = spread
-		}
+	if w.predatesKubelet(c) {
+		w.schedule.earliest = latest(w.schedule.earliest, now.Add(w.key.offset(period(w.probe))))
+		w.schedule.counted = w.schedule.earliest
 	}
-	w.adoptStartupResult(c)
 	return true
 }
 
+// predatesKubelet reports whether a previous kubelet process started the container.
+func (w *worker) predatesKubelet(c *observed.ContainerStatus) bool {
+	return !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
+}
+
 // adoptStartupResult marks a startup probe as successful if a previous kubelet process reported its
-// container as started. It reports whether it did so. Probing again long after startup could kill the
-// container.
-func (w *worker) adoptStartupResult(c *observed.ContainerStatus) bool {
-	if w.key.kind != startup || c.StartedAt.IsZero() || !c.StartedAt.Before(w.p.began) {
-		return false
+// container as started. Probing again long after startup could kill the container.
+func (w *worker) adoptStartupResult(c *observed.ContainerStatus) {
+	if w.key.kind != startup || !w.predatesKubelet(c) {
+		return
 	}
-	if reported, _ := w.p.cfg.Reported.Get(w.key.uid); !reportedStarted(&reported, w.key.container, c.ID) {
-		return false
+	if reported, _ := w.p.cfg.Reported.Get(w.key.uid); reportedStarted(&reported, w.key.container, c.ID) {
+		w.p.setError(w, nil)
+		w.phase = done
+		w.p.set(w, c.ID, true)
 	}
-	w.paused = true
-	w.p.set(w, c.ID, true)
-	return true
 }
 
 // reportedStarted reports whether status shows the container as started.
@@ -182,13 +165,13 @@ func reportedStarted(status *v1.PodStatus, name, id string) bool {
 	return false
 }
 
-// awaitsStartup reports whether the probe waits for the container's startup probe.
-func (w *worker) awaitsStartup() bool {
+// hasStarted reports whether the probe need not wait for the container's startup probe.
+func (w *worker) hasStarted() bool {
 	if w.key.kind == startup || w.c.StartupProbe == nil {
-		return false
+		return true
 	}
 	healthy, _ := w.p.Startup(w.id)
-	return !healthy
+	return healthy
 }
 
 // ip returns the address at which the container is probed.
@@ -203,9 +186,9 @@ func (w *worker) ip(status *observed.Status) string {
 }
 
 // runProbe probes the container and stores the result once the threshold is reached.
-func (w *worker) runProbe(ctx context.Context, ip string) {
-	began := time.Now()
+func (w *worker) runProbe(ctx context.Context, ip string, began time.Time) {
 	if w.frozenSince(began) {
+		w.schedule.skip(began)
 		return
 	}
 	var ok bool
@@ -219,29 +202,24 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 	}
 
 	if ctx.Err() != nil || w.frozenSince(began) {
+		w.schedule.skip(began)
 		return
 	}
 	w.p.metrics.observe(w, ok, err, time.Since(began))
-	w.report(ok, output, err)
 	w.p.setError(w, err)
+	if ok || err != nil || w.schedule.isRegular(began) {
+		w.report(ok, output, err)
+	}
 	if err != nil {
-		return // an unknown result changes nothing
-	}
-	if ok != w.lastOK {
-		w.streak = 0
-	}
-	w.lastOK = ok
-	w.streak++
-	threshold := w.probe.FailureThreshold
-	if ok {
-		threshold = w.probe.SuccessThreshold
+		w.schedule.skip(began) // an unknown result changes nothing
+		return
 	}
 
-	if w.streak < int(threshold) {
+	if !w.schedule.record(ok, began, time.Now()) {
 		return
 	}
 	if w.key.kind == startup || (w.key.kind == liveness && !ok) {
-		w.paused = true
+		w.phase = done
 	}
 	w.p.set(w, w.id, ok)
 }
