@@ -67,11 +67,10 @@ type Collector struct {
 	cfg Config
 
 	// sem is a lock whose wait can be canceled. It contains one token while no collection runs, and
-	// guards records and firstScan.
-	sem       chan struct{}
-	records   map[string]history // by image ID
-	firstScan time.Time          // time of the first scan
-	removed   *prometheus.CounterVec
+	// guards records.
+	sem     chan struct{}
+	records map[string]history // by image ID
+	removed *prometheus.CounterVec
 
 	mu struct {
 		sync.Mutex
@@ -216,7 +215,7 @@ func (c *Collector) collect(ctx context.Context) error {
 	if err != nil || c.cfg.Policy.disabled() {
 		return err
 	}
-	old, candidates := tooOld(candidates, c.cfg.Policy.MaxAge, now, c.firstScan)
+	old, candidates := tooOld(candidates, c.cfg.Policy.MaxAge, now)
 	if _, err := c.free(ctx, old, math.MaxInt64, byAge); err != nil {
 		return fmt.Errorf("remove images unused for %v: %w", c.cfg.Policy.MaxAge, err)
 	}
@@ -281,12 +280,14 @@ func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error
 		}
 	}
 
-	first := c.records == nil
-	if first {
-		c.firstScan = now
+	detected := now
+	if c.records == nil {
+		// The images of the first scan are of unknown age. The default minimum age only protects a pull until its
+		// container starts, and must not delay the recovery from a full disk. A longer one is the operator's wish.
+		detected = now.Add(-DefaultPolicy().MinAge)
 	}
 	var candidates []candidate
-	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now}, first)
+	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now}, detected)
 	return candidates, nil
 }
 

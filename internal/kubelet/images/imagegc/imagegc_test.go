@@ -249,6 +249,16 @@ func TestMinimumAge(t *testing.T) {
 	})
 }
 
+func TestLongMinimumAgeAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, full(image("a")), Policy{HighThresholdPercent: 85, LowThresholdPercent: 80, MinAge: time.Hour})
+		r.after(55 * time.Minute)
+		r.wantGone("")
+		r.after(10 * time.Minute)
+		r.wantGone("a")
+	})
+}
+
 func TestRemovesByAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &host{images: []*runtimeapi.Image{image("a"), image("b"), image("c", pinned)}, used: []string{"b"}, capacity: 1000}

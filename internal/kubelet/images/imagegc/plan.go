@@ -11,7 +11,7 @@ import (
 
 // A history is the state of an image that is carried from one scan to the next.
 type history struct {
-	detected time.Time // when first seen; zero if it predates the first scan
+	detected time.Time // when first seen
 	lastUsed time.Time // when last seen in use; zero if never
 }
 
@@ -30,14 +30,14 @@ type view struct {
 }
 
 // survey returns the updated history of each image by ID, and drops the history of deleted images. It
-// also returns the unused images in upstream's order: least recently used first. firstScan marks the
-// first scan, whose images are of unknown age.
-func survey(old map[string]history, v view, firstScan bool) (records map[string]history, candidates []candidate) {
+// also returns the unused images in upstream's order: least recently used first. A new image counts
+// as detected at the given time.
+func survey(old map[string]history, v view, detected time.Time) (records map[string]history, candidates []candidate) {
 	records = make(map[string]history, len(v.images))
 	for _, image := range v.images {
 		r, known := old[image.GetId()]
-		if !known && !firstScan {
-			r.detected = v.at
+		if !known {
+			r.detected = detected
 		}
 		retained := v.retains(image)
 		if retained {
@@ -60,20 +60,14 @@ func (v view) retains(image *runtimeapi.Image) bool {
 }
 
 // tooOld separates the candidates unused for longer than maxAge from the rest. Age counts from the
-// last use, or else from detection, or else from the first scan. (Upstream treats a never-used
-// image as infinitely old, even if it has just arrived.)
-func tooOld(candidates []candidate, maxAge time.Duration, now, firstScan time.Time) (old, rest []candidate) {
+// last use, or else from detection. (Upstream treats a never-used image
+// as infinitely old, even if it has just arrived.)
+func tooOld(candidates []candidate, maxAge time.Duration, now time.Time) (old, rest []candidate) {
 	if maxAge == 0 {
 		return nil, candidates
 	}
 	for _, c := range candidates {
-		since := firstScan
-		for _, t := range []time.Time{c.detected, c.lastUsed} {
-			if t.After(since) {
-				since = t
-			}
-		}
-		if now.Sub(since) > maxAge {
+		if now.Sub(c.detected) > maxAge && now.Sub(c.lastUsed) > maxAge {
 			old = append(old, c)
 		} else {
 			rest = append(rest, c)

@@ -44,21 +44,20 @@ func TestSurvey(t *testing.T) {
 		old      map[string]history
 		images   []*runtimeapi.Image
 		retained sets.Set[string]
-		first    bool
 		want     string // candidates in order
 		record   map[string]history
 	}{
-		"the first scan finds what is old": {
-			images: []*runtimeapi.Image{image("b"), image("a")}, first: true,
-			want: "ab", record: map[string]history{"a": {}, "b": {}},
+		"the first scan": {
+			images: []*runtimeapi.Image{image("b"), image("a")},
+			want:   "ab", record: map[string]history{"a": {detected: at(10)}, "b": {detected: at(10)}},
 		},
 		"a later one finds what is new": {
 			old: map[string]history{}, images: []*runtimeapi.Image{image("a")},
 			want: "a", record: map[string]history{"a": {detected: at(10)}},
 		},
 		"in use by ID": {
-			images: []*runtimeapi.Image{image("a"), image("b")}, first: true, retained: retained("a"),
-			want: "b", record: map[string]history{"a": {lastUsed: at(10)}, "b": {}},
+			images: []*runtimeapi.Image{image("a"), image("b")}, retained: retained("a"),
+			want: "b", record: map[string]history{"a": {detected: at(10), lastUsed: at(10)}, "b": {detected: at(10)}},
 		},
 		"the longest unused goes first": {
 			old:    map[string]history{"a": {lastUsed: at(3)}, "b": {lastUsed: at(2)}, "c": {lastUsed: at(4)}, "d": {detected: at(9)}},
@@ -73,8 +72,8 @@ func TestSurvey(t *testing.T) {
 			record: map[string]history{"a": {detected: at(2), lastUsed: at(5)}, "b": {detected: at(1), lastUsed: at(5)}},
 		},
 		"pinned stays": {
-			images: []*runtimeapi.Image{image("a", pinned), image("b")}, first: true,
-			want: "b", record: map[string]history{"a": {}, "b": {}},
+			images: []*runtimeapi.Image{image("a", pinned), image("b")},
+			want:   "b", record: map[string]history{"a": {detected: at(10)}, "b": {detected: at(10)}},
 		},
 		"what is gone is forgotten": {
 			old: map[string]history{"a": {lastUsed: at(3)}}, images: []*runtimeapi.Image{image("b")},
@@ -82,7 +81,7 @@ func TestSurvey(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			records, candidates := survey(test.old, view{images: test.images, retained: test.retained, at: at(10)}, test.first)
+			records, candidates := survey(test.old, view{images: test.images, retained: test.retained, at: at(10)}, at(10))
 			if got := ids(candidates); got != test.want {
 				t.Errorf("candidates %q, want %q", got, test.want)
 			}
@@ -122,24 +121,22 @@ func TestNames(t *testing.T) {
 
 func TestTooOld(t *testing.T) {
 	candidates := []candidate{
-		{id: "a"}, // predates the first scan and was never used
+		{id: "a", history: history{detected: at(0)}},
 		{id: "b", history: history{lastUsed: at(40)}},
 		{id: "c", history: history{detected: at(58)}},
 		{id: "d", history: history{detected: at(5), lastUsed: at(59)}},
 	}
 	for name, test := range map[string]struct {
 		maxAge    time.Duration
-		firstScan time.Time
 		old, rest string
 	}{
-		"no limit":                     {0, at(0), "", "abcd"},
-		"began just now":               {10 * time.Minute, at(55), "", "abcd"},
-		"exactly as old":               {20 * time.Minute, at(0), "a", "bcd"},
-		"older":                        {19 * time.Minute, at(0), "ab", "cd"},
-		"never used and just detected": {time.Minute, at(0), "abc", "d"},
+		"no limit":                     {0, "", "abcd"},
+		"exactly as old":               {20 * time.Minute, "a", "bcd"},
+		"older":                        {19 * time.Minute, "ab", "cd"},
+		"never used and just detected": {time.Minute, "abc", "d"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			old, rest := tooOld(candidates, test.maxAge, at(60), test.firstScan)
+			old, rest := tooOld(candidates, test.maxAge, at(60))
 			if ids(old) != test.old || ids(rest) != test.rest {
 				t.Errorf("old %q, rest %q; want %q, %q", ids(old), ids(rest), test.old, test.rest)
 			}
