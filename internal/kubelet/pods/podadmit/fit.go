@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podclaims"
@@ -29,8 +30,7 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	if r := checkCapacity(v1.ResourcePods, 1, int64(len(others)), allocatable.Pods().Value()); r != nil {
 		return r
 	}
-	want := podRequests(pod)
-	maps.DeleteFunc(want, func(name v1.ResourceName, _ resource.Quantity) bool { return amount(name, want) == 0 })
+	want := checkedRequests(n, pod)
 	if len(want) == 0 {
 		return nil
 	}
@@ -47,6 +47,19 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 		}
 	}
 	return nil
+}
+
+// checkedRequests returns the requests of a pod that must fit the node. They exclude an extended resource that the
+// Node does not list, which belongs to the cluster: a scheduler extender accounts for it. No scheduler sees a static pod,
+// which instead waits for the resource's device plugin.
+func checkedRequests(n Node, pod *v1.Pod) v1.ResourceList {
+	want := podRequests(pod)
+	maps.DeleteFunc(want, func(name v1.ResourceName, q resource.Quantity) bool {
+		_, listed := n.Node.Status.Allocatable[name]
+		belongsToCluster := !listed && helper.IsExtendedResourceName(name) && !isStatic(pod)
+		return q.IsZero() || belongsToCluster
+	})
+	return want
 }
 
 // podRequests returns what a pod takes from the node's allocatable resources.
@@ -132,9 +145,14 @@ func (p hostPort) conflicts(q hostPort) bool {
 
 const anyIP = "0.0.0.0"
 
+// hostPorts returns the ports that a pod holds for its whole life. Like the scheduler, it skips the init containers
+// that run to completion.
 func hostPorts(pod *v1.Pod) []hostPort {
 	var out []hostPort
-	for _, c := range criconfig.Containers(pod) {
+	for i, c := range criconfig.Containers(pod) {
+		if i < len(pod.Spec.InitContainers) && !criconfig.IsSidecar(c) {
+			continue
+		}
 		for _, p := range c.Ports {
 			if p.HostPort <= 0 {
 				continue

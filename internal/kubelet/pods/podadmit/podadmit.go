@@ -53,15 +53,15 @@ func Admit(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 
 // checks returns the admission checks in order. fit is the resource check; nil skips it.
 func checks(n Node, fit admitFunc) []admitFunc {
-	checks := []admitFunc{identity, supported, pressure, platform, sysctls, apparmor, ports}
+	checks := []admitFunc{identity, supported, pressure, platform, sysctls, apparmor}
 	if n.Node == nil {
-		return checks
+		return append(checks, ports)
 	}
 	checks = append(checks, groups)
 	if fit != nil {
 		checks = append(checks, fit)
 	}
-	return append(checks, placement, taints)
+	return append(checks, placement, ports, taints)
 }
 
 // An admitFunc rejects a pod for one kind of reason, or returns nil.

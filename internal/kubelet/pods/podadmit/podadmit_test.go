@@ -40,6 +40,12 @@ func usingPort(port int32, ip string, protocol v1.Protocol) func(*v1.Pod) {
 	}
 }
 
+func initUsingPort(port int32, policy *v1.ContainerRestartPolicy) func(*v1.Pod) {
+	return func(p *v1.Pod) {
+		p.Spec.InitContainers = []v1.Container{{Name: "init", Image: "i", RestartPolicy: policy, Ports: []v1.ContainerPort{{ContainerPort: 80, HostPort: port}}}}
+	}
+}
+
 func under(pressure ...v1.NodeConditionType) func(*Node) {
 	return func(n *Node) { n.Pressure = pressure }
 }
@@ -125,8 +131,17 @@ func TestAdmit(t *testing.T) {
 			pod:  requesting("memory", "5Gi"),
 			want: &Rejection{"OutOfmemory", "Node didn't have enough resource: memory, requested: 5368709120, used: 0, capacity: 1073741824"},
 		},
+		"an extended resource of the cluster": {pod: requesting("example.com/license", "1")},
+		"an extended resource of a static pod": {
+			pod: func(p *v1.Pod) {
+				requesting("example.com/gpu", "1")(p)
+				p.Annotations = map[string]string{"kubernetes.io/config.source": "file"}
+			},
+			want: &Rejection{"OutOfexample.com/gpu", "Node didn't have enough resource: example.com/gpu, requested: 1, used: 0, capacity: 0"},
+		},
 		"a device that is not here": {
 			pod:  requesting("example.com/gpu", "1"),
+			node: func(n *Node) { n.Node.Status.Allocatable["example.com/gpu"] = resource.MustParse("0") },
 			want: &Rejection{"OutOfexample.com/gpu", "Node didn't have enough resource: example.com/gpu, requested: 1, used: 0, capacity: 0"},
 		},
 		"too many pods": {
@@ -144,6 +159,15 @@ func TestAdmit(t *testing.T) {
 		},
 		"port in use on all addresses": {
 			pod: usingPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", usingPort(8080, "", v1.ProtocolTCP))},
+			want: &Rejection{"NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"},
+		},
+		"port in use, and too much CPU": {
+			pod: func(p *v1.Pod) { usingPort(8080, "", "")(p); requesting("cpu", "3")(p) }, others: []*v1.Pod{newPod("o", usingPort(8080, "", ""))},
+			want: &Rejection{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 3000, used: 0, capacity: 2000"},
+		},
+		"port of an init container": {pod: usingPort(8080, "", ""), others: []*v1.Pod{newPod("o", initUsingPort(8080, nil))}},
+		"port of a sidecar": {
+			pod: usingPort(8080, "", ""), others: []*v1.Pod{newPod("o", initUsingPort(8080, new(v1.ContainerRestartPolicyAlways)))},
 			want: &Rejection{"NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"},
 		},
 		"port on another address":  {pod: usingPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", usingPort(8080, "10.0.0.2", ""))}},

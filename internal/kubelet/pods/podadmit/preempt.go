@@ -79,7 +79,7 @@ func (short shortage) String() string {
 // shortageFor returns what a pod requests beyond the free capacity.
 func shortageFor(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
 	var short shortage
-	want := podRequests(pod)
+	want := checkedRequests(n, pod)
 	for _, name := range append([]v1.ResourceName{v1.ResourcePods}, namesInCheckOrder(want)...) {
 		request := requested(pod, name)
 		if request == 0 {
