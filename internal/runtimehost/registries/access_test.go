@@ -144,6 +144,7 @@ auths:
 		{"own.example", []Endpoint{{URL: "https://m.example"}}},
 		{"a.example", []Endpoint{{URL: "https://m.example"}, {URL: "https://m.example/v2/x", OverridePath: true}}},
 		{"docker.io", []Endpoint{{URL: "https://m.example"}}},
+		{hubServer, []Endpoint{{URL: "https://other.example"}}},
 	}
 	if diff := cmp.Diff(a.mirrors, want); diff != "" {
 		t.Errorf("mirrors (-got +want):\n%s", diff)

@@ -138,6 +138,10 @@ func (a *Access) add(file registriesFile) error {
 		if _, hasOwnKey := file.Mirrors[registry]; key == registry || !hasOwnKey {
 			mirrors[registry] = file.Mirrors[key]
 		}
+		// Image names may have Docker Hub's server too, and containerd looks up their mirror under that name.
+		if key == hubServer {
+			mirrors[key] = file.Mirrors[key]
+		}
 	}
 
 	for _, registry := range slices.Sorted(maps.Keys(mirrors)) {

@@ -214,7 +214,7 @@ func checkRegistry(name string) error {
 		return errors.New("must not be empty")
 	case strings.Contains(name, "://") || err != nil || u.Host != name:
 		return errors.New("not a host[:port] such as registry.example:5000")
-	case slices.Contains([]string{"index.docker.io", "registry-1.docker.io"}, name):
+	case name == "index.docker.io":
 		return fmt.Errorf("%q never appears in image names: write docker.io", name)
 	}
 	return nil

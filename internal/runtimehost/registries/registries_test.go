@@ -67,6 +67,7 @@ func TestCheck(t *testing.T) {
 		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: validURL}), want: `images.mirrors[0].registry: not a host[:port]`},
 		"registry is a URL":            {config: mirror("https://reg.example", Endpoint{URL: validURL}), want: "images.mirrors[0].registry"},
 		"no registry":                  {config: mirror("", Endpoint{URL: validURL}), want: "images.mirrors[0].registry: must not be empty"},
+		"the server of hub":            {config: mirror(hubServer, Endpoint{URL: validURL})},
 		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: validURL}), want: "write docker.io"},
 		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: validURL}}}, {"a", []Endpoint{{URL: validURL}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
 		"a negative limit":             {config: Config{MaxConcurrentDownloads: -1}, want: "images.maxConcurrentDownloads: -1 is negative"},
