@@ -148,6 +148,8 @@ type Config struct {
 	ImagePins bool
 	// CoverDeclaredVolumes keeps an image's VOLUME from hiding a part of a claim or a hostPath volume.
 	CoverDeclaredVolumes bool
+	// LenientSubPathExpr lets containers start with an empty variable in a subPathExpr, with a warning.
+	LenientSubPathExpr bool
 	// FingerprintKey, if not nil, makes containers record which values of ConfigMaps and Secrets they
 	// start with; see package configuse. NextStartProblems requires it.
 	FingerprintKey func() []byte

@@ -61,7 +61,8 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			status, _ := k.env.runtime.cache.Get(uid) // a failed inspection still returns the last known status
 			return status
 		},
-		FingerprintKey: k.env.FingerprintKey,
+		FingerprintKey:     k.env.FingerprintKey,
+		LenientSubPathExpr: k.env.LenientSubPathExpr,
 	}, pods)
 }
 

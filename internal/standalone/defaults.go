@@ -54,6 +54,12 @@ func (e *environment) storesExtendedPodFields() bool {
 	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.PodFieldDefaults)
 }
 
+// rejectsEmptySubPathVariables reports whether a container waits if a variable in its subPathExpr is empty. On an
+// upgraded node, its data may be in the parent directory that it got instead.
+func (e *environment) rejectsEmptySubPathVariables() bool {
+	return ptr.Deref(e.cfg.StrictSubPathExpr, e.in.Defaults >= instance.UpstreamDefaults)
+}
+
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:
 // it falls when a pod reads large files, yet can stay above the default threshold until the OOM killer runs.
 func (e *environment) memoryModel() hoststats.MemoryModel {

@@ -98,3 +98,20 @@ func TestClaimsLogPaths(t *testing.T) {
 		}
 	}
 }
+
+func TestStrictSubPathExpr(t *testing.T) {
+	for name, test := range map[string]struct {
+		generation int
+		setting    *bool
+		want       bool
+	}{
+		"new node":                 {instance.UpstreamDefaults, nil, true},
+		"upgraded node":            {instance.PodFieldDefaults, nil, false},
+		"an upgraded node opts in": {instance.PodFieldDefaults, new(true), true},
+	} {
+		e := &environment{cfg: nodeconfig.Config{StrictSubPathExpr: test.setting}, in: &instance.Instance{Defaults: test.generation}}
+		if got := e.rejectsEmptySubPathVariables(); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
+}

@@ -39,6 +39,7 @@ var knownCodes = []Code{
 	DataLeftBehind,
 	DependencyNotReady,
 	DeviceCheckpointDamaged,
+	EmptySubPathVariable,
 	EncryptionIncomplete,
 	EncryptionKeyUnavailable,
 	ExportRecordDamaged,

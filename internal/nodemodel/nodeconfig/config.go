@@ -157,6 +157,10 @@ type Config struct {
 	// volume's files. The default is true for a node that 0.8.0 or later has created.
 	ExtendedPodFields *bool `json:"extendedPodFields,omitempty"`
 
+	// StrictSubPathExpr is whether a container is not created while a variable in its subPathExpr is empty, as
+	// upstream. The default is true for a node that 0.9.0 or later has created.
+	StrictSubPathExpr *bool `json:"strictSubPathExpr,omitempty"`
+
 	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
 	// The default is true for a node that 0.6.0 or later has created.
 	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`

@@ -117,12 +117,12 @@ func containerAnnotations(pod *v1.Pod, c *v1.Container, attempt int32) map[strin
 		out[runtimelabels.MemoryRequest] = strconv.FormatInt(c.Resources.Requests.Memory().Value(), 10)
 	}
 	if c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
-		// The hook must run even if the pod is removed while the kubelet is down. The hook may refer to a
-		// port by name, so the ports are stored too.
+		// The hook must run even if the pod is removed while the kubelet is down.
 		out[runtimelabels.PreStopHandler] = encode(c.Lifecycle.PreStop)
-		if len(c.Ports) > 0 {
-			out[runtimelabels.ContainerPorts] = encode(c.Ports)
-		}
+	}
+	if len(c.Ports) > 0 {
+		// That hook may refer to a port by name, and monitoring agents find their targets here.
+		out[runtimelabels.ContainerPorts] = encode(c.Ports)
 	}
 
 	if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {

@@ -27,11 +27,8 @@ type Credential struct {
 	Account *kubeletconfig.ImagePullServiceAccount
 }
 
-// hub is the registry of image names that do not specify one. hubKeys are its aliases in registry
-// configurations.
-const hub = "docker.io"
-
-var hubKeys = []string{"docker.io", "index.docker.io", "registry-1.docker.io"}
+// hubHosts are the names of Docker Hub, in image names and in registry configurations.
+var hubHosts = []string{"docker.io", "index.docker.io", "registry-1.docker.io"}
 
 // A registryAuth is one entry of a registry configuration.
 type registryAuth struct {
@@ -175,15 +172,13 @@ func trimURLParts(key string) string {
 // with globs. As upstream, the path is a plain prefix, and may follow an API version.
 func matches(key, host, repo string) bool {
 	keyHost, keyPath, _ := strings.Cut(trimURLParts(key), "/")
-	if slices.Contains(hubKeys, keyHost) {
-		keyHost = hub
-	}
+	bothAreHub := slices.Contains(hubHosts, keyHost) && slices.Contains(hubHosts, host)
 	if keyPath != "" && strings.HasSuffix(key, "/") {
 		keyPath += "/" // team/ does not cover teammate
 	}
 	repo += "/"
 	pathMatches := strings.HasPrefix(repo, keyPath) || strings.HasPrefix(repo, trimAPIVersion(keyPath))
-	return globHost(keyHost, host) && pathMatches
+	return (bothAreHub || globHost(keyHost, host)) && pathMatches
 }
 
 // keyScope returns a key without its URL parts, so that a longer result is more specific.

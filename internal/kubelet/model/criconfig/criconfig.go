@@ -51,6 +51,9 @@ type Node struct {
 	// profile is missing.
 	SeccompDir string
 
+	// LenientSubPathExpr lets a subPathExpr have an empty variable, which upstream rejects.
+	LenientSubPathExpr bool
+
 	// HiddenPaths are host-specific paths to mask in addition to the default ones, unless procMount
 	// is Unmasked.
 	HiddenPaths []string

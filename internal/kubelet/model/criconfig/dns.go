@@ -76,15 +76,19 @@ func mergeOptions(have, more []string) []string {
 func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 	var warnings []Warning
 	base := n.HostDNS
+	if !pod.Spec.HostNetwork {
+		// An address such as fe80::1%3 names an interface that the pod does not have.
+		base.Servers = slices.DeleteFunc(slices.Clone(base.Servers), func(s string) bool { return strings.Contains(s, "%") })
+	}
 	switch policy := dnsPolicy(pod); policy {
 	case v1.DNSNone:
 		base = DNS{}
 	case v1.DNSClusterFirst:
 		if len(n.ClusterDNS) == 0 {
-			// Upstream warns at every pod start here. A standalone node often has no cluster DNS,
-			// so warn only if the pod chose the policy explicitly. ClusterFirst may be the API's default, but
-			// ClusterFirstWithHostNet is always the pod's choice.
-			if pod.Spec.DNSPolicy == v1.DNSClusterFirstWithHostNet {
+			// A standalone node with an external runtime never has a cluster DNS, so it warns only if the pod
+			// chose the policy explicitly. ClusterFirst may be the API's default.
+			isStandalone := n.ServiceHost != ""
+			if !isStandalone || pod.Spec.DNSPolicy == v1.DNSClusterFirstWithHostNet {
 				warnings = append(warnings, Warning{reason.MissingClusterDNS, fmt.Sprintf("pod: %q. kubelet does not have ClusterDNS IP configured and cannot create Pod using %q policy. Falling back to %q policy.", pod.Namespace+"/"+pod.Name, policy, v1.DNSDefault)})
 			}
 			break
@@ -121,11 +125,13 @@ func dnsPolicy(pod *v1.Pod) v1.DNSPolicy {
 }
 
 func (n *Node) clusterSearches(namespace string) []string {
+	// A lone dot stands for a host without search domains.
+	host := slices.DeleteFunc(slices.Clone(n.HostDNS.Searches), func(s string) bool { return s == "." })
 	if n.ClusterDomain == "" {
-		return n.HostDNS.Searches
+		return host
 	}
 	cluster := []string{namespace + ".svc." + n.ClusterDomain, "svc." + n.ClusterDomain, n.ClusterDomain}
-	return unique(cluster, n.HostDNS.Searches)
+	return unique(cluster, host)
 }
 
 func podOptions(options []v1.PodDNSConfigOption) []string {

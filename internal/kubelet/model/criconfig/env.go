@@ -165,7 +165,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 
 func (n *Node) field(pod *v1.Pod, ref *v1.ObjectFieldSelector, podIPs []string) (string, error) {
 	switch ref.FieldPath {
-	case "spec.nodeName":
+	case "spec.nodeName", "spec.host": // the API still accepts the old name
 		return pod.Spec.NodeName, nil
 	case "spec.serviceAccountName":
 		return pod.Spec.ServiceAccountName, nil
@@ -188,10 +188,20 @@ func (n *Node) field(pod *v1.Pod, ref *v1.ObjectFieldSelector, podIPs []string) 
 	}
 }
 
+// resourceField returns a request or limit of c, or of the container that ref names. A container without a limit
+// has the node's allocatable amount.
 func (n *Node) resourceField(pod *v1.Pod, c *v1.Container, ref *v1.ResourceFieldSelector) (string, error) {
-	name := ref.ContainerName
-	if name == "" {
-		name = c.Name
+	if ref.ContainerName != "" {
+		c = Container(pod, ref.ContainerName)
 	}
-	return resourceval.ExtractResourceValueByContainerNameAndNodeAllocatable(ref, pod, name, n.Allocatable)
+	if c == nil {
+		return "", fmt.Errorf("container %s not found", ref.ContainerName)
+	}
+	effective := &v1.Container{Resources: *c.Resources.DeepCopy()}
+	resourceval.MergeContainerResourceLimits(effective, v1.ResourceList{
+		v1.ResourceCPU:    limitOf(pod, c, v1.ResourceCPU),
+		v1.ResourceMemory: limitOf(pod, c, v1.ResourceMemory),
+	})
+	resourceval.MergeContainerResourceLimits(effective, n.Allocatable)
+	return resourceval.ExtractContainerResourceValue(ref, effective)
 }

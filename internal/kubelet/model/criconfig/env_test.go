@@ -161,7 +161,8 @@ func TestEnv(t *testing.T) {
 				{"HOSTS", "192.0.2.10,2001:db8::10"},
 			},
 		},
-		"a field that is none": {env: []v1.EnvVar{from("X", field("spec.shoeSize"))}, err: "unsupported fieldPath: spec.shoeSize"},
+		"the old name of a field": {env: []v1.EnvVar{from("NODE", field("spec.host"))}, want: []Var{{"NODE", "n1"}}},
+		"a field that is none":    {env: []v1.EnvVar{from("X", field("spec.shoeSize"))}, err: "unsupported fieldPath: spec.shoeSize"},
 		"resources": {
 			env:  []v1.EnvVar{from("CPU", limit("limits.cpu", "", "1m")), from("MEM", limit("limits.memory", "main", "1Mi")), from("REQ", limit("requests.memory", "", "1"))},
 			want: []Var{{"CPU", "1500"}, {"MEM", "8192"}, {"REQ", "1024"}}, // memory: the node's, as the container has no limit
@@ -245,6 +246,30 @@ func TestEnv(t *testing.T) {
 				t.Errorf("the pod was changed:\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestResourceField(t *testing.T) {
+	memory := func(amount string) v1.ResourceRequirements {
+		return v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceMemory: resource.MustParse(amount)}}
+	}
+	pod := &v1.Pod{Spec: v1.PodSpec{
+		Resources:           new(memory("500Mi")),
+		Containers:          []v1.Container{{Name: "limited", Resources: memory("100Mi")}, {Name: "plain"}},
+		EphemeralContainers: []v1.EphemeralContainer{{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "debug"}}},
+	}}
+	for name, test := range map[string]struct{ container, named, want string }{
+		"its own limit":       {"limited", "", "100"},
+		"the pod's limit":     {"plain", "", "500"},
+		"another container":   {"limited", "plain", "500"},
+		"ephemeral container": {"debug", "", "500"},
+		"no such container":   {"plain", "absent", ""},
+	} {
+		ref := &v1.ResourceFieldSelector{Resource: "limits.memory", ContainerName: test.named, Divisor: resource.MustParse("1Mi")}
+		got, err := testNode().resourceField(pod, Container(pod, test.container), ref)
+		if got != test.want || (err != nil) != (test.want == "") {
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, test.want)
+		}
 	}
 }
 

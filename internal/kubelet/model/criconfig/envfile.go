@@ -23,22 +23,22 @@ func fileKey(ref *v1.FileKeySelector, read func(volume, path string) ([]byte, er
 	case err != nil:
 		return "", false, err
 	}
-	value, err = envFileValue(string(content), ref.Key)
+	value, ok, err = envFileValue(string(content), ref.Key)
 	if err != nil {
 		return "", false, fmt.Errorf("couldn't parse env file %q of volume %q: %w", ref.Path, ref.VolumeName, err)
 	}
-	if value == "" && !optional {
+	if !ok && !optional {
 		return "", false, fmt.Errorf("environment variable key %q not found in file %q", ref.Key, ref.Path)
 	}
-	return value, value != "", nil
+	return value, ok, nil
 }
 
-// envFileValue returns the value of the first variable named key, or "".
+// envFileValue returns the value of the first variable named key, and whether there is one.
 //
 // The format is upstream's, a subset of shell syntax: NAME='value'. The value is literal, may span
-// lines, and may be followed by a comment. Whitespace after the equals sign makes the value empty,
-// which counts as unset. Lines after the variable are not parsed.
-func envFileValue(content, key string) (string, error) {
+// lines, and may be followed by a comment. Whitespace after the equals sign makes the value empty.
+// Lines after the variable are not parsed.
+func envFileValue(content, key string) (string, bool, error) {
 	lines := strings.Split(content, "\n")
 	for i := 0; i < len(lines); i++ {
 		line := strings.TrimLeft(trimCR(lines[i]), " \t")
@@ -48,29 +48,29 @@ func envFileValue(content, key string) (string, error) {
 		name, rest, ok := strings.Cut(line, "=")
 		switch {
 		case !ok:
-			return "", fmt.Errorf("line %d: missing '='", i+1)
+			return "", false, fmt.Errorf("line %d: missing '='", i+1)
 		case name == "" || strings.TrimRight(name, " \t") == "":
-			return "", fmt.Errorf("line %d: missing name before the '='", i+1)
+			return "", false, fmt.Errorf("line %d: missing name before the '='", i+1)
 		case strings.TrimRight(name, " \t") != name:
-			return "", fmt.Errorf("line %d: whitespace before the '='", i+1)
+			return "", false, fmt.Errorf("line %d: whitespace before the '='", i+1)
 		case strings.TrimLeft(rest, " \t") != rest:
 			if name == key {
-				return "", nil
+				return "", true, nil
 			}
 			continue
 		case !strings.HasPrefix(rest, "'"):
-			return "", fmt.Errorf("line %d: the value is not in single quotes", i+1)
+			return "", false, fmt.Errorf("line %d: the value is not in single quotes", i+1)
 		}
 		value, next, err := parseQuoted(lines, i, rest[1:])
 		if err != nil {
-			return "", err
+			return "", false, err
 		}
 		if name == key {
-			return value, nil
+			return value, true, nil
 		}
 		i = next
 	}
-	return "", nil
+	return "", false, nil
 }
 
 // parseQuoted parses a quoted value that starts with first, the rest of line i after the opening quote.

@@ -34,7 +34,7 @@ func TestEnvFileValue(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			got, err := envFileValue(test.in, "A")
+			got, _, err := envFileValue(test.in, "A")
 			wrongText := err != nil && !strings.Contains(err.Error(), test.err)
 			if got != test.want || (err == nil) != (test.err == "") || wrongText {
 				t.Errorf("got %q, %v; want %q, %q", got, err, test.want, test.err)
@@ -48,14 +48,14 @@ func FuzzEnvFileValue(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		value, err := envFileValue(s, "A")
+		value, _, err := envFileValue(s, "A")
 		valueWithError := err != nil && value != ""
 		if strings.Contains(value, "'") || valueWithError {
 			t.Errorf("%q has the value %q, %v", s, value, err)
 		}
 		if err == nil && !strings.ContainsAny(s, "\r") {
 			// The first definition wins, whatever follows it.
-			if first, err := envFileValue("A='x\ny'\n"+s, "A"); first != "x\ny" || err != nil {
+			if first, _, err := envFileValue("A='x\ny'\n"+s, "A"); first != "x\ny" || err != nil {
 				t.Errorf("before %q: got %q, %v", s, first, err)
 			}
 		}
@@ -66,7 +66,7 @@ func TestFileKey(t *testing.T) {
 	files := func(volume, path string) ([]byte, error) {
 		switch volume + ":" + path {
 		case "v:good":
-			return []byte("A='1'"), nil
+			return []byte("A='1'\nEMPTY=''"), nil
 		case "v:bad":
 			return []byte("A"), nil
 		case "v:none":
@@ -82,6 +82,8 @@ func TestFileKey(t *testing.T) {
 		unset     bool
 	}{
 		"there":                 {path: "good", key: "A", want: "1"},
+		"empty":                 {path: "good", key: "EMPTY"},
+		"empty and optional":    {path: "good", key: "EMPTY", optional: true},
 		"no such key":           {path: "good", key: "B", err: `environment variable key "B" not found in file "good"`},
 		"no such optional key":  {path: "good", key: "B", optional: true, unset: true},
 		"no such file":          {path: "none", key: "A", err: "file does not exist"},

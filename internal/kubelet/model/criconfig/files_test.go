@@ -58,6 +58,10 @@ func TestHostname(t *testing.T) {
 			change: func(p *v1.Pod) { p.Spec.HostnameOverride, p.Spec.Subdomain = new("a.b"), "s" },
 			name:   "a.b", kernel: "a.b",
 		},
+		"long override": {
+			change: func(p *v1.Pod) { p.Spec.HostnameOverride = new("a." + strings.Repeat("b", 62)) },
+			name:   "a." + strings.Repeat("b", 61), kernel: "a." + strings.Repeat("b", 61),
+		},
 		"bad hostname": {change: func(p *v1.Pod) { p.Spec.Hostname = "_" }, err: "hostname"},
 	}
 	for name, test := range tests {
@@ -127,8 +131,10 @@ func TestPodDNS(t *testing.T) {
 		}
 		return out
 	}
+	scoped := func(n *Node) { n.HostDNS = DNS{Servers: []string{"fe80::1%3", "192.0.2.53"}} }
 	tests := map[string]struct {
 		pod      func(*v1.Pod)
+		node     func(*Node)
 		cluster  []string
 		want     *runtimeapi.DNSConfig
 		warnings []string // reasons
@@ -136,6 +142,26 @@ func TestPodDNS(t *testing.T) {
 		"without cluster DNS": {
 			pod:  func(p *v1.Pod) { p.Spec.DNSPolicy = v1.DNSClusterFirst },
 			want: &runtimeapi.DNSConfig{Servers: []string{"192.0.2.53"}, Searches: []string{"example.org"}, Options: []string{"timeout:1"}},
+		},
+		"without cluster DNS in a cluster": {
+			pod: func(p *v1.Pod) { p.Spec.DNSPolicy = v1.DNSClusterFirst }, node: func(n *Node) { n.ServiceHost = "" },
+			want:     &runtimeapi.DNSConfig{Servers: []string{"192.0.2.53"}, Searches: []string{"example.org"}, Options: []string{"timeout:1"}},
+			warnings: []string{"MissingClusterDNS"},
+		},
+		"scoped resolver": {
+			pod: func(p *v1.Pod) { p.Spec.DNSPolicy = v1.DNSDefault }, node: scoped,
+			want: &runtimeapi.DNSConfig{Servers: []string{"192.0.2.53"}},
+		},
+		"scoped resolver on the node's network": {
+			pod: func(p *v1.Pod) { p.Spec.HostNetwork = true }, node: scoped,
+			want: &runtimeapi.DNSConfig{Servers: []string{"fe80::1%3", "192.0.2.53"}},
+		},
+		"empty resolvConf": {
+			pod: func(p *v1.Pod) { p.Spec.DNSPolicy = v1.DNSClusterFirst }, cluster: []string{"10.96.0.10"},
+			node: func(n *Node) { n.HostDNS = DNS{Servers: []string{"127.0.0.1"}, Searches: []string{"."}} },
+			want: &runtimeapi.DNSConfig{
+				Servers: []string{"10.96.0.10"}, Searches: []string{"shop.svc.cluster.local", "svc.cluster.local", "cluster.local"}, Options: []string{"ndots:5"},
+			},
 		},
 		"cluster first": {
 			pod: func(p *v1.Pod) { p.Spec.DNSPolicy = v1.DNSClusterFirst }, cluster: []string{"10.96.0.10"},
@@ -187,6 +213,9 @@ func TestPodDNS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			node := testNode()
 			node.ClusterDNS = test.cluster
+			if test.node != nil {
+				test.node(node)
+			}
 			got, warnings := node.PodDNS(testPod(test.pod))
 			if diff := cmp.Diff(got.String(), test.want.String()); diff != "" {
 				t.Errorf("got -, want +:\n%s", diff)
@@ -253,27 +282,39 @@ func TestImage(t *testing.T) {
 }
 
 func TestSubPath(t *testing.T) {
-	env := []Var{{"POD", "web"}, {"UP", ".."}, {"ROOT", "/etc"}}
+	env := []Var{{"POD", "web"}, {"UP", ".."}, {"ROOT", "/etc"}, {"EMPTY", ""}}
 	tests := map[string]struct {
-		mount v1.VolumeMount
-		want  string
-		bad   bool
+		path, expr string
+		lenient    bool
+		want, err  string
+		warns      bool
 	}{
-		"none":            {v1.VolumeMount{}, "", false},
-		"plain":           {v1.VolumeMount{SubPath: "a/b"}, "a/b", false},
-		"dots in a name":  {v1.VolumeMount{SubPath: "a..b"}, "a..b", false},
-		"out":             {v1.VolumeMount{SubPath: "a/../../b"}, "", true},
-		"absolute":        {v1.VolumeMount{SubPath: "/etc"}, "", true},
-		"expression":      {v1.VolumeMount{SubPathExpr: "logs/$(POD)"}, "logs/web", false},
-		"expression out":  {v1.VolumeMount{SubPathExpr: "$(UP)/x"}, "", true},
-		"expression root": {v1.VolumeMount{SubPathExpr: "$(ROOT)"}, "", true},
-		"missing":         {v1.VolumeMount{SubPathExpr: "$(NONE)"}, "", true},
+		"none":               {},
+		"plain":              {path: "a/b", want: "a/b"},
+		"dots in a name":     {path: "a..b", want: "a..b"},
+		"out":                {path: "a/../../b", err: "must not contain '..'"},
+		"absolute":           {path: "/etc", err: "must not be an absolute path"},
+		"expression":         {expr: "logs/$(POD)", want: "logs/web"},
+		"expression out":     {expr: "$(UP)/x", err: "must not contain '..'"},
+		"expression root":    {expr: "$(ROOT)", err: "must not be an absolute path"},
+		"missing":            {expr: "$(NONE)/$(EMPTY)/$(NONE)", err: "missing value for EMPTY, NONE"},
+		"empty":              {expr: "$(EMPTY)", err: "missing value for EMPTY"},
+		"lenient":            {expr: "logs/$(POD)", lenient: true, want: "logs/web"},
+		"lenient if empty":   {expr: "tenants/$(EMPTY)", lenient: true, want: "tenants/", warns: true},
+		"lenient if missing": {expr: "$(NONE)", lenient: true, err: "missing value for NONE"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			got, err := SubPath(&test.mount, env)
-			if got != test.want || (err != nil) != test.bad {
-				t.Errorf("got %q and %v, want %q, error %v", got, err, test.want, test.bad)
+			node := Node{LenientSubPathExpr: test.lenient}
+			got, warnings, err := node.SubPath(&v1.VolumeMount{SubPath: test.path, SubPathExpr: test.expr}, env)
+			if test.err != "" {
+				if err == nil || !strings.Contains(err.Error(), test.err) {
+					t.Errorf("got error %v, want %q", err, test.err)
+				}
+				return
+			}
+			if got != test.want || err != nil || (len(warnings) > 0) != test.warns {
+				t.Errorf("got %q, %v and %v; want %q, and a warning: %t", got, warnings, err, test.want, test.warns)
 			}
 		})
 	}
@@ -292,13 +333,15 @@ func TestCredentials(t *testing.T) {
 		want    []string // users
 		bad     bool
 	}{
-		"host":           {[]*v1.Secret{config(`"reg.example":{"auth":"` + auth("ann", "x:y") + `"}`)}, "reg.example/a/b:1", []string{"ann x:y"}, false},
-		"another host":   {[]*v1.Secret{config(`"reg.example":{"username":"ann"}`)}, "reg.example.org/a", nil, false},
-		"URL":            {[]*v1.Secret{config(`"https://reg.example/v1/":{"username":"ann","password":"p"}`)}, "reg.example/a", []string{"ann p"}, false},
-		"hub":            {[]*v1.Secret{config(`"https://index.docker.io/v1/":{"username":"ann","password":"p"}`)}, "busybox", []string{"ann p"}, false},
-		"glob":           {[]*v1.Secret{config(`"*.example":{"username":"ann","password":"p"}`)}, "reg.example/a", []string{"ann p"}, false},
-		"glob, one part": {[]*v1.Secret{config(`"*.example":{"username":"ann"}`)}, "a.b.example/a", nil, false},
-		"port":           {[]*v1.Secret{config(`"localhost:5000":{"username":"ann","password":"p"}`)}, "localhost:5000/a", []string{"ann p"}, false},
+		"host":             {[]*v1.Secret{config(`"reg.example":{"auth":"` + auth("ann", "x:y") + `"}`)}, "reg.example/a/b:1", []string{"ann x:y"}, false},
+		"another host":     {[]*v1.Secret{config(`"reg.example":{"username":"ann"}`)}, "reg.example.org/a", nil, false},
+		"URL":              {[]*v1.Secret{config(`"https://reg.example/v1/":{"username":"ann","password":"p"}`)}, "reg.example/a", []string{"ann p"}, false},
+		"hub":              {[]*v1.Secret{config(`"https://index.docker.io/v1/":{"username":"ann","password":"p"}`)}, "busybox", []string{"ann p"}, false},
+		"hub's server":     {[]*v1.Secret{config(`"registry-1.docker.io":{"username":"ann"},"reg.example":{"username":"no"}`)}, "registry-1.docker.io/a/b", []string{"ann "}, false},
+		"hub by two names": {[]*v1.Secret{config(`"docker.io":{"username":"ann"}`)}, "registry-1.docker.io/a/b", []string{"ann "}, false},
+		"glob":             {[]*v1.Secret{config(`"*.example":{"username":"ann","password":"p"}`)}, "reg.example/a", []string{"ann p"}, false},
+		"glob, one part":   {[]*v1.Secret{config(`"*.example":{"username":"ann"}`)}, "a.b.example/a", nil, false},
+		"port":             {[]*v1.Secret{config(`"localhost:5000":{"username":"ann","password":"p"}`)}, "localhost:5000/a", []string{"ann p"}, false},
 		"longest first": {
 			[]*v1.Secret{config(`"reg.example":{"username":"ann","password":"p"}`), config(`"reg.example/team":{"username":"team","password":"t"},"reg.example/tea/":{"username":"no"}`)},
 			"reg.example/team/app",

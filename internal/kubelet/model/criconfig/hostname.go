@@ -18,7 +18,7 @@ func (n *Node) Hostname(pod *v1.Pod) (name, domain string, err error) {
 		if errs := validation.IsDNS1123Subdomain(*o); len(errs) > 0 {
 			return "", "", fmt.Errorf("hostnameOverride %q: %s", *o, strings.Join(errs, "; "))
 		}
-		return *o, "", nil
+		return truncateLabel(*o), "", nil
 	}
 	name = pod.Spec.Hostname
 	if name == "" {
@@ -48,7 +48,7 @@ func kernelHostname(pod *v1.Pod, name, domain string) (string, error) {
 	return fqdn, nil
 }
 
-// truncateLabel shortens a pod name, which may have 253 characters, to a DNS label.
+// truncateLabel shortens a name, which may have 253 characters, to the length of a DNS label.
 func truncateLabel(name string) string {
 	if len(name) > validation.DNS1123LabelMaxLength {
 		name = strings.TrimRight(name[:validation.DNS1123LabelMaxLength], "-.")

@@ -8,37 +8,72 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // SubPath returns a mount's path within its volume, with subPathExpr expanded; "" means the whole
-// volume. It fails if the path is absolute or escapes the volume.
-func SubPath(m *v1.VolumeMount, env []Var) (string, error) {
-	sub := m.SubPath
-	if m.SubPathExpr != "" {
-		var missing string
-		sub = Expand(m.SubPathExpr, func(name string) (string, bool) {
-			i := slices.IndexFunc(env, func(v Var) bool { return v.Name == name })
-			if i < 0 {
-				missing = name
-				return "", false
-			}
-			return env[i].Value, true
-		})
-		if missing != "" {
-			return "", fmt.Errorf("missing value for %q", missing)
-		}
+// volume. It fails if the path is absolute or escapes the volume, or if a variable has no value: the
+// container would get a parent directory, with the data of other pods. With [Node.LenientSubPathExpr], a variable
+// that is defined but empty is a warning instead.
+func (n *Node) SubPath(m *v1.VolumeMount, env []Var) (string, []Warning, error) {
+	if m.SubPathExpr == "" {
+		return m.SubPath, nil, checkSubPath(m.SubPath)
+	}
+	sub, undefined, empty := expandSubPath(m, env)
+	missing := undefined
+	if !n.LenientSubPathExpr {
+		missing = slices.Concat(undefined, empty)
+	}
+	if len(missing) > 0 {
+		slices.Sort(missing)
+		return "", nil, fmt.Errorf("missing value for %s", strings.Join(slices.Compact(missing), ", ")) // upstream's message
 	}
 
-	if sub == "" {
-		return "", nil
+	var warnings []Warning
+	if len(empty) > 0 {
+		warnings = append(warnings, Warning{reason.EmptySubPathVariable, EmptyVariable(m, env) + ", so the container gets a parent directory: " + EmptyVariableRemedy})
 	}
+	return sub, warnings, checkSubPath(sub)
+}
+
+// expandSubPath expands a mount's subPathExpr. It also returns the names of the variables that contribute nothing.
+func expandSubPath(m *v1.VolumeMount, env []Var) (sub string, undefined, empty []string) {
+	sub = Expand(m.SubPathExpr, func(name string) (string, bool) {
+		i := slices.IndexFunc(env, func(v Var) bool { return v.Name == name })
+		switch {
+		case i < 0:
+			undefined = append(undefined, name)
+		case env[i].Value == "":
+			empty = append(empty, name)
+		default:
+			return env[i].Value, true
+		}
+		return "", true
+	})
+	return sub, undefined, empty
+}
+
+// EmptyVariableRemedy is the remedy for an [EmptyVariable] on a node with [Node.LenientSubPathExpr].
+const EmptyVariableRemedy = `give the variable a value, and set "strictSubPathExpr: true" in the node's configuration`
+
+// EmptyVariable describes the first variable in a mount's subPathExpr that is defined but empty, or returns "".
+func EmptyVariable(m *v1.VolumeMount, env []Var) string {
+	_, _, empty := expandSubPath(m, env)
+	if len(empty) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("variable %s is empty in the subPathExpr of volume %s at %s", empty[0], m.Name, m.MountPath)
+}
+
+func checkSubPath(sub string) error {
 	if filepath.IsAbs(sub) {
-		return "", fmt.Errorf("error SubPath `%s` must not be an absolute path", sub)
+		return fmt.Errorf("error SubPath `%s` must not be an absolute path", sub)
 	}
 	if slices.Contains(strings.Split(filepath.ToSlash(sub), "/"), "..") {
-		return "", fmt.Errorf("unable to provision SubPath `%s`: must not contain '..'", sub)
+		return fmt.Errorf("unable to provision SubPath `%s`: must not contain '..'", sub)
 	}
-	return sub, nil
+	return nil
 }
 
 // RecursiveReadOnly reports whether a read-only mount also applies to its submounts. supported is
@@ -64,15 +99,19 @@ func RecursiveReadOnly(m *v1.VolumeMount, supported bool) (bool, error) {
 	return true, nil
 }
 
+// ContainerPath returns the absolute form of a path in a container, which the API allows to be relative to the root.
+func ContainerPath(path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return "/" + path
+}
+
 // VolumeMount returns the CRI mount for a volume at hostPath. If recursive is set, submounts are
 // read-only too.
 func VolumeMount(pod *v1.Pod, m *v1.VolumeMount, hostPath string, recursive bool) *runtimeapi.Mount {
-	path := m.MountPath
-	if !filepath.IsAbs(path) {
-		path = "/" + path
-	}
 	out := &runtimeapi.Mount{
-		ContainerPath: path,
+		ContainerPath: ContainerPath(m.MountPath),
 		HostPath:      hostPath,
 		Readonly:      m.ReadOnly,
 		Propagation:   propagation(m.MountPropagation),
@@ -130,5 +169,5 @@ func HostsMount(path string) *runtimeapi.Mount {
 
 // TerminationMount returns the mount of a termination message file.
 func TerminationMount(c *v1.Container, path string) *runtimeapi.Mount {
-	return &runtimeapi.Mount{ContainerPath: c.TerminationMessagePath, HostPath: path, SelinuxRelabel: true}
+	return &runtimeapi.Mount{ContainerPath: ContainerPath(c.TerminationMessagePath), HostPath: path, SelinuxRelabel: true}
 }

@@ -42,3 +42,9 @@ func TestRecursiveReadOnly(t *testing.T) {
 		t.Error("the CRI mount is not recursively read-only")
 	}
 }
+
+func TestRelativeTerminationMessagePath(t *testing.T) {
+	if got := TerminationMount(&v1.Container{TerminationMessagePath: "tmp/bye"}, "/file").GetContainerPath(); got != "/tmp/bye" {
+		t.Errorf("got %q, want /tmp/bye", got)
+	}
+}

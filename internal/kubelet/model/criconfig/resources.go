@@ -28,18 +28,8 @@ const (
 
 // Resources returns a container's CRI resources, for both creation and update.
 func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContainerResources {
-	cpu := *c.Resources.Limits.Cpu()
-	memory := *c.Resources.Limits.Memory()
-	if r := pod.Spec.Resources; r != nil {
-		// A container without its own limit may use the pod's.
-		if cpu.IsZero() {
-			cpu = *r.Limits.Cpu()
-		}
-		if memory.IsZero() {
-			memory = *r.Limits.Memory()
-		}
-	}
-
+	cpu := limitOf(pod, c, v1.ResourceCPU)
+	memory := limitOf(pod, c, v1.ResourceMemory)
 	request, ok := c.Resources.Requests[v1.ResourceCPU]
 	if !ok {
 		request = cpu
@@ -61,6 +51,15 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 		setSwapLimit(out, n.swapLimit(pod, c))
 	}
 	return out
+}
+
+// limitOf returns the limit that applies to a container: its own, or else the pod's. Zero means none.
+func limitOf(pod *v1.Pod, c *v1.Container, name v1.ResourceName) resource.Quantity {
+	own := c.Resources.Limits[name]
+	if own.IsZero() && pod.Spec.Resources != nil {
+		return pod.Spec.Resources.Limits[name]
+	}
+	return own
 }
 
 // sandboxResources returns the combined resources of the pod's containers, and the RuntimeClass

@@ -98,9 +98,10 @@ const (
 
 // Reasons of events that are specific to Holdfast.
 const (
-	UnsupportedField = "UnsupportedField" // the pod uses an unsupported feature
-	WaitingForPod    = "WaitingForPod"    // a static pod is waiting for a dependency
-	FailedMirrorPod  = "FailedMirrorPod"  // a mirror pod cannot be created; upstream only logs this
+	UnsupportedField     = "UnsupportedField"     // the pod uses an unsupported feature
+	WaitingForPod        = "WaitingForPod"        // a static pod is waiting for a dependency
+	EmptySubPathVariable = "EmptySubPathVariable" // a lenient node mounts a parent directory; upstream refuses
+	FailedMirrorPod      = "FailedMirrorPod"      // a mirror pod cannot be created; upstream only logs this
 )
 
 // Reasons of volume expansion events.

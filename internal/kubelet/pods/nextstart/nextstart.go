@@ -47,6 +47,8 @@ type Node struct {
 	// FingerprintKey is the key with which the containers' fingerprints were recorded. A fingerprint
 	// identifies the values of ConfigMaps and Secrets that a container started with; see [configuse].
 	FingerprintKey configuse.KeyFunc
+	// LenientSubPathExpr is whether a container starts although its subPathExpr has an empty variable.
+	LenientSubPathExpr bool
 }
 
 // An obstacle is one cause for which a pod would not start.
@@ -61,6 +63,7 @@ func Problems(n Node, pods []*v1.Pod) []health.Problem {
 	rejections := n.rejections(pods)
 	var problems []health.Problem
 	for _, pod := range pods {
+		problems = append(problems, n.exposedVolumes(pod)...)
 		if !startsAgain(pod) {
 			continue
 		}
@@ -70,6 +73,7 @@ func Problems(n Node, pods []*v1.Pod) []health.Problem {
 			n.missingImages(pod),
 			n.missingHandler(pod),
 			n.missingFiles(pod),
+			n.missingVariables(pod),
 			rejections[pod.UID],
 		)
 		for _, o := range obstacles {

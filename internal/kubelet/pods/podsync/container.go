@@ -150,10 +150,11 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		if !ok && image == nil {
 			return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 		}
-		sub, err := criconfig.SubPath(m, env)
+		sub, warnings, err := r.node.SubPath(m, env)
 		if err != nil {
 			return nil, err
 		}
+		r.s.events.warnings(r.pod, warnings)
 		if sub != "" && image == nil {
 			path, err = r.subPath(ctx, c, i, sub)
 			if err != nil {

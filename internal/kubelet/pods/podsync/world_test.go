@@ -91,7 +91,7 @@ func newWorld(t *testing.T, change func(*Config)) *world {
 		Volumes: (*worldVolumes)(w), Statuses: (*worldStatuses)(w), Cgroups: (*worldCgroups)(w), Objects: (*worldObjects)(w),
 		Dirs: poddir.New(w.root+"/kubelet", w.root+"/logs"),
 		Node: func() *criconfig.Node {
-			return &criconfig.Node{Name: "n", IPs: []string{"192.0.2.1"}, PodLogs: w.root + "/logs"}
+			return &criconfig.Node{Name: "n", IPs: []string{"192.0.2.1"}, ClusterDNS: []string{"192.0.2.53"}, PodLogs: w.root + "/logs"}
 		},
 	}
 	if change != nil {

@@ -1,0 +1,85 @@
+package nextstart
+
+import (
+	"errors"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// missingVariables checks the variables in the subPathExpr of a pod's mounts, unless the node is lenient.
+func (n Node) missingVariables(pod *v1.Pod) []obstacle {
+	if n.LenientSubPathExpr {
+		return nil
+	}
+	var obstacles []obstacle
+	for _, cause := range n.emptyVariables(pod) {
+		obstacles = append(obstacles, obstacle{cause, "give the variable a value"})
+	}
+	return obstacles
+}
+
+// exposedVolumes warns of the mounts that get a parent directory because the node is lenient.
+func (n Node) exposedVolumes(pod *v1.Pod) []health.Problem {
+	if !n.LenientSubPathExpr {
+		return nil
+	}
+	var problems []health.Problem
+	for _, cause := range n.emptyVariables(pod) {
+		problems = append(problems, health.Problem{
+			Code:     health.EmptySubPathVariable,
+			Severity: health.Warning,
+			Object:   health.Pod(pod.Namespace, pod.Name),
+			Message:  cause + ", so the container gets a parent directory",
+			Hint:     criconfig.EmptyVariableRemedy,
+		})
+	}
+	return problems
+}
+
+// emptyVariables describes the empty variables in the subPathExpr of a pod's mounts.
+func (n Node) emptyVariables(pod *v1.Pod) []string {
+	var causes []string
+	for _, c := range criconfig.Containers(pod) {
+		if !slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.SubPathExpr != "" }) {
+			continue
+		}
+		env, err := n.env(pod, c)
+		if err != nil {
+			continue // unknown, or reported as a missing object
+		}
+		for i := range c.VolumeMounts {
+			if cause := criconfig.EmptyVariable(&c.VolumeMounts[i], env); cause != "" {
+				causes = append(causes, cause)
+			}
+		}
+	}
+	return causes
+}
+
+// env returns a container's environment, exactly enough to tell which variables are empty.
+func (n Node) env(pod *v1.Pod, c *v1.Container) ([]criconfig.Var, error) {
+	node := criconfig.Node{IPs: []string{pod.Status.HostIP}}
+	return node.Env(pod, c, criconfig.EnvSources{
+		PodIPs:    []string{pod.Status.PodIP},
+		ConfigMap: getter[*v1.ConfigMap](n, podvolumes.RefConfigMap, pod.Namespace),
+		Secret:    getter[*v1.Secret](n, podvolumes.RefSecret, pod.Namespace),
+		File:      func(_, _ string) ([]byte, error) { return nil, errors.ErrUnsupported },
+	})
+}
+
+// getter returns a function that reads the objects of one kind in a namespace.
+func getter[T any](n Node, kind podvolumes.RefKind, namespace string) func(name string) (T, error) {
+	return func(name string) (T, error) {
+		object, err := n.Object(podvolumes.Ref{Kind: kind, Namespace: namespace, Name: name})
+		typed, ok := object.(T)
+		if err == nil && !ok {
+			err = errors.ErrUnsupported
+		}
+		return typed, err
+	}
+}
