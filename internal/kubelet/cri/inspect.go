@@ -88,7 +88,7 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 		if err != nil {
 			return fmt.Errorf("inspect container %q: %w", c.GetId(), err)
 		}
-		status := r.containerStatus(got.GetStatus())
+		status := r.containerStatus(ctx, got.GetStatus())
 		status.SandboxID = c.GetPodSandboxId() // ContainerStatus does not report it
 		to.Containers = append(to.Containers, status)
 		to.Name = cmp.Or(to.Name, c.GetLabels()[runtimelabels.PodName])
@@ -101,7 +101,7 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 	return nil
 }
 
-func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.ContainerStatus {
+func (r *Runtime) containerStatus(ctx context.Context, c *runtimeapi.ContainerStatus) observed.ContainerStatus {
 	annotations := c.GetAnnotations()
 	hook, ports := r.preStop(c)
 	return observed.ContainerStatus{
@@ -113,7 +113,7 @@ func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.Contai
 		FinishedAt:    timeOf(c.GetFinishedAt()),
 		ExitCode:      c.GetExitCode(),
 		Reason:        c.GetReason(),
-		Message:       message(c),
+		Message:       message(ctx, c),
 		Image:         cmp.Or(c.GetImage().GetUserSpecifiedImage(), c.GetImage().GetImage()),
 		ImageID:       c.GetImageRef(),
 		ImageRef:      c.GetImageId(),

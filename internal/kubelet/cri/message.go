@@ -1,11 +1,12 @@
 package cri
 
 import (
-	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"strings"
 	"unicode/utf8"
 
@@ -13,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crilog"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
@@ -26,10 +29,10 @@ const (
 
 // message returns a container's termination message: the runtime's message, followed by the content
 // of the termination message file or, if the policy allows, the tail of the log.
-func message(c *runtimeapi.ContainerStatus) string {
+func message(ctx context.Context, c *runtimeapi.ContainerStatus) string {
 	fromContainer := ""
 	if c.GetState() == runtimeapi.ContainerState_CONTAINER_EXITED {
-		fromContainer = containerMessage(c)
+		fromContainer = containerMessage(ctx, c)
 	}
 	if c.GetMessage() != "" && fromContainer != "" {
 		fromContainer = ": " + fromContainer
@@ -38,7 +41,7 @@ func message(c *runtimeapi.ContainerStatus) string {
 }
 
 // containerMessage returns the part of the termination message that the container itself wrote.
-func containerMessage(c *runtimeapi.ContainerStatus) string {
+func containerMessage(ctx context.Context, c *runtimeapi.ContainerStatus) string {
 	text, err := readMessageFile(c)
 	if err != nil {
 		return fmt.Sprintf("cannot read termination message: %v", err)
@@ -50,7 +53,7 @@ func containerMessage(c *runtimeapi.ContainerStatus) string {
 	if text != "" || !fallBackToLog {
 		return text
 	}
-	text, err = logTail(c.GetLogPath())
+	text, err = logTail(ctx, c.GetLogPath())
 	if err != nil {
 		return fmt.Sprintf("cannot read end of log: %v", err)
 	}
@@ -65,7 +68,7 @@ func readMessageFile(c *runtimeapi.ContainerStatus) (string, error) {
 		return "", nil
 	}
 	for _, m := range c.GetMounts() {
-		if m.GetContainerPath() != path {
+		if criconfig.ContainerPath(m.GetContainerPath()) != criconfig.ContainerPath(path) {
 			continue
 		}
 		data, err := readEnd(m.GetHostPath(), maxMessageFile)
@@ -79,66 +82,38 @@ func readMessageFile(c *runtimeapi.ContainerStatus) (string, error) {
 
 // logTail returns the text of the last lines of a container's log, at most
 // maxLogLines and maxMessageLog bytes of it.
-func logTail(path string) (string, error) {
+func logTail(ctx context.Context, path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	// A line's prefix (timestamp, stream and tag) takes about 45 bytes.
-	data, err := readEnd(path, maxMessageLog+64*maxLogLines)
+	var text tailBuffer
+	err := crilog.Read(ctx, crilog.Options{
+		Open: func() (*os.File, error) {
+			f, _, err := regularfile.Open(path, unix.O_NOFOLLOW)
+			return f, err
+		},
+		Tail: new(int64(maxLogLines)), Stdout: &text, Stderr: &text,
+	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
-	} else if err != nil {
-		return "", err
 	}
-	return parseLogTail(data), nil
+	return string(text), err
 }
 
-// parseLogTail extracts the text from the end of a CRI log. The first line may be truncated.
-func parseLogTail(data []byte) string {
-	lines := bytes.SplitAfter(data, []byte("\n"))
-	lines = lines[max(0, len(lines)-maxLogLines-1):] // the remainder after the last newline is an element too
-	var text strings.Builder
-	for _, line := range lines {
-		if s, ok := logText(line); ok {
-			text.Write(s)
+// A tailBuffer is a writer that keeps at most the last maxMessageLog bytes, without splitting a UTF-8 sequence.
+type tailBuffer []byte
+
+func (b *tailBuffer) Write(p []byte) (int, error) {
+	text := *b
+	text = append(text, p...)
+	if len(text) > maxMessageLog {
+		text = text[len(text)-maxMessageLog:]
+		for i := 1; i < utf8.UTFMax && !utf8.RuneStart(text[0]); i++ {
+			text = text[1:]
 		}
 	}
-	return cutFront(text.String(), maxMessageLog)
-}
-
-// logText returns the text of one line, "TIME STREAM TAG TEXT". The text of a partial line (tag P)
-// has no trailing newline. ok is false for a malformed or truncated line.
-func logText(line []byte) (text []byte, ok bool) {
-	fields := bytes.SplitN(line, []byte(" "), 4)
-	if len(fields) < 4 {
-		return nil, false
-	}
-	stamp := fields[0]
-	startsWithYear := len(stamp) >= len("2006-01-02T15:04:05Z") && stamp[4] == '-'
-	if !startsWithYear {
-		return nil, false
-	}
-	if stream := string(fields[1]); stream != "stdout" && stream != "stderr" {
-		return nil, false
-	}
-	if tag, _, _ := bytes.Cut(fields[2], []byte(":")); string(tag) == "P" {
-		return bytes.TrimSuffix(fields[3], []byte("\n")), true
-	}
-	return fields[3], true
-}
-
-// cutFront returns at most the last n bytes of s, without splitting a UTF-8 sequence.
-func cutFront(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	s = s[len(s)-n:]
-	for i := 0; i < utf8.UTFMax && i < len(s); i++ {
-		if utf8.RuneStart(s[i]) {
-			return s[i:]
-		}
-	}
-	return s
+	*b = text
+	return len(p), nil
 }
 
 // readEnd returns the last n bytes of a regular file. The pod may have replaced the file, so

@@ -1,12 +1,12 @@
 package cri
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -41,12 +41,14 @@ func TestMessage(t *testing.T) {
 		reason string
 		own    string // the runtime's message
 		file   string // host path of the message file
+		path   string // terminationMessagePath, if not the default
 		policy string
 		log    string
 		want   string
 	}{
 		{name: "running", state: running, file: write("early", "not yet")},
 		{name: "from the file", state: exited, file: write("file", "bye"), want: "bye"},
+		{name: "relative path", state: exited, path: "dev/termination-log", file: write("relative", "bye"), want: "bye"},
 		{name: "runtime and file", state: exited, own: "killed", file: write("both", "bye"), want: "killed: bye"},
 		{name: "runtime alone", state: exited, own: "killed", want: "killed"},
 		{name: "no file", state: exited, file: filepath.Join(dir, "none")},
@@ -68,24 +70,23 @@ func TestMessage(t *testing.T) {
 				Annotations: map[string]string{runtimelabels.TerminationPolicy: test.policy},
 			}
 			if test.file != "" {
-				c.Annotations[runtimelabels.TerminationMessagePath] = "/dev/termination-log"
+				c.Annotations[runtimelabels.TerminationMessagePath] = cmp.Or(test.path, "/dev/termination-log")
 				c.Mounts = []*runtimeapi.Mount{
 					{ContainerPath: "/data", HostPath: dir},
 					{ContainerPath: "/dev/termination-log", HostPath: test.file},
 				}
 			}
-			if got := message(c); got != test.want {
+			if got := message(t.Context(), c); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})
 	}
 }
 
-func TestParseLogTail(t *testing.T) {
-	var many, wide strings.Builder
+func TestLogTail(t *testing.T) {
+	var many strings.Builder
 	for i := range 100 {
 		fmt.Fprintf(&many, "%sstdout F %d\n", logHead, i)
-		fmt.Fprintf(&wide, "%sstdout F %s\n", logHead, strings.Repeat("é", 100))
 	}
 	var last strings.Builder
 	for i := 20; i < 100; i++ {
@@ -99,39 +100,20 @@ func TestParseLogTail(t *testing.T) {
 		{"empty line", logHead + "stdout F \n", "\n"},
 		{"spaces kept", logHead + "stdout F  a  b \n", " a  b \n"},
 		{"first line cut", "4:05Z stdout F a\n" + logHead + "stdout F b\n", "b\n"},
-		{"last line without its end", logHead + "stdout F a", "a"},
+		{"last line without its end", logHead + "stdout F a", "a\n"},
 		{"not a log", "hello world, how are you\n", ""},
+		{"long last line", logHead + "stdout F " + strings.Repeat("x", 16000) + "\n", strings.Repeat("x", maxMessageLog-1) + "\n"},
+		{"wide characters", logHead + "stdout F " + strings.Repeat("é", 2000) + "\n", strings.Repeat("é", maxMessageLog/2-1) + "\n"},
 		{"most lines", many.String(), last.String()},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if got := parseLogTail([]byte(test.log)); got != test.want {
-				t.Errorf("got %q, want %q", got, test.want)
+			path := filepath.Join(t.TempDir(), "log")
+			if err := os.WriteFile(path, []byte(test.log), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := logTail(t.Context(), path); got != test.want || err != nil {
+				t.Errorf("got %q, %v; want %q", got, err, test.want)
 			}
 		})
 	}
-	got := parseLogTail([]byte(wide.String()))
-	if len(got) > maxMessageLog || len(got) < maxMessageLog-utf8.UTFMax || !utf8.ValidString(got) {
-		t.Errorf("wide lines: %d bytes, valid %v", len(got), utf8.ValidString(got))
-	}
-}
-
-func FuzzParseLogTail(f *testing.F) {
-	f.Add([]byte(logHead + "stdout F a\n" + logHead + "stderr P b"))
-	f.Add([]byte("4:05Z stdout F a\n\n" + logHead + "stdout F:x\n"))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		got := parseLogTail(data)
-		if len(got) > maxMessageLog {
-			t.Errorf("%d bytes", len(got))
-		}
-		if utf8.Valid(data) && !utf8.ValidString(got) {
-			t.Errorf("characters were cut: %q", got)
-		}
-		// Appending a complete line appends its text.
-		if len(data) == 0 || data[len(data)-1] == '\n' {
-			more := parseLogTail(append(data, logHead+"stdout F end\n"...))
-			if !strings.HasSuffix(more, "end\n") {
-				t.Errorf("line after %q is lost: %q", data, more)
-			}
-		}
-	})
 }
