@@ -136,9 +136,9 @@ func (c *Controller) adoptApplication(ctx context.Context, a *application, past 
 	}
 
 	// The applied version has not proved itself, so its trial begins again.
-	p := plan{from: l.good, to: l.applied}
+	p := a.newPlan(l.applied)
 	p.to.Restored = true // both versions of a chart are in Helm's history
-	if problem := c.render(ctx, &p); problem != nil {
+	if err := c.render(ctx, &p); err != nil {
 		l.ran = "it is unknown whether data has changed"
 	}
 	s, err := c.cfg.Cluster.Snapshot(ctx)

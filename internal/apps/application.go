@@ -113,21 +113,19 @@ func (a *application) onActivated() {
 	a.observeAt = time.Now().Add(rollout.PollInterval)
 }
 
-// users returns the workloads of the other applications, except those that wait for the owner.
-func (c *Controller) users(a *application) map[health.Object]rollout.User {
-	users := map[health.Object]rollout.User{}
+// userOf returns a workload of another application than a, or nil if there is none or it waits for the owner.
+func (c *Controller) userOf(a *application, object health.Object) *rollout.User {
+	isIt := func(d manifest.Document) bool { return rollout.IsServer(d.Key) && rollout.ObjectOf(d.Key) == object }
 	for _, other := range c.apps {
-		if other == a || other.isSuspended() || (other.Phase == revision.Failed && !other.mayReturn(c.facts(other))) {
+		if other == a || !slices.ContainsFunc(other.objects, isIt) {
 			continue
 		}
-		changing := other.Phase == revision.RollingBack || (other.Trial != nil && !other.Trial.Healthy)
-		for _, d := range other.objects {
-			if object := rollout.ObjectOf(d.Key); rollout.IsServer(d.Key) {
-				users[object] = rollout.User{Changing: changing, Served: other.Trial.Served(object)}
-			}
+		if !other.isSuspended() && (other.Phase != revision.Failed || other.mayReturn(c.facts(other))) {
+			changing := other.Phase == revision.RollingBack || (other.Trial != nil && !other.Trial.Healthy)
+			return &rollout.User{Changing: changing, Served: other.Trial.Served(object)}
 		}
 	}
-	return users
+	return nil
 }
 
 // mayReturn reports whether a failed application is about to be rolled back.
@@ -279,7 +277,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 		if a.Fallback == nil && !a.progress.Applying {
 			a.Trial.Watch(a.objects) // a first revision is not rendered in advance
 		}
-		a.Trial.Follow(c.users(a))
+		a.Trial.Follow(func(object health.Object) *rollout.User { return c.userOf(a, object) })
 		verdict, err := c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)
 		if err != nil {
 			return err

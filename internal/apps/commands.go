@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
-	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -73,7 +74,7 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 // working application back to a volume that it has left, the owner must name the revision.
 func (c *Controller) RollBack(ctx context.Context, name string, number int) (int, error) {
 	var p plan
-	var others []manifest.Document
+	var r preflight.Request
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		good, err := a.Target(name, number, c.facts(a))
 		if err == nil {
@@ -83,26 +84,23 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 			return err
 		}
 		p = c.planReturn(a, good)
-		p.application = name
-		p.otherWaits = c.portWaits(a)
-		p.hasFailed = a.Phase == revision.Failed
 		if a.IsEquivalent(good) {
 			return fmt.Errorf("it already runs the objects and images of revision %d", good.Number)
 		}
 		if a.IsEquivalent(&p.to) {
 			return fmt.Errorf("returning to revision %d would change nothing, because a rollback does not undo changes such as those to Jobs and to the sizes of claims", good.Number)
 		}
-		others = c.others(a, p)
+		r = c.circumstances(a, p)
 		return nil
 	})
 	if err != nil {
 		return 0, err
 	}
 
-	if p = c.evaluate(ctx, p, others); len(p.problems) > 0 {
-		return 0, fmt.Errorf("application %s is unchanged: %s", name, p.problems[0].Summary())
+	if problems := c.evaluate(ctx, &p, r, new(atomic.Bool)).problems; len(problems) > 0 {
+		return 0, fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
 	}
-	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !p.hasFailed {
+	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !r.History.HasFailed {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
 			`to return to that older data, run "holdfast rollback %s %[2]d"`, name, p.to.Number, s[0].To, s[0].From, shellword.Quote(name))
 	}

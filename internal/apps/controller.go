@@ -18,10 +18,10 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
@@ -64,8 +64,7 @@ type recordStore interface {
 // Config configures a Controller. All fields but Charts and ReservePorts are required.
 type Config struct {
 	Cluster *rollout.Cluster
-	// ImageVolumes is [datacheck.Checker.ImageVolumes].
-	ImageVolumes func(ctx context.Context, image string) ([]string, error)
+	Checks  *preflight.Checker
 	// Applier and Charts receive the active revisions. The Controller must be their only source. Without
 	// Charts, a HelmChart is an object like any other.
 	Applier objectApplier
@@ -95,7 +94,6 @@ type Config struct {
 // A Controller keeps each application at one revision.
 type Controller struct {
 	cfg     Config
-	data    datacheck.Checker
 	latest  atomic.Pointer[input]
 	views   atomic.Pointer[[]control.Application]
 	wake    notify.Signal
@@ -141,6 +139,8 @@ type input struct {
 	prune  bool
 	// deferred is set if a document is not in the application that its file belongs to; see deferMoves.
 	deferred bool
+	// needed caches the results of isNeededByOthers.
+	needed map[string]bool
 }
 
 func newInput(set manifestdir.Set, prune bool) *input {
@@ -162,7 +162,6 @@ func newInput(set manifestdir.Set, prune bool) *input {
 func New(cfg Config) *Controller {
 	c := &Controller{
 		cfg:     cfg,
-		data:    datacheck.Checker{Cluster: cfg.Cluster, ImageVolumes: cfg.ImageVolumes},
 		wake:    notify.NewSignal(),
 		calls:   make(chan func(context.Context)),
 		apps:    map[string]*application{},

@@ -9,7 +9,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -18,28 +17,14 @@ import (
 // reviewInterval is how often the node checks whether data that an edit has left behind has been deleted.
 const reviewInterval = time.Minute
 
-// checkData returns the problems of a plan that would start a program without its data, and notes in the plan
-// what it leaves behind.
-func (c *Controller) checkData(ctx context.Context, p *plan) []manifest.Problem {
-	found, err := c.data.Check(ctx, datacheck.Edit{
-		Edit:        p.edit,
-		Application: p.application,
-		Restores:    p.to.Restored || p.wasGood,
-		HasFailed:   p.hasFailed,
-		NeverWorked: p.neverWorked,
-		Digest:      p.to.Pins.Get,
-		LeftBehind:  p.from.LeftBehind,
-		Awaited:     p.awaited,
-		WithoutData: p.withoutData,
-	})
-	if err != nil {
-		p.to.LeftBehind = p.from.LeftBehind
-		return []manifest.Problem{errorProblem(p.from.Documents[0], err)}
+// historyOf returns what the record of an application says about its data.
+func historyOf(name string, r *revision.Record) datacheck.History {
+	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed}
+	h.NeverWorked = h.HasFailed && r.Fallback == nil
+	if r.Active != nil {
+		h.LeftBehind = r.Active.LeftBehind
 	}
-	p.to.LeftBehind = found.LeftBehind
-	p.vacated = found.Vacated
-	p.awaited = found.Awaited
-	return found.Problems
+	return h
 }
 
 // awaitLeftStores notes a rollback. The stores that it leaves will lack what the restored revision writes, so they
@@ -87,7 +72,7 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 
 	active, left := a.Active, a.Active.LeftBehind
 	c.running.Go(func() {
-		deleted, err := c.data.Deleted(ctx, left)
+		deleted, err := c.cfg.Checks.Data.Deleted(ctx, left)
 		if err == nil && len(deleted) > 0 {
 			err = c.call(ctx, func(context.Context) error {
 				forgetLeftBehind(active, func(l datacheck.LeftBehind) bool { return slices.Contains(deleted, l) })

@@ -21,8 +21,7 @@ func (c *Controller) publishDeclarations() {
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
 	declare := func(d manifest.Document, release types.NamespacedName, pending bool) {
 		if rollout.IsServer(d.Key) {
-			key := workload.Key{Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name}
-			all.Workloads[key] = writers.Declaration{Document: d, Release: release, Pending: pending}
+			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
 		}
 	}
 

@@ -4,8 +4,8 @@
 //	gitrepo, kustomize, sops, apikinds   read a source into documents
 //	grouping                             sorts the documents into applications
 //	revision                             chooses the next step of each: the state machine and its store
-//	rollout, pinning                     check a change, resolve its tags, and watch it
-//	datacheck                            holds a change that would start a program without its data
+//	preflight, datacheck                 check a change: the one list of checks, and the rule for data
+//	pinning, rollout                     resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
 //	helmerror, secretfiles               keep secrets out of Helm's errors, and warn of files that expose them
 //	writers                              lets only one server write some data
@@ -21,9 +21,9 @@
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
 //	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
-//	check.go        the checks, in the background; images.go: digests; predict.go: the checks for "holdfast diff"
+//	plan.go         a change and its progress; check.go repeats attempt.go, which calls package preflight
+//	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
-//	datawait.go     edits that would leave a workload waiting for the data of another
 //	first.go        the checks of a first revision; downloads.go: which application waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
 //	ports.go        reserved ports, and changes that swap ports

@@ -94,11 +94,11 @@ func (c *Controller) prefetch(ctx context.Context, p *plan, images []rollout.Ima
 // the problems of the attempt before.
 func (c *Controller) noteDownload(a *application) {
 	k := a.forward
-	if k.state() != revision.CheckRunning || len(k.plan.problems) == 0 {
+	if k.state() != revision.CheckRunning || len(k.result.problems) == 0 {
 		return
 	}
 	if c.Downloads().For(a.name).Arriving() {
-		k.plan.problems = nil
+		k.result.problems = nil
 	} else {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
 	}
@@ -111,7 +111,7 @@ func (c *Controller) releaseDuringDownload(a *application) {
 	if !isAwaited || k.state() != revision.CheckRunning {
 		return
 	}
-	k.isDownloading = k.plan.movesNoData.Load() && len(c.Downloads().For(a.name)) > 0
+	k.isDownloading = k.movesNoData.Load() && len(c.Downloads().For(a.name)) > 0
 	if !k.isDownloading {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
 	}

@@ -18,7 +18,7 @@ import (
 func TestHeldEditSparesTheRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const allowance, otherEdits = 100, 2
-		k := newCheck(plan{problems: []manifest.Problem{{}}, fetchFailed: true, pullErr: errors.New("web:2: 429 Too Many Requests")})
+		k := &check{result: failure(manifest.Document{}, &fetchError{pull: errors.New("web:2: 429 Too Many Requests")})}
 		attempts := 0
 		for end := time.Now().Add(6 * time.Hour); time.Now().Before(end); time.Sleep(time.Until(k.retryAt)) {
 			attempts++

@@ -2,10 +2,12 @@ package apps
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -22,8 +24,6 @@ import (
 // repository would otherwise delay the installation, which is what reports it.
 const firstRenderTimeout = time.Minute
 
-func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
-
 // mayHarm reports whether the plan of a first revision needs a check of its ports.
 func (p plan) mayHarm(cluster *rollout.Cluster) bool {
 	return !rollout.SkipsPreflight(p.to.Documents) && len(cluster.AddedPorts(rollout.Edit{After: p.to.Documents})) > 0
@@ -35,23 +35,24 @@ func (p plan) lacksImages() bool {
 	return !p.pulled && !rollout.SkipsPreflight(p.to.Documents) && slices.ContainsFunc(p.to.Documents, mayHavePods)
 }
 
-// isNeededByOthers reports whether the files of another application use a namespace or an object that those of a define.
-func (c *Controller) isNeededByOthers(a *application) bool {
-	isOwn := func(key manifest.Key) bool { return c.input.owners[key] == a.name }
-	for _, other := range c.input.applications {
-		if other.Name == a.name {
-			continue
-		}
-		for key := range rollout.NeedsOf(other.Documents) {
-			if isOwn(key) {
-				return true
+// isNeededByOthers reports whether the files of another application use a namespace or an object that those of
+// the named one define.
+func (in *input) isNeededByOthers(name string) bool {
+	if in.needed == nil {
+		in.needed = map[string]bool{}
+		for _, user := range in.applications {
+			keys := slices.Collect(maps.Keys(rollout.NeedsOf(user.Documents)))
+			for _, d := range user.Documents {
+				keys = append(keys, manifest.Key{Kind: "Namespace", Name: d.Key.Namespace})
+			}
+			for _, key := range keys {
+				if owner := in.owners[key]; owner != user.Name {
+					in.needed[owner] = true
+				}
 			}
 		}
-		if slices.ContainsFunc(other.Documents, func(d manifest.Document) bool { return isOwn(manifest.Key{Kind: "Namespace", Name: d.Key.Namespace}) }) {
-			return true
-		}
 	}
-	return false
+	return in.needed[name]
 }
 
 // handOverFirstChecks continues the running checks of the first revisions that new input leaves unchanged, and
@@ -63,7 +64,7 @@ func (c *Controller) handOverFirstChecks(before []*application) {
 		}
 		a := c.apps[old.name]
 		isUnchanged := a != nil && a.Active == nil && slices.EqualFunc(old.source.Documents, a.source.Documents, manifest.Document.Equal)
-		if isUnchanged && !c.isNeededByOthers(a) {
+		if isUnchanged && !c.input.isNeededByOthers(a.name) {
 			a.forward = old.forward
 		} else {
 			old.dropChecks()
@@ -72,20 +73,22 @@ func (c *Controller) handOverFirstChecks(before []*application) {
 }
 
 // evaluateFirst is evaluate for a first revision.
-func (c *Controller) evaluateFirst(ctx context.Context, p plan) plan {
-	p = c.checkPorts(ctx, p, rollout.Edit{After: p.to.Documents})
-	if len(p.problems) > 0 || !p.lacksImages() {
-		return p
+func (c *Controller) evaluateFirst(ctx context.Context, p *plan, r preflight.Request) result {
+	r.After = p.to.Documents
+	found, err := c.cfg.Checks.Check(ctx, r)
+	if err != nil {
+		return failure(p.to.Documents[0], err)
+	}
+	if problems := found.Problems(); len(problems) > 0 || !p.lacksImages() {
+		return result{Findings: found, problems: problems}
 	}
 
-	began := time.Now()
-	c.prefetchFirst(ctx, p)
+	c.prefetchFirst(ctx, *p)
 	if err := ctx.Err(); err != nil {
-		return p.withFetchProblem(new(errorProblem(p.to.Documents[0], err)))
+		return failure(p.to.Documents[0], err)
 	}
 	p.pulled = true
-	p.outdated = time.Since(began) > rollout.PollInterval // another application may have taken a port meanwhile
-	return p
+	return c.evaluateFirst(ctx, p, r) // another application may have taken a port meanwhile
 }
 
 // prefetchFirst downloads the images of a first revision. It pins none of them: the revision may take over a

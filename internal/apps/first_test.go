@@ -33,7 +33,7 @@ func TestFirstDownloadFollowsItsFiles(t *testing.T) {
 			c.setInput(inputOf(map[string]string{"photos": "photos:1"}))
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			running := &check{cancel: cancel, result: make(chan plan)}
+			running := &check{cancel: cancel, running: make(chan attempt)}
 			c.apps["photos"].forward = running
 
 			c.setInput(inputOf(test.next))

@@ -58,15 +58,14 @@ func (a *application) desiredImages() []string {
 }
 
 // refreshPins drops the pins of the images that a plan removes, and resolves the tags in p.refresh.
-func (c *Controller) refreshPins(ctx context.Context, p *plan) *manifest.Problem {
+func (c *Controller) refreshPins(ctx context.Context, p *plan) error {
 	var pins revision.Pins
 	for _, image := range serverImages(p.edit.After...) {
 		digest := p.to.Pins.Get(image)
 		if digest != "" && slices.Contains(p.refresh, image.Container.Image) {
 			latest, err := c.resolveTag(ctx, p, image)
 			if err != nil {
-				p.pullErr = err
-				return imageProblem(image, err)
+				return imageError(image, err)
 			}
 			digest = c.unlessRejected(ctx, p, image, latest)
 		}
@@ -122,12 +121,12 @@ func (p *plan) setPins(pins revision.Pins) {
 }
 
 // pull makes the images of a plan available, and pins them.
-func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) *manifest.Problem {
+func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) error {
 	p.unpin(images)
 	for _, image := range images {
 		request, err := c.request(ctx, p, image)
 		if err != nil {
-			return imageProblem(image, err)
+			return imageError(image, err)
 		}
 
 		request.Digest = p.to.Pins.Get(image)
@@ -140,8 +139,7 @@ func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) 
 			digest, err = c.resolve(ctx, p, request)
 		}
 		if err != nil {
-			p.pullErr = err
-			return imageProblem(image, err)
+			return imageError(image, err)
 		}
 		if rollout.IsServer(image.Document.Key) {
 			p.setPins(p.to.Pins.With(image, digest))
@@ -172,8 +170,8 @@ func (c *Controller) request(ctx context.Context, p *plan, image rollout.Image) 
 	return request, nil
 }
 
-func imageProblem(image rollout.Image, err error) *manifest.Problem {
-	return new(image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available"))
+func imageError(image rollout.Image, err error) error {
+	return &fetchError{problem: image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available"), pull: err}
 }
 
 // observeImages compares the pins of the applied revision with what its pods run. A missing pin is taken from

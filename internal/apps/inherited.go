@@ -2,14 +2,10 @@ package apps
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -47,7 +43,7 @@ func (c *Controller) reviewInherited(ctx context.Context) error {
 }
 
 // mayBeInherited reports whether the earlier release may have been holding the source of an application. Whether
-// it could hold an edit of a running application shows only once the charts are rendered; see [plan.heldByUpgrade].
+// it could hold an edit of a running application shows only once the charts are rendered, so package preflight decides that.
 func (c *Controller) mayBeInherited(a *application) bool {
 	docs := a.desired.Documents
 	switch {
@@ -74,40 +70,4 @@ func (c *Controller) mayBeInherited(a *application) bool {
 func (c *Controller) isInherited(source string) bool {
 	digests, _ := c.store.Inherited()
 	return slices.Contains(digests, source)
-}
-
-// heldByUpgrade returns a problem if a plan is inherited, and changes what the former checks looked at.
-func (p plan) heldByUpgrade() []manifest.Problem {
-	if !p.inherited {
-		return nil
-	}
-	removesKey := slices.ContainsFunc(p.to.LeftBehind, func(l datacheck.LeftBehind) bool { return l.Key != "" })
-	if !p.isFirst() && !removesKey && formerlyChecked(p.edit.Before).Equal(formerlyChecked(p.edit.After)) {
-		return nil
-	}
-	at := max(slices.IndexFunc(p.to.Documents, func(d manifest.Document) bool { return rollout.IsWorkload(d.Key) }), 0)
-	return []manifest.Problem{p.to.Documents[at].Problem(manifest.ReasonNotApplied, "",
-		"the change was pending when Holdfast was upgraded, and the earlier release may have held it to protect data or a port",
-		"if you still want it, give the annotation "+rollout.RetryAnnotation+" a new value, or make any other edit")}
-}
-
-// formerlyChecked describes the ports of documents, their data mounts, and the replicas that have those.
-func formerlyChecked(docs []manifest.Document) sets.Set[string] {
-	facts := sets.New[string]()
-	for claim := range rollout.ClaimsOf(docs) {
-		facts.Insert(claim.String())
-	}
-	for _, d := range docs {
-		for _, port := range rollout.HostPortsOf(d) {
-			facts.Insert(fmt.Sprint(port))
-		}
-		var obj struct{ Spec struct{ Replicas *int32 } }
-		_ = json.Unmarshal(d.Written, &obj) // a kind with another spec has no replicas
-		for _, m := range rollout.MountsOf(d) {
-			if m.Location != "" {
-				facts.Insert(fmt.Sprintln(d.Key, ptr.Deref(obj.Spec.Replicas, 1), m.Path, m.Location, m.Writable))
-			}
-		}
-	}
-	return facts
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -24,25 +23,6 @@ func database(t *testing.T, name string, replacements ...string) []manifest.Docu
 		t.Fatal(result.Problems)
 	}
 	return result.Documents
-}
-
-func TestHeldByUpgrade(t *testing.T) {
-	for name, tc := range map[string]struct {
-		old, new string
-		held     bool
-	}{
-		"an image":    {"db:1", "db:2", false},
-		"a mountPath": {"/data", "/date", true},
-		"a directory": {"/srv/db", "/srv/copy", true},
-		"replicas":    {"replicas: 1", "replicas: 2", true},
-		"a port":      {"hostPort: 80", "hostPort: 81", true},
-	} {
-		edit := rollout.Edit{Before: database(t, "db"), After: database(t, "db", tc.old, tc.new)}
-		p := plan{from: revision.Revision{Documents: edit.Before}, to: revision.Revision{Documents: edit.After}, edit: edit, inherited: true}
-		if got := p.heldByUpgrade(); (len(got) > 0) != tc.held {
-			t.Errorf("%s: got %v, want a problem: %t", name, got, tc.held)
-		}
-	}
 }
 
 func TestReviewInherited(t *testing.T) {

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,14 +17,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A Prediction is a change of one application that the node would hold, or that would not take effect in full.
+// A Prediction says why the node would hold the change of one application, or why that would not take effect in full.
 type Prediction struct {
 	Problems []manifest.Problem
 	// Blocked are the objects that would be left as they are.
@@ -43,10 +44,10 @@ func SavedRecords(stateDir string, parser *manifest.Parser) (map[string]*revisio
 
 // Predict runs the checks that the node would run if desired replaced applied. It changes nothing, pulls no
 // image and renders no chart. others are applied documents that stay as they are.
-func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
+func Predict(ctx context.Context, checks *preflight.Checker, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
 	all := slices.Concat(desired, others)
 	in := newInput(manifestdir.Set{Documents: all}, true)
-	released := cluster.ReleasedPorts(rollout.Edit{Before: applied, After: desired})
+	waits := []preflight.PortWait{{Released: checks.ReleasedPorts(rollout.Edit{Before: applied, After: desired})}}
 
 	var predictions []Prediction
 	for _, app := range in.applications {
@@ -62,75 +63,42 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, records map[string]*
 		if unchanged || rollout.SkipsPreflight(app.Documents) {
 			continue
 		}
-		checker := &datacheck.Checker{Cluster: cluster}
-		if missing := checker.MissingHostPaths(ctx, after); len(missing) > 0 {
-			predictions = append(predictions, Prediction{Warnings: missing})
-		}
-		if len(edit.Before) == 0 {
-			rejected, err := withoutNamespace(ctx, cluster, after, all)
+
+		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits}
+		r.History = predictedHistory(app, records[app.Name])
+		if r.First {
+			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)
 			if err != nil {
 				return nil, fmt.Errorf("check %s: %w", app.Name, err)
 			}
 			predictions = append(predictions, rejected...)
-
-			conflicts, err := cluster.CheckNewServices(ctx, edit)
-			if err != nil {
-				return nil, fmt.Errorf("check %s: %w", app.Name, err)
-			}
-			for _, p := range edit.PortProblems(conflicts, released) {
-				p.Code = health.ServicePortInUse
-				p.Severity = health.Warning
-				predictions = append(predictions, Prediction{Warnings: []manifest.Problem{p}})
-			}
 		}
-
-		problems, err := predictHold(ctx, checker, dataEdit(app, records[app.Name], edit))
+		found, err := checks.Check(ctx, r)
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", app.Name, err)
 		}
-		conflicts, err := cluster.CheckPorts(ctx, edit)
-		if err != nil {
-			return nil, fmt.Errorf("check %s: %w", app.Name, err)
-		}
-		prediction := Prediction{Problems: append(problems, edit.PortProblems(conflicts, released)...)}
-		for _, d := range slices.Concat(edit.Before, app.Documents) {
-			prediction.Blocked = append(prediction.Blocked, d.Key)
-		}
+
+		prediction := Prediction{Problems: found.Problems(), Warnings: found.Warnings}
 		if len(prediction.Problems) > 0 {
-			predictions = append(predictions, prediction)
+			for _, d := range slices.Concat(edit.Before, app.Documents) {
+				prediction.Blocked = append(prediction.Blocked, d.Key)
+			}
 		}
+		predictions = append(predictions, prediction)
 	}
 	return predictions, nil
 }
 
-// dataEdit adds to an edit what the node knows from the application's record, which may be nil.
-func dataEdit(app grouping.Application, record *revision.Record, edit rollout.Edit) datacheck.Edit {
-	e := datacheck.Edit{Edit: edit, Application: app.Name}
-	if record == nil {
-		return e
-	}
+// predictedHistory returns what the node knows from an application's record, which may be nil.
+func predictedHistory(app grouping.Application, record *revision.Record) datacheck.History {
+	record = cmp.Or(record, &revision.Record{})
+	h := historyOf(app.Name, record)
+	h.Awaited = record.AwaitedStores
 	// The digests of charts need the node's Secrets, so only the documents are compared.
-	e.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
+	h.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
 		return record.WasGood(&revision.Revision{Documents: app.Documents, Charts: r.Charts})
 	})
-	e.HasFailed = record.Phase == revision.Failed
-	e.NeverWorked = e.HasFailed && record.Fallback == nil
-	e.LeftBehind = record.Active.LeftBehind
-	e.Awaited = record.AwaitedStores
-	return e
-}
-
-// predictHold returns why the node would hold an edit, apart from its ports.
-func predictHold(ctx context.Context, checker *datacheck.Checker, edit datacheck.Edit) ([]manifest.Problem, error) {
-	if len(edit.Before) == 0 {
-		return nil, nil
-	}
-	findings, err := checkEdit(ctx, checker, edit.Edit, edit.After, nil)
-	if err != nil {
-		return nil, err
-	}
-	data, err := checker.Check(ctx, edit)
-	return slices.Concat(datacheck.DeferCopy(data.Problems, findings.Problems), findings.All()), err
+	return h
 }
 
 // withoutNamespace predicts a problem for each namespace of docs that neither exists nor would be created by all.

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -21,7 +22,7 @@ func TestPredictionKnowsGoodFiles(t *testing.T) {
 
 	for version, want := range map[string]bool{"v1": true, "v3": false} {
 		source := inputOf(t, "web=Deployment/web@"+version).applications[0]
-		if got := dataEdit(source, c.apps["web"].Record, rollout.Edit{}).Restores; got != want {
+		if got := predictedHistory(source, c.apps["web"].Record).Restores; got != want {
 			t.Errorf("%s: restores good files: got %t, want %t", version, got, want)
 		}
 	}
@@ -35,7 +36,7 @@ func TestPredictionOfANewServiceOnATakenPort(t *testing.T) {
 		},
 	}
 	desired := inputOf(t, "cache=Service/cache@8081").applications[0].Documents
-	got, err := Predict(t.Context(), cluster, nil, nil, desired, nil)
+	got, err := Predict(t.Context(), &preflight.Checker{Cluster: cluster}, nil, nil, desired, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

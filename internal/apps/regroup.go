@@ -266,7 +266,7 @@ func (a *application) relocate(in *input, defined map[manifest.Key]manifest.Docu
 	if len(a.documents()) == 0 {
 		a.Record = &revision.Record{}
 		if a.run.mode() != "" {
-			a.run = confirming
+			a.setRun(confirming)
 		}
 	}
 }

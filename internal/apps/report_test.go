@@ -247,7 +247,7 @@ func TestStoppedApplicationShowsItsHeldEdit(t *testing.T) {
 	a := c.apps["web"]
 	const remedy = "copy the data"
 	problem := a.documents()[0].Problem(manifest.ReasonNotApplied, "", "the volume is empty", remedy)
-	a.forward = &check{change: revision.Edited, source: "moved", plan: plan{problems: []manifest.Problem{problem}}}
+	a.forward = &check{change: revision.Edited, source: "moved", result: result{problems: []manifest.Problem{problem}}}
 	wantWarning := func(source, want string) {
 		t.Helper()
 		f := revision.Facts{Source: source}

@@ -87,8 +87,8 @@ func (a *application) reviewRequest() {
 		a.answer(a.checkRunning())
 	case a.run == awaitingData:
 		a.answer(errors.New(`its data has been moved, so it is not started; see "holdfast status"`))
-	case k != nil && k.change == a.request.change && len(k.plan.problems) > 0:
-		a.answer(fmt.Errorf("it is unchanged: %s", k.plan.problems[0].Summary()))
+	case k != nil && k.change == a.request.change && len(k.result.problems) > 0:
+		a.answer(fmt.Errorf("it is unchanged: %s", k.result.problems[0].Summary()))
 	}
 }
 

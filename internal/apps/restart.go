@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -19,10 +20,11 @@ import (
 const restartAnnotation = "holdfast.dev/restarted-at"
 
 // Restart replaces the pods of an application, with the same images, and puts its revision on trial again.
-// During a pause it only replaces the pods, because they need not be those of the revision.
+// During a pause it only checks and replaces the pods, because they need not be those of the revision.
 func (c *Controller) Restart(ctx context.Context, name string) error {
-	var pausedServers []manifest.Document
-	isChecked := true
+	var p plan
+	var r preflight.Request
+	isPaused := false
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		switch {
 		case a.run == stopped, a.run == stopping:
@@ -30,33 +32,35 @@ func (c *Controller) Restart(ctx context.Context, name string) error {
 		case len(a.servers()) == 0:
 			return errors.New("it has no Deployment, StatefulSet or DaemonSet")
 		case a.isPaused():
-			pausedServers = a.servers()
-			isChecked = !rollout.SkipsPreflight(a.Active.Documents)
+			isPaused = true
+			p = planRestart(a)
+			// The other objects stay as kubectl has left them, and the images need not be the revision's.
+			p.edit.Before = slices.DeleteFunc(a.servers(), func(d manifest.Document) bool { return slices.Contains(a.StoppedWorkloads, d.Key) })
+			p.edit.After = p.edit.Before
+			p.pulled = true
+			r = c.circumstances(a, p)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if pausedServers == nil {
+	if !isPaused {
 		return c.submit(ctx, name, revision.Restarted, planRestart)
 	}
 
-	if isChecked {
-		problems, err := c.cfg.Cluster.CheckRestart(ctx, pausedServers)
-		if err != nil {
-			return fmt.Errorf("check the restart of application %s: %w", name, err)
-		}
-		if len(problems) > 0 {
-			return fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
-		}
+	if problems := c.evaluate(ctx, &p, r, nil).problems; len(problems) > 0 {
+		return fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
 	}
 	return c.with(ctx, name, c.restartServers)
 }
 
 func planRestart(a *application) plan {
-	edit := rollout.Edit{Before: a.objects, After: a.objects, Restart: true}
-	return plan{from: *a.Active, to: *a.Active, exact: true, edit: edit, rendered: true}
+	p := a.newPlan(*a.Active)
+	p.exact = true
+	p.edit = rollout.Edit{Before: a.objects, After: a.objects, Restart: true}
+	p.rendered = true
+	return p
 }
 
 // servers returns the Deployments, StatefulSets and DaemonSets of the active revision.

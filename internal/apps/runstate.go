@@ -67,6 +67,18 @@ func (s runState) mode() revision.State {
 	}
 }
 
+// setRun is the only function that changes the run state. It drops what belongs to the states before.
+func (a *application) setRun(next runState) {
+	a.run = next
+	if next != reviving && next != stopping { // the stop of one workload may return to reviving
+		a.revived = nil
+	}
+	if next == following {
+		a.StoppedData = nil
+		a.observeSoon()
+	}
+}
+
 // isSuspended reports whether the application is paused, stopped or being stopped.
 func (a *application) isSuspended() bool {
 	return a.isPaused() || a.run == stopping || a.run == stopped
@@ -110,11 +122,8 @@ func (c *Controller) enter(a *application, next runState, update func(*revision.
 		return err
 	}
 
-	a.run = next
+	a.setRun(next)
 	a.search = dataSearch{}
-	if next != reviving {
-		a.revived = nil
-	}
 	if before.Mode != a.Mode {
 		c.cfg.Log.Info("changed the mode of an application", "name", a.name, "to", cmp.Or(a.Mode, "Running"))
 		c.received = nil // the mode may have deferred a move or a removal
@@ -128,11 +137,7 @@ func (c *Controller) enter(a *application, next runState, update func(*revision.
 func (c *Controller) confirm(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.missing = a.missingData(a.search.gone, c.facts(a))
-	a.run = a.confirmedState()
-	if a.run == following {
-		a.StoppedData = nil
-		a.observeSoon()
-	}
+	a.setRun(a.confirmedState())
 }
 
 // confirmedState returns the next state of an unconfirmed application.

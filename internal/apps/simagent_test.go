@@ -15,7 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -46,14 +48,14 @@ func (w *world) startAgent() {
 	g := &simAgent{w: w, writesLeft: -1, reconciled: notify.NewSignal()}
 	log := slog.New(slog.DiscardHandler)
 	pins := pinning.New(pinning.Config{Enabled: true, Kubelet: simImages{w}, Pods: simCore{w: w}, Log: log})
+	cluster := &rollout.Cluster{Client: simClient{w: w}, PortConflicts: w.portConflicts, LogTail: func(context.Context, health.Problem) string { return "" }}
 	g.Controller = New(Config{
-		Cluster: &rollout.Cluster{
-			Client:        simClient{w: w},
-			PortConflicts: w.portConflicts,
-			DryRun:        func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
-			LogTail:       func(context.Context, health.Problem) string { return "" },
+		Cluster: cluster,
+		Checks: &preflight.Checker{
+			Cluster: cluster,
+			Data:    &datacheck.Checker{Cluster: cluster, ImageVolumes: w.imageVolumes},
+			DryRun:  func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
 		},
-		ImageVolumes:    w.imageVolumes,
 		Applier:         simApplier{g},
 		Pins:            pins,
 		Metadata:        simMetadata{w: w},

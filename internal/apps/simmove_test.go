@@ -198,7 +198,7 @@ func TestMoveAfterUndo(t *testing.T) {
 func TestMoveWithAnotherHold(t *testing.T) {
 	simulateMove(t, rollout.IfSafe, func(a *simApp, disk int) {
 		w := a.w
-		w.agent.cfg.Cluster.DryRun = func(_ context.Context, edits []manifest.Edit) ([]applier.Rejection, error) {
+		w.agent.cfg.Checks.DryRun = func(_ context.Context, edits []manifest.Edit) ([]applier.Rejection, error) {
 			d := edits[0].New
 			return []applier.Rejection{{Key: d.Key, Problems: []manifest.Problem{d.Problem(manifest.ReasonNotApplied, "", "invalid value", "correct it")}}}, nil
 		}

@@ -1,18 +1,12 @@
 package apps
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // A snapshotFunc returns the snapshot of a round, which it reads when it is first needed.
@@ -130,94 +124,6 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 	}
 	c.startCheck(ctx, a, a.forward)
 	return nil
-}
-
-// planChange returns the unchecked plan of a change.
-func (c *Controller) planChange(a *application, change revision.Change) (plan, error) {
-	if a.Active == nil {
-		return plan{to: *a.desired, pulled: c.isNeededByOthers(a)}, nil
-	}
-
-	switch change {
-	case revision.Imported:
-		p := planImages(a, a.Imported)
-		p.rejected = a.RejectedImages
-		return p, nil
-	case revision.Retried:
-		failed, err := a.Numbered(a.Rollback.Number).Parsed(c.cfg.Parser)
-		if err != nil {
-			return plan{}, err
-		}
-		return plan{from: *a.Active, to: *failed, exact: true, awaited: a.AwaitedStores}, nil
-	case revision.Updated, revision.Restarted:
-		return a.request.plan(a), nil
-	case revision.Repulled:
-		return planRepull(a, a.repulled), nil
-	default:
-		return planEdit(a), nil
-	}
-}
-
-// planEdit returns the unchecked plan that applies the source.
-func planEdit(a *application) plan {
-	p := plan{from: *a.Active, to: *a.desired, refresh: a.Imported, wasGood: a.WasGood(a.desired), awaited: a.AwaitedStores}
-	p.to.Pins = a.Active.Pins
-	if !a.asksForRetry() {
-		p.rejected = a.RejectedImages
-	}
-	if a.Fallback != nil {
-		p.fallbackPins = a.Fallback.Pins
-	}
-	if a.Fallback != nil && a.Fallback.Digest() == p.to.Digest() {
-		p.to.Pins = a.Fallback.Pins
-		p.to.Restored = true
-		p.exact = true
-		p.undoes = true
-		if a.HasUpdateOnTrial() && a.Trial.DataRisk() != "" {
-			// The owner has not undone the update, and the older images may be unable to read the data.
-			p.to.Pins = merged(p.to.Pins, nil)
-			for id, digests := range a.Active.Pins {
-				p.to.Pins[id] = merged(p.to.Pins[id], digests)
-			}
-		}
-	}
-	return p
-}
-
-// asksForRetry reports whether the source gives [rollout.RetryAnnotation] a value that no revision has had.
-func (a *application) asksForRetry() bool {
-	return slices.ContainsFunc(a.desired.Documents, func(d manifest.Document) bool {
-		value := d.Meta().GetAnnotations()[rollout.RetryAnnotation]
-		hasValue := func(old manifest.Document) bool {
-			var obj metav1.PartialObjectMetadata
-			return json.Unmarshal(old.Written, &obj) == nil && obj.Annotations[rollout.RetryAnnotation] == value
-		}
-		return value != "" && !slices.ContainsFunc(a.History, func(r *revision.Revision) bool { return slices.ContainsFunc(r.Documents, hasValue) })
-	})
-}
-
-// planImages returns the unchecked plan of a revision that resolves some tags of the active revision again.
-func planImages(a *application, tags []string) plan {
-	from := *a.Active
-	to := revision.Revision{Commit: from.Commit, Documents: from.Documents, Charts: from.Charts, Pins: from.Pins, Restored: from.Restored}
-	to.LeftBehind = from.LeftBehind
-	return plan{from: from, to: to, refresh: tags}
-}
-
-// planReturn returns the unchecked plan of a rollback. It takes no object back from another application.
-func (c *Controller) planReturn(a *application, good *revision.Revision) plan {
-	p := plan{from: *a.Active, to: *good, exact: true}
-	p.to.Restored = true
-	p.to.Documents = slices.DeleteFunc(rollout.Restore(good.Documents, a.Active.Documents), func(d manifest.Document) bool {
-		return cmp.Or(c.input.owners[d.Key], a.name) != a.name
-	})
-	p.to.Charts = chartsOf(p.to.Documents, good.Charts)
-	for _, d := range (rollout.Edit{Before: a.Active.Documents, After: p.to.Documents}).Removed() {
-		if a.Received[d.Key.String()] >= good.Number {
-			copyDocument(&p.to, a.Active, d)
-		}
-	}
-	return p
 }
 
 // applyChange applies the change that has passed its checks. An error blocks the check.

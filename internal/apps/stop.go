@@ -70,7 +70,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	if !a.isSuspended() && a.progress.Applying && len(a.Active.Charts) > 0 {
 		return errors.New("its chart is being applied; try again when Helm has finished")
 	}
-	if err := c.cfg.Cluster.CheckStop(ctx, selected(a.objects)); err != nil {
+	if err := c.cfg.Checks.CheckStop(ctx, selected(a.objects)); err != nil {
 		return err
 	}
 	a.noteDataRisk()
@@ -80,7 +80,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
-	a.run = stopping
+	a.setRun(stopping)
 	a.stop = attempt
 	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
 	c.running.Go(func() {
@@ -150,8 +150,7 @@ func (a *application) collectStop() {
 	case <-a.stop.ended:
 		if a.run == stopping {
 			a.Mode = cmp.Or(a.Mode, revision.Paused)
-			a.run = savedRunState(a.Mode)
-			a.revived = nil
+			a.setRun(savedRunState(a.Mode))
 		}
 		a.stop = nil
 	default:
@@ -187,5 +186,5 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 		return nil, err
 	}
 	// Some programs write their first file when they stop.
-	return c.data.Stored(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) }), s)
+	return c.cfg.Checks.Data.Stored(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) }), s)
 }

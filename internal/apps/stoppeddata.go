@@ -61,7 +61,7 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(result)
-		if gone, err := c.data.Gone(ctx, data); err == nil {
+		if gone, err := c.cfg.Checks.Data.Gone(ctx, data); err == nil {
 			result <- gone
 		} else if ctx.Err() == nil {
 			c.cfg.Log.Warn("cannot check the data of a stopped application", "name", name, "err", err)
@@ -80,7 +80,7 @@ func (c *Controller) withGoneData(ctx context.Context, name string, f func(conte
 		return err
 	}
 
-	gone, err := c.data.Gone(ctx, data)
+	gone, err := c.cfg.Checks.Data.Gone(ctx, data)
 	if err != nil {
 		return fmt.Errorf("check the data of application %s: %w", name, err)
 	}

@@ -169,8 +169,7 @@ func (c *Controller) revive(ctx context.Context, a *application, snapshot snapsh
 	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
 	} else {
-		a.run = paused
-		a.revived = nil
+		a.setRun(paused)
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -26,7 +25,6 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 	var suspended error
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
 		p = planUpdate(a, opts)
-		p.application = a.name
 		suspended = a.checkRunning()
 		p.dryRun = opts.DryRun || suspended != nil
 		return nil
@@ -35,10 +33,10 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 		return nil, err
 	}
 
-	updates, problem := c.findUpdates(ctx, &p)
+	updates, err := c.findUpdates(ctx, &p)
 	switch {
-	case problem != nil:
-		return nil, fmt.Errorf("application %s is unchanged: %s", name, problem.Summary())
+	case err != nil:
+		return nil, fmt.Errorf("application %s is unchanged: %w", name, err)
 	case suspended != nil && !opts.DryRun && len(updates) > 0:
 		return nil, fmt.Errorf("application %s: %w", name, suspended)
 	case p.dryRun || len(p.edit.Repinned) == 0:
@@ -62,9 +60,9 @@ func planUpdate(a *application, opts control.UpdateOptions) plan {
 }
 
 // findUpdates renders a plan, and returns the tags that have moved. Except in a dry run, it pulls them.
-func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageUpdate, *manifest.Problem) {
-	if problem := c.render(ctx, p); problem != nil {
-		return nil, problem
+func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageUpdate, error) {
+	if err := c.render(ctx, p); err != nil {
+		return nil, err
 	}
 	var updates []control.ImageUpdate
 	add := func(update control.ImageUpdate) {
@@ -85,7 +83,7 @@ func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageU
 		for _, image := range rollout.ImagesOf(d) {
 			update, err := c.updateLocalTag(ctx, p, image)
 			if err != nil {
-				return nil, imageProblem(image, err)
+				return nil, imageError(image, err)
 			}
 			add(update)
 		}

@@ -9,6 +9,8 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -17,21 +19,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 )
 
-// newCluster returns the access to the node with which edits of manifests are checked before they are
-// applied, and watched while they roll out.
+// newCluster returns the access to the node with which edits are watched while they roll out.
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
 		Client:         api.admin,
-		DryRun:         s.objects.DryRun,
-		DryRunPod:      api.DryRunPod,
-		PodSecurity:    s.env.cfg.Security.PodSecurity,
-		Preemption:     s.env.preemptsPods(),
-		OneWriter:      func() bool { return s.writers.Enforces() }, // s.writers is created later
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		PortConflicts:  s.ports.Conflicts,
 		Accepts:        portcheck.Accepts,
-		Shortage:       api.Shortage,
-		HiddenData:     s.hiddenData,
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()
@@ -46,9 +40,20 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
+	checks := &preflight.Checker{
+		Cluster:     cluster,
+		Data:        &datacheck.Checker{Cluster: cluster, ImageVolumes: s.kubelet.ImageVolumes},
+		DryRun:      s.objects.DryRun,
+		PodSecurity: s.env.cfg.Security.PodSecurity,
+		Preemption:  s.env.preemptsPods(),
+		DryRunPod:   api.DryRunPod,
+		OneWriter:   func() bool { return s.writers.Enforces() }, // s.writers is created later
+		Shortage:    api.Shortage,
+		HiddenData:  s.hiddenData,
+	}
 	return apps.New(apps.Config{
 		Cluster:         cluster,
-		ImageVolumes:    s.kubelet.ImageVolumes,
+		Checks:          checks,
 		Applier:         s.objects,
 		Charts:          s.charts,
 		Pins:            s.pins,

@@ -24,7 +24,7 @@ import (
 // undoRemedy begins the remedy of every loss.
 const undoRemedy = "undo or correct the edit"
 
-// DeferCopy returns [Findings.Problems] without their commands if other problems hold the edit too. The stop would
+// DeferCopy returns [Result.Problems] without their commands if other problems hold the edit too. The stop would
 // cost downtime for a copy that releases nothing, and the workload might be unable to start again.
 func DeferCopy(losses, others []manifest.Problem) []manifest.Problem {
 	losses = slices.Clone(losses)
@@ -44,7 +44,7 @@ func WithoutDataRemedy(application string) string {
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
 // Nor has it any that would copy what another application writes, or replace the files of another workload.
-func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
+func (s *stores) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
 	stop, start := "holdfast stop "+shellword.Quote(e.Application), "holdfast start "+shellword.Quote(e.Application)
 	commands, isKnown := []string{stop}, true
 	writers, users := sets.New[string](), sets.New[string]()
@@ -90,7 +90,7 @@ func (s *stores) copyRemedy(ctx context.Context, e Edit, snapshot *rollout.Snaps
 
 // earlierCopies returns the moves to a store that looks like a copy from before the edit, and that commands can
 // replace. They hold no edit, but the remedy must repeat them, because the old pod writes until the stop.
-func (s *stores) earlierCopies(ctx context.Context, e Edit, snapshot *rollout.Snapshot, switched []move) (copies []loss, others []move) {
+func (s *stores) earlierCopies(ctx context.Context, e change, snapshot *rollout.Snapshot, switched []move) (copies []loss, others []move) {
 	for _, m := range switched {
 		if len(m.to) == 1 {
 			l := loss{from: m.from, to: m.to[0], path: m.path}
@@ -123,7 +123,7 @@ func (s *stores) ownCopies(ctx context.Context, switched []move) string {
 }
 
 // otherWriters names the workloads that may write either store of a loss although the application is stopped.
-func (s *stores) otherWriters(e Edit, snapshot *rollout.Snapshot, l loss) []string {
+func (s *stores) otherWriters(e change, snapshot *rollout.Snapshot, l loss) []string {
 	mayRun := func(d manifest.Document) bool { return d.Key.Kind == "Pod" || snapshot.MayWrite(d.Key) }
 	return mountedBy(filter(e.Others, mayRun), func(m poddata.Mount) bool {
 		return m.WritesData() && (s.dirs.Overlap(m.Location, l.source()) || s.dirs.Overlap(m.Location, l.target()))
@@ -131,7 +131,7 @@ func (s *stores) otherWriters(e Edit, snapshot *rollout.Snapshot, l loss) []stri
 }
 
 // usersOf names the workloads that mount a store or a part of it before the edit, even if they are stopped.
-func (s *stores) usersOf(e Edit, store poddata.Location) []string {
+func (s *stores) usersOf(e change, store poddata.Location) []string {
 	return mountedBy(slices.Concat(e.Before, e.Others), func(m poddata.Mount) bool {
 		return m.Location != "" && s.dirs.Resolve(store).Contains(s.dirs.Resolve(m.Location))
 	})

@@ -13,7 +13,6 @@
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data
-//	hostpaths.go    which required host paths are missing
 //
 // The package changes and stores nothing. It starts a goroutine only to read a host directory.
 package datacheck
@@ -44,16 +43,15 @@ type Checker struct {
 	dirReads fscall.Tracker
 }
 
-// An Edit is a [rollout.Edit] with what is known of its application. Only Before and After are required.
-type Edit struct {
-	rollout.Edit
+// History is what is known of the application of an edit. All fields are optional.
+type History struct {
 	// Application is the name that remedies use.
 	Application string
-	// Restores is set if After has been good before.
+	// Restores is set if the edit's new version has been good before.
 	Restores bool
-	// HasFailed is set if Before has failed. NeverWorked is set if, besides, no revision has been good.
+	// HasFailed is set if the applied version has failed. NeverWorked is set if, besides, no revision has been good.
 	HasFailed, NeverWorked bool
-	// Digest returns the digest that an image of After is pinned to, or "".
+	// Digest returns the digest that an image of the new version is pinned to, or "".
 	Digest func(rollout.Image) string
 	// LeftBehind is what earlier edits have left behind.
 	LeftBehind []LeftBehind
@@ -64,13 +62,18 @@ type Edit struct {
 	WithoutData bool
 }
 
-// Findings say what an edit does to the data of its application.
-type Findings struct {
+type change struct {
+	rollout.Edit
+	History
+}
+
+// A Result says what an edit does to the data of its application.
+type Result struct {
 	// Problems hold the edit. All losses are one problem, because their remedy must be followed only once.
 	Problems []manifest.Problem
-	// LeftBehind is [Edit.LeftBehind] once the edit is applied.
+	// LeftBehind is [History.LeftBehind] once the edit is applied.
 	LeftBehind []LeftBehind
-	// Awaited is [Edit.Awaited] for the next check.
+	// Awaited is [History.Awaited] for the next check.
 	Awaited []poddata.Location
 	// Vacated is set if data has been moved away from where Before mounts it, so that Before must not start either.
 	Vacated bool
@@ -90,21 +93,22 @@ func (l loss) source() poddata.Location { return l.from.dataAt(l.path) }
 func (l loss) target() poddata.Location { return l.to.dataAt(l.path) }
 
 // Check checks an edit. It finds no VOLUME in an image that has not been pulled.
-func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
+func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History) (Result, error) {
+	e := change{edit, history}
 	moves := movesBetween(e.lastStarted(), containersOf(e.After...))
 	if len(moves) == 0 && len(e.LeftBehind) == 0 {
-		return Findings{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
+		return Result{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
 	}
 	stores, err := c.readStores(ctx, slices.Concat(e.Expected, e.After))
 	if err != nil {
-		return Findings{}, err
+		return Result{}, err
 	}
 	snapshot, err := c.Cluster.Snapshot(ctx)
 	if err != nil {
-		return Findings{}, err
+		return Result{}, err
 	}
 
-	found := Findings{Awaited: e.Awaited}
+	found := Result{Awaited: e.Awaited}
 	var losses []loss
 	var left, switched []move
 	for _, m := range moves {
@@ -123,7 +127,7 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 		isLive := old != absent && snapshot.MayWrite(m.from.id.workload)
 		lost, err := stores.lossOf(ctx, e, m, isLive)
 		if err != nil {
-			return Findings{}, err
+			return Result{}, err
 		}
 		if len(lost) > 0 && e.WithoutData {
 			continue
@@ -154,7 +158,7 @@ func (c *Checker) Check(ctx context.Context, e Edit) (Findings, error) {
 
 // lastStarted returns the containers of Before. Where the edit leaves the mount of a workload without replicas as it
 // is, the workload has the data with which it last ran, because a move in between is held only at the next start.
-func (e Edit) lastStarted() []container {
+func (e change) lastStarted() []container {
 	containers, after := containersOf(e.Before...), containersOf(e.After...)
 	for _, c := range containers {
 		if !isScaledToZero(c.doc) || c.id.replica > 0 {
@@ -173,7 +177,7 @@ func (e Edit) lastStarted() []container {
 
 // hadData reports whether a move concerns any data, given the present contents. An empty directory does not prove
 // the contrary: Redis writes its first file when it stops, and the owner may have moved the files already.
-func (e Edit) hadData(m move, old contents, s *rollout.Snapshot) bool {
+func (e change) hadData(m move, old contents, s *rollout.Snapshot) bool {
 	switch {
 	case s.WaitsForData(m.from.id.workload):
 		return false // it is a copy, and the data is its original's
@@ -187,7 +191,7 @@ func (e Edit) hadData(m move, old contents, s *rollout.Snapshot) bool {
 }
 
 // lossOf returns the loss that a move causes, or none. isLive says whether the old pod may still write its data.
-func (s *stores) lossOf(ctx context.Context, e Edit, m move, isLive bool) ([]loss, error) {
+func (s *stores) lossOf(ctx context.Context, e change, m move, isLive bool) ([]loss, error) {
 	var losses []loss
 	for _, to := range m.to {
 		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
@@ -227,7 +231,7 @@ func isScaledToZero(d manifest.Document) bool {
 }
 
 // startsWithout reports whether a possible loss is certain.
-func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared, isLive bool) bool {
+func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared, isLive bool) bool {
 	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
 	// The program certainly looks at a VOLUME, even if that is now only a part of the store.
 	isPart := isDeclared && now.Location != "" && now.Path != l.path && !now.PerPod && !old.PerPod
@@ -249,8 +253,8 @@ func (s *stores) startsWithout(ctx context.Context, e Edit, l loss, isDeclared, 
 	}
 }
 
-// isAwaited reports whether a location is in one of [Edit.Awaited], under any name.
-func (s *stores) isAwaited(e Edit, l poddata.Location) bool {
+// isAwaited reports whether a location is in one of [History.Awaited], under any name.
+func (s *stores) isAwaited(e change, l poddata.Location) bool {
 	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
 }
 
@@ -258,7 +262,7 @@ func (s *stores) isAwaited(e Edit, l poddata.Location) bool {
 func isStore(m poddata.Mount) bool { return m.Location != "" || m.Writable }
 
 // mayCopy reports whether the edit brings an init container or a Job that can read the old data and write the new store.
-func (e Edit) mayCopy(l loss) bool {
+func (e change) mayCopy(l loss) bool {
 	target, before := l.to.mountAt(l.path), containersOf(e.Before...)
 	return slices.ContainsFunc(containersOf(e.After...), func(c container) bool {
 		fillsTarget := func(m poddata.Mount) bool {
@@ -273,7 +277,7 @@ func (e Edit) mayCopy(l loss) bool {
 
 // declaredVolumes returns the clean VOLUME paths of the image that a container will run. A tag may name another
 // image than the revision's digest, or none, as on a restored node.
-func (c *Checker) declaredVolumes(ctx context.Context, e Edit, of container) ([]string, error) {
+func (c *Checker) declaredVolumes(ctx context.Context, e change, of container) ([]string, error) {
 	if c.ImageVolumes == nil {
 		return nil, nil
 	}

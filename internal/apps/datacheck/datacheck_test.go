@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 	set := func(name string, replicas int) string {
 		return scaled(replicas, runs("StatefulSet "+name, "app", "/data=template:data"))
 	}
-	pinned := func(digest string) Edit { return Edit{Digest: func(rollout.Image) string { return digest }} }
+	pinned := func(digest string) History { return History{Digest: func(rollout.Image) string { return digest }} }
 	withInit := func(mounts string) string {
 		return strings.Replace(app("/data=claim:new", "/old=claim:old"), "containers:", "initContainers: [{name: copy, image: sh, volumeMounts: ["+mounts+"]}], containers:", 1)
 	}
@@ -83,7 +83,7 @@ func TestCheck(t *testing.T) {
 		"a Job that has run": {
 			before: onClaim + runs("Job chown", "sh", "/a=claim:old"), after: app("/data=claim:old,subPath: typo") + runs("Job chown", "sh", "/a=claim:old"), want: "held",
 		},
-		"the owner gives the data up": {before: onClaim, after: app("/data=emptyDir"), edit: Edit{WithoutData: true}, want: "applied"},
+		"the owner gives the data up": {before: onClaim, after: app("/data=emptyDir"), history: History{WithoutData: true}, want: "applied"},
 
 		"a removed workload":           {before: onClaim + db(), after: db(), want: "warned: claim default/old"},
 		"a removed worker":             {before: onClaim + runs("worker", "app", "/data=claim:old"), after: onClaim, want: "applied"},
@@ -97,23 +97,23 @@ func TestCheck(t *testing.T) {
 		"the same with its files":  {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), prepare: "mkdir old/data; mv old/table old/data", want: "warned"},
 		"a ConfigMap at a VOLUME":  {before: db("/data=claim:old"), after: db("/data=config"), want: "held"},
 		"to a VOLUME":              {before: db("/date=claim:old"), after: db("/data=claim:old"), want: "warned"},
-		"a VOLUME by its digest":   {before: onClaim, after: app(), edit: pinned("sha256:2"), want: "held"},
-		"a VOLUME by its ID":       {before: onClaim, after: app(), edit: pinned("sha256:3"), want: "held"},
-		"a VOLUME of a moved tag":  {before: db("/data=claim:old"), after: db(), edit: pinned("sha256:1"), want: "warned"},
+		"a VOLUME by its digest":   {before: onClaim, after: app(), history: pinned("sha256:2"), want: "held"},
+		"a VOLUME by its ID":       {before: onClaim, after: app(), history: pinned("sha256:3"), want: "held"},
+		"a VOLUME of a moved tag":  {before: db("/data=claim:old"), after: db(), history: pinned("sha256:1"), want: "warned"},
 
 		"a volume over a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/pg=claim:old", "/pg/data=emptyDir"), prepare: "mkdir old/data; touch old/data/f", want: "held"},
 		"a volume over files":    {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), prepare: "mkdir old/cache; touch old/cache/f", want: "warned: claim default/old/cache"},
 		"a volume over nothing":  {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), want: "applied"},
 
-		"a return to an emptyDir":         {before: onClaim, after: app("/data=emptyDir"), edit: Edit{Restores: true}, want: "warned"},
-		"a return to no volume":           {before: db("/data=claim:old"), after: db(), edit: Edit{Restores: true}, want: "warned"},
-		"a return to an empty directory":  {before: onHost, after: app("/data=host:first"), prepare: "mkdir first", edit: Edit{Restores: true}, want: "warned"},
-		"a return to a deleted directory": {before: onHost, after: app("/data=host:first"), edit: Edit{Restores: true}, want: "held"},
-		"a return to a deleted claim":     {before: onClaim, after: app("/data=claim:new") + newClaim, edit: Edit{Restores: true}, want: "held"},
+		"a return to an emptyDir":         {before: onClaim, after: app("/data=emptyDir"), history: History{Restores: true}, want: "warned"},
+		"a return to no volume":           {before: db("/data=claim:old"), after: db(), history: History{Restores: true}, want: "warned"},
+		"a return to an empty directory":  {before: onHost, after: app("/data=host:first"), prepare: "mkdir first", history: History{Restores: true}, want: "warned"},
+		"a return to a deleted directory": {before: onHost, after: app("/data=host:first"), history: History{Restores: true}, want: "held"},
+		"a return to a deleted claim":     {before: onClaim, after: app("/data=claim:new") + newClaim, history: History{Restores: true}, want: "held"},
 
-		"it has never worked":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), edit: Edit{HasFailed: true, NeverWorked: true}, want: "applied"},
-		"it has failed without data": {before: onHost, after: app("/data=host:new"), prepare: "rm -r old", edit: Edit{HasFailed: true}, want: "applied"},
-		"it has failed on its data":  {before: onHost, after: app("/data=host:new"), edit: Edit{HasFailed: true}, want: "held"},
+		"it has never worked":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), history: History{HasFailed: true, NeverWorked: true}, want: "applied"},
+		"it has failed without data": {before: onHost, after: app("/data=host:new"), prepare: "rm -r old", history: History{HasFailed: true}, want: "applied"},
+		"it has failed on its data":  {before: onHost, after: app("/data=host:new"), history: History{HasFailed: true}, want: "held"},
 	})
 }
 
@@ -165,11 +165,11 @@ func TestRealEdits(t *testing.T) {
 func TestVacated(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/data=host:old"))
 	typo := runs("app", "app", "/data=host:nwe")
-	if n.check(Edit{}, typo).Vacated {
+	if n.check(History{}, typo).Vacated {
 		t.Error("data that is in place counts as moved")
 	}
 	n.shell("mv old new")
-	if !n.check(Edit{}, typo).Vacated {
+	if !n.check(History{}, typo).Vacated {
 		t.Error("the applied revision may start on a directory that has been moved")
 	}
 }
@@ -196,13 +196,13 @@ func TestCopyOnHost(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/data="+tc.before))
 			n.shell(tc.prepare)
 			after := runs("app", "app", "/data="+tc.after)
-			found := n.check(Edit{}, after)
+			found := n.check(History{}, after)
 			if len(found.Problems) != 1 {
 				t.Fatalf("got %s, want one problem", n.outcome(found))
 			}
 
 			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
-			if got := n.outcome(n.check(Edit{}, after)); !n.has(tc.copied) || !strings.HasPrefix(got, "warned") {
+			if got := n.outcome(n.check(History{}, after)); !n.has(tc.copied) || !strings.HasPrefix(got, "warned") {
 				t.Errorf("after the remedy %q: got %s, want the file %s and a warning", found.Problems[0].Hint, got, tc.copied)
 			}
 		})
@@ -217,20 +217,20 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 	_, err := deployments.Create(t.Context(), n.applied[0].Object.(*appsv1.Deployment), metav1.CreateOptions{})
 	testkit.Must(t, err)
 
-	found := n.check(Edit{}, after)
+	found := n.check(History{}, after)
 	if len(found.Problems) != 1 || strings.Count(found.Problems[0].Message, "would start on") != 2 {
 		t.Fatalf("got %v, want one problem that names both volumes", found.Problems)
 	}
 
 	n.shell("mkdir -p new/a b/inner; touch new/a/journal b/inner/journal")
-	found = n.check(Edit{Awaited: found.Awaited}, after)
+	found = n.check(History{Awaited: found.Awaited}, after)
 	if got := n.outcome(found); strings.Count(got, "cannot be a complete copy") != 2 {
 		t.Fatalf("during the copy: got %q, want both volumes held", got)
 	}
 
 	testkit.Must(t, deployments.Delete(t.Context(), "app", metav1.DeleteOptions{}))
 	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
-	if got := n.outcome(n.check(Edit{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
+	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
 		t.Errorf("after the remedy: got %q, want a warning", got)
 	}
 	for _, dir := range []string{"new/a", "b/inner"} {
@@ -251,7 +251,7 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
 			n.shell(tc.prepare)
-			found := n.check(Edit{}, runs("app", "app", "/a=host:new/a", "/b="+tc.second))
+			found := n.check(History{}, runs("app", "app", "/a=host:new/a", "/b="+tc.second))
 			if got := strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"); !strings.Contains(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
@@ -264,12 +264,12 @@ func TestRemedyRepeatsACopyFromBeforeTheEdit(t *testing.T) {
 	after := runs("app", "app", "/a=host:new/a", "/b=host:early")
 	n.shell("cp -a b early; touch early/journal b/later")
 
-	found := n.check(Edit{}, after)
+	found := n.check(History{}, after)
 	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
 	if !n.has("new/a/table") || !n.has("early/later") || n.has("early/journal") || !n.has("early.partial/journal") {
 		t.Errorf("after %q: want exact copies of both volumes, and the earlier copy set aside", found.Problems[0].Hint)
 	}
-	if got := n.outcome(n.check(Edit{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
+	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
 		t.Errorf("after the remedy: got %q, want a warning", got)
 	}
 }
@@ -294,12 +294,12 @@ func TestRemedyForSharedData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/data=host:old"))
-			e := Edit{Awaited: []poddata.Location{poddata.HostPath(n.host + "/new")}}
-			e.Others = n.parse(runs("other", "other", "/data="+tc.mount))
+			e := History{Awaited: []poddata.Location{poddata.HostPath(n.host + "/new")}}
+			n.others = n.parse(runs("other", "other", "/data="+tc.mount))
 			n.shell("cp -a old new")
 			testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object))
 			if !tc.isStopped {
-				testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(e.Others[0].Object))
+				testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.others[0].Object))
 			}
 
 			got := n.check(e, runs("app", "app", "/data=host:new")).Problems[0].Hint
@@ -331,7 +331,7 @@ func TestOutdatedCopy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/data=host:old"))
 			after := runs("app", "app", "/data=host:new")
-			e := Edit{Awaited: n.check(Edit{}, after).Awaited}
+			e := History{Awaited: n.check(History{}, after).Awaited}
 			n.shell(tc.script)
 			found := n.check(e, after)
 			if got := n.outcome(found); !strings.HasPrefix(got, tc.want) {
@@ -341,7 +341,7 @@ func TestOutdatedCopy(t *testing.T) {
 				return
 			}
 
-			if got := n.outcome(n.check(Edit{Awaited: e.Awaited, WithoutData: true}, after)); got != "applied" {
+			if got := n.outcome(n.check(History{Awaited: e.Awaited, WithoutData: true}, after)); got != "applied" {
 				t.Errorf("without the data: got %q, want it applied", got)
 			}
 			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
@@ -420,7 +420,7 @@ func TestCopyToClaim(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, tc.before)
-			found := n.check(Edit{}, tc.after)
+			found := n.check(History{}, tc.after)
 			if len(found.Problems) == 0 {
 				t.Fatal("the edit is not held")
 			}
@@ -451,9 +451,9 @@ func TestLeftBehindEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, tc.versions[0])
-			var found Findings
+			var found Result
 			for _, version := range tc.versions[1:] {
-				found = n.check(Edit{LeftBehind: found.LeftBehind}, version)
+				found = n.check(History{LeftBehind: found.LeftBehind}, version)
 				n.applied = n.parse(version)
 			}
 			if got := n.outcome(found); got != tc.want {
@@ -465,7 +465,7 @@ func TestLeftBehindEnds(t *testing.T) {
 
 func TestDeleted(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/a=claim:a", "/b=host:b", "/c=nfs:c"))
-	left := n.check(Edit{}, runs("app", "app")).LeftBehind
+	left := n.check(History{}, runs("app", "app")).LeftBehind
 	wantDeleted := func(want []LeftBehind) {
 		t.Helper()
 		got, err := n.checker.Deleted(t.Context(), left)
@@ -502,7 +502,7 @@ func TestRenamesData(t *testing.T) {
 func TestMoveWithoutReplicasIsHeldAtTheStart(t *testing.T) {
 	onNew := runs("app", "app", "/data=host:new")
 	n := newDataNode(t, runs("app", "app", "/data=host:old"))
-	parked := Edit{LeftBehind: n.check(Edit{}, scaled(0, onNew)).LeftBehind}
+	parked := History{LeftBehind: n.check(History{}, scaled(0, onNew)).LeftBehind}
 	n.applied = n.parse(scaled(0, onNew))
 
 	if got := n.outcome(n.check(parked, onNew)); !strings.HasPrefix(got, "held") {

@@ -88,7 +88,8 @@ type dataNode struct {
 	t       *testing.T
 	host    string
 	checker *Checker
-	applied []manifest.Document
+	// others are the workloads of other applications.
+	applied, others []manifest.Document
 }
 
 // declared has the VOLUME of each image that has one.
@@ -158,17 +159,17 @@ func (n *dataNode) has(file string) bool {
 	return err == nil
 }
 
-// check checks the edit e from the applied documents to after.
-func (n *dataNode) check(e Edit, after string) Findings {
+// check checks the edit from the applied documents to after.
+func (n *dataNode) check(history History, after string) Result {
 	n.t.Helper()
-	e.Application, e.Before, e.After = "shop", n.applied, n.parse(after)
-	found, err := n.checker.Check(n.t.Context(), e)
+	history.Application = "shop"
+	found, err := n.checker.Check(n.t.Context(), rollout.Edit{Before: n.applied, After: n.parse(after), Others: n.others}, history)
 	testkit.Must(n.t, err)
 	return found
 }
 
 // outcome returns "held: MESSAGES", "warned: ENTRIES" or "applied".
-func (n *dataNode) outcome(found Findings) string {
+func (n *dataNode) outcome(found Result) string {
 	text := "applied"
 	if len(found.Problems) > 0 {
 		text = "held:"
@@ -186,7 +187,7 @@ type dataCase struct {
 	before, after string
 	// prepare is a script that runs before the check.
 	prepare string
-	edit    Edit
+	history History
 	want    string
 }
 
@@ -195,7 +196,7 @@ func runDataCases(t *testing.T, cases map[string]dataCase) {
 		t.Run(name, func(t *testing.T) {
 			n := newDataNode(t, tc.before)
 			n.shell(tc.prepare)
-			got := n.outcome(n.check(tc.edit, tc.after))
+			got := n.outcome(n.check(tc.history, tc.after))
 			if verdict, detail, _ := strings.Cut(tc.want, ": "); !strings.HasPrefix(got, verdict) || !strings.Contains(got, detail) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}

@@ -40,8 +40,8 @@ func (l LeftBehind) HasExpired(now time.Time, isGood bool, objects []manifest.Do
 	return age >= week || (age >= day && isGood && !isScaledToZero(d))
 }
 
-// leftBehind returns [Edit.LeftBehind] after an edit whose moves leave data.
-func (e Edit) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
+// leftBehind returns [History.LeftBehind] after an edit whose moves leave data.
+func (e change) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
 	for _, m := range moves {
 		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now()}
@@ -74,7 +74,7 @@ func (e Edit) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
 
 // removedKeys returns the keys that an edit removes although a container mounts them by subPath. The container
 // then gets an empty directory, which some programs do not mind.
-func (e Edit) removedKeys() []LeftBehind {
+func (e change) removedKeys() []LeftBehind {
 	return filter(mountedKeys(slices.Concat(e.After, e.Others)), func(l LeftBehind) bool {
 		_, remains := rollout.Find(e.After, l.Object)
 		return remains && definesKey(e.Before, l) && !definesKey(e.After, l)
@@ -82,7 +82,7 @@ func (e Edit) removedKeys() []LeftBehind {
 }
 
 // lacksKey reports whether a key is mounted and missing after the edit.
-func (e Edit) lacksKey(l LeftBehind) bool {
+func (e change) lacksKey(l LeftBehind) bool {
 	isSame := func(other LeftBehind) bool { return other.String() == l.String() }
 	return !definesKey(e.After, l) && slices.ContainsFunc(mountedKeys(slices.Concat(e.After, e.Others)), isSame)
 }

@@ -70,7 +70,7 @@ func TestEveryVolumeField(t *testing.T) {
 			for key := range rollout.ClaimsOf(parsed.Documents) {
 				after += claimDoc(key.Namespace+"/"+key.Name, "")
 			}
-			outcome := n.outcome(n.check(Edit{}, after))
+			outcome := n.outcome(n.check(History{}, after))
 			verdict, _, _ := strings.Cut(outcome, ":")
 			outcomes[verdict]++
 

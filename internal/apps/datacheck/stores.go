@@ -183,6 +183,11 @@ func startsEmpty(meta metav1.ObjectMeta, spec v1.PersistentVolumeClaimSpec) bool
 	return spec.VolumeName == "" && spec.DataSource == nil && spec.DataSourceRef == nil && !recovers
 }
 
+// IsMissing reports whether a path of the host is known not to exist.
+func (c *Checker) IsMissing(ctx context.Context, name string) bool {
+	return c.inspectDir(ctx, name) == absent
+}
+
 // inspectDir returns unknown for a directory on a mount that does not respond.
 func (c *Checker) inspectDir(ctx context.Context, name string) contents {
 	found, err := fscall.Do(ctx, &c.dirReads, name, dirTimeout, func() (contents, error) { return readDir(name), nil })

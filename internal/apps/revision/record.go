@@ -62,7 +62,7 @@ type Record struct {
 	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
 	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback has
-	// left; see [datacheck.Edit.Awaited].
+	// left; see [datacheck.History.Awaited].
 	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`
 	// Active is the applied revision. It is nil before the first.
 	Active *Revision `json:"active"`

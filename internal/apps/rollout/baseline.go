@@ -54,8 +54,8 @@ func (w *workload) keepsCrashing(since, now time.Time) bool {
 		}
 		return status.RestartCount > 0 && diagnosis.Container(&status).Exit != nil
 	}
-	mayWork := func(pod *v1.Pod) bool { return isActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops) }
-	return slices.ContainsFunc(w.current, isActive) && !slices.ContainsFunc(w.pods(), mayWork)
+	mayWork := func(pod *v1.Pod) bool { return IsActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops) }
+	return slices.ContainsFunc(w.current, IsActive) && !slices.ContainsFunc(w.pods(), mayWork)
 }
 
 // FailedBefore reports whether the workload that has failed the trial was failing before the edit too.

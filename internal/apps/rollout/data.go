@@ -21,12 +21,12 @@ import (
 // riskOf describes the data that a new container of a workload could change, or returns "". A container
 // reaches its own volumes. A new image may also bring a migration for the application's database;
 // shared describes that volume.
-func (e Edit) riskOf(effect effect, shared string) string {
-	if own := storageOf([]manifest.Document{effect.doc}); own != "" || effect.foreign {
+func (e Edit) riskOf(effect Effect, shared string) string {
+	if own := storageOf([]manifest.Document{effect.Document}); own != "" || effect.Foreign {
 		return own
 	}
-	old, _ := Find(e.Before, effect.doc.Key)
-	if slices.Contains(e.Repinned, effect.doc.Key) || !imageNames(old).IsSuperset(imageNames(effect.doc)) {
+	old, _ := Find(e.Before, effect.Document.Key)
+	if slices.Contains(e.Repinned, effect.Document.Key) || !imageNames(old).IsSuperset(imageNames(effect.Document)) {
 		return shared
 	}
 	return ""
@@ -35,7 +35,7 @@ func (e Edit) riskOf(effect effect, shared string) string {
 // task names what an edit starts that could change data anywhere, or returns "". A Job may migrate the
 // database of another application, and so may the controller of a custom resource.
 func (e Edit) task() string {
-	for _, c := range e.written() {
+	for _, c := range e.Written() {
 		startsJob := IsJob(c.New.Key) && (c.Old.Object == nil || changesTemplate(c))
 		if startsJob || changesCustomSpec(c) {
 			return c.New.Key.String()
@@ -46,8 +46,8 @@ func (e Edit) task() string {
 
 func changesCustomSpec(c manifest.Edit) bool {
 	before, wasCustom := c.Old.Object.(*unstructured.Unstructured)
-	after, isCustom := c.New.Object.(*unstructured.Unstructured)
-	if !wasCustom || !isCustom {
+	after, IsCustom := c.New.Object.(*unstructured.Unstructured)
+	if !wasCustom || !IsCustom {
 		return false
 	}
 	return !equality.Semantic.DeepEqual(before.Object["spec"], after.Object["spec"])
@@ -66,7 +66,7 @@ func storageOf(docs []manifest.Document) string {
 // operatorStorage describes a claim that a custom resource among the documents owns, such as the claim of a
 // database cluster. It returns "" if there is none.
 func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document) (string, error) {
-	if !slices.ContainsFunc(docs, isCustom) {
+	if !slices.ContainsFunc(docs, IsCustom) {
 		return "", nil
 	}
 	claims, err := c.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
@@ -112,7 +112,7 @@ func SpecsOf(d manifest.Document) []*v1.PodSpec {
 	}
 
 	var specs []*v1.PodSpec
-	for replica := range max(replicasOf(d), 1) {
+	for replica := range max(ReplicasOf(d), 1) {
 		specs = append(specs, poddata.ReplicaSpec(set, replica))
 	}
 	return specs

@@ -1,11 +1,11 @@
-// Package rollout decides whether an edit of an application may be applied, whether it has worked, and whether it
-// may have changed data. It sees only objects, wherever they were rendered from, and stores nothing.
+// Package rollout describes an edit of an application, and decides whether it has worked, and whether it may have
+// changed data. It sees only objects, wherever they were rendered from, and stores nothing.
 //
-//	         Check               Begin             Observe
-//	an Edit ───────► Findings   ───────► a Trial ──────────► Pending, Succeeded or Failed; Trial.DataRisk
+//	         Begin             Observe
+//	an Edit ───────► a Trial ──────────► Pending, Succeeded or Failed; Trial.DataRisk
 //
 // A slow start, a slow pull or a problem of the node fails no edit. The clocks are not persisted, so a
-// crash only gives an edit more time. A rollback gets the checks of an edit, and deletes no claim.
+// crash only gives an edit more time. A rollback deletes no claim.
 //
 // The decisions are pure:
 //
@@ -16,7 +16,6 @@
 //	verdict.go            the clocks that separate a failure from a slow start
 //	listening.go          the pods that are ready, but no longer accept connections
 //	reconfigure.go        the pods that an edited ConfigMap or Secret replaces
-//	replace.go            the serving pods that an edit stops first; admission.go, fit.go, devices.go: whether their successors start
 //	restore.go            what a rollback leaves as it is, and what is pruned early
 //
 // The other files read the API through a [Cluster]. Only sweep.go writes to it.

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -83,8 +84,8 @@ func without(docs, others []manifest.Document) []manifest.Document {
 	})
 }
 
-// written returns the added and the changed documents. The Old of an added document is zero.
-func (e Edit) written() []manifest.Edit {
+// Written returns the added and the changed documents. The Old of an added document is zero.
+func (e Edit) Written() []manifest.Edit {
 	edits := e.Changed()
 	for _, d := range e.Added() {
 		edits = append(edits, manifest.Edit{New: d})
@@ -92,21 +93,21 @@ func (e Edit) written() []manifest.Edit {
 	return edits
 }
 
-// An effect is what an edit does to the pods of one document.
-type effect struct {
-	doc manifest.Document
-	// foreign is set for a document of Others.
-	foreign bool
-	// replaces is set if the edit adds the workload or replaces its pods, and scalesUp if it adds replicas.
-	replaces, scalesUp bool
-	// changesConfig is set if the edit changes or removes a ConfigMap or Secret that the pods use.
-	changesConfig bool
+// An Effect is what an edit does to the pods of one document.
+type Effect struct {
+	Document manifest.Document
+	// Foreign is set for a document of Others.
+	Foreign bool
+	// Replaces is set if the edit adds the workload or replaces its pods, and scalesUp if it adds replicas.
+	Replaces, scalesUp bool
+	// ChangesConfig is set if the edit changes or removes a ConfigMap or Secret that the pods use.
+	ChangesConfig bool
 	// keepsImages is set if the pods are replaced only for their configuration, so that no tag is resolved again.
 	keepsImages bool
 }
 
-// effects returns the documents whose pods the edit concerns, in any application.
-func (e Edit) effects() []effect {
+// Effects returns the documents whose pods the edit concerns, in any application.
+func (e Edit) Effects() []Effect {
 	edited := sets.New[manifest.Key]()
 	for _, d := range e.Removed() {
 		edited.Insert(d.Key)
@@ -122,29 +123,29 @@ func (e Edit) effects() []effect {
 		return !IsJob(d.Key) && (edited.HasAny(ConfigOf(d)...) || len(e.changedUses(d)) > 0)
 	}
 
-	var effects []effect
+	var effects []Effect
 	for _, d := range e.After {
 		if !IsWorkload(d.Key) {
 			continue
 		}
-		found := effect{doc: d, replaces: true, changesConfig: usesEdited(d)}
+		found := Effect{Document: d, Replaces: true, ChangesConfig: usesEdited(d)}
 		if old, existed := Find(e.Before, d.Key); existed {
-			restarts := (found.changesConfig && RestartsOnChange(d)) || len(e.RestartCauses(d)) > 0
+			restarts := (found.ChangesConfig && RestartsOnChange(d)) || len(e.RestartCauses(d)) > 0
 			isNewVersion := changesTemplate(manifest.Edit{Old: old, New: d}) || slices.Contains(e.Repinned, d.Key)
-			found.replaces = restarts || isNewVersion
+			found.Replaces = restarts || isNewVersion
 			found.keepsImages = restarts && !isNewVersion
-			found.scalesUp = replicasOf(d) > replicasOf(old)
+			found.scalesUp = ReplicasOf(d) > ReplicasOf(old)
 		}
 		if e.Restart && IsServer(d.Key) {
-			found.replaces = true
+			found.Replaces = true
 		}
-		if found.replaces || found.scalesUp || found.changesConfig {
+		if found.Replaces || found.scalesUp || found.ChangesConfig {
 			effects = append(effects, found)
 		}
 	}
 	for _, d := range e.Others {
 		if usesEdited(d) {
-			effects = append(effects, effect{doc: d, foreign: true, changesConfig: true})
+			effects = append(effects, Effect{Document: d, Foreign: true, ChangesConfig: true})
 		}
 	}
 	return effects
@@ -153,16 +154,16 @@ func (e Edit) effects() []effect {
 // Affected returns the Deployments, StatefulSets and DaemonSets whose pods the edit concerns.
 func (e Edit) Affected() []manifest.Document {
 	var docs []manifest.Document
-	for _, effect := range e.effects() {
-		if IsServer(effect.doc.Key) {
-			docs = append(docs, effect.doc)
+	for _, effect := range e.Effects() {
+		if IsServer(effect.Document.Key) {
+			docs = append(docs, effect.Document)
 		}
 	}
 	return docs
 }
 
-// replicasOf returns 1 for a kind that has no replicas.
-func replicasOf(d manifest.Document) int32 {
+// ReplicasOf returns 1 for a kind that has no replicas.
+func ReplicasOf(d manifest.Document) int32 {
 	switch obj := d.Object.(type) {
 	case *appsv1.Deployment:
 		return ptr.Deref(obj.Spec.Replicas, 1)
@@ -198,7 +199,8 @@ func IsJob(key manifest.Key) bool { return key.Group == "batch" && key.Kind == k
 // IsStaticPod reports whether a key is that of a Pod. Every Pod in a manifest file is a static pod.
 func IsStaticPod(key manifest.Key) bool { return key.Group == "" && key.Kind == "Pod" }
 
-func isCustom(d manifest.Document) bool {
+// IsCustom reports whether a document is a custom resource.
+func IsCustom(d manifest.Document) bool {
 	_, custom := d.Object.(*unstructured.Unstructured)
 	return custom
 }
@@ -206,4 +208,14 @@ func isCustom(d manifest.Document) bool {
 // ObjectOf returns how problems name the object with a key.
 func ObjectOf(key manifest.Key) health.Object {
 	return health.Object{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
+}
+
+// IsAdmissionRule reports whether a document decides which other objects the API accepts.
+func IsAdmissionRule(d manifest.Document) bool {
+	return d.Key.Group == "admissionregistration.k8s.io" || d.Key.Kind == "ResourceQuota" || d.Key.Kind == "LimitRange"
+}
+
+// WorkloadKey returns how the pods of a workload name it.
+func WorkloadKey(key manifest.Key) kubeworkload.Key {
+	return kubeworkload.Key{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
 }

@@ -53,9 +53,9 @@ func TestNeeds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string
-			for _, n := range needsOf(parse(t, tc.doc)[0]) {
-				field := strings.TrimPrefix(n.field, "spec.template.spec.")
-				got = append(got, strings.TrimSpace(fmt.Sprint(field, " ", n.object.Name, " ", n.key)))
+			for _, n := range ReferencesOf(parse(t, tc.doc)[0]) {
+				field := strings.TrimPrefix(n.Field, "spec.template.spec.")
+				got = append(got, strings.TrimSpace(fmt.Sprint(field, " ", n.Object.Name, " ", n.Key)))
 			}
 			if diff := cmp.Diff(tc.want, strings.Join(got, "; ")); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
@@ -80,8 +80,8 @@ func TestDataAfterAnEdit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...)}
-			n := need{object: parse(t, good...)[0].Key, key: "greeting"}
-			if got := tc.live.after(edit, n.object).lacks(n); got != tc.want {
+			n := Reference{Object: parse(t, good...)[0].Key, Key: "greeting"}
+			if got := tc.live.After(edit, n.Object).Lacks(n); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
@@ -115,7 +115,7 @@ func TestOldJobHoldsNoEdit(t *testing.T) {
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {template: {spec: {restartPolicy: Never, " +
 		"containers: [{name: c, image: m, " + usesGreeting + "}]}}}}"
 	edit := Edit{Before: parse(t, job, settings("greeting: a")), After: parse(t, job)}
-	if got := edit.effects(); len(got) > 0 {
-		t.Errorf("the edit is checked against %s", got[0].doc.Key)
+	if got := edit.Effects(); len(got) > 0 {
+		t.Errorf("the edit is checked against %s", got[0].Document.Key)
 	}
 }

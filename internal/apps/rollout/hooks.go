@@ -55,7 +55,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 		pod := pods[i]
 		w := &workload{current: []*v1.Pod{pod}}
 		task = s.taskOf(w, pod.CreationTimestamp.Time)
-		task.Working = isActive(pod) && !s.symptomOf(w).cannotStart()
+		task.Working = IsActive(pod) && !s.symptomOf(w).cannotStart()
 	}
 
 	if f := task.Failure; f != nil {
@@ -86,7 +86,7 @@ func (s *Snapshot) taskOf(w *workload, created time.Time) Task {
 		found.message = strings.Replace(found.message, "keeps exiting", "has exited", 1)
 	case hasRunningContainer(pod):
 		found.message = "it is still running"
-	case isActive(pod):
+	case IsActive(pod):
 		found = s.symptomOf(&workload{current: []*v1.Pod{pod}})
 	}
 	task.Failure = &Failure{Message: found.message, Pod: pod.Name, Log: found.log}

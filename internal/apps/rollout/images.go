@@ -92,8 +92,8 @@ func (c *Cluster) AddPullSecrets(ctx context.Context, docs []manifest.Document, 
 // Images returns the images of the workloads whose pods the edit replaces.
 func (e Edit) Images() []Image {
 	var images []Image
-	for _, effect := range e.effects() {
-		if effect.replaces {
+	for _, effect := range e.Effects() {
+		if effect.Replaces {
 			images = append(images, effect.images()...)
 		}
 	}
@@ -119,7 +119,7 @@ func (c *Cluster) ImagesToRun(ctx context.Context, docs []manifest.Document) ([]
 	s := &Snapshot{nodes: nodes.Items}
 	var images []Image
 	for _, d := range docs {
-		if IsWorkload(d.Key) && s.wouldRun(d) {
+		if IsWorkload(d.Key) && s.WouldRun(d) {
 			images = append(images, ImagesOf(d)...)
 		}
 	}
@@ -140,8 +140,8 @@ func (t *Trial) excuse(m *Member, now time.Time) {
 	}
 }
 
-func (e effect) images() []Image {
-	images := ImagesOf(e.doc)
+func (e Effect) images() []Image {
+	images := ImagesOf(e.Document)
 	for i := range images {
 		images[i].KeepsDigest = e.keepsImages
 	}

@@ -152,12 +152,15 @@ func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf f
 	if c.Accepts == nil || len(members) == 0 {
 		return nil, nil
 	}
-	services, err := c.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list Services: %w", err)
+	if s.services == nil {
+		services, err := c.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return nil, fmt.Errorf("list Services: %w", err)
+		}
+		s.services = services
 	}
 
-	remaining := slices.DeleteFunc(services.Items, func(s v1.Service) bool {
+	remaining := slices.DeleteFunc(slices.Clone(s.services.Items), func(s v1.Service) bool {
 		return slices.Contains(trial.RemovedServices, health.Object{Kind: kindService, Namespace: s.Namespace, Name: s.Name})
 	})
 

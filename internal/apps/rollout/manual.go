@@ -29,7 +29,7 @@ func (s *Snapshot) IsScaledToZero(object health.Object) bool {
 // HasRunningJob reports whether a CronJob has a Job whose containers have started, and that has not ended.
 func (s *Snapshot) HasRunningJob(object health.Object) bool {
 	w := s.workloads[object]
-	isAtWork := func(pod *v1.Pod) bool { return isActive(pod) && len(runsOf(pod)) > 0 }
+	isAtWork := func(pod *v1.Pod) bool { return IsActive(pod) && len(runsOf(pod)) > 0 }
 	return w != nil && object.Kind == kindCronJob && slices.ContainsFunc(w.pods(), isAtWork)
 }
 

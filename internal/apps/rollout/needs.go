@@ -48,24 +48,24 @@ func ConfigOf(d manifest.Document) []manifest.Key {
 	return keys
 }
 
-// A need is an object, or one key of it, without which the pods of a document cannot start.
-type need struct {
-	// field is the path of the reference in the document.
-	field  string
-	object manifest.Key
-	key    string // "" for the whole object
+// A Reference names an object, or one key of it, without which the pods of a document cannot start.
+type Reference struct {
+	// Field is the path of the reference in the document.
+	Field  string
+	Object manifest.Key
+	Key    string // "" for the whole object
 }
 
-// needsOf returns the needs of a document's pods.
-func needsOf(d manifest.Document) []need {
+// ReferencesOf returns the references of a document's pods.
+func ReferencesOf(d manifest.Document) []Reference {
 	pod, prefix := d.Pod()
 	if pod == nil {
 		return nil
 	}
 
-	var needs []need
+	var needs []Reference
 	add := func(field, kind, name, key string) {
-		needs = append(needs, need{field: prefix + field, object: manifest.Key{Kind: kind, Namespace: d.Key.Namespace, Name: name}, key: key})
+		needs = append(needs, Reference{Field: prefix + field, Object: manifest.Key{Kind: kind, Namespace: d.Key.Namespace, Name: name}, Key: key})
 	}
 
 	if name := pod.Spec.ServiceAccountName; name != "" && name != "default" {
@@ -119,9 +119,9 @@ func DataOf(obj any) Data {
 	return data
 }
 
-// after returns the content that an object will have once the edit is applied. data is its present content.
+// After returns the content that an object will have once the edit is applied. data is its present content.
 // The result retains the keys that another client has added, as server-side apply does.
-func (data Data) after(e Edit, key manifest.Key) Data {
+func (data Data) After(e Edit, key manifest.Key) Data {
 	old, wasDefined := Find(e.Before, key)
 	d, isDefined := Find(e.After, key)
 	switch {
@@ -144,14 +144,14 @@ func (data Data) after(e Edit, key manifest.Key) Data {
 	return result
 }
 
-// lacks returns why an object with this content does not meet a need, or "".
-func (data Data) lacks(n need) string {
-	_, hasKey := data[n.key]
+// Lacks returns why an object with this content does not satisfy a reference, or "".
+func (data Data) Lacks(n Reference) string {
+	_, hasKey := data[n.Key]
 	switch {
 	case data == nil:
-		return n.object.String() + " does not exist"
-	case n.key != "" && !hasKey:
-		return fmt.Sprintf("%s has no key %q", n.object, n.key)
+		return n.Object.String() + " does not exist"
+	case n.Key != "" && !hasKey:
+		return fmt.Sprintf("%s has no key %q", n.Object, n.Key)
 	default:
 		return ""
 	}
@@ -160,9 +160,9 @@ func (data Data) lacks(n need) string {
 // CanStartWith reports whether config has all ConfigMaps, Secrets and keys that the pods of a document
 // require. config maps each object of [ConfigOf] to its content.
 func CanStartWith(d manifest.Document, config map[manifest.Key]Data) bool {
-	for _, n := range needsOf(d) {
-		data, isConfig := config[n.object]
-		if isConfig && data.lacks(n) != "" {
+	for _, n := range ReferencesOf(d) {
+		data, isConfig := config[n.Object]
+		if isConfig && data.Lacks(n) != "" {
 			return false
 		}
 	}
@@ -200,12 +200,12 @@ func (c *Cluster) Data(ctx context.Context, key manifest.Key) (Data, error) {
 func NeedsOf(docs []manifest.Document) map[manifest.Key][]string {
 	needs := map[manifest.Key][]string{}
 	for _, d := range docs {
-		for _, n := range needsOf(d) {
-			keys := needs[n.object]
-			if n.key != "" && !slices.Contains(keys, n.key) {
-				keys = append(keys, n.key)
+		for _, n := range ReferencesOf(d) {
+			keys := needs[n.Object]
+			if n.Key != "" && !slices.Contains(keys, n.Key) {
+				keys = append(keys, n.Key)
 			}
-			needs[n.object] = keys
+			needs[n.Object] = keys
 		}
 	}
 	return needs

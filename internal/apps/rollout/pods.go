@@ -158,18 +158,18 @@ func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
 	return v1.PodCondition{}
 }
 
-// isActive reports whether a pod has neither ended nor been deleted.
-func isActive(pod *v1.Pod) bool {
+// IsActive reports whether a pod has neither ended nor been deleted.
+func IsActive(pod *v1.Pod) bool {
 	isTerminal := pod.Status.Phase == v1.PodFailed || pod.Status.Phase == v1.PodSucceeded
 	return pod.DeletionTimestamp == nil && !isTerminal
 }
 
 func isReady(pod *v1.Pod) bool {
-	return isActive(pod) && condition(pod, v1.PodReady).Status == v1.ConditionTrue
+	return IsActive(pod) && condition(pod, v1.PodReady).Status == v1.ConditionTrue
 }
 
 // isUnready reports whether a pod should be ready, and is not.
-func isUnready(pod *v1.Pod) bool { return isActive(pod) && !isReady(pod) }
+func isUnready(pod *v1.Pod) bool { return IsActive(pod) && !isReady(pod) }
 
 // wasNeverReady reports whether a pod's Ready condition has been false since the pod started.
 func wasNeverReady(pod *v1.Pod) bool {
@@ -190,7 +190,8 @@ func isStopping(pod *v1.Pod, now time.Time) bool {
 	return pod.DeletionTimestamp != nil && now.Before(pod.DeletionTimestamp.Time)
 }
 
-func countReady(pods []*v1.Pod) int32 {
+// CountReady returns the number of ready pods.
+func CountReady(pods []*v1.Pod) int32 {
 	var n int32
 	for _, pod := range pods {
 		if isReady(pod) {

@@ -111,15 +111,15 @@ func changesValues(u podvolumes.Use, before, after Data) bool {
 // [Reconfiguration.From].
 func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time) []Reconfiguration {
 	all := slices.Clone(earlier)
-	for _, effect := range e.effects() {
-		d := effect.doc
+	for _, effect := range e.Effects() {
+		d := effect.Document
 		uses := e.changedUses(d)
 		if len(uses) == 0 || restartPolicyOf(d) == "false" {
 			continue
 		}
 
 		r := Reconfiguration{Workload: d.Key, Time: now, From: from, Replace: len(e.RestartCauses(d)) > 0, compared: e.onlyRenderedSecrets(uses)}
-		if old, existed := Find(e.Before, d.Key); !effect.foreign {
+		if old, existed := Find(e.Before, d.Key); !effect.Foreign {
 			r.NewTemplate = !existed || changesTemplate(manifest.Edit{Old: old, New: d})
 		}
 		mounted := sets.New[string]()
@@ -191,7 +191,7 @@ func (r Reconfiguration) outdatedPods(w *workload) []*v1.Pod {
 	}
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
 		isNew := !pod.CreationTimestamp.Time.Before(r.Time.Truncate(time.Second))
-		return !isActive(pod) || (r.NewTemplate && isNew)
+		return !IsActive(pod) || (r.NewTemplate && isNew)
 	})
 }
 

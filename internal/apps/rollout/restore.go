@@ -81,7 +81,7 @@ func IsInTheWay(d manifest.Document) bool {
 	case *batchv1.CronJob:
 		return true
 	default:
-		return isAdmissionRule(d) || strings.HasSuffix(d.Key.Group, "networking.k8s.io")
+		return IsAdmissionRule(d) || strings.HasSuffix(d.Key.Group, "networking.k8s.io")
 	}
 }
 

@@ -8,8 +8,10 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
@@ -23,32 +25,19 @@ import (
 type Cluster struct {
 	// Client has full access to the API.
 	Client kubernetes.Interface
-	// DryRun is [applier.Applier.DryRun].
-	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
-	// DryRunPod returns a pod as the API would admit it from a controller's service account. If it is nil, any pod is admitted.
-	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
-	// PodSecurity is the level of namespaces that have no label for it, or "". Preemption is the node's setting.
-	PodSecurity string
-	Preemption  bool
-	// OneWriter reports whether a server waits while another runs the same program on its data. It may be nil.
-	OneWriter func() bool
 	// NoLoadBalancer is set if LoadBalancers do not use the ports of the host.
 	NoLoadBalancer bool
 	// PortConflicts returns why some requests for ports of the host would not be granted now. If it is nil, all would.
 	PortConflicts func(context.Context, []hostport.Request) ([]hostport.Conflict, error)
 	// Accepts reports whether a pod accepts a TCP connection. If it is nil, no pod is probed.
 	Accepts func(context.Context, netip.AddrPort) bool
-	// Shortage returns why the store accepts no new objects, or nil. It may be nil in a preview.
-	Shortage func() *health.Problem
-	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil. It may be nil in a preview.
-	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
 	// Downloads returns the images that the node is pulling. It is nil if the runtime does not report them.
 	Downloads func() control.Downloads
-	// LogTail returns the last lines of the log that a problem refers to, or "". Check does not need it.
+	// LogTail returns the last lines of the log that a problem refers to, or "". Only trials need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
 
-// A Snapshot is the state of all workloads at one time.
+// A Snapshot is the state of all workloads at one time. Trials that share one must not be observed concurrently.
 type Snapshot struct {
 	now       time.Time
 	pods      []*v1.Pod
@@ -58,6 +47,8 @@ type Snapshot struct {
 	nodes     []v1.Node
 	warnings  []v1.Event
 	downloads control.Downloads
+	// services is nil until a trial needs it.
+	services *v1.ServiceList
 }
 
 // Snapshot reads the workloads. Its number of requests does not depend on theirs.
@@ -86,7 +77,7 @@ func (s *Snapshot) Current(object health.Object) (*v1.PodTemplateSpec, []*v1.Pod
 	if w == nil || w.stale {
 		return nil, nil
 	}
-	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !isActive(pod) })
+	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !IsActive(pod) })
 }
 
 // Stamp returns the [applier.StampAnnotation] in the pod template of a workload, or "".
@@ -97,19 +88,57 @@ func (s *Snapshot) Stamp(object health.Object) string {
 	return ""
 }
 
+// Pods returns all pods.
+func (s *Snapshot) Pods() []*v1.Pod { return s.pods }
+
+// PodsOf returns the pods of a workload, of any template.
+func (s *Snapshot) PodsOf(key manifest.Key) []*v1.Pod {
+	if w := s.workloads[ObjectOf(key)]; w != nil {
+		return w.pods()
+	}
+	return nil
+}
+
 // HasReadyPod reports whether a workload has a ready pod of any template.
-func (s *Snapshot) HasReadyPod(key manifest.Key) bool {
-	w := s.workloads[ObjectOf(key)]
-	return w != nil && countReady(w.pods()) > 0
+func (s *Snapshot) HasReadyPod(key manifest.Key) bool { return CountReady(s.PodsOf(key)) > 0 }
+
+// Replicas returns the number of pods that a workload's controller aims for, and whether the workload exists.
+func (s *Snapshot) Replicas(key manifest.Key) (n int32, exists bool) {
+	if w := s.workloads[ObjectOf(key)]; w != nil {
+		return w.desired, true
+	}
+	return 0, false
+}
+
+// IsWorking reports whether a Job has not finished, and is not stuck before its start.
+func (s *Snapshot) IsWorking(job manifest.Key) bool {
+	w := s.workloads[ObjectOf(job)]
+	return w != nil && !w.finished && !s.cannotStart(w)
+}
+
+// AsApplied returns a document with the object that its workload has in the API, if there is one.
+func (s *Snapshot) AsApplied(d manifest.Document) manifest.Document {
+	if obj, ok := s.Object(ObjectOf(d.Key)).(runtime.Object); ok {
+		d.Object = obj
+	}
+	return d
+}
+
+// ServingServers returns the servers in the API that have a ready pod. Their documents have only Key and Object.
+func (s *Snapshot) ServingServers() []manifest.Document {
+	var docs []manifest.Document
+	for object := range s.workloads {
+		key := manifest.Key{Group: appsv1.GroupName, Kind: object.Kind, Namespace: object.Namespace, Name: object.Name}
+		if IsServer(key) && s.HasReadyPod(key) {
+			docs = append(docs, s.AsApplied(manifest.Document{Key: key}))
+		}
+	}
+	return docs
 }
 
 // WaitsForData reports whether a workload has pods, and all of them wait for data that another workload writes.
 func (s *Snapshot) WaitsForData(key manifest.Key) bool {
-	w := s.workloads[ObjectOf(key)]
-	if w == nil {
-		return false
-	}
-	active := slices.DeleteFunc(w.pods(), func(pod *v1.Pod) bool { return !isActive(pod) })
+	active := slices.DeleteFunc(s.PodsOf(key), func(pod *v1.Pod) bool { return !IsActive(pod) })
 	return len(active) > 0 && !slices.ContainsFunc(active, func(pod *v1.Pod) bool { return waitForData(pod) == "" })
 }
 

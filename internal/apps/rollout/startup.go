@@ -19,18 +19,18 @@ const startupTime = 10 * time.Second
 // changesOnlyConfig reports whether the edit leaves everything of a workload's pods unchanged but the content of their
 // ConfigMaps and Secrets. Neither metadata nor the names of those objects count, because charts put a checksum of
 // the content in the former, and kustomize in the latter.
-func (e Edit) changesOnlyConfig(effect effect) bool {
-	if effect.foreign {
+func (e Edit) changesOnlyConfig(effect Effect) bool {
+	if effect.Foreign {
 		return true
 	}
-	old, existed := Find(e.Before, effect.doc.Key)
-	if !existed || effect.scalesUp || slices.Contains(e.Repinned, effect.doc.Key) {
+	old, existed := Find(e.Before, effect.Document.Key)
+	if !existed || effect.scalesUp || slices.Contains(e.Repinned, effect.Document.Key) {
 		return false
 	}
 	before, _ := old.Pod()
-	after, _ := effect.doc.Pod()
+	after, _ := effect.Document.Pod()
 	if equality.Semantic.DeepEqual(before.Spec, after.Spec) {
-		return effect.changesConfig
+		return effect.ChangesConfig
 	}
 	return equality.Semantic.DeepEqual(withoutConfigNames(before.Spec), withoutConfigNames(after.Spec))
 }

@@ -205,7 +205,7 @@ func stuckPods(set *appsv1.StatefulSet, pods []*v1.Pod) (stuck []*v1.Pod, rollin
 func (s *Snapshot) cannotStart(w *workload) bool {
 	for _, pod := range w.current {
 		alone := &workload{current: []*v1.Pod{pod}}
-		mayStart := isActive(pod) && !s.symptomOf(alone).cannotStart()
+		mayStart := IsActive(pod) && !s.symptomOf(alone).cannotStart()
 		if hasRunningContainer(pod) || mayStart {
 			return false
 		}

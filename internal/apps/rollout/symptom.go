@@ -113,7 +113,7 @@ func waitForData(pod *v1.Pod) string {
 func (w *workload) countWaitingForData() (waiting, others int32) {
 	for _, pod := range w.current {
 		switch {
-		case !isActive(pod):
+		case !IsActive(pod):
 		case waitForData(pod) != "":
 			waiting++
 		default:

@@ -137,20 +137,20 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		t.Seamless = false
 	}
 
-	for _, effect := range e.effects() {
-		object := ObjectOf(effect.doc.Key)
+	for _, effect := range e.Effects() {
+		object := ObjectOf(effect.Document.Key)
 		w := s.workloads[object]
 		isNew := t.find(object) == nil
 		m := t.member(object, w)
 		if w != nil {
 			m.Starts = w.starts()
-			m.WasFailing = m.WasFailing || (isNew && !effect.foreign && e.wasFailing(w, s.now))
+			m.WasFailing = m.WasFailing || (isNew && !effect.Foreign && e.wasFailing(w, s.now))
 		}
-		m.Foreign = effect.foreign
-		m.Config = m.Config || effect.changesConfig
+		m.Foreign = effect.Foreign
+		m.Config = m.Config || effect.ChangesConfig
 		if !e.Restart {
 			m.addRisk(e.riskOf(effect, storage), e.changesOnlyConfig(effect), w)
-			m.Readers = sets.List(e.readersOf(effect.doc).Insert(m.Readers...))
+			m.Readers = sets.List(e.readersOf(effect.Document).Insert(m.Readers...))
 		}
 		m.changing = false
 		m.clocks = clocks{}
@@ -189,7 +189,7 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 
 	m := &Member{Object: object}
 	if w != nil {
-		m.Ready = countReady(w.pods())
+		m.Ready = CountReady(w.pods())
 		m.Generation = w.generation
 		for _, pod := range w.pods() {
 			m.Pods = append(m.Pods, pod.UID)

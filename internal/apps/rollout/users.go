@@ -14,26 +14,27 @@ type User struct {
 	Served bool
 }
 
-// Follow tells a trial which workloads of other applications it may watch. It must be called before each
-// observation.
+// Follow updates the workloads of other applications in a trial. userOf returns nil for one that the trial may
+// not watch. Follow must be called before each observation.
 //
 // The trial waits for a user that is changing, because a failure then says nothing about the shared object. If
 // the user still fails after its rollback, the shared object is the cause. A user that was down before both
 // changes decides nothing.
-func (t *Trial) Follow(users map[health.Object]User) {
+func (t *Trial) Follow(userOf func(health.Object) *User) {
 	t.Members = slices.DeleteFunc(t.Members, func(m *Member) bool {
-		user, exists := users[m.Object]
-		return m.Foreign && (!exists || (m.Ready == 0 && !user.Served))
-	})
-	for _, m := range t.Members {
-		if m.Foreign {
-			m.Ready = max(m.Ready, 1)
-			m.changing = users[m.Object].Changing
+		if !m.Foreign {
+			return false
 		}
-		if m.changing {
+		user := userOf(m.Object)
+		if user == nil || (m.Ready == 0 && !user.Served) {
+			return true
+		}
+		m.Ready = max(m.Ready, 1)
+		if m.changing = user.Changing; m.changing {
 			m.clocks = clocks{}
 		}
-	}
+		return false
+	})
 }
 
 // Served reports whether a workload had a ready pod before the edit. t may be nil.

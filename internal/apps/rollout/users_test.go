@@ -27,13 +27,9 @@ func TestSharedObjectIsJudgedByGoodVersions(t *testing.T) {
 		trial := begin(edit, nil, "", snapshotOf(1, podIn(periods[0].pod, "pod", now), now))
 
 		for i, p := range periods {
-			users := map[health.Object]User{}
-			if p.user != nil {
-				users[webObject] = *p.user
-			}
 			got := Pending
 			for end := now.Add(time.Hour); got == Pending && now.Before(end); now = now.Add(PollInterval) {
-				trial.Follow(users)
+				trial.Follow(func(health.Object) *User { return p.user })
 				pod := podIn(p.pod, "pod", now)
 				if p.pod == "crashing" {
 					pod.Status.ContainerStatuses[0].RestartCount += int32(now.Sub(epoch) / time.Minute)

@@ -94,7 +94,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	for m, w := range t.servers(s) {
 		watched++
 		ready = ready && m.isReady(w)
-		if countReady(w.pods()) == 0 || (m.refusal != nil && countReady(w.previous) == 0) {
+		if CountReady(w.pods()) == 0 || (m.refusal != nil && CountReady(w.previous) == 0) {
 			t.Seamless = false
 		}
 		if hasGotData := m.noteDataWait(w); hasGotData || s.awaitsDownload(w) {
@@ -235,7 +235,7 @@ func (m *Member) isReady(w *workload) bool {
 	return readyPods(w) >= needed
 }
 
-func readyPods(w *workload) int32 { return countReady(w.onTrial()) }
+func readyPods(w *workload) int32 { return CountReady(w.onTrial()) }
 
 // onTrial returns the pods by which an edit is judged.
 func (w *workload) onTrial() []*v1.Pod {
@@ -273,7 +273,7 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	found.runs -= m.Starts[found.container]
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	mayCompete := found.state == unplaced || (found.state != blocked && poddata.MayHoldLock(&w.template.Spec))
-	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
+	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, IsActive) {
 		found.message += " (" + poddata.OldPodRemedy + ")"
 		failure.Message = found.message
 	}

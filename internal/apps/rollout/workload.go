@@ -125,7 +125,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
 		return !w.stale && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
-	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), isActive)
+	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), IsActive)
 	w.excluded = !w.stale && hasNoPod
 	return w
 }

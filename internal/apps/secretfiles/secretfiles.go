@@ -10,31 +10,30 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
-	"golang.org/x/sync/singleflight"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Checker checks the files of one manifest directory. The zero value is ready for use, and safe for concurrent use.
-// It has at most one goroutine, which outlasts a call only while the directory's filesystem hangs.
-type Checker struct{ calls singleflight.Group }
+type Checker struct{ calls fscall.Tracker }
+
+// timeout bounds the reading of the modes.
+const timeout = 15 * time.Second
 
 // Warnings returns a warning for each readable file with a plain Secret. docs are the documents of the directory dir.
-// It returns nil if ctx is done first.
+// It returns nil if the directory's filesystem hangs, or if ctx is done first.
 func (c *Checker) Warnings(ctx context.Context, dir string, docs []manifest.Document) []health.Problem {
-	select {
-	case result := <-c.calls.DoChan("", func() (any, error) { return check(dir, docs), nil }):
-		return result.Val.([]health.Problem)
-	case <-ctx.Done():
-		return nil
-	}
+	warnings, _ := fscall.Do(ctx, &c.calls, dir, timeout, func() ([]health.Problem, error) { return check(dir, docs), nil })
+	return warnings
 }
 
 func check(dir string, docs []manifest.Document) []health.Problem {

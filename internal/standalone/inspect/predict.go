@@ -14,7 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
@@ -39,23 +41,23 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		return nil, err
 	}
 	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: slog.New(slog.DiscardHandler)})
-	cluster := &rollout.Cluster{
-		Client: client,
-		DryRun: objects.DryRun,
+	cluster := &rollout.Cluster{Client: client, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
+	checks := &preflight.Checker{
+		Cluster: cluster,
+		Data:    &datacheck.Checker{Cluster: cluster},
+		DryRun:  objects.DryRun,
 		DryRunPod: func(ctx context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
 			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		},
-		PodSecurity:    settings.Security.PodSecurity,
-		Preemption:     ptr.Deref(settings.Preemption, in.HasStrictDefaults()),
-		OneWriter:      func() bool { return ptr.Deref(settings.OneWriter, in.Defaults >= instance.WriterDefaults) },
-		PortConflicts:  ports.Conflicts,
-		NoLoadBalancer: !settings.Network.ServesLoadBalancers(),
+		PodSecurity: settings.Security.PodSecurity,
+		Preemption:  ptr.Deref(settings.Preemption, in.HasStrictDefaults()),
+		OneWriter:   func() bool { return ptr.Deref(settings.OneWriter, in.Defaults >= instance.WriterDefaults) },
 	}
 	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
 	if err != nil {
 		return nil, err
 	}
-	return apps.Predict(ctx, cluster, records, applied, desired, others)
+	return apps.Predict(ctx, checks, records, applied, desired, others)
 }
 
 // splitReplaced splits the applied documents into those that docs replace, and the others. docs replace the

@@ -1,4 +1,4 @@
-package rollout
+package preflight
 
 import (
 	"cmp"
@@ -16,36 +16,38 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 	podsecurity "k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// admit returns why the API would reject the pods of a replacement, or else sets r.pod. A dry run sees none of the
+// admit returns why the API would reject the pods of a replacement, or else sets next.pod. A dry run sees none of the
 // edit's other objects, so a rejection counts only if those cannot end it.
-func (c *Cluster) admit(ctx context.Context, e Edit, s *Snapshot, r *podReplacement) (rejection string, err error) {
-	pod, controller := newPod(r.doc)
-	e.detachAdded(pod)
+func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) (rejection string, err error) {
+	pod, controller := newPod(next.doc)
+	r.detachAdded(pod)
 	var admitted *v1.Pod
 	var refusal error
-	if c.DryRunPod != nil {
-		if admitted, refusal = c.DryRunPod(ctx, controller, pod); ctx.Err() != nil {
+	if r.DryRunPod != nil {
+		if admitted, refusal = r.DryRunPod(ctx, controller, pod); ctx.Err() != nil {
 			return "", ctx.Err()
 		}
 	}
 
-	changesRules := e.changes(isAdmissionRule)
+	changesRules := r.changes(rollout.IsAdmissionRule)
 	if admitted == nil || refusal != nil || changesRules {
 		admitted = pod
 		corev1.SetDefaults_Pod(admitted)
 	}
-	e.setPriority(admitted, r.doc)
+	r.setPriority(admitted, next.doc)
 
-	labels, isRelabeled := e.podSecurityLabels(pod.Namespace, apierrors.IsNotFound(refusal))
+	labels, isRelabeled := r.podSecurityLabels(pod.Namespace, apierrors.IsNotFound(refusal))
 	if isRelabeled {
-		if rejection, err = c.violation(admitted, labels); rejection != "" || err != nil {
+		if rejection, err = r.violation(admitted, labels); rejection != "" || err != nil {
 			return rejection, err
 		}
 	}
@@ -55,16 +57,16 @@ func (c *Cluster) admit(ctx context.Context, e Edit, s *Snapshot, r *podReplacem
 	case refusal == nil:
 	case strings.Contains(message, "violates PodSecurity"):
 		isCertain = !isRelabeled
-	case changesRules, e.changes(func(d manifest.Document) bool { return d.Key.Kind == "Namespace" || isCustom(d) }):
+	case changesRules, r.changes(func(d manifest.Document) bool { return d.Key.Kind == "Namespace" || rollout.IsCustom(d) }):
 		// Namespaces are selected by their labels, and policy engines are configured by custom resources.
 	case strings.Contains(message, "quota"):
-		if isCertain, err = c.exceedsQuota(ctx, message, admitted, r, s.replacements(e)); err != nil {
+		if isCertain, err = r.exceedsQuota(ctx, message, admitted, next, all); err != nil {
 			return "", err
 		}
 	case strings.Contains(message, "failed calling webhook"):
 		// The edit may repair the webhook, if that is one of the application's workloads.
-		isCertain = !slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return IsServer(d.Key) && !s.HasReadyPod(d.Key) })
-	case e.Opaque && (strings.Contains(message, "not found") || strings.Contains(message, "was found")):
+		isCertain = !slices.ContainsFunc(r.Before, func(d manifest.Document) bool { return rollout.IsServer(d.Key) && !r.snapshot.HasReadyPod(d.Key) })
+	case r.Opaque && (strings.Contains(message, "not found") || strings.Contains(message, "was found")):
 		// A hook may create what is missing.
 	default:
 		isCertain = apierrors.IsForbidden(refusal) || apierrors.IsInvalid(refusal) || apierrors.IsBadRequest(refusal)
@@ -72,7 +74,7 @@ func (c *Cluster) admit(ctx context.Context, e Edit, s *Snapshot, r *podReplacem
 	if isCertain {
 		return strings.TrimPrefix(refusal.Error(), fmt.Sprintf("pods %q is forbidden: ", pod.Name)), nil
 	}
-	r.pod = admitted
+	next.pod = admitted
 	return "", nil
 }
 
@@ -81,7 +83,7 @@ func (c *Cluster) admit(ctx context.Context, e Edit, s *Snapshot, r *podReplacem
 func newPod(d manifest.Document) (pod *v1.Pod, controller string) {
 	const hash = "new"
 	template, _ := d.Pod()
-	pod = &v1.Pod{Spec: *SpecsOf(d)[0].DeepCopy()}
+	pod = &v1.Pod{Spec: *rollout.SpecsOf(d)[0].DeepCopy()}
 	pod.Namespace = d.Key.Namespace
 	pod.Name = d.Key.Name + "-" + hash
 	pod.Annotations = maps.Clone(template.Annotations)
@@ -89,12 +91,12 @@ func newPod(d manifest.Document) (pod *v1.Pod, controller string) {
 
 	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: d.Key.Kind, Name: d.Key.Name, UID: hash, Controller: new(true)}
 	switch d.Key.Kind {
-	case kindDeployment:
+	case "Deployment":
 		controller = "replicaset-controller"
 		owner.Kind = "ReplicaSet"
 		owner.Name = pod.Name
 		pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey] = hash
-	case kindStatefulSet:
+	case "StatefulSet":
 		controller = "statefulset-controller"
 	default:
 		controller = "daemon-set-controller"
@@ -104,15 +106,15 @@ func newPod(d manifest.Document) (pod *v1.Pod, controller string) {
 }
 
 // changes reports whether the edit adds, changes or removes a document that matches.
-func (e Edit) changes(matches func(manifest.Document) bool) bool {
-	return slices.ContainsFunc(e.Removed(), matches) || slices.ContainsFunc(e.written(), func(c manifest.Edit) bool { return matches(c.New) })
+func (r *run) changes(matches func(manifest.Document) bool) bool {
+	return slices.ContainsFunc(r.Removed(), matches) || slices.ContainsFunc(r.Written(), func(c manifest.Edit) bool { return matches(c.New) })
 }
 
 // detachAdded removes a pod's references to objects that the edit adds. Admission would end at the first of those.
-func (e Edit) detachAdded(pod *v1.Pod) {
-	for _, d := range e.Added() {
+func (r *run) detachAdded(pod *v1.Pod) {
+	for _, d := range r.Added() {
 		switch spec := &pod.Spec; {
-		case d.Key == manifest.Key{Kind: kindServiceAccount, Namespace: pod.Namespace, Name: spec.ServiceAccountName}:
+		case d.Key == manifest.Key{Kind: "ServiceAccount", Namespace: pod.Namespace, Name: spec.ServiceAccountName}:
 			spec.ServiceAccountName = ""
 			spec.DeprecatedServiceAccount = ""
 		case d.Key.Kind == "PriorityClass" && d.Key.Name == spec.PriorityClassName:
@@ -124,9 +126,9 @@ func (e Edit) detachAdded(pod *v1.Pod) {
 }
 
 // setPriority gives the pod of a server the priority of its class, if the application defines that.
-func (e Edit) setPriority(pod *v1.Pod, server manifest.Document) {
+func (r *run) setPriority(pod *v1.Pod, server manifest.Document) {
 	template, _ := server.Pod()
-	for _, d := range e.After {
+	for _, d := range r.After {
 		if class, ok := d.Object.(*schedulingv1.PriorityClass); ok && class.Name == template.Spec.PriorityClassName {
 			pod.Spec.Priority = &class.Value
 			pod.Spec.PreemptionPolicy = class.PreemptionPolicy
@@ -135,16 +137,16 @@ func (e Edit) setPriority(pod *v1.Pod, server manifest.Document) {
 }
 
 // podSecurityLabels returns the labels of a namespace, and whether the edit creates it or changes its Pod Security level.
-func (e Edit) podSecurityLabels(namespace string, isMissing bool) (labels map[string]string, isChanged bool) {
+func (r *run) podSecurityLabels(namespace string, isMissing bool) (labels map[string]string, isChanged bool) {
 	key := manifest.Key{Kind: "Namespace", Name: namespace}
-	d, isDefined := Find(e.After, key)
+	d, isDefined := rollout.Find(r.After, key)
 	if !isDefined {
 		return nil, false
 	}
 	labels = d.Meta().GetLabels()
 
 	var before map[string]string
-	if old, wasDefined := Find(e.Before, key); wasDefined {
+	if old, wasDefined := rollout.Find(r.Before, key); wasDefined {
 		before = old.Meta().GetLabels()
 	}
 	differs := func(name string) bool { return labels[name] != before[name] }
@@ -152,7 +154,7 @@ func (e Edit) podSecurityLabels(namespace string, isMissing bool) (labels map[st
 }
 
 // violation returns why Pod Security would reject a pod in a namespace with the given labels, or "".
-func (c *Cluster) violation(pod *v1.Pod, labels map[string]string) (string, error) {
+func (c *Checker) violation(pod *v1.Pod, labels map[string]string) (string, error) {
 	if c.PodSecurity != "" && pod.Namespace == metav1.NamespaceSystem {
 		return "", nil
 	}
@@ -173,12 +175,12 @@ func (c *Cluster) violation(pod *v1.Pod, labels map[string]string) (string, erro
 var exceededQuota = regexp.MustCompile(`exceeded quota: ([^,]+),`)
 
 // exceedsQuota reports whether a quota's rejection of a pod would outlast the old pods of all replacements.
-func (c *Cluster) exceedsQuota(ctx context.Context, message string, pod *v1.Pod, r *podReplacement, all []*podReplacement) (bool, error) {
+func (r *run) exceedsQuota(ctx context.Context, message string, pod *v1.Pod, next *replacement, all []*replacement) (bool, error) {
 	match := exceededQuota.FindStringSubmatch(message)
 	if match == nil {
 		return strings.Contains(message, "must specify"), nil
 	}
-	quota, err := c.Client.CoreV1().ResourceQuotas(pod.Namespace).Get(ctx, match[1], metav1.GetOptions{})
+	quota, err := r.Cluster.Client.CoreV1().ResourceQuotas(pod.Namespace).Get(ctx, match[1], metav1.GetOptions{})
 	if err != nil {
 		return false, fmt.Errorf("read the quota %s/%s: %w", pod.Namespace, match[1], err)
 	}
@@ -187,12 +189,12 @@ func (c *Cluster) exceedsQuota(ctx context.Context, message string, pod *v1.Pod,
 		used, needed := quota.Status.Used[name].DeepCopy(), quotaUsage(pod, name)
 		for _, other := range all {
 			for _, old := range other.old {
-				if old.Namespace == pod.Namespace && !hasEnded(old) {
+				if old.Namespace == pod.Namespace && !podutil.IsPodTerminal(old) {
 					used.Sub(quotaUsage(old, name))
 				}
 			}
 		}
-		for range max(r.required, 1) {
+		for range max(next.required, 1) {
 			used.Add(needed)
 		}
 		if !needed.IsZero() && used.Cmp(hard) > 0 {

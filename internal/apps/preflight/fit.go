@@ -1,4 +1,4 @@
-package rollout
+package preflight
 
 import (
 	"cmp"
@@ -11,40 +11,42 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
 
 // checkFit holds an edit if the binder would find no place for the required pods of its replacements.
-func (c *Cluster) checkFit(ctx context.Context, e Edit, s *Snapshot, all []*podReplacement, f *Findings) error {
-	if len(s.nodes) == 0 {
+func (r *run) checkFit(ctx context.Context, all []*replacement) error {
+	if len(r.snapshot.Nodes()) == 0 {
 		return nil
 	}
-	objects, err := c.binderObjects(ctx, slices.Concat(e.Expected, e.After))
+	objects, err := r.binderObjects(ctx, slices.Concat(r.Expected, r.After))
 	if err != nil {
 		return fmt.Errorf("read the volumes and namespaces: %w", err)
 	}
-	objects.Node = &s.nodes[0]
-	objects.Pods = s.pods
+	objects.Node = &r.snapshot.Nodes()[0]
+	objects.Pods = r.snapshot.Pods()
 
-	misfits := placeAll(binder.NewPreview(objects, c.Preemption), all, s.waitingForRoom(all))
-	for _, r := range all {
+	misfits := placeAll(binder.NewPreview(objects, r.Preemption), all, r.waitingForRoom(all))
+	for _, next := range all {
 		const message = "its pod would be stopped, and the new pod would not fit the node: "
-		if reasons := misfits[r]; len(reasons) > 0 {
-			f.hold(r.doc, "", message+strings.Join(reasons, ", "), fitRemedy(reasons[0]))
+		if reasons := misfits[next]; len(reasons) > 0 {
+			r.hold(next.doc, "", message+strings.Join(reasons, ", "), fitRemedy(reasons[0]))
 		}
-		if r.required == 0 || r.pod == nil || mayProvideDevices(e, all) {
+		if next.required == 0 || next.pod == nil || r.mayProvideDevices(all) {
 			continue
 		}
 
-		missing, err := c.missingDevices(ctx, r.pod, objects.Node)
+		missing, err := r.missingDevices(ctx, next.pod, objects.Node)
 		if err != nil {
 			return err
 		}
 		if len(missing) > 0 {
-			f.hold(r.doc, "", message+"the node has no "+strings.Join(missing, " and no "),
+			r.hold(next.doc, "", message+"the node has no "+strings.Join(missing, " and no "),
 				"correct the name of the resource, or install its device plugin first; the edit goes ahead once the node has the resource")
 		}
 	}
@@ -64,50 +66,50 @@ func fitRemedy(reason string) string {
 
 // placeAll plays a rollout, and returns why required pods find no place. waiting are pods that take any room that
 // becomes free. Required pods come last, because they are created only when their predecessors have stopped.
-func placeAll(node *binder.Preview, all []*podReplacement, waiting []*v1.Pod) map[*podReplacement][]string {
-	var required []*podReplacement
-	for _, r := range all {
-		if r.required == 0 {
-			node.Remove(r.old)
-		} else if r.pod != nil {
-			required = append(required, r)
+func placeAll(node *binder.Preview, all []*replacement, waiting []*v1.Pod) map[*replacement][]string {
+	var required []*replacement
+	for _, next := range all {
+		if next.required == 0 {
+			node.Remove(next.old)
+		} else if next.pod != nil {
+			required = append(required, next)
 		}
 	}
 
-	for _, r := range all {
-		if r.required > 0 || r.pod == nil {
+	for _, next := range all {
+		if next.required > 0 || next.pod == nil {
 			continue
 		}
 		// The binder keeps the place of a stopped pod from further replicas, but not from a workload without any pod.
-		if placed, _ := r.place(node, 0, r.replicas); placed == 0 && len(r.old) == 0 {
-			waiting = append(waiting, r.replica(0))
+		if placed, _ := next.place(node, 0, next.replicas); placed == 0 && len(next.old) == 0 {
+			waiting = append(waiting, next.replica(0))
 		}
 	}
 
-	for _, r := range all {
-		node.Remove(r.old)
+	for _, next := range all {
+		node.Remove(next.old)
 	}
 	for _, pod := range waiting {
 		node.Place(pod)
 	}
 
 	// A pod may have an affinity for one that is placed later.
-	placed, misfits := map[*podReplacement]int32{}, map[*podReplacement][]string{}
+	placed, misfits := map[*replacement]int32{}, map[*replacement][]string{}
 	for isProgressing := true; isProgressing; {
 		isProgressing = false
-		for _, r := range required {
-			before := placed[r]
-			placed[r], misfits[r] = r.place(node, before, r.required)
-			isProgressing = isProgressing || placed[r] > before
+		for _, next := range required {
+			before := placed[next]
+			placed[next], misfits[next] = next.place(node, before, next.required)
+			isProgressing = isProgressing || placed[next] > before
 		}
 	}
 	return misfits
 }
 
 // place places the replicas from first up to end. It returns the first that does not fit and why, or else end.
-func (r *podReplacement) place(node *binder.Preview, first, end int32) (next int32, reasons []string) {
+func (next *replacement) place(node *binder.Preview, first, end int32) (placed int32, reasons []string) {
 	for i := first; i < end; i++ {
-		if reasons := node.Place(r.replica(i)); len(reasons) > 0 {
+		if reasons := node.Place(next.replica(i)); len(reasons) > 0 {
 			return i, reasons
 		}
 	}
@@ -115,14 +117,14 @@ func (r *podReplacement) place(node *binder.Preview, first, end int32) (next int
 }
 
 // replica returns one of the new pods.
-func (r *podReplacement) replica(i int32) *v1.Pod {
-	pod := *r.pod
-	pod.UID = types.UID(fmt.Sprint(r.doc.Key, "/", i))
-	if specs := SpecsOf(r.doc); int(i) < len(specs) {
+func (next *replacement) replica(i int32) *v1.Pod {
+	pod := *next.pod
+	pod.UID = types.UID(fmt.Sprint(next.doc.Key, "/", i))
+	if specs := rollout.SpecsOf(next.doc); int(i) < len(specs) {
 		pod.Spec.Volumes = specs[i].Volumes
 	}
 	// The controller of DaemonSets adds tolerations, and a pod that names its node bypasses the binder.
-	if r.doc.Key.Kind == kindDaemonSet || pod.Spec.NodeName != "" {
+	if next.doc.Key.Kind == "DaemonSet" || pod.Spec.NodeName != "" {
 		pod.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
 	}
 	return &pod
@@ -130,13 +132,14 @@ func (r *podReplacement) replica(i int32) *v1.Pod {
 
 // waitingForRoom returns a pod of each workload that has none on the node for lack of resources, apart from those
 // that the replacements remove.
-func (s *Snapshot) waitingForRoom(all []*podReplacement) []*v1.Pod {
-	shares := kubeworkload.Count(s.pods)
+func (r *run) waitingForRoom(all []*replacement) []*v1.Pod {
+	shares := kubeworkload.Count(r.snapshot.Pods())
 	var waiting []*v1.Pod
-	for _, pod := range s.pods {
+	for _, pod := range r.snapshot.Pods() {
 		key := kubeworkload.Of(pod)
-		lacksRoom := isActive(pod) && pod.Spec.NodeName == "" && strings.Contains(condition(pod, v1.PodScheduled).Message, "Insufficient")
-		isRemoved := slices.ContainsFunc(all, func(r *podReplacement) bool { return slices.Contains(r.old, pod) })
+		_, scheduled := podutil.GetPodCondition(&pod.Status, v1.PodScheduled)
+		lacksRoom := rollout.IsActive(pod) && pod.Spec.NodeName == "" && scheduled != nil && strings.Contains(scheduled.Message, "Insufficient")
+		isRemoved := slices.ContainsFunc(all, func(next *replacement) bool { return slices.Contains(next.old, pod) })
 		if lacksRoom && !isRemoved && shares[key].Bound == 0 {
 			waiting = append(waiting, pod)
 			shares[key] = kubeworkload.Share{Bound: 1}
@@ -146,21 +149,21 @@ func (s *Snapshot) waitingForRoom(all []*podReplacement) []*v1.Pod {
 }
 
 // binderObjects returns the namespaces and the storage of the node, as they will be once some documents are applied.
-func (c *Cluster) binderObjects(ctx context.Context, docs []manifest.Document) (binder.Objects, error) {
+func (r *run) binderObjects(ctx context.Context, docs []manifest.Document) (binder.Objects, error) {
 	var objects binder.Objects
-	namespaces, err := c.Client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
+	namespaces, err := r.Cluster.Client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return objects, err
 	}
-	claims, err := c.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
+	claims, err := r.Cluster.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return objects, err
 	}
-	volumes, err := c.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	volumes, err := r.Cluster.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return objects, err
 	}
-	classes, err := c.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
+	classes, err := r.Cluster.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return objects, err
 	}

@@ -1,4 +1,4 @@
-package rollout
+package preflight
 
 import (
 	"context"
@@ -12,12 +12,13 @@ import (
 	"k8s.io/component-helpers/resource"
 	v1helper "k8s.io/kubernetes/pkg/apis/core/v1/helper"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // missingDevices returns the extended resources that a pod requests, and that neither the node nor a DeviceClass
 // provides. The binder's preview assumes that such resources will appear.
-func (c *Cluster) missingDevices(ctx context.Context, pod *v1.Pod, node *v1.Node) ([]string, error) {
+func (r *run) missingDevices(ctx context.Context, pod *v1.Pod, node *v1.Node) ([]string, error) {
 	var missing []string
 	for name, request := range resource.PodRequests(pod, resource.PodResourcesOptions{}) {
 		allocatable := node.Status.Allocatable[name]
@@ -30,7 +31,7 @@ func (c *Cluster) missingDevices(ctx context.Context, pod *v1.Pod, node *v1.Node
 	}
 	slices.Sort(missing)
 
-	classes, err := c.Client.ResourceV1().DeviceClasses().List(ctx, metav1.ListOptions{})
+	classes, err := r.Cluster.Client.ResourceV1().DeviceClasses().List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return missing, nil
 	}
@@ -47,15 +48,15 @@ func (c *Cluster) missingDevices(ctx context.Context, pod *v1.Pod, node *v1.Node
 
 // mayProvideDevices reports whether an edit adds or changes a DeviceClass, or starts a device plugin. A plugin names
 // its resources only when it runs, but it must mount the directory of the registration socket.
-func mayProvideDevices(e Edit, all []*podReplacement) bool {
+func (r *run) mayProvideDevices(all []*replacement) bool {
 	isNewClass := func(d manifest.Document) bool {
-		old, _ := Find(e.Before, d.Key)
+		old, _ := rollout.Find(r.Before, d.Key)
 		return d.Key.Kind == "DeviceClass" && !slices.Equal(old.Written, d.Written)
 	}
-	isPlugin := func(r *podReplacement) bool {
-		return r.pod != nil && slices.ContainsFunc(r.pod.Spec.Volumes, func(v v1.Volume) bool {
+	isPlugin := func(next *replacement) bool {
+		return next.pod != nil && slices.ContainsFunc(next.pod.Spec.Volumes, func(v v1.Volume) bool {
 			return v.HostPath != nil && strings.Contains(v.HostPath.Path, "/device-plugins")
 		})
 	}
-	return slices.ContainsFunc(e.After, isNewClass) || slices.ContainsFunc(all, isPlugin)
+	return slices.ContainsFunc(r.After, isNewClass) || slices.ContainsFunc(all, isPlugin)
 }

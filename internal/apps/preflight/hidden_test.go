@@ -1,4 +1,4 @@
-package rollout
+package preflight
 
 import (
 	"context"
@@ -12,7 +12,8 @@ import (
 
 func TestHiddenDataHoldsAnEdit(t *testing.T) {
 	before := web("web:1", "", "")
-	cluster := Cluster{HiddenData: func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }}
+	n := servingNode(parse(t, before)...)
+	n.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
 	for name, tc := range map[string]struct {
 		after string
 		want  int
@@ -23,11 +24,8 @@ func TestHiddenDataHoldsAnEdit(t *testing.T) {
 		"more replicas":  {strings.Replace(before, "spec: {", "spec: {replicas: 2, ", 1), 0},
 		"no change":      {before, 0},
 	} {
-		var f Findings
-		edit := Edit{Before: parse(t, before), After: parse(t, tc.after)}
-		cluster.checkHiddenData(t.Context(), edit, snapshotOf(1, podIn("ready", "old", epoch), epoch), &f)
-		if len(f.Problems) != tc.want {
-			t.Errorf("%s: got %v, want %d problems", name, f.Problems, tc.want)
+		if got := n.check(t, edit(t, before, tc.after)).Problems(); len(got) != tc.want {
+			t.Errorf("%s: got %v, want %d problems", name, got, tc.want)
 		}
 	}
 }

@@ -1,26 +1,18 @@
-package apps
+package preflight
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
-	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // statefulSets parses words of the form NAME=DIRECTORY[,VERSION[,SHARES]].
@@ -63,35 +55,22 @@ func TestEditThatWouldWaitForData(t *testing.T) {
 		"a copy runs nevertheless": {before: "a=a", after: "a=a,2", manual: "b=a", want: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			client := fake.NewClientset()
-			run := func(words string, status v1.PodStatus) {
-				for _, d := range statefulSets(t, words) {
-					set := d.Object.(*appsv1.StatefulSet)
-					set.Namespace, set.UID = d.Key.Namespace, types.UID(set.Name)
-					owner := metav1.NewControllerRef(set, d.GVK)
-					testkit.Must(t, client.Tracker().Add(set))
-					testkit.Must(t, client.Tracker().Add(&v1.Pod{
-						ObjectMeta: metav1.ObjectMeta{Namespace: set.Namespace, Name: set.Name, OwnerReferences: []metav1.OwnerReference{*owner}}, Status: status,
-					}))
-				}
+			n := servingNode(statefulSets(t, tc.before+" "+tc.serving+" "+tc.manual)...)
+			n.OneWriter = func() bool { return !tc.isOff }
+			for _, d := range statefulSets(t, tc.waiting) {
+				n.serve(d)
+				waiting := v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason.DataInUse, Message: "it waits"}}
+				n.pods[len(n.pods)-1].Status = v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{State: waiting}}}
 			}
-			run(tc.before+" "+tc.serving+" "+tc.manual, v1.PodStatus{Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}})
-			waiting := v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason.DataInUse, Message: "it waits"}}
-			run(tc.waiting, v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{State: waiting}}})
 
 			declared := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}}
 			for _, d := range statefulSets(t, strings.Join([]string{tc.before, tc.serving, tc.waiting, tc.stopped}, " ")) {
-				declared.Workloads[workloadKey(d.Key)] = writers.Declaration{Document: d}
+				declared.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d}
 			}
-			checker := &datacheck.Checker{Cluster: &rollout.Cluster{
-				Client: client, OneWriter: func() bool { return !tc.isOff },
-				DryRun: func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
-			}}
-			edit := rollout.Edit{Before: statefulSets(t, tc.before), After: statefulSets(t, tc.after)}
-			findings, err := checkEdit(t.Context(), checker, edit, edit.After, declared)
-			testkit.Must(t, err)
-			if got := len(findings.Problems) > 0; got != tc.want {
-				t.Errorf("got the problems %v, want held: %t", findings.Problems, tc.want)
+			r := Request{Edit: rollout.Edit{Before: statefulSets(t, tc.before), After: statefulSets(t, tc.after)}, Declared: declared}
+			r.History.WithoutData = true // none of the directories exists
+			if got := n.check(t, r).Problems(); (len(got) > 0) != tc.want {
+				t.Errorf("got the problems %v, want held: %t", got, tc.want)
 			}
 		})
 	}

@@ -1,11 +1,11 @@
-package rollout
+package preflight
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,13 +15,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes/fake"
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -29,25 +27,6 @@ import (
 func recreated(name, cpu, pod string) string {
 	text := strings.ReplaceAll(web("web:1", "resources: {limits: {cpu: "+cpu+"}}", pod), "web", name)
 	return strings.Replace(text, "spec: {", "spec: {strategy: {type: Recreate}, ", 1)
-}
-
-// servingNode returns a node with two CPUs, on which each server among docs has a ready pod.
-func servingNode(docs []manifest.Document) *Snapshot {
-	node := v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}, Status: v1.NodeStatus{Allocatable: v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}}}
-	s := &Snapshot{nodes: []v1.Node{node}, workloads: map[health.Object]*workload{}}
-	for _, d := range docs {
-		if !IsServer(d.Key) {
-			continue
-		}
-		pod, _ := newPod(d)
-		corev1.SetDefaults_Pod(pod)
-		pod.UID = types.UID(d.Key.Name)
-		pod.Spec.NodeName = node.Name
-		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}
-		s.pods = append(s.pods, pod)
-		s.workloads[ObjectOf(d.Key)] = &workload{object: d.Object.(metav1.Object), desired: 1, current: []*v1.Pod{pod}}
-	}
-	return s
 }
 
 func TestCheckReplacements(t *testing.T) {
@@ -74,7 +53,7 @@ func TestCheckReplacements(t *testing.T) {
 		before, after, others docs
 		refusal               error
 		restart, preemption   bool
-		prepare               func(*Snapshot)
+		prepare               func(*testNode)
 		want                  string
 	}{
 		"it can start":     {before: docs{db}, after: docs{edited}},
@@ -84,7 +63,7 @@ func TestCheckReplacements(t *testing.T) {
 		"a rename":         {before: docs{db}, after: docs{strings.Replace(db, "name: db", "name: sql", 1)}, refusal: insecure, want: "sql: reject"},
 		"a rolling update": {before: docs{rolling(db)}, after: docs{rolling(edited)}, refusal: insecure},
 		"no pod changes":   {before: docs{db}, after: docs{db, settings("")}, refusal: insecure},
-		"nothing serves":   {before: docs{db}, after: docs{edited}, refusal: insecure, prepare: func(s *Snapshot) { s.pods[0].Status.Conditions = nil }},
+		"nothing serves":   {before: docs{db}, after: docs{edited}, refusal: insecure, prepare: func(n *testNode) { n.pods[0].Status.Conditions = nil }},
 		"another application's pod": {
 			before: docs{settings("greeting: a")}, after: docs{settings("greeting: b")}, others: docs{reader}, refusal: insecure, want: "reader: reject",
 		},
@@ -94,7 +73,7 @@ func TestCheckReplacements(t *testing.T) {
 		"the edit adds its account": {
 			before: docs{db}, after: docs{recreated("db", "1", "serviceAccountName: db"), "{apiVersion: v1, kind: ServiceAccount, metadata: {name: db}}"},
 		},
-		"an account that is missing": {before: docs{db}, after: docs{recreated("db", "1", "serviceAccountName: db")}, want: "db: not found"},
+		"a class that is missing":    {before: docs{db}, after: docs{recreated("db", "1", "priorityClassName: high")}, want: "db: not found"},
 		"the edit changes the rules": {before: docs{db, "{apiVersion: v1, kind: LimitRange, metadata: {name: l}}"}, after: docs{edited}, refusal: forbidden("maximum cpu")},
 		"the old pod's quota":        {before: docs{db}, after: docs{edited}, refusal: overQuota},
 		"more than the quota":        {before: docs{db}, after: docs{recreated("db", "1500m", "")}, refusal: overQuota, want: "db: exceeded quota"},
@@ -111,9 +90,9 @@ func TestCheckReplacements(t *testing.T) {
 		"a mistyped nodeName": {before: docs{db}, after: docs{recreated("db", "1", "nodeName: typo")}, want: "db: node name"},
 		"a waiting pod takes the room": {
 			before: docs{db}, after: docs{edited}, others: docs{recreated("other", "1800m", "")}, want: "db: Insufficient cpu",
-			prepare: func(s *Snapshot) {
-				s.pods[1].Spec.NodeName = ""
-				s.pods[1].Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Message: "1 Insufficient cpu"}}
+			prepare: func(n *testNode) {
+				n.pods[1].Spec.NodeName = ""
+				n.pods[1].Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Message: "1 Insufficient cpu"}}
 			},
 		},
 		"preemption": {
@@ -127,7 +106,7 @@ func TestCheckReplacements(t *testing.T) {
 		"a device of a class": {before: docs{db}, after: docs{recreated("db", "1, example.com/fpga: 1", "")}},
 		"a present device": {
 			before: docs{db}, after: docs{withGPU},
-			prepare: func(s *Snapshot) { s.nodes[0].Status.Allocatable["example.com/gpu"] = resource.MustParse("1") },
+			prepare: func(n *testNode) { n.node.Status.Allocatable["example.com/gpu"] = resource.MustParse("1") },
 		},
 		"the edit adds the plugin": {before: docs{db}, after: docs{withGPU, plugin}},
 		"the plugin runs already":  {before: docs{db, plugin}, after: docs{withGPU, plugin}, want: "db: the node has no example.com/gpu"},
@@ -137,42 +116,30 @@ func TestCheckReplacements(t *testing.T) {
 		"a static volume":  {before: docs{db}, after: append(withClaim(`storageClassName: ""`), volume)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...), Restart: tc.restart, RestartOnChange: true}
-			s := servingNode(append(parse(t, tc.before...), e.Others...))
+			e := rollout.Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...), Restart: tc.restart, RestartOnChange: true}
+			n := servingNode(slices.Concat(e.Before, e.Others)...)
 			if tc.prepare != nil {
-				tc.prepare(s)
+				tc.prepare(n)
 			}
 
 			cpu := func(amount string) v1.ResourceList {
 				return v1.ResourceList{v1.ResourceLimitsCPU: resource.MustParse(amount)}
 			}
-			c := &Cluster{
-				Client: fake.NewClientset(
-					&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}}},
-					&resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "fpga"}, Spec: resourcev1.DeviceClassSpec{ExtendedResourceName: new("example.com/fpga")}},
-					&v1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "cpu"}, Status: v1.ResourceQuotaStatus{Hard: cpu("1"), Used: cpu("500m")}},
-				),
-				DryRunPod: func(_ context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
-					if pod.Spec.ServiceAccountName != "" || pod.Spec.PriorityClassName != "" {
-						return nil, forbidden("not found")
-					}
-					pod = pod.DeepCopy()
-					corev1.SetDefaults_Pod(pod)
-					return pod, tc.refusal
-				},
-				Preemption: tc.preemption,
+			n.objects = append(n.objects,
+				&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}}},
+				&resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "fpga"}, Spec: resourcev1.DeviceClassSpec{ExtendedResourceName: new("example.com/fpga")}},
+				&v1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "cpu"}, Status: v1.ResourceQuotaStatus{Hard: cpu("1"), Used: cpu("500m")}},
+			)
+			n.DryRunPod = func(_ context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
+				if pod.Spec.ServiceAccountName != "" || pod.Spec.PriorityClassName != "" {
+					return nil, forbidden("not found")
+				}
+				pod = pod.DeepCopy()
+				corev1.SetDefaults_Pod(pod)
+				return pod, tc.refusal
 			}
-			var f Findings
-			testkit.Must(t, c.checkReplacements(t.Context(), e, s, &f))
-
-			var got string
-			for _, p := range f.Problems {
-				got += fmt.Sprintf("%s: %s. ", p.Object.Name, p.Message)
-			}
-			object, cause, _ := strings.Cut(tc.want, ": ")
-			if (got == "") != (tc.want == "") || !strings.HasPrefix(got, object) || !strings.Contains(got, cause) {
-				t.Errorf("got %q, want %q", got, tc.want)
-			}
+			n.Preemption = tc.preemption
+			n.wantHold(t, Request{Edit: e}, tc.want)
 		})
 	}
 }
@@ -182,23 +149,23 @@ func TestStopsFirst(t *testing.T) {
 		return strings.Replace(strings.Replace(web("web:1", container, pod), "Deployment", kind, 1), "spec: {", "spec: {"+spec, 1)
 	}
 	const rolling = "strategy: {type: RollingUpdate}, "
-	shared := strings.Replace(workload(kindDeployment, rolling, mount, claim), "{name: web}", `{name: web, annotations: {holdfast.dev/shares-data: "true"}}`, 1)
+	shared := strings.Replace(workload("Deployment", rolling, mount, claim), "{name: web}", `{name: web, annotations: {holdfast.dev/shares-data: "true"}}`, 1)
 	for text, want := range map[string]bool{
-		workload(kindDeployment, "", "", ""):                                                                   false,
-		workload(kindDeployment, "replicas: 4, ", "", ""):                                                      true,
-		workload(kindDeployment, "", mount, claim):                                                             true,
-		workload(kindDeployment, rolling, mount, claim):                                                        true,
-		workload(kindDeployment, "paused: true, ", mount, claim):                                               false,
-		workload(kindDeployment, "", "", "hostNetwork: true"):                                                  true,
-		workload(kindStatefulSet, "", "", ""):                                                                  true,
-		workload(kindStatefulSet, "updateStrategy: {type: OnDelete}, ", "", ""):                                false,
-		workload(kindStatefulSet, "updateStrategy: {rollingUpdate: {partition: 1}}, ", "", ""):                 false,
-		workload(kindDaemonSet, "", "", ""):                                                                    true,
-		workload(kindDaemonSet, "updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}, ", "", ""): false,
+		workload("Deployment", "", "", ""):                                                                   false,
+		workload("Deployment", "replicas: 4, ", "", ""):                                                      true,
+		workload("Deployment", "", mount, claim):                                                             true,
+		workload("Deployment", rolling, mount, claim):                                                        true,
+		workload("Deployment", "paused: true, ", mount, claim):                                               false,
+		workload("Deployment", "", "", "hostNetwork: true"):                                                  true,
+		workload("StatefulSet", "", "", ""):                                                                  true,
+		workload("StatefulSet", "updateStrategy: {type: OnDelete}, ", "", ""):                                false,
+		workload("StatefulSet", "updateStrategy: {rollingUpdate: {partition: 1}}, ", "", ""):                 false,
+		workload("DaemonSet", "", "", ""):                                                                    true,
+		workload("DaemonSet", "updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}, ", "", ""): false,
 		shared: false,
 	} {
 		d := parse(t, text)[0]
-		if got := stopsFirst(d, replicasOf(d)); got != want {
+		if got := stopsFirst(d, rollout.ReplicasOf(d)); got != want {
 			t.Errorf("got %t, want %t for %s", got, want, text)
 		}
 	}
@@ -206,7 +173,7 @@ func TestStopsFirst(t *testing.T) {
 
 // TestExamplesRunHardened checks the workloads of the examples against the Pod Security level of the hardened profile.
 func TestExamplesRunHardened(t *testing.T) {
-	c := &Cluster{PodSecurity: "restricted"}
+	c := &Checker{PodSecurity: "restricted"}
 	servers := 0
 	for _, pattern := range []string{"*.yaml", "*/*.yaml"} {
 		paths, err := filepath.Glob("../../../examples/" + pattern)
@@ -220,14 +187,14 @@ func TestExamplesRunHardened(t *testing.T) {
 
 		for _, docs := range byDir {
 			for _, d := range docs {
-				if !IsServer(d.Key) {
+				if !rollout.IsServer(d.Key) {
 					continue
 				}
 				servers++
 				// Only the example with a bind mount needs its namespace's label.
 				var labels map[string]string
 				if d.Key.Namespace == "shop" {
-					labels, _ = Edit{After: docs}.podSecurityLabels(d.Key.Namespace, true)
+					labels, _ = (&run{Request: Request{Edit: rollout.Edit{After: docs}}}).podSecurityLabels(d.Key.Namespace, true)
 				}
 				pod, _ := newPod(d)
 				if violation, err := c.violation(pod, labels); violation != "" || err != nil {

@@ -1,0 +1,283 @@
+package apps
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/fake"
+	metadatafake "k8s.io/client-go/metadata/fake"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// A hold's cause is in the edit, or in the node. The latter also holds the commands, unless it needs a serving pod.
+const (
+	withEdit    = "edit diff start"
+	everyCaller = "edit diff start restart paused update"
+	ifServing   = "edit diff restart paused update"
+)
+
+// TestEveryCallerHolds runs each hold of package preflight through each caller. The callers that a row names must
+// report its problem exactly once, and the others must go ahead.
+func TestEveryCallerHolds(t *testing.T) {
+	for name, tc := range map[string]struct {
+		// The edit replaces old by new, and prepare changes the node.
+		old, new      string
+		prepare       func(*holdNode)
+		want, callers string
+	}{
+		"nothing is wrong": {},
+		"data":             {old: "/data}", new: "/typo}", want: "would start on the empty", callers: withEdit},
+		"an image":         {old: "db:1", new: "typo:1", want: "manifest unknown", callers: "edit start"},
+		"a port":           {old: "containerPort: 1", new: "containerPort: 1, hostPort: 80", want: "httpd", callers: withEdit},
+		"an object":        {old: "value: first", new: "value: rejected", want: "the API rejects it", callers: withEdit},
+		"a reference": {want: "settings does not exist", callers: everyCaller, prepare: func(n *holdNode) {
+			testkit.Must(n.t, n.api.CoreV1().ConfigMaps("default").Delete(n.t.Context(), "settings", metav1.DeleteOptions{}))
+		}},
+		"a full store": {want: "accepts no new objects", callers: everyCaller, prepare: func(n *holdNode) {
+			n.checks.Shortage = func() *health.Problem { return &health.Problem{} }
+		}},
+		"admission": {want: "the API would reject the new pod", callers: ifServing, prepare: func(n *holdNode) {
+			n.checks.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, apierrors.NewBadRequest("no") }
+		}},
+		"capacity": {want: "would not fit", callers: ifServing, prepare: func(n *holdNode) {
+			n.serve(n.server("other", "cpu: 500m", "cpu: 1800m", "/data}", "/other}"))
+		}},
+		"another writer": {want: "the new pod would wait", callers: ifServing, prepare: func(n *holdNode) { n.serve(n.server("other")) }},
+		"hidden data": {want: "would erase", callers: "edit diff update", prepare: func(n *holdNode) {
+			n.checks.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
+		}},
+	} {
+		for caller := range strings.FieldsSeq(everyCaller) {
+			t.Run(name+"/"+caller, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := startHoldNode(t)
+					if caller == "start" {
+						testkit.Must(t, n.Stop(t.Context(), "db"))
+					}
+					if tc.prepare != nil {
+						tc.prepare(n)
+					}
+
+					got := n.try(caller, n.server("db", cmp.Or(tc.old, "value: first"), cmp.Or(tc.new, "value: second")))
+					if !slices.Contains(strings.Fields(tc.callers), caller) {
+						if got != "" {
+							t.Errorf("got %q, want the change to go ahead", got)
+						}
+					} else if strings.Count(got, tc.want) != 1 {
+						t.Errorf("got %q, want %q once", got, tc.want)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A holdNode is a real Controller on a node with two CPUs. Its applier only deletes, so pods stay as they are.
+type holdNode struct {
+	*Controller
+	t      *testing.T
+	dir    string
+	api    *fake.Clientset
+	checks *preflight.Checker
+	// build is what the registry has for any tag.
+	build atomic.Int32
+	held  atomic.Pointer[[]manifest.Problem]
+}
+
+// startHoldNode returns a node on which the application db and some others are good.
+func startHoldNode(t *testing.T, others ...string) *holdNode {
+	t.Helper()
+	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}
+	node.Status.Allocatable = v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
+	n := &holdNode{t: t, dir: t.TempDir(), api: fake.NewClientset(node, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "settings"}})}
+	testkit.WriteFile(t, n.dir+"/data/table", "precious")
+	testkit.WriteFile(t, n.dir+"/films/film", "")
+
+	cluster := &rollout.Cluster{Client: n.api, PortConflicts: func(_ context.Context, requests []hostport.Request) ([]hostport.Conflict, error) {
+		return []hostport.Conflict{{Request: requests[0], Process: "httpd"}}, nil
+	}}
+	n.checks = &preflight.Checker{Cluster: cluster, Data: &datacheck.Checker{Cluster: cluster}, DryRun: n.dryRun, OneWriter: func() bool { return true }}
+	log := slog.New(slog.DiscardHandler)
+	n.Controller = New(Config{
+		Cluster: cluster, Checks: n.checks, Applier: holdApplier{n: n}, Parser: apikinds.NewParser(), Log: log,
+		Pins:     pinning.New(pinning.Config{Enabled: true, Kubelet: holdImages{n: n}, Pods: n.api.CoreV1(), Log: log}),
+		Metadata: metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()),
+		StateDir: n.dir, AppliedFile: n.dir + "/applied.json",
+		Report: func(held []manifest.Problem, _ []health.Problem) { n.held.Store(&held) },
+	})
+	done := make(chan error)
+	go func() { done <- n.Run(t.Context()) }()
+	t.Cleanup(func() { testkit.Must(t, <-done) })
+
+	docs := []manifest.Document{n.server("db")}
+	for _, name := range others {
+		docs = append(docs, n.server(name, "image: db", "image: "+name))
+	}
+	n.serve(docs...)
+	n.write(docs...)
+	time.Sleep(2 * time.Minute)
+	for _, app := range n.Applications() {
+		if app.State != string(revision.Good) {
+			t.Fatalf("got %+v, want a good application", app)
+		}
+	}
+	return n
+}
+
+// server returns a StatefulSet in a file of its name, after replacements in its text.
+func (n *holdNode) server(name string, replacements ...string) manifest.Document {
+	n.t.Helper()
+	text := fmt.Sprintf(`{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: %s, namespace: default}, spec: {selector: {matchLabels: {a: b}}, template: {
+  metadata: {labels: {a: b}}, spec: {securityContext: {runAsNonRoot: true},
+  volumes: [{name: data, hostPath: {path: %[2]s/data}}, {name: films, hostPath: {path: %[2]s/films, type: Directory}}],
+  containers: [{name: c, image: db:1, ports: [{containerPort: 1}], resources: {requests: {cpu: 500m}},
+  env: [{name: V, value: first}], envFrom: [{configMapRef: {name: settings}}],
+  volumeMounts: [{name: data, mountPath: /data, readOnly: false}, {name: films, mountPath: /films, readOnly: true}]}]}}}}`, name, n.dir)
+	result := apikinds.NewParser().Parse(name+".yaml", []byte("---\n"+strings.NewReplacer(replacements...).Replace(text)))
+	if len(result.Problems) > 0 {
+		n.t.Fatal(result.Problems)
+	}
+	return result.Documents[0]
+}
+
+// serve creates servers in the API, each with a ready pod.
+func (n *holdNode) serve(docs ...manifest.Document) {
+	n.t.Helper()
+	for _, d := range docs {
+		set := d.Object.(*appsv1.StatefulSet).DeepCopy()
+		set.UID = types.UID(set.Name)
+		pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: set.Namespace, Name: set.Name, UID: set.UID}, Spec: set.Spec.Template.Spec}
+		pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(set, d.GVK)}
+		pod.Spec.NodeName = "node"
+		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}
+		pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", Ready: true, ImageID: n.image().Id}}
+		testkit.Must(n.t, n.api.Tracker().Add(set))
+		testkit.Must(n.t, n.api.Tracker().Add(pod))
+	}
+}
+
+func (n *holdNode) write(docs ...manifest.Document) { n.Update(manifestdir.Set{Documents: docs}, true) }
+
+// try attempts a change, and returns why it is held, or "". Only the callers in withEdit use the edited documents.
+func (n *holdNode) try(caller string, edited ...manifest.Document) string {
+	n.t.Helper()
+	ctx := n.t.Context()
+	var err error
+	var problems []manifest.Problem
+	switch caller {
+	case "edit", "start":
+		n.write(edited...)
+		testkit.Must(n.t, n.Start(ctx, "db"))
+		time.Sleep(2 * quietTime)
+		problems = *n.held.Load()
+		if app := n.Applications()[0]; len(problems) == 0 && app.Revision != 2 {
+			n.t.Errorf("got %+v, want the edit held or applied", app)
+		}
+	case "diff":
+		records, err := SavedRecords(n.dir, n.cfg.Parser)
+		testkit.Must(n.t, err)
+		var applied []manifest.Document
+		for _, r := range records {
+			applied = append(applied, r.Active.Documents...)
+		}
+		predictions, err := Predict(ctx, n.checks, records, applied, edited, nil)
+		testkit.Must(n.t, err)
+		for _, p := range predictions {
+			problems = slices.Concat(problems, p.Problems, p.Warnings)
+		}
+	case "update":
+		n.build.Add(1)
+		_, err = n.UpdateImages(ctx, "db", control.UpdateOptions{})
+	case "paused":
+		testkit.Must(n.t, n.Pause(ctx, "db"))
+		fallthrough
+	default:
+		err = n.Restart(ctx, "db")
+	}
+
+	if err != nil {
+		return err.Error()
+	}
+	var messages []string
+	for _, p := range problems {
+		messages = append(messages, p.Object.Name+": "+p.Message)
+	}
+	return strings.Join(messages, "\n")
+}
+
+func (*holdNode) dryRun(_ context.Context, edits []manifest.Edit) (rejections []applier.Rejection, _ error) {
+	for _, e := range edits {
+		if bytes.Contains(e.New.Written, []byte(`"rejected"`)) {
+			problem := e.New.Problem(manifest.ReasonNotApplied, "", "the API rejects it", "")
+			rejections = append(rejections, applier.Rejection{Key: e.New.Key, Problems: []manifest.Problem{problem}})
+		}
+	}
+	return rejections, nil
+}
+
+func (n *holdNode) image() *runtimeapi.Image {
+	return &runtimeapi.Image{Id: fmt.Sprintf("sha256:%064d", n.build.Load())}
+}
+
+type (
+	holdApplier struct {
+		objectApplier
+		n *holdNode
+	}
+	holdImages struct {
+		simImages
+		n *holdNode
+	}
+)
+
+func (holdApplier) Update(applier.Desired)           {}
+func (holdApplier) Reconciled() <-chan struct{}      { return nil }
+func (holdApplier) IsApplied(manifest.Document) bool { return true }
+func (holdApplier) IsFrozen(manifest.Key) bool       { return false }
+
+func (h holdApplier) Delete(ctx context.Context, key manifest.Key) error {
+	if err := h.n.api.CoreV1().Pods(key.Namespace).Delete(ctx, key.Name, metav1.DeleteOptions{}); err != nil {
+		return err
+	}
+	return h.n.api.AppsV1().StatefulSets(key.Namespace).Delete(ctx, key.Name, metav1.DeleteOptions{})
+}
+
+func (h holdImages) PrefetchImage(_ context.Context, r pinning.Request) (*runtimeapi.Image, error) {
+	if strings.HasPrefix(r.Container.Image, "typo") {
+		return nil, errNoSuchImage
+	}
+	return h.n.image(), nil
+}
+
+func (h holdImages) LocalImage(context.Context, string) (*runtimeapi.Image, error) {
+	return h.n.image(), nil
+}

@@ -1,0 +1,169 @@
+package apps
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+)
+
+// A plan is a step from the active revision to another. Each attempt at its checks works on a copy, which shares
+// nothing mutable with the record, and returns that with a new [result].
+type plan struct {
+	planRequest
+	planProgress
+}
+
+// A planRequest is what a change asks for. No attempt alters it.
+type planRequest struct {
+	application string
+	// from is the active revision, or zero before the first.
+	from revision.Revision
+	// exact is set if the next revision has run before, and is to run the same images.
+	exact bool
+	// refresh are the tags to resolve again, whatever their pull policy. With dryRun, they are not pulled.
+	refresh []string
+	dryRun  bool
+	// rejected has the digests of each tag that the plan must not move to.
+	rejected map[string][]string
+	// fallbackPins replace a rejected digest if the active revision has no pin for its tag yet.
+	fallbackPins revision.Pins
+	// undoes is set if the owner has undone the edit that is on trial.
+	undoes bool
+	// wasGood is set if a good revision had the same files, and inherited if they were pending at an upgrade.
+	wasGood, inherited bool
+}
+
+// A planProgress is what one attempt passes on to the next.
+type planProgress struct {
+	// to is the next revision. The attempts add its pins and the data that it leaves behind.
+	to   revision.Revision
+	edit rollout.Edit
+	// rendered and pulled spare the next attempt the costly steps.
+	rendered, pulled bool
+	// skipped are the rejected digests that tags have resolved to.
+	skipped revision.Pins
+	// These are the fields of the same names in [datacheck.History] and [datacheck.Result].
+	awaited              []poddata.Location
+	withoutData, vacated bool
+}
+
+// newPlan returns the unchecked plan from the active revision to another.
+func (a *application) newPlan(to revision.Revision) plan {
+	p := plan{planRequest{application: a.name}, planProgress{to: to}}
+	if a.Active != nil {
+		p.from = *a.Active
+	}
+	return p
+}
+
+func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
+
+// startsFrom reports whether a plan was made while a revision was active.
+func (p plan) startsFrom(r *revision.Revision) bool {
+	return r.Number == p.from.Number && r.Digest() == p.from.Digest()
+}
+
+// planChange returns the unchecked plan of a change.
+func (c *Controller) planChange(a *application, change revision.Change) (plan, error) {
+	if a.Active == nil {
+		p := a.newPlan(*a.desired)
+		p.pulled = c.input.isNeededByOthers(a.name)
+		return p, nil
+	}
+
+	switch change {
+	case revision.Imported:
+		p := planImages(a, a.Imported)
+		p.rejected = a.RejectedImages
+		return p, nil
+	case revision.Retried:
+		failed, err := a.Numbered(a.Rollback.Number).Parsed(c.cfg.Parser)
+		if err != nil {
+			return plan{}, err
+		}
+		p := a.newPlan(*failed)
+		p.exact = true
+		p.awaited = a.AwaitedStores
+		return p, nil
+	case revision.Updated, revision.Restarted:
+		return a.request.plan(a), nil
+	case revision.Repulled:
+		return planRepull(a, a.repulled), nil
+	default:
+		return planEdit(a), nil
+	}
+}
+
+// planEdit returns the unchecked plan that applies the source.
+func planEdit(a *application) plan {
+	p := a.newPlan(*a.desired)
+	p.refresh = a.Imported
+	p.wasGood = a.WasGood(a.desired)
+	p.awaited = a.AwaitedStores
+	p.to.Pins = a.Active.Pins
+	if !a.asksForRetry() {
+		p.rejected = a.RejectedImages
+	}
+	if a.Fallback != nil {
+		p.fallbackPins = a.Fallback.Pins
+	}
+	if a.Fallback != nil && a.Fallback.Digest() == p.to.Digest() {
+		p.to.Pins = a.Fallback.Pins
+		p.to.Restored = true
+		p.exact = true
+		p.undoes = true
+		if a.HasUpdateOnTrial() && a.Trial.DataRisk() != "" {
+			// The owner has not undone the update, and the older images may be unable to read the data.
+			p.to.Pins = merged(p.to.Pins, nil)
+			for id, digests := range a.Active.Pins {
+				p.to.Pins[id] = merged(p.to.Pins[id], digests)
+			}
+		}
+	}
+	return p
+}
+
+// asksForRetry reports whether the source gives [rollout.RetryAnnotation] a value that no revision has had.
+func (a *application) asksForRetry() bool {
+	return slices.ContainsFunc(a.desired.Documents, func(d manifest.Document) bool {
+		value := d.Meta().GetAnnotations()[rollout.RetryAnnotation]
+		hasValue := func(old manifest.Document) bool {
+			var obj metav1.PartialObjectMetadata
+			return json.Unmarshal(old.Written, &obj) == nil && obj.Annotations[rollout.RetryAnnotation] == value
+		}
+		return value != "" && !slices.ContainsFunc(a.History, func(r *revision.Revision) bool { return slices.ContainsFunc(r.Documents, hasValue) })
+	})
+}
+
+// planImages returns the unchecked plan of a revision that resolves some tags of the active revision again.
+func planImages(a *application, tags []string) plan {
+	from := a.Active
+	p := a.newPlan(revision.Revision{Commit: from.Commit, Documents: from.Documents, Charts: from.Charts, Pins: from.Pins, Restored: from.Restored})
+	p.to.LeftBehind = from.LeftBehind
+	p.refresh = tags
+	return p
+}
+
+// planReturn returns the unchecked plan of a rollback. It takes no object back from another application.
+func (c *Controller) planReturn(a *application, good *revision.Revision) plan {
+	p := a.newPlan(*good)
+	p.exact = true
+	p.to.Restored = true
+	p.to.Documents = slices.DeleteFunc(rollout.Restore(good.Documents, a.Active.Documents), func(d manifest.Document) bool {
+		return cmp.Or(c.input.owners[d.Key], a.name) != a.name
+	})
+	p.to.Charts = chartsOf(p.to.Documents, good.Charts)
+	for _, d := range (rollout.Edit{Before: a.Active.Documents, After: p.to.Documents}).Removed() {
+		if a.Received[d.Key.String()] >= good.Number {
+			copyDocument(&p.to, a.Active, d)
+		}
+	}
+	return p
+}

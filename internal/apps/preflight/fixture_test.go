@@ -1,0 +1,133 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/fake"
+	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func parse(t *testing.T, texts ...string) []manifest.Document {
+	t.Helper()
+	if len(texts) == 0 {
+		return nil
+	}
+	result := apikinds.NewParser().Parse("app.yaml", []byte("---\n"+strings.Join(texts, "\n---\n")+"\n"))
+	if len(result.Problems) > 0 {
+		t.Fatal(result.Problems)
+	}
+	return result.Documents
+}
+
+// web returns a Deployment with additional fields of its container and its pod.
+func web(image, container, pod string) string {
+	return fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: %q, %s}], %s}}}}`, image, container, pod)
+}
+
+func settings(data string) string {
+	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {" + data + "}}"
+}
+
+const (
+	mount = "volumeMounts: [{name: v, mountPath: /v}]"
+	claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]"
+)
+
+const usesGreeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
+
+// A testNode is a node with two CPUs. Its fields may be changed until check reads them.
+type testNode struct {
+	Checker
+	node    *v1.Node
+	pods    []*v1.Pod
+	objects []runtime.Object
+}
+
+// servingNode returns a node on which each server among docs has a ready pod.
+func servingNode(docs ...manifest.Document) *testNode {
+	n := &testNode{node: &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
+	n.node.Status.Allocatable = v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
+	n.Cluster = &rollout.Cluster{}
+	n.Data = &datacheck.Checker{Cluster: n.Cluster}
+	n.DryRun = func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil }
+	n.serve(docs...)
+	return n
+}
+
+// serve adds the objects of documents, and a ready pod for each server.
+func (n *testNode) serve(docs ...manifest.Document) {
+	for _, d := range docs {
+		d.Object = d.Object.DeepCopyObject()
+		d.Meta().SetNamespace(d.Key.Namespace)
+		d.Meta().SetUID(types.UID(d.Key.String()))
+		n.objects = append(n.objects, d.Object)
+		if !rollout.IsServer(d.Key) {
+			continue
+		}
+
+		pod, _ := newPod(d)
+		corev1.SetDefaults_Pod(pod)
+		pod.UID = types.UID(d.Key.Name)
+		pod.Spec.NodeName = n.node.Name
+		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}
+		pod.OwnerReferences[0].UID = d.Meta().GetUID()
+		n.pods = append(n.pods, pod)
+		if d.Key.Kind == "Deployment" {
+			set := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: types.UID(pod.Name)}}
+			set.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(d.Meta(), d.GVK)}
+			pod.OwnerReferences[0].UID = set.UID
+			n.objects = append(n.objects, set)
+		}
+	}
+}
+
+// check runs all checks.
+func (n *testNode) check(t *testing.T, r Request) Findings {
+	t.Helper()
+	objects := append(slices.Clip(n.objects), n.node)
+	for _, pod := range n.pods {
+		objects = append(objects, pod)
+	}
+	n.Cluster.Client = fake.NewClientset(objects...)
+	r.Sources = r.After
+	r.First = len(r.Before) == 0
+	found, err := n.Check(t.Context(), r)
+	testkit.Must(t, err)
+	return found
+}
+
+// wantHold checks a request. want is "" if that must pass, and otherwise "OBJECT: PART OF THE MESSAGE".
+func (n *testNode) wantHold(t *testing.T, r Request, want string) {
+	t.Helper()
+	var got string
+	for _, p := range n.check(t, r).Problems() {
+		got += fmt.Sprintf("%s: %s. ", p.Object.Name, p.Message)
+	}
+	object, cause, _ := strings.Cut(want, ": ")
+	if (got == "") != (want == "") || !strings.HasPrefix(got, object) || !strings.Contains(got, cause) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func edit(t *testing.T, before, after string) Request {
+	t.Helper()
+	return Request{Edit: rollout.Edit{Before: parse(t, before), After: parse(t, after)}}
+}
