@@ -25,7 +25,7 @@ classes:
 # docs/reference/volumes.md lists the keys.
 directoryClasses: []
 
-# Labels for every new volume, and labels of the node to copy to it.
+# Labels for each new PV of a disk (not of a directory), and labels of the node to copy to it.
 labelsForPV: {}
 nodeLabels: []
 # Make the Node the owner of its volumes, so that they are deleted with it.

@@ -93,6 +93,7 @@ var knownCodes = []Code{
 	PodEvicted,
 	PodFailed,
 	PodNetworkBlocked,
+	PodNetworkContested,
 	PodNetworkFailed,
 	PodNetworkOpen,
 	PodNotReady,
