@@ -548,8 +548,10 @@ func testRestartedStats(t *testing.T, n *node, pod *v1.Pod) {
 				return fmt.Errorf("%d containers", len(p.Containers))
 			}
 			got, err := container(p, "memory")
-			if err == nil && !got.StartTime.Equal(&c.State.Running.StartedAt) {
-				err = fmt.Errorf("the container started at %v, its stats report %v", c.State.Running.StartedAt, got.StartTime)
+			// The stats have the time of the container's creation.
+			previous := c.LastTerminationState.Terminated
+			if err == nil && (previous == nil || got.StartTime.Before(&previous.FinishedAt) || c.State.Running.StartedAt.Before(&got.StartTime)) {
+				err = fmt.Errorf("the container started at %v after %v, its stats report %v", c.State.Running.StartedAt, previous, got.StartTime)
 			}
 			return err
 		}
