@@ -100,8 +100,6 @@ type Config struct {
 	ImageEndpoint string
 	// RuntimeTimeout bounds one call of the runtime. Default: 2m.
 	RuntimeTimeout time.Duration
-	// PullTimeout bounds one pull, even if it makes progress. Default: 1h; a negative value means no limit.
-	PullTimeout time.Duration
 	// PLEGThreshold is how long the pod lifecycle event generator (PLEG) may fail to list the runtime's
 	// pods before the node becomes NotReady. Default: 3m.
 	PLEGThreshold time.Duration

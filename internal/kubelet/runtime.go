@@ -46,7 +46,7 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 			return nil, errors.Join(err, conn.Close())
 		}
 	}
-	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageTimeout: cfg.PullTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
+	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
 	cache := observed.NewCache()
 	inspected := notify.NewSignal()
 	generator := pleg.New(pleg.Config{

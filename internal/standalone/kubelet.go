@@ -121,7 +121,6 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		cfg.RuntimeInterceptors = append(runtime.Interceptors(), services.Intercept)
 		cfg.Snapshotter = func(conn grpc.ClientConnInterface) layerstats.Snapshotter { return runtimehost.NewSnapshotter(conn) }
 		cfg.CollectGarbage = runtime.CollectGarbage
-		cfg.PullTimeout = -1 // containerd ends a pull after five minutes without a byte, and is replaced if it hangs.
 		cfg.ExternalAddresses = services.ExternalAddresses
 		cfg.WaitDrained = services.WaitDrained
 		cfg.APIClusterIP = services.APIClusterIP

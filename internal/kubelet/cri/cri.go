@@ -5,8 +5,8 @@
 // containerd's own API on the same socket.
 //
 // The package has no state, makes no decisions and runs no goroutines of its own. Each method
-// makes one or a few calls, with a timeout in addition to its context. All methods are safe for
-// concurrent use.
+// makes one or a few calls, with a timeout in addition to its context, except for pulls and events. All methods
+// are safe for concurrent use.
 //
 // Errors wrap those of package observed (ErrNotFound, ErrUnavailable, ErrNoEvents) or a context
 // error, and include the operation and the runtime's message. Stopping or removing a missing object
@@ -54,9 +54,6 @@ type Config struct {
 	Timeout time.Duration
 	// ImageConn is the connection to the image service. If nil, the runtime's connection is used.
 	ImageConn *grpc.ClientConn
-	// ImageTimeout bounds one pull. It is a last resort, since the runtime aborts pulls that make
-	// no progress. The default is 1 hour, and a negative value means no limit.
-	ImageTimeout time.Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -66,9 +63,6 @@ func (c Config) withDefaults() Config {
 	if c.Timeout == 0 {
 		c.Timeout = 2 * time.Minute
 	}
-	if c.ImageTimeout == 0 {
-		c.ImageTimeout = time.Hour
-	}
 	return c
 }
 
@@ -77,12 +71,11 @@ type Runtime struct {
 	// name caches the result of runtimeName. It is nil until that call has succeeded.
 	name atomic.Pointer[string]
 
-	log         *slog.Logger
-	timeout     time.Duration
-	pullTimeout time.Duration
-	conn        *grpc.ClientConn
-	runtime     runtimeapi.RuntimeServiceClient
-	images      runtimeapi.ImageServiceClient
+	log     *slog.Logger
+	timeout time.Duration
+	conn    *grpc.ClientConn
+	runtime runtimeapi.RuntimeServiceClient
+	images  runtimeapi.ImageServiceClient
 }
 
 // New returns a Runtime that uses conn. It makes no calls.
@@ -93,12 +86,11 @@ func New(conn *grpc.ClientConn, cfg Config) *Runtime {
 		images = conn
 	}
 	return &Runtime{
-		log:         cfg.Log,
-		timeout:     cfg.Timeout,
-		pullTimeout: cfg.ImageTimeout,
-		conn:        conn,
-		runtime:     runtimeapi.NewRuntimeServiceClient(conn),
-		images:      runtimeapi.NewImageServiceClient(images),
+		log:     cfg.Log,
+		timeout: cfg.Timeout,
+		conn:    conn,
+		runtime: runtimeapi.NewRuntimeServiceClient(conn),
+		images:  runtimeapi.NewImageServiceClient(images),
 	}
 }
 

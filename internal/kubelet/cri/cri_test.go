@@ -98,7 +98,7 @@ func TestErrors(t *testing.T) {
 
 // TestDeadlines makes every operation hang and checks that each call times out.
 func TestDeadlines(t *testing.T) {
-	fake, r := start(t, cri.Config{Timeout: 10 * time.Millisecond, ImageTimeout: 10 * time.Millisecond})
+	fake, r := start(t, cri.Config{Timeout: 10 * time.Millisecond})
 	calls := map[string]func(context.Context) error{
 		"Version":        func(ctx context.Context) error { _, err := r.Version(ctx); return err },
 		"Status":         func(ctx context.Context) error { _, err := r.Status(ctx); return err },
@@ -129,7 +129,6 @@ func TestDeadlines(t *testing.T) {
 			return err
 		},
 		"ImageStatus": func(ctx context.Context) error { _, err := r.Image(ctx, "a"); return err },
-		"PullImage":   func(ctx context.Context) error { _, err := r.Pull(ctx, "a", nil, nil); return err },
 		"ListImages":  func(ctx context.Context) error { _, err := r.Images(ctx); return err },
 		"RemoveImage": func(ctx context.Context) error { return r.RemoveImage(ctx, "a") },
 		"ImageFsInfo": func(ctx context.Context) error { _, err := r.ImageFS(ctx); return err },

@@ -9,13 +9,9 @@ import (
 )
 
 // Pull pulls an image and returns the runtime's reference to it. auth may be nil. sandbox is the
-// configuration of the pod that needs the image.
+// configuration of the pod that needs the image. As upstream, a pull has no timeout: only the runtime
+// can tell a slow one from one that has stalled.
 func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthConfig, sandbox *runtimeapi.PodSandboxConfig) (imageRef string, err error) {
-	if r.pullTimeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.pullTimeout)
-		defer cancel()
-	}
 	if auth.GetIdentityToken() != "" && auth.GetPassword() == "" {
 		// "docker login" stores a user name beside the token. Given a user name, containerd would ignore
 		// the token.
@@ -23,7 +19,7 @@ func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthCon
 		auth.Username = ""
 	}
 	got, err := r.images.PullImage(ctx, &runtimeapi.PullImageRequest{
-		Image:         &runtimeapi.ImageSpec{Image: ref},
+		Image:         &runtimeapi.ImageSpec{Image: ref, Annotations: sandbox.GetAnnotations()},
 		Auth:          auth,
 		SandboxConfig: sandbox,
 	})

@@ -28,3 +28,10 @@ func TestInterruptedStart(t *testing.T) {
 		})
 	}
 }
+
+func TestImageIsNamedAsInTheSpec(t *testing.T) {
+	c := &runtimeapi.ContainerStatus{Image: &runtimeapi.ImageSpec{Image: "sha256:1", UserSpecifiedImage: "app@sha256:2"}}
+	if got := New(nil, Config{}).containerStatus(t.Context(), c).Image; got != "app@sha256:2" {
+		t.Errorf("got %q, want the reference in the spec", got)
+	}
+}

@@ -197,6 +197,7 @@ oomScoreAdj: 0
 makeIPTablesUtilChains: false
 evictionHard: {memory.available: 1Mi}
 maxPods: 200
+clusterDNS: [10.96.0.10]
 imageGCHighThresholdPercent: 100
 `
 
