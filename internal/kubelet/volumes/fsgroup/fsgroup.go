@@ -43,8 +43,8 @@ type Result struct {
 }
 
 // Set applies the group gid to the tree at path, which must not be a symlink. As upstream, a file
-// that cannot be changed, because it is immutable or its filesystem has no ownership, is not an
-// error; it is counted in the Result. Any other error stops the walk, as does ctx.
+// that cannot be changed, as when it is immutable, its filesystem has no ownership or the group's
+// quota is full, is not an error; it is counted in the Result. A failure to read the tree stops the walk, as does ctx.
 //
 // The root is changed last, so Has does not mistake an interrupted call for a completed one.
 //

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -297,6 +298,40 @@ func TestSetRefused(t *testing.T) {
 				t.Error("the others are not changed")
 			}
 		})
+	}
+}
+
+func TestFailedChangeDoesNotStopTheWalk(t *testing.T) {
+	for _, err := range []error{unix.EPERM, unix.ENOSYS, unix.EDQUOT, unix.ENOSPC, unix.EIO} {
+		var s setter
+		s.recordResult("/volume", itself, err)
+		if s.stopped.Load() || s.mu.result.Refused != 1 {
+			t.Errorf("%v: got %+v, %v; want one refused file", err, s.mu.result, s.mu.err)
+		}
+	}
+}
+
+func TestModeStaysIfTheGroupCannotChange(t *testing.T) {
+	testenv.Need(t, "root")
+	const owner = 1000
+	path := filepath.Join(t.TempDir(), "file")
+	write(t, path, 0o600)
+	testkit.Must(t, os.Chown(path, owner, owner))
+	fd, err := openAt(unix.AT_FDCWD, nameOf(path), unix.O_PATH, 0)
+	testkit.Must(t, err)
+	defer closeFD(fd)
+	var stat unix.Statx_t
+	testkit.Must(t, statAt(fd, itself, &stat))
+
+	// The owner may change the mode but not the group, as on a share that maps root to that user.
+	err = osthread.Run(func() error {
+		if err := unix.Setfsuid(owner); err != nil {
+			return err
+		}
+		return (&setter{gid: gid}).change(fd, itself, &stat)
+	})
+	if got := describe(t, path); !errors.Is(err, unix.EPERM) || got != "-rw------- 1000" {
+		t.Errorf("got %s, %v; want the file unchanged", got, err)
 	}
 }
 

@@ -251,7 +251,8 @@ func missingBits(stat *unix.Statx_t) uint32 {
 }
 
 // change sets the group and permissions of name in the directory open as fd, or of fd's own file if
-// name is [itself], the empty name. stat contains the file's current attributes.
+// name is [itself], the empty name. stat contains the file's current attributes. If the group cannot be
+// changed, the permissions stay too, unlike upstream: they would open the file to its present group.
 func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 	needsChmod := missingBits(stat) != 0
 	if stat.Gid != s.gid {
@@ -290,16 +291,5 @@ func (s *setter) recordResult(dir string, name cname, err error) {
 	if err == nil {
 		return
 	}
-	err = &fs.PathError{Op: "change", Path: filepath.Join(dir, name.String()), Err: err}
-	for _, refusal := range refusals {
-		if errors.Is(err, refusal) {
-			s.refuse(err)
-			return
-		}
-	}
-	s.fail(err)
+	s.refuse(&fs.PathError{Op: "change", Path: filepath.Join(dir, name.String()), Err: err})
 }
-
-// refusals are the errors for a file that may not be changed. Others, such as I/O errors, must not
-// be ignored.
-var refusals = []error{unix.EPERM, unix.EACCES, unix.EROFS, unix.EOPNOTSUPP, unix.EINVAL}
