@@ -238,13 +238,26 @@ func (p *Publisher) syncCSINode(ctx context.Context, node *v1.Node, drivers map[
 		return nil
 	}
 
+	_, err = p.update(ctx, have, drivers)
+	if apierrors.IsInvalid(err) {
+		// The API lets an entry be removed and added, but not changed, apart from its limit in recent versions.
+		if have, err = p.update(ctx, have, removalOfChanged(have, drivers)); err == nil {
+			_, err = p.update(ctx, have, drivers)
+		}
+	}
+	return err
+}
+
+// update merges drivers into the CSINode, and returns the result.
+func (p *Publisher) update(ctx context.Context, have *storagev1.CSINode, drivers map[string]*Driver) (*storagev1.CSINode, error) {
 	desired := have.DeepCopy()
 	if !merge(desired, drivers) {
-		return nil
+		return have, nil
 	}
-	if _, err := p.cfg.CSINodes.Update(ctx, desired, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("update CSINode: %w", err)
+	updated, err := p.cfg.CSINodes.Update(ctx, desired, metav1.UpdateOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("update CSINode: %w", err)
 	}
 	p.cfg.Log.Info("published CSI drivers", "count", len(desired.Spec.Drivers))
-	return nil
+	return updated, nil
 }

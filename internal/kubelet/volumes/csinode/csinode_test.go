@@ -14,8 +14,10 @@ import (
 	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
@@ -41,6 +43,7 @@ func start(t *testing.T, objects ...runtime.Object) *world {
 		}
 		return false, nil, nil
 	})
+	w.client.PrependReactor("update", "csinodes", w.rejectNewNodeID)
 	registered := make(chan struct{})
 	close(registered)
 	w.p = New(Config{
@@ -49,6 +52,22 @@ func start(t *testing.T, objects ...runtime.Object) *world {
 	})
 	testkit.Run(t, w.p.Run)
 	return w
+}
+
+// rejectNewNodeID rejects an update that changes the node ID of an entry, as the API does.
+func (w *world) rejectNewNodeID(action clienttesting.Action) (bool, runtime.Object, error) {
+	stored, err := w.client.Tracker().Get(action.GetResource(), "", "n1")
+	if err != nil {
+		return true, nil, err
+	}
+	for _, before := range stored.(*storagev1.CSINode).Spec.Drivers {
+		for _, after := range action.(clienttesting.UpdateAction).GetObject().(*storagev1.CSINode).Spec.Drivers {
+			if before.Name == after.Name && before.NodeID != after.NodeID {
+				return true, nil, apierrors.NewInvalid(schema.GroupKind{Kind: "CSINode"}, "n1", nil)
+			}
+		}
+	}
+	return false, nil, nil
 }
 
 // want waits until the API has the given annotation and CSINode entries.
@@ -121,6 +140,11 @@ func TestExistingEntries(t *testing.T) {
 		w := start(t, old("uid"))
 		w.p.Set([]Driver{{Name: "b", NodeID: "node-b"}})
 		w.want(`{"b":"node-b"}`, nil, storagev1.CSINodeDriver{Name: "old", NodeID: "x"}, storagev1.CSINodeDriver{Name: "b", NodeID: "node-b"})
+	})
+	t.Run("with another node ID", func(t *testing.T) {
+		w := start(t, old("uid"))
+		w.p.Set([]Driver{{Name: "old", NodeID: "y"}})
+		w.want(`{"old":"y"}`, nil, storagev1.CSINodeDriver{Name: "old", NodeID: "y"})
 	})
 	t.Run("another's", func(t *testing.T) {
 		w := start(t, old("another"))

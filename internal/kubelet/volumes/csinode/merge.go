@@ -37,6 +37,17 @@ func merge(node *storagev1.CSINode, drivers map[string]*Driver) (changed bool) {
 	return !equality.Semantic.DeepEqual(before, &node.Spec)
 }
 
+// removalOfChanged returns the argument with which merge removes the entries that drivers would change.
+func removalOfChanged(node *storagev1.CSINode, drivers map[string]*Driver) map[string]*Driver {
+	removal := map[string]*Driver{}
+	for _, entry := range node.Spec.Drivers {
+		if d := drivers[entry.Name]; d != nil && !equality.Semantic.DeepEqual(entry, d.entry()) {
+			removal[entry.Name] = nil
+		}
+	}
+	return removal
+}
+
 // entry converts d to its CSINode entry. A negative limit means no limit.
 func (d *Driver) entry() storagev1.CSINodeDriver {
 	entry := storagev1.CSINodeDriver{Name: d.Name, NodeID: d.NodeID, TopologyKeys: slices.Sorted(maps.Keys(d.Topology))}
