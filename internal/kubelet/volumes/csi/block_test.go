@@ -75,9 +75,23 @@ func TestDeviceWithoutStaging(t *testing.T) {
 	v := raw("a", "pv")
 	v.GrowTo = larger
 	w.setUp(v)
+	if got := w.driver.Calls(publishCall)[0].Request.(*spec.NodePublishVolumeRequest).GetStagingTargetPath(); got != "" {
+		t.Errorf("got the staging path %s, want none", got)
+	}
 	w.grow(v)
 	w.tearDown(v)
 	w.wantCalls("publish handle-of-pv", "expand handle-of-pv", "unpublish handle-of-pv")
+	w.wantNothing()
+}
+
+func TestDriverLeavesFileWhereItStagedDevice(t *testing.T) {
+	w := start(t, nil)
+	v := raw("a", "pv")
+	w.setUp(v)
+	if err := os.WriteFile(filepath.Join(w.dir, "plugins/kubernetes.io/csi/volumeDevices/staging/pv/state"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.tearDown(v)
 	w.wantNothing()
 }
 

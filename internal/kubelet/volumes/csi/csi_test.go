@@ -300,7 +300,7 @@ func TestRepublish(t *testing.T) {
 	w.setUp(v)
 	w.setUp(v)
 	w.wantCalls("stage handle-of-pv", "publish handle-of-pv", "publish handle-of-pv")
-	if len(w.groups) != 1 {
+	if len(w.groups) != 2 {
 		t.Errorf("given to the group %d times", len(w.groups))
 	}
 	// A failed republish leaves the pod's volume intact.

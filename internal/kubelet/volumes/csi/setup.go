@@ -177,8 +177,8 @@ type job struct {
 	republishing   bool              // the volume is already published to the pod
 }
 
-// run records, stages and publishes the volume. Unless it is republishing, it then applies the fsGroup
-// and writes the ready marker.
+// run records, stages and publishes the volume, applies the fsGroup and writes the ready marker. As upstream, the
+// fsGroup is applied after a republish too, since the driver may have written new files.
 func (j *job) run(ctx context.Context, vol volume) error {
 	firstAttempt := !exists(j.h.layout.Volume(j.v.PodUID, j.v.ID))
 	if err := j.h.recordUser(j.v); err != nil {
@@ -200,13 +200,13 @@ func (j *job) run(ctx context.Context, vol volume) error {
 	if j.h.lostMount(j.v) {
 		return fmt.Errorf("the mount at %s has disappeared, and driver %s has not restored it: delete the pod", j.target, vol.driver)
 	}
-	if j.republishing {
-		return nil
-	}
 	if !j.d.appliesFSGroup() && podvolumes.CSIAppliesFSGroup(j.driverSettings.group, j.v) {
 		if err := j.h.cfg.SetGroup(ctx, j.target, j.v); err != nil {
 			return err
 		}
+	}
+	if j.republishing {
+		return nil
 	}
 	return j.markReady()
 }

@@ -12,11 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
 	"github.com/holdfast-dev/holdfast/test/faults/rpcfault"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
@@ -135,6 +137,23 @@ func TestStagingMountVanishes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A volume that is still mounted elsewhere on the host is not released for detaching.
+func TestMountedElsewhere(t *testing.T) {
+	testenv.Need(t, "root")
+	w := start(t, func(c *csidriver.Config) { c.Mount = true })
+	v := persistent("a", "pv")
+	w.setUp(v)
+	defer w.tearDown(v)
+	w.api.set(func(s *storagev1.CSIDriverSpec) { s.AttachRequired = new(true) })
+	w.restart()
+	elsewhere := t.TempDir()
+	testkit.Must(t, unix.Mount(w.staging("pv"), elsewhere, "", unix.MS_BIND, ""))
+	defer func() { testkit.Must(t, unix.Unmount(elsewhere, 0)) }()
+
+	wantErr(t, w.host.TearDown(t.Context(), v.PodUID, v.ID), "also mounted on "+elsewhere)
+	w.wantCalls("unpublish handle-of-pv")
 }
 
 func TestPublishedMountVanishes(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // TearDown unpublishes a pod's volume, and unstages it after its last pod. A missing volume is not
@@ -113,6 +114,12 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 		return err
 	}
 
+	if !id.Block && h.Attaches(vol.driver) {
+		if err := checkNoOtherMount(staging); err != nil {
+			return err
+		}
+	}
+
 	// A call that fails may still have unmounted the volume. The next pod must therefore stage it
 	// again, or it would get the empty staging directory.
 	h.mu.Lock()
@@ -128,11 +135,16 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 		}
 	}
 
-	if err := removeTarget(staging); err != nil {
-		return err
-	}
 	if !id.Block {
+		if err := removeTarget(staging); err != nil {
+			return err
+		}
 		return remove(filepath.Join(parent, recordName), parent)
+	}
+
+	// The staging directory of a block volume never has the volume's files, only those that the driver left.
+	if err := filetree.Remove(staging); err != nil {
+		return err
 	}
 	recordDir := h.layout.record(uid, id)
 	publishDir := filepath.Dir(h.layout.target(uid, id))
