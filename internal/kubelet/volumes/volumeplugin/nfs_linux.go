@@ -1,12 +1,14 @@
 package volumeplugin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"net/netip"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -41,15 +43,12 @@ func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) e
 	if isMount {
 		return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
 	}
-	options, err := parseNFSOptions(v.MountOptions, v.ReadOnly)
-	if err != nil {
-		return err
-	}
 	if err := makeDir(dir); err != nil {
 		return err
 	}
-	if err := mountNFS(ctx, v.NFSServer, v.NFSPath, dir, options); err != nil {
-		err = fmt.Errorf("mount %s: %w", nfsSource(v.NFSServer, v.NFSPath), err)
+	server := strings.Trim(v.NFSServer, "[]") // An IPv6 address may be in brackets.
+	if err := mountNFS(ctx, server, v.NFSPath, dir, parseNFSOptions(v.MountOptions, v.ReadOnly)); err != nil {
+		err = fmt.Errorf("mount %s: %w", nfsSource(server, v.NFSPath), err)
 		return errors.Join(err, removeEmpty(dir))
 	}
 	return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
@@ -65,7 +64,7 @@ func nfsSource(server, path string) string {
 
 // mountNFS mounts from the first reachable address of the server.
 func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error {
-	if strings.ContainsAny(server, ", \t\n\x00") || !strings.HasPrefix(path, "/") || strings.ContainsRune(path, 0) {
+	if strings.ContainsAny(server, ", \t\n\x00") || strings.HasPrefix(server, "-") || !strings.HasPrefix(path, "/") || strings.ContainsRune(path, 0) {
 		return errors.New("nfs.server must be a name or an address, and nfs.path an absolute path")
 	}
 	ctx, cancel := context.WithTimeout(ctx, nfsDialTimeout)
@@ -75,11 +74,7 @@ func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error
 		return err
 	}
 	return negotiate(versions, func(version string) error {
-		options := slices.Clone(o.data)
-		if version != "" {
-			options = append(options, version)
-		}
-		data := strings.Join(append(options, "addr="+addr), ",")
+		data := strings.Join(slices.Concat(o.data, []string{version, "addr=" + addr}), ",")
 		if len(data) > maxOptionBytes {
 			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptionBytes)
 		}
@@ -122,9 +117,9 @@ func negotiate(versions []string, mount func(version string) error) error {
 // locate returns the server's address and the versions to try. A server that refuses connections to
 // the NFS port may still offer version 3 on a port that its portmapper names.
 func (o nfsOptions) locate(ctx context.Context, server string) (addr string, versions []string, err error) {
-	addr, err = reachableAddress(ctx, server, o.port)
+	addr, err = o.reachableAddress(ctx, server, o.port)
 	if errors.Is(err, unix.ECONNREFUSED) && o.portmapper != "" {
-		if addr, err := reachableAddress(ctx, server, o.portmapper); err == nil {
+		if addr, err := o.reachableAddress(ctx, server, o.portmapper); err == nil {
 			return addr, []string{nfsV3}, nil
 		}
 	}
@@ -133,8 +128,8 @@ func (o nfsOptions) locate(ctx context.Context, server string) (addr string, ver
 
 // reachableAddress returns the first address of the server that accepts a connection on the TCP port, or simply
 // the server's first address if port is empty.
-func reachableAddress(ctx context.Context, server, port string) (string, error) {
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", server)
+func (o nfsOptions) reachableAddress(ctx context.Context, server, port string) (string, error) {
+	addrs, err := lookUp(ctx, cmp.Or(o.family, "ip"), server)
 	if err != nil {
 		return "", fmt.Errorf("resolve nfs.server %s: %w", server, err)
 	}
@@ -151,6 +146,28 @@ func reachableAddress(ctx context.Context, server, port string) (string, error) 
 		errs = append(errs, err)
 	}
 	return "", fmt.Errorf("nfs.server %s cannot be reached: %w", server, errors.Join(errs...))
+}
+
+// lookUp returns the addresses of a server in the family "ip", "ip4" or "ip6". Go's resolver reads only the hosts file
+// and DNS, so after a failure getent queries the host's other name services, such as mDNS.
+func lookUp(ctx context.Context, family, server string) ([]netip.Addr, error) {
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, family, server)
+	if err == nil {
+		return addrs, nil
+	}
+
+	database := map[string]string{"ip": "ahosts", "ip4": "ahostsv4", "ip6": "ahostsv6"}[family]
+	output, _ := exec.CommandContext(ctx, "getent", database, server).Output() // The resolver's error says more.
+	for line := range strings.Lines(string(output)) {
+		first, _, _ := strings.Cut(line, " ")
+		if addr, err := netip.ParseAddr(first); err == nil && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) == 0 {
+		return nil, err
+	}
+	return addrs, nil
 }
 
 // unmountNFS unmounts an export without first accessing it. If the server does not accept the

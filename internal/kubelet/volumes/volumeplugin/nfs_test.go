@@ -132,7 +132,8 @@ func TestNFSRejected(t *testing.T) {
 		{"nobody listens", "127.0.0.1", "/export", []string{nopRecorder}, "nfs.server 127.0.0.1 cannot be reached"},
 		{"a server with options", "127.0.0.1,addr=192.0.2.1", "/export", nil, "nfs.server must be"},
 		{"a path that is none", "127.0.0.1", "-o bind /", nil, "nfs.path an absolute path"},
-		{"another address", "127.0.0.1", "/export", []string{"nolock,addr=192.0.2.1"}, "addr is not allowed"},
+		{"a server like a flag", "-s", "/export", nil, "nfs.server must be"},
+		{"an IPv6 address in brackets", "[::1]", "/export", []string{"vers=3", strings.Repeat("x", maxOptionBytes)}, "mount [::1]:/export: mountOptions are longer"},
 		{"too many options", "127.0.0.1", "/export", []string{"vers=3", strings.Repeat("x", maxOptionBytes)}, "longer than"},
 	}
 	for _, tt := range tests {
@@ -151,27 +152,32 @@ func TestNFSRejected(t *testing.T) {
 
 func TestParseNFSOptions(t *testing.T) {
 	all := nfsVersions
-	one := []string{""}
+	four := []string{"vers=4.2", "vers=4.1", "vers=4.0"}
 	tests := []struct {
 		options  string
 		readOnly bool
 		want     nfsOptions
 	}{
-		{"", false, nfsOptions{0, nil, all, "2049", "111"}},
-		{"", true, nfsOptions{unix.MS_RDONLY, nil, all, "2049", "111"}},
-		{"rw,hard,timeo=600", true, nfsOptions{unix.MS_RDONLY, []string{"hard", "timeo=600"}, all, "2049", "111"}},
-		{"ro,rw, nosuid,noatime,_netdev,bg,retry=2,defaults", false, nfsOptions{unix.MS_NOSUID | unix.MS_NOATIME, nil, all, "2049", "111"}},
-		{"nfsvers=4.1", false, nfsOptions{0, []string{"nfsvers=4.1"}, one, "2049", ""}},
-		{"v3", false, nfsOptions{0, []string{"v3"}, one, "", ""}},
-		{"vers=3,port=12049", false, nfsOptions{0, []string{"vers=3", "port=12049"}, one, "12049", ""}},
-		{"vers=4,port=0", false, nfsOptions{0, []string{"vers=4", "port=0"}, one, "", ""}},
-		{"vers=3,proto=udp,port=2049", false, nfsOptions{0, []string{"vers=3", "proto=udp", "port=2049"}, one, "", ""}},
-		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049", "111"}}, // unknown to the kernel's NFS client
+		{"", false, nfsOptions{0, nil, all, "2049", "111", ""}},
+		{"", true, nfsOptions{unix.MS_RDONLY, nil, all, "2049", "111", ""}},
+		{"rw,hard,timeo=600", true, nfsOptions{unix.MS_RDONLY, []string{"hard", "timeo=600"}, all, "2049", "111", ""}},
+		{"ro,rw, nosuid,noatime,_netdev,bg,retry=2,defaults", false, nfsOptions{unix.MS_NOSUID | unix.MS_NOATIME, nil, all, "2049", "111", ""}},
+		{"x-systemd.automount,addr=192.0.2.1,clientaddr=192.0.2.2", false, nfsOptions{0, []string{"clientaddr=192.0.2.2"}, all, "2049", "111", ""}},
+		{"nfsvers=4.1", false, nfsOptions{0, nil, []string{"nfsvers=4.1"}, "2049", "", ""}},
+		{"nfsvers=4", false, nfsOptions{0, nil, four, "2049", "", ""}},
+		{"vers=4,minorversion=1", false, nfsOptions{0, []string{"minorversion=1"}, []string{"vers=4"}, "2049", "", ""}},
+		{"v3", false, nfsOptions{0, nil, []string{"v3"}, "", "", ""}},
+		{"vers=3,port=12049", false, nfsOptions{0, []string{"port=12049"}, []string{"vers=3"}, "12049", "", ""}},
+		{"vers=4,port=0", false, nfsOptions{0, []string{"port=0"}, four, "", "", ""}},
+		{"vers=3,proto=udp,port=2049", false, nfsOptions{0, []string{"proto=udp", "port=2049"}, []string{"vers=3"}, "", "", "ip4"}},
+		{"rdma,port=20049", false, nfsOptions{0, []string{"rdma", "port=20049"}, all, "", "", ""}},
+		{"proto=tcp6", false, nfsOptions{0, []string{"proto=tcp6"}, all, "2049", "111", "ip6"}},
+		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049", "111", ""}}, // unknown to the kernel's NFS client
 	}
 	for _, tt := range tests {
-		got, err := parseNFSOptions([]string{tt.options}, tt.readOnly)
-		if diff := cmp.Diff(got, tt.want, cmp.AllowUnexported(nfsOptions{})); err != nil || diff != "" {
-			t.Errorf("%q: %v (-got +want):\n%s", tt.options, err, diff)
+		got := parseNFSOptions([]string{tt.options}, tt.readOnly)
+		if diff := cmp.Diff(got, tt.want, cmp.AllowUnexported(nfsOptions{})); diff != "" {
+			t.Errorf("%q (-got +want):\n%s", tt.options, diff)
 		}
 	}
 }
@@ -179,10 +185,7 @@ func TestParseNFSOptions(t *testing.T) {
 func FuzzParseNFSOptions(f *testing.F) {
 	f.Add("vers=3,ro,addr=1.2.3.4", true)
 	f.Fuzz(func(t *testing.T, options string, readOnly bool) {
-		o, err := parseNFSOptions([]string{options}, readOnly)
-		if err != nil {
-			return
-		}
+		o := parseNFSOptions([]string{options}, readOnly)
 		if readOnly && o.flags&unix.MS_RDONLY == 0 {
 			t.Errorf("%q makes a read-only volume writable", options)
 		}

@@ -1,7 +1,6 @@
 package volumeplugin
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,12 +12,14 @@ type nfsOptions struct {
 	flags uintptr
 	// data contains the NFS-specific options. mountNFS adds the negotiated version and the server's address.
 	data []string
-	// versions lists the version options to try, in order. It is [""] if data already selects a version.
+	// versions lists the version options to try, in order.
 	versions []string
 	// port is the server's TCP port. It is empty if the port is unknown or the protocol is not TCP.
 	port string
 	// portmapper is the port of the server's portmapper, if the options allow falling back to it.
 	portmapper string
+	// family is "ip4" or "ip6" if the transport needs such an address, and otherwise empty.
+	family string
 }
 
 // mountFlags maps filesystem-independent options to the flag that they set or clear.
@@ -38,9 +39,9 @@ var mountFlags = map[string]struct {
 	"strictatime": {unix.MS_STRICTATIME, true},
 }
 
-// userspaceOptions are consumed by mount(8) and not passed to the kernel. Retries are the volume
-// manager's job here.
-var userspaceOptions = []string{"defaults", "auto", "noauto", "user", "nouser", "users", "_netdev", "nofail", "bg", "fg", "retry"}
+// userspaceOptions are consumed by mount(8) and not passed to the kernel, like those that begin with "x-". Retries are
+// the volume manager's job here, and addr always follows from nfs.server.
+var userspaceOptions = []string{"defaults", "auto", "noauto", "user", "nouser", "users", "_netdev", "nofail", "comment", "bg", "fg", "retry", "addr"}
 
 // nfsVersions are tried in order if no option selects a version.
 var nfsVersions = []string{"vers=4.2", "vers=4.1", "vers=4.0", nfsV3}
@@ -48,16 +49,17 @@ var nfsVersions = []string{"vers=4.2", "vers=4.1", "vers=4.0", nfsV3}
 const nfsV3 = "vers=3"
 
 // parseNFSOptions parses the mountOptions of a PersistentVolume.
-func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
+func parseNFSOptions(list []string, readOnly bool) nfsOptions {
 	o := nfsOptions{versions: nfsVersions, port: nfsPort}
-	var version string
+	var version, versionOption, transport string
 	explicitPort := false
-	udp := false
+	explicitMinor := false
 	for option := range strings.SplitSeq(strings.Join(list, ","), ",") {
-		name, value, _ := strings.Cut(strings.TrimSpace(option), "=")
+		option = strings.TrimSpace(option)
+		name, value, _ := strings.Cut(option, "=")
 		f, general := mountFlags[name]
 		switch {
-		case name == "" || slices.Contains(userspaceOptions, name):
+		case name == "" || slices.Contains(userspaceOptions, name) || strings.HasPrefix(strings.ToLower(name), "x-"):
 			continue
 		case general && f.set:
 			o.flags |= f.flag
@@ -65,32 +67,45 @@ func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 		case general:
 			o.flags &^= f.flag
 			continue
-		case name == "addr" || name == "clientaddr" || name == "mountaddr":
-			return nfsOptions{}, fmt.Errorf("mountOptions: %s is not allowed: the node derives it from nfs.server", name)
 		case name == "vers" || name == "nfsvers":
-			o.versions = []string{""}
-			version = value
+			version, versionOption = value, option
+			continue
 		case name == "v3" || name == "v4" || name == "v4.0" || name == "v4.1" || name == "v4.2":
-			o.versions = []string{""}
-			version = name[1:]
+			version, versionOption = name[1:], option
+			continue
+		case name == "minorversion":
+			explicitMinor = true
 		case name == "port":
 			explicitPort = true
 			o.port = value
-		case name == "udp", name == "proto" && strings.HasPrefix(value, "udp"):
-			udp = true
+		case name == "udp" || name == "tcp" || name == "rdma":
+			transport = name
+		case name == "proto":
+			transport = strings.TrimSuffix(value, "6")
+			o.family = "ip4"
+			if transport != value {
+				o.family = "ip6"
+			}
 		}
-		o.data = append(o.data, strings.TrimSpace(option))
+		o.data = append(o.data, option)
 	}
 
+	switch {
+	case version == "4" && !explicitMinor:
+		o.versions = nfsVersions[:slices.Index(nfsVersions, nfsV3)] // The kernel would take 4 to mean 4.0.
+	case versionOption != "":
+		o.versions = []string{versionOption}
+	}
+	isTCP := transport == "" || transport == "tcp"
 	mayUsePortmapper := version == "3" && !explicitPort
-	if udp || o.port == "0" || mayUsePortmapper {
+	if !isTCP || o.port == "0" || mayUsePortmapper {
 		o.port = ""
 	}
-	if version == "" && !explicitPort && !udp {
+	if version == "" && !explicitPort && isTCP {
 		o.portmapper = portmapperPort
 	}
 	if readOnly {
 		o.flags |= unix.MS_RDONLY
 	}
-	return o, nil
+	return o
 }

@@ -3,6 +3,8 @@ package volumeplugin
 import (
 	"errors"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,5 +60,19 @@ func TestLocateThroughThePortmapper(t *testing.T) {
 	testkit.Must(t, portmapper.Close())
 	if _, _, err := o.locate(t.Context(), "127.0.0.1"); err == nil || !strings.Contains(err.Error(), closed) {
 		t.Errorf("got %v, want an error about port %s", err, closed)
+	}
+}
+
+func TestLookUpThroughTheNameService(t *testing.T) {
+	dir := t.TempDir()
+	// These are not valid DNS names, so Go's resolver fails without a query.
+	const script = "#!/bin/sh\n[ \"$*\" = 'ahosts nas..local' ] && printf '127.0.0.7   STREAM nas\\n127.0.0.7   DGRAM\\n'\n"
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "getent"), []byte(script), 0o700))
+	t.Setenv("PATH", dir)
+	if got, err := lookUp(t.Context(), "ip", "nas..local"); err != nil || len(got) != 1 || got[0].String() != "127.0.0.7" {
+		t.Errorf("got %v, %v; want 127.0.0.7", got, err)
+	}
+	if got, err := lookUp(t.Context(), "ip", "other..local"); err == nil {
+		t.Errorf("got %v for an unknown name", got)
 	}
 }
