@@ -175,7 +175,10 @@ func (h *Host) emptySubPath(s SubPath) (string, error) {
 			return "", err
 		}
 	}
-	return target, makeTarget(target, true)
+	if err := makeTarget(target, true); err != nil {
+		return "", err
+	}
+	return target, os.Chmod(target, 0o755) // like the volume's root: a container may run as any user
 }
 
 // makeTarget creates a file or directory to mount on.

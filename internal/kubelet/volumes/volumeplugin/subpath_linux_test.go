@@ -217,6 +217,9 @@ func TestBindSubPathContent(t *testing.T) {
 	if left, err := os.ReadDir(target); err != nil || len(left) != 0 || exists(filepath.Join(path, "missing")) {
 		t.Errorf("missing part: %v, %v", left, err)
 	}
+	if info, err := os.Stat(target); err != nil || info.Mode().Perm() != 0o755 {
+		t.Errorf("missing part: got %v, %v; want a directory that every user can list", info, err)
+	}
 	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
