@@ -83,6 +83,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Grower:   expander,
 		Cache:    objects.store,
 		Objects:  objects.store,
+		Events:   e.events,
 		Host: func() podvolumes.Host {
 			return podvolumes.Host{
 				Allocatable: e.nodeInfo.Allocatable(),

@@ -65,7 +65,7 @@ func (r resolver) files(ctx context.Context) (map[string]atomicdir.File, error) 
 	return c.files, err
 }
 
-// projected collects the files of every source and reports all errors together.
+// projected collects the files of every source and reports all errors together. As upstream, it skips an empty source.
 func (r resolver) projected(ctx context.Context, c *content, sources []v1.VolumeProjection) error {
 	var errs []error
 	for i, source := range sources {
@@ -129,7 +129,7 @@ func (r resolver) keys(c *content, ref Ref, data map[string][]byte, items []v1.K
 		case ok:
 			c.put(item.Path, value, item.Mode, item.User)
 		case opt == nil || !*opt:
-			errs = append(errs, &WaitingError{ref, r.volume.Name, fmt.Errorf("key %q not found", item.Key)})
+			errs = append(errs, &WaitingError{ref, r.volume.Name, fmt.Errorf("key %q %w", item.Key, errNoKey)})
 		}
 	}
 	return Join(errs...)

@@ -79,8 +79,9 @@ func (r resolver) csiPersistent(out Volume, claim *v1.PersistentVolumeClaim, pv 
 	if out.Block {
 		out.FSGroup = nil // fsGroup does not apply to devices
 	}
+	out.GrowTo = growTo(claim, pv)
 	if !out.ReadOnly {
-		out.GrowTo = cmp.Or(growTo(claim, pv), sharedSize(claim))
+		out.GrowTo = cmp.Or(out.GrowTo, sharedSize(claim))
 	}
 	if r.host.Attaches == nil || r.host.Attaches(source.Driver) {
 		out.InUse = CSIUniqueName(source.Driver, source.VolumeHandle)

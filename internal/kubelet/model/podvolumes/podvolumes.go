@@ -102,6 +102,11 @@ type Volume struct {
 	// GrowTo is the size in bytes to which the node must expand the volume, or 0 if no expansion is
 	// pending. For a volume that every node must expand, it may be the size that the claim already shows.
 	GrowTo int64
+	// GrowthOptional means that no resizer waits for the expansion: an administrator has enlarged the
+	// PersistentVolume. A failure then does not keep the pod from starting.
+	GrowthOptional bool
+	// ExtraGroup is a supplemental group that the PersistentVolume gives to the pod's containers, or nil.
+	ExtraGroup *int64
 	// InUse is the volume's name in the node's status.volumesInUse, which prevents it from being
 	// detached. It is empty for volumes that are never attached.
 	InUse v1.UniqueVolumeName
@@ -113,6 +118,11 @@ func (v *Volume) ClaimedSize() int64 {
 		return 0
 	}
 	return v.Claim.Status.Capacity.Storage().Value()
+}
+
+// PodReference returns the object of the events about a pod's volumes.
+func PodReference(pod types.NamespacedName, uid types.UID) *v1.ObjectReference {
+	return &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: uid}
 }
 
 // KindOf returns the kind of a pod's volume; ok is false if it is unsupported, or if it is a claim,

@@ -270,7 +270,18 @@ func TestResolveDisk(t *testing.T) {
 			p.Spec.MountOptions = []string{"hard"}
 		})}, Volume{ID: ID{Kind: NFS, Dir: "pv"}, NFSServer: "s", NFSPath: "/p", MountOptions: []string{"hard"}}, ""},
 		{"local", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(nil)}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
-		{"read-only by its modes", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany} })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", ReadOnly: true}, ""},
+		{"ReadOnlyMany is writable", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany} })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
+		{"nfs that is read-only by its PersistentVolume", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{ReadOnly: true}}
+		})}, Volume{ID: ID{Kind: NFS, Dir: "pv"}, ReadOnly: true}, ""},
+		{"annotations of a group and of options", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+			p.Annotations = map[string]string{groupAnnotation: "1234", v1.MountOptionAnnotation: "soft,vers=3"}
+			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{}}
+			p.Spec.MountOptions = []string{"hard"}
+		})}, Volume{ID: ID{Kind: NFS, Dir: "pv"}, ExtraGroup: new(int64(1234)), MountOptions: []string{"soft", "vers=3"}}, ""},
+		{"annotation that is no group", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+			p.Annotations = map[string]string{groupAnnotation: "-1"}
+		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"hostPath behind a claim", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
 			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/data"}}
 		})}, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/data", HostData: true}, ""},
@@ -286,7 +297,15 @@ func TestResolveDisk(t *testing.T) {
 			c.Status.Capacity = storage("1Gi")
 			c.Status.Conditions = []v1.PersistentVolumeClaimCondition{{Type: v1.PersistentVolumeClaimFileSystemResizePending, Status: v1.ConditionTrue}}
 		}), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30}, ""},
-		{"grown, without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("1Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
+		{"grown, without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("1Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30, GrowthOptional: true}, ""},
+		{"grown by the provisioner of directories", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn("")), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+			p.Annotations = map[string]string{provisionedBy: "directory.holdfast.dev"}
+			p.Spec.Capacity = storage("2Gi")
+		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
+		{"grown CSI volume without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn("")), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{}}
+			p.Spec.Capacity = storage("2Gi")
+		})}, Volume{ID: ID{Kind: CSI, Dir: "pv"}, InUse: "kubernetes.io/csi/^", CSI: &CSIAttributes{ServiceAccount: "sa"}}, ""},
 		{"grown too far", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimNodeResizeInfeasible)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"grown and shown", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("2Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"claim in its last use", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) {
@@ -356,18 +375,29 @@ func TestSupportedNamesEverySource(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// So is every source of a projected volume.
-	projections := reflect.TypeFor[v1.VolumeProjection]()
-	for i := range projections.NumField() {
-		var p v1.VolumeProjection
-		reflect.ValueOf(&p).Elem().Field(i).Set(reflect.New(projections.Field(i).Type.Elem()))
-		if v := projected(nil, p); Supported(&v) != nil {
-			t.Errorf("%v", Supported(&v))
-		}
+}
+
+// An empty source of a projected volume is skipped. So is a source that a later API adds, until projected handles it.
+func TestProjectedSources(t *testing.T) {
+	if got := reflect.TypeFor[v1.VolumeProjection]().NumField(); got != 6 {
+		t.Errorf("the API has %d kinds of sources, but projected handles 6", got)
 	}
-	v := projected(nil, v1.VolumeProjection{Secret: &v1.SecretProjection{}}, v1.VolumeProjection{})
-	if err := Supported(&v); err == nil || !strings.Contains(err.Error(), "projected.sources[1].no source") {
-		t.Errorf("%v", err)
+	v := projected(nil, v1.VolumeProjection{})
+	if got, err := Resolve(t.Context(), pod(nil, v), &v, api{}, Host{}); err != nil || len(got.Files) != 0 {
+		t.Errorf("got %v, %v; want an empty volume", got.Files, err)
+	}
+}
+
+func TestIsMissing(t *testing.T) {
+	objects := api{"ConfigMap ns/c": &v1.ConfigMap{}}
+	for _, v := range []v1.Volume{
+		configMap("absent", nil),
+		configMap("c", func(s *v1.ConfigMapVolumeSource) { s.Items = []v1.KeyToPath{{Key: "absent"}} }),
+	} {
+		_, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{})
+		if waiting := Waiting(err); len(waiting) != 1 || !waiting[0].IsMissing() {
+			t.Errorf("%v does not count as missing", err)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -167,7 +168,8 @@ func (r resolver) checkAbsolute(field, path string) error {
 	return fmt.Errorf("%s: %s %q must be an absolute path", Describe(r.volume.Name), field, path)
 }
 
-// nfs resolves an NFS volume. As upstream, fsGroup does not apply.
+// nfs resolves an NFS volume. As upstream, fsGroup does not apply. Upstream ignores readOnly in a PersistentVolume,
+// which would leave its owner's data unprotected.
 func (r resolver) nfs(out Volume, source *v1.NFSVolumeSource) Volume {
 	out.Kind = NFS
 	out.NFSServer = source.Server
@@ -220,12 +222,13 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, err
 	}
 
-	out.ReadOnly = readOnlyModes(pv.Spec.AccessModes)
+	// As upstream, the access modes serve binding and attaching: ReadOnlyMany does not make a volume read-only.
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
-		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
-		out.ReadOnly = out.ReadOnly || source.ReadOnly
+		out.ReadOnlyByPod = source.ReadOnly && onHost && !hasOption(pv.Spec.MountOptions, "ro")
+		out.ReadOnly = source.ReadOnly
 	}
+	out.ExtraGroup = extraGroup(pv)
 	out.Claim = claim
 	out.PV = pv
 	out.OncePod = slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadWriteOncePod})
@@ -239,6 +242,9 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if pv.Spec.NFS != nil {
 		out.Dir = pv.Name
 		out.MountOptions = pv.Spec.MountOptions
+		if options, ok := pv.Annotations[v1.MountOptionAnnotation]; ok { // The API allows it on no other supported kind.
+			out.MountOptions = strings.Split(options, ",")
+		}
 		return r.nfs(out, pv.Spec.NFS), nil
 	}
 	if err := r.checkAbsolute("local.path of PersistentVolume "+pv.Name, pv.Spec.Local.Path); err != nil {
@@ -255,10 +261,24 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 			out.FSType = *pv.Spec.Local.FSType
 		}
 	}
-	if !out.ReadOnly {
-		out.GrowTo = growTo(claim, pv)
+	out.GrowTo = growTo(claim, pv)
+	if out.GrowTo == 0 && wasEnlarged(claim, pv) {
+		out.GrowTo = pv.Spec.Capacity.Storage().Value()
+		out.GrowthOptional = true
 	}
 	return r.confine(out), nil
+}
+
+// groupAnnotation names a group that has access to the files of a PersistentVolume.
+const groupAnnotation = "pv.beta.kubernetes.io/gid"
+
+// extraGroup returns the group of [groupAnnotation], or nil. As upstream, a value that is no group is skipped.
+func extraGroup(pv *v1.PersistentVolume) *int64 {
+	gid, err := strconv.ParseUint(pv.Annotations[groupAnnotation], 10, 31)
+	if err != nil {
+		return nil
+	}
+	return new(int64(gid))
 }
 
 // checkVolumeMode returns upstream's error if a container uses a filesystem volume as a device, or
@@ -278,39 +298,9 @@ func isBlock(pv *v1.PersistentVolume) bool {
 	return pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == v1.PersistentVolumeBlock
 }
 
-// growTo returns the size in bytes to which the node must expand a volume, or 0. As upstream, the
-// PersistentVolume must be larger than the claim's status capacity, and the claim must show that
-// node expansion is pending. Older resizers signal a pending expansion only by a condition.
-func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
-	size := pv.Spec.Capacity.Storage()
-	reported := claim.Status.Capacity.Storage()
-	if reported.IsZero() || size.Cmp(*reported) <= 0 {
-		return 0
-	}
-	switch claim.Status.AllocatedResourceStatuses[v1.ResourceStorage] {
-	case v1.PersistentVolumeClaimNodeResizePending, v1.PersistentVolumeClaimNodeResizeInProgress:
-		return size.Value()
-	case "":
-		if !slices.ContainsFunc(claim.Status.Conditions, isResizePending) {
-			return 0
-		}
-		return size.Value()
-	default: // controller expansion is pending, or the resize is infeasible
-		return 0
-	}
-}
-
-func isResizePending(c v1.PersistentVolumeClaimCondition) bool {
-	return c.Type == v1.PersistentVolumeClaimFileSystemResizePending && c.Status == v1.ConditionTrue
-}
-
 // hasOption reports whether mount options, each of which may be a comma-separated list, include name.
 func hasOption(options []string, name string) bool {
 	return slices.Contains(strings.Split(strings.Join(options, ","), ","), name)
-}
-
-func readOnlyModes(modes []v1.PersistentVolumeAccessMode) bool {
-	return len(modes) == 1 && modes[0] == v1.ReadOnlyMany
 }
 
 // isOptionalAndMissing reports whether err means that an optional object is missing.

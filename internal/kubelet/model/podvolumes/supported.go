@@ -14,8 +14,6 @@ func Supported(v *v1.Volume) error {
 	switch {
 	case v.EmptyDir != nil:
 		return supportedEmptyDir(v.EmptyDir)
-	case v.Projected != nil:
-		return supportedProjected(v.Projected)
 	case v.PersistentVolumeClaim != nil, v.Ephemeral != nil, ByRuntime(v):
 		return nil
 	}
@@ -37,17 +35,6 @@ func supportedEmptyDir(source *v1.EmptyDirVolumeSource) error {
 	}
 	return fmt.Errorf("emptyDir.medium: this version cannot mount medium %q, only \"\", %q, %q and %q with a page size", source.Medium,
 		v1.StorageMediumMemory, v1.StorageMediumHugePages, v1.StorageMediumHugePagesPrefix)
-}
-
-func supportedProjected(source *v1.ProjectedVolumeSource) error {
-	for i, s := range source.Sources {
-		switch {
-		case s.Secret != nil, s.ConfigMap != nil, s.DownwardAPI != nil, s.ServiceAccountToken != nil, s.ClusterTrustBundle != nil, s.PodCertificate != nil:
-		default:
-			return fmt.Errorf("projected.sources[%d].%s: this version cannot project it", i, unionMember(s))
-		}
-	}
-	return nil
 }
 
 // SupportedPV returns an error if a PersistentVolume cannot be mounted.

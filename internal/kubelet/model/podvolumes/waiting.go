@@ -22,6 +22,12 @@ var ErrCannotGrow = errors.New("the volume cannot grow so far")
 // the next pod mounts it.
 var ErrGrowsLater = errors.New("the volume cannot grow while it is in use")
 
+// errNoKey ends the error of a key that a ConfigMap or Secret lacks.
+var errNoKey = errors.New("not found")
+
+// KeptContent ends the event about a mounted volume that cannot be updated. The pod is not waiting for that volume.
+const KeptContent = "; the volume keeps its content"
+
 // A WaitingError identifies the object that a volume is waiting for.
 type WaitingError struct {
 	Ref    Ref
@@ -40,6 +46,12 @@ func (e *WaitingError) Why() string {
 		return "not found"
 	}
 	return e.Err.Error()
+}
+
+// IsMissing reports whether a ConfigMap or Secret, or one of its keys, is known not to exist.
+func (e *WaitingError) IsMissing() bool {
+	isConfig := e.Ref.Kind == RefConfigMap || e.Ref.Kind == RefSecret
+	return isConfig && (apierrors.IsNotFound(e.Err) || errors.Is(e.Err, errNoKey))
 }
 
 // Is matches ErrWaiting.

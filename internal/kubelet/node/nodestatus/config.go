@@ -145,8 +145,9 @@ type Config struct {
 	// thresholds. Default: none.
 	EvictionReserve func(capacity v1.ResourceList) v1.ResourceList
 	// VolumesInUse returns, sorted, the volumes that must not be detached. It must not block.
+	// While known is false, the Node keeps its list.
 	// Default: none.
-	VolumesInUse func() []v1.UniqueVolumeName
+	VolumesInUse func() (_ []v1.UniqueVolumeName, known bool)
 	// PressureTaints returns the conditions for which the Reporter taints the Node. It must not
 	// block. Set it only where no node lifecycle controller taints the Node. Default: no taints.
 	PressureTaints func() []v1.NodeConditionType
@@ -184,7 +185,7 @@ func (c Config) withDefaults() Config {
 		c.Pressure = func() []v1.NodeConditionType { return nil }
 	}
 	if c.VolumesInUse == nil {
-		c.VolumesInUse = func() []v1.UniqueVolumeName { return nil }
+		c.VolumesInUse = func() ([]v1.UniqueVolumeName, bool) { return nil, true }
 	}
 	if c.Devices == nil {
 		c.Devices = func() (capacity, allocatable v1.ResourceList, removed []string) { return nil, nil, nil }

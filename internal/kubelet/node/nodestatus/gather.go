@@ -28,7 +28,10 @@ func (r *Reporter) fillStatus(ctx context.Context, node *v1.Node) []string {
 	r.mu.Lock()
 	polled := r.mu.runtimeState
 	r.mu.Unlock()
-	f := facts{now: metav1.Now().Rfc3339Copy(), pressure: r.cfg.Pressure(), inUse: r.cfg.VolumesInUse()}
+	f := facts{now: metav1.Now().Rfc3339Copy(), pressure: r.cfg.Pressure(), inUse: node.Status.VolumesInUse}
+	if inUse, known := r.cfg.VolumesInUse(); known {
+		f.inUse = inUse
+	}
 	capacity, info, errMachine := r.cfg.Machine.Machine()
 	if errMachine != nil {
 		errMachine = fmt.Errorf("read host info: %w", errMachine)

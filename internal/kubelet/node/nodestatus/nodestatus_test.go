@@ -358,17 +358,18 @@ func TestVolumesInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
 		var use []v1.UniqueVolumeName
-		rig.cfg.VolumesInUse = func() []v1.UniqueVolumeName {
+		known := true
+		rig.cfg.VolumesInUse = func() ([]v1.UniqueVolumeName, bool) {
 			rig.api.mu.Lock() // any lock that both sides take
 			defer rig.api.mu.Unlock()
-			return use
+			return use, known
 		}
 		reporter := rig.start(t)
 		<-reporter.Ready()
 		attached := []v1.AttachedVolume{{Name: "a", DevicePath: "/dev/a"}}
 		rig.api.set(func() { rig.api.node.Status.VolumesAttached = attached })
 		for _, want := range [][]v1.UniqueVolumeName{{"a", "b"}, {"b"}, nil} {
-			rig.api.set(func() { use = want })
+			rig.api.set(func() { use, known = want, true })
 			reporter.Trigger()
 			synctest.Wait()
 			status := rig.api.current().Status
@@ -377,6 +378,13 @@ func TestVolumesInUse(t *testing.T) {
 			}
 			if got := reporter.Node().Status.VolumesInUse; !slices.Equal(got, want) {
 				t.Errorf("the reporter knows %v, want %v", got, want)
+			}
+
+			rig.api.set(func() { use, known = nil, false })
+			reporter.Trigger()
+			synctest.Wait()
+			if got := rig.api.current().Status.VolumesInUse; !slices.Equal(got, want) {
+				t.Errorf("while they are unknown: in use %v, want %v", got, want)
 			}
 		}
 	})

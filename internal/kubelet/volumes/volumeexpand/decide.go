@@ -38,6 +38,13 @@ func markFinished(claim *v1.PersistentVolumeClaim, size resource.Quantity) *v1.P
 	return out
 }
 
+// isSuperseded reports whether a claim requests another size than the one that is being applied. Its resizer
+// turns to the new size only once the present expansion has finished or is infeasible.
+func isSuperseded(claim *v1.PersistentVolumeClaim) bool {
+	allocated, ok := claim.Status.AllocatedResources[v1.ResourceStorage]
+	return ok && allocated.Cmp(*claim.Spec.Resources.Requests.Storage()) != 0
+}
+
 // markFailed returns the claim with a NodeResizeError condition. An infeasible resize is also
 // marked as infeasible, and the claim waits for a different size.
 func markFailed(claim *v1.PersistentVolumeClaim, growErr error, infeasible bool, now time.Time) *v1.PersistentVolumeClaim {

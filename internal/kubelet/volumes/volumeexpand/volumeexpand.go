@@ -52,6 +52,11 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if v.ClaimedSize() >= v.GrowTo {
 		return e.catchUp(ctx, v)
 	}
+	if v.ReadOnly {
+		e.eventf(v, v1.EventTypeWarning, reason.FileSystemResizeFailed, "volume %s cannot grow while pod %s mounts it read-only", v.PV.Name, v.Pod)
+		return nil
+	}
+
 	claim := v.Claim
 	if next := markInProgress(claim); next != nil {
 		var err error
@@ -72,15 +77,19 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 			return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
 		}
 		log.Info("expanded volume", "bytes", size.Value())
-		e.cfg.Events.Eventf(claim, v1.EventTypeNormal, reason.FileSystemResizeSuccessful, "volume %s has grown to %s", v.PV.Name, size.String())
+		e.eventf(v, v1.EventTypeNormal, reason.FileSystemResizeSuccessful, "volume %s has grown to %s", v.PV.Name, size.String())
 		return nil
 	case ctx.Err() != nil:
 		return growErr // cancellation is not a failure to record
 	}
 
-	infeasible := errors.Is(growErr, podvolumes.ErrCannotGrow)
+	e.eventf(v, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)
+	if v.GrowthOptional {
+		return growErr // No resizer would remove a failure from the claim's status.
+	}
+
 	later := errors.Is(growErr, podvolumes.ErrGrowsLater)
-	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)
+	infeasible := errors.Is(growErr, podvolumes.ErrCannotGrow) || !later && isSuperseded(claim)
 	_, err := e.patch(ctx, claim, markFailed(claim, growErr, infeasible, time.Now()))
 	if later && err == nil {
 		log.Info("deferring volume expansion until the next mount", "err", growErr)
@@ -103,11 +112,17 @@ func (e *Expander) catchUp(ctx context.Context, v *podvolumes.Volume) error {
 		return err
 	}
 
-	e.cfg.Events.Eventf(v.Claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, resource.NewQuantity(v.GrowTo, resource.BinarySI), err)
+	e.eventf(v, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, resource.NewQuantity(v.GrowTo, resource.BinarySI), err)
 	if errors.Is(err, podvolumes.ErrGrowsLater) {
 		return nil
 	}
 	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
+}
+
+// eventf emits an event on the volume's pod and on its claim.
+func (e *Expander) eventf(v *podvolumes.Volume, eventType, why, format string, args ...any) {
+	e.cfg.Events.Eventf(podvolumes.PodReference(v.Pod, v.PodUID), eventType, why, format, args...)
+	e.cfg.Events.Eventf(v.Claim, eventType, why, format, args...)
 }
 
 // patch updates a claim's status and returns the updated claim. A concurrent modification is an

@@ -133,6 +133,60 @@ func TestGrow(t *testing.T) {
 	}
 }
 
+func TestGrowOutcomes(t *testing.T) {
+	failure := errors.New("no tool")
+	size := func(text string) v1.ResourceList { return v1.ResourceList{storage: resource.MustParse(text)} }
+	for name, tc := range map[string]struct {
+		change        func(*podvolumes.Volume)
+		result, err   error
+		status, event string
+	}{
+		"success":   {func(*podvolumes.Volume) {}, nil, nil, "2Gi|", "FileSystemResizeSuccessful"},
+		"failure":   {func(*podvolumes.Volume) {}, failure, failure, "1Gi|NodeResizeInProgress|NodeResizeError failed to expand pvc with no tool", "VolumeResizeFailed"},
+		"read-only": {func(v *podvolumes.Volume) { v.ReadOnly = true }, failure, nil, "1Gi|NodeResizePending", "FileSystemResizeFailed"},
+		"failure, and another size is requested": {
+			func(v *podvolumes.Volume) { v.Claim.Spec.Resources.Requests = size("3Gi") },
+			failure, failure, "1Gi|NodeResizeInfeasible|NodeResizeError failed to expand pvc with no tool", "VolumeResizeFailed",
+		},
+		"failure without a resizer": {
+			func(v *podvolumes.Volume) { v.GrowthOptional, v.Claim.Status.AllocatedResourceStatuses = true, nil },
+			failure, failure, "1Gi|", "VolumeResizeFailed",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			claim := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c"}}
+			claim.Spec.Resources.Requests = size("2Gi")
+			claim.Status = v1.PersistentVolumeClaimStatus{
+				Capacity: size("1Gi"), AllocatedResources: size("2Gi"),
+				AllocatedResourceStatuses: map[v1.ResourceName]v1.ClaimResourceStatus{storage: v1.PersistentVolumeClaimNodeResizePending},
+			}
+			v := &podvolumes.Volume{Claim: claim, PV: &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{Capacity: size("2Gi")}}, GrowTo: 2 << 30}
+			tc.change(v)
+			client := fake.NewClientset(claim)
+			events := record.NewFakeRecorder(2)
+			events.IncludeObject = true
+			e := New(Config{
+				Grow:   func(context.Context, *podvolumes.Volume) error { return tc.result },
+				Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: events, Log: slog.New(slog.DiscardHandler),
+			})
+
+			if err := e.Grow(t.Context(), v); !errors.Is(err, tc.err) {
+				t.Errorf("got %v, want %v", err, tc.err)
+			}
+			after, err := client.CoreV1().PersistentVolumeClaims("ns").Get(t.Context(), "c", metav1.GetOptions{})
+			if err != nil || summarize(after) != tc.status {
+				t.Errorf("the claim says %s, %v; want %s", summarize(after), err, tc.status)
+			}
+			if len(events.Events) != 2 {
+				t.Fatalf("got %d events, want one on the pod and one on the claim", len(events.Events))
+			}
+			if got := <-events.Events; !strings.Contains(got, tc.event) || !strings.Contains(got, "kind=Pod") {
+				t.Errorf("got %q, want %s on the pod", got, tc.event)
+			}
+		})
+	}
+}
+
 // summarize formats a claim's resize status.
 func summarize(claim *v1.PersistentVolumeClaim) string {
 	size := claim.Status.Capacity[storage]
@@ -161,7 +215,7 @@ func TestCatchUp(t *testing.T) {
 		client, calls := fake.NewClientset(), 0
 		e := New(Config{
 			Grow:   func(context.Context, *podvolumes.Volume) error { calls++; return result },
-			Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: record.NewFakeRecorder(1), Log: slog.New(slog.DiscardHandler),
+			Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: record.NewFakeRecorder(2), Log: slog.New(slog.DiscardHandler),
 		})
 		err := e.Grow(t.Context(), &podvolumes.Volume{Claim: claim, PV: &v1.PersistentVolume{}, GrowTo: 2 << 30})
 		if !errors.Is(err, want) || calls != 1 || len(client.Actions()) > 0 {

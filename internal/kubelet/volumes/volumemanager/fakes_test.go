@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -30,16 +31,17 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // disk is an in-memory host. Its volumes survive a restart of the manager, and its operations can
 // be made to fail or hang.
 type disk struct {
-	mu      sync.Mutex
-	volumes map[string]string // path → content
-	parts   map[string]bool   // bound subPaths
-	pods    map[types.UID]bool
-	log     []string
-	fail    map[string]error         // by operation and volume, such as "setUp data"
-	hang    map[string]chan struct{} // keyed like fail; the operation blocks until the channel is closed
-	working map[types.UID]int        // operations in flight
-	peak    int                      // maximum of working
-	files   int                      // in each volume; a teardown removes one a second
+	mu         sync.Mutex
+	volumes    map[string]string // path → content
+	parts      map[string]bool   // bound subPaths
+	pods       map[types.UID]bool
+	log        []string
+	fail       map[string]error         // by operation and volume, such as "setUp data"
+	hang       map[string]chan struct{} // keyed like fail; the operation blocks until the channel is closed
+	working    map[types.UID]int        // operations in flight
+	peak       int                      // maximum of working
+	concurrent bool                     // a pod may have several operations in flight
+	files      int                      // in each volume; a teardown removes one a second
 }
 
 func newDisk() *disk {
@@ -52,7 +54,7 @@ func (d *disk) begin(op string, uid types.UID, name string) (end func(), err err
 	d.mu.Lock()
 	d.log = append(d.log, strings.TrimSpace(fmt.Sprintf("%s %s %s", op, uid, name)))
 	d.working[uid]++
-	if d.working[uid] > 1 {
+	if d.working[uid] > 1 && !d.concurrent {
 		d.log = append(d.log, fmt.Sprintf("TWO OPERATIONS AT ONCE ON %s", uid))
 	}
 	d.peak = max(d.peak, len(d.working))
@@ -192,16 +194,17 @@ func (d *disk) content(uid types.UID, id podvolumes.ID) string {
 
 // api fakes the API objects, and tracks which pods hold them.
 type api struct {
-	mu        sync.Mutex
-	values    map[string]string
-	down      error
-	acquired  map[types.UID]bool
-	notify    func(types.UID)
-	modes     []v1.PersistentVolumeAccessMode // of the PersistentVolume
-	size      v1.ResourceList                 // of the PersistentVolume
-	shown     v1.ResourceList                 // capacity in the claim's status
-	driver    string                          // makes the PersistentVolume a CSI volume
-	editClaim func(*v1.PersistentVolumeClaim)
+	mu          sync.Mutex
+	values      map[string]string
+	down        error
+	acquired    map[types.UID]bool
+	notify      func(types.UID)
+	modes       []v1.PersistentVolumeAccessMode // of the PersistentVolume
+	size        v1.ResourceList                 // of the PersistentVolume
+	shown       v1.ResourceList                 // capacity in the claim's status
+	driver      string                          // makes the PersistentVolume a CSI volume
+	editClaim   func(*v1.PersistentVolumeClaim)
+	annotations map[string]string // of the PersistentVolume
 }
 
 func (a *api) Acquire(pod *v1.Pod) {
@@ -292,7 +295,7 @@ func (a *api) setModes(modes ...v1.PersistentVolumeAccessMode) {
 func (a *api) GetPersistentVolume(_ context.Context, name string) (*v1.PersistentVolume, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: a.annotations}}
 	pv.Spec.AccessModes, pv.Spec.Capacity = a.modes, a.size
 	pv.Spec.ClaimRef = &v1.ObjectReference{UID: "claim"}
 	pv.Spec.Local = &v1.LocalVolumeSource{Path: "/disk"}
@@ -309,10 +312,11 @@ func (a *api) Token(context.Context, string, string, *authenticationv1.TokenRequ
 // world is a Manager with a fake host, API and clock.
 type world struct {
 	*Manager
-	t    *testing.T
-	disk *disk
-	api  *api
-	stop func() error // stops Run
+	t      *testing.T
+	disk   *disk
+	api    *api
+	events *record.FakeRecorder
+	stop   func() error // stops Run
 }
 
 // run runs body with a running Manager on a fake host.
@@ -335,9 +339,20 @@ func run(t *testing.T, d *disk, body func(t *testing.T, w *world)) {
 	})
 }
 
+func (w *world) inUse() []v1.UniqueVolumeName {
+	w.t.Helper()
+	names, known := w.InUse()
+	if !known {
+		w.t.Error("the volumes in use are unknown")
+	}
+	return names
+}
+
 func (w *world) start() {
+	w.events = record.NewFakeRecorder(1000)
 	w.Manager = New(Config{
 		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Dirs: w.disk, Cache: w.api, Objects: w.api, Parallel: 2,
+		Events: w.events,
 	})
 	w.api.notify = w.Trigger
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -382,6 +397,10 @@ func configMap(name string) v1.Volume {
 
 func claim(name string) v1.Volume {
 	return v1.Volume{Name: name, VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}
+}
+
+func inlineCSI(name string) v1.Volume {
+	return v1.Volume{Name: name, VolumeSource: v1.VolumeSource{CSI: &v1.CSIVolumeSource{Driver: "d"}}}
 }
 
 func label(name string) v1.Volume {

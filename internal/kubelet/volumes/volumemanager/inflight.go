@@ -3,6 +3,7 @@ package volumemanager
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -12,7 +13,7 @@ import (
 // operations are blocked on an unresponsive disk or server.
 const stuckAfter = 10 * time.Second
 
-// operation describes an operation in flight. The zero value means none.
+// operation describes an operation in flight.
 type operation struct {
 	what  string    // such as `set up volume "data"`
 	since time.Time // its start, or its last progress
@@ -52,28 +53,33 @@ func (m *Manager) bindSubPath(ctx context.Context, st *podState, p *binding) {
 	m.wake.Notify() // the pod's unmount may be waiting for the binding
 }
 
-// setOperation records the pod's current operation; "" clears it.
-func (m *Manager) setOperation(st *podState, what string) {
+// beginOperation records an operation of a pod as in flight, until endOperation.
+func (m *Manager) beginOperation(st *podState, what string) *operation {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	st.operation = operation{what, time.Now()}
-	if what == "" {
-		st.operation = operation{}
-	}
+	running := &operation{what, time.Now()}
+	st.operations = append(st.operations, running)
+	return running
 }
 
-// recordProgress records that the pod's current operation has advanced.
-func (m *Manager) recordProgress(st *podState) {
+func (m *Manager) endOperation(st *podState, finished *operation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	st.operation.since = time.Now()
+	st.operations = slices.DeleteFunc(st.operations, func(o *operation) bool { return o == finished })
+}
+
+// recordProgress records that an operation has advanced.
+func (m *Manager) recordProgress(running *operation) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	running.since = time.Now()
 }
 
 // inFlightLocked returns the operations in flight for a pod.
 func (st *podState) inFlightLocked() []operation {
 	var all []operation
-	if st.operation.what != "" {
-		all = append(all, st.operation)
+	for _, running := range st.operations {
+		all = append(all, *running)
 	}
 	for _, p := range st.bindings {
 		all = append(all, operation{describeSubPath(p.spec), p.since})
@@ -92,11 +98,11 @@ func (st *podState) stuckLocked() []error {
 	return errs
 }
 
-// logSlow logs that a pod's current operation is slow. It is called once per attempt.
+// logSlow logs that a pod's current operations are slow. It is called once per attempt.
 func (m *Manager) logSlow(st *podState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if st.operation.what != "" {
-		m.cfg.Log.Warn("volume operation is slow; continuing with other pods", "podUID", st.uid, "op", st.operation.what)
+	for _, running := range st.operations {
+		m.cfg.Log.Warn("volume operation is slow; continuing with other pods", "podUID", st.uid, "op", running.what)
 	}
 }

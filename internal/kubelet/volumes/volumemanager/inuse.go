@@ -13,11 +13,17 @@ import (
 
 // InUse returns the sorted value of Node.status.volumesInUse: the attachable volumes that the node
 // uses or is about to use. A volume is listed from before its setup until it is completely torn
-// down.
-func (m *Manager) InUse() []v1.UniqueVolumeName {
+// down. known is false until Run has found the volumes on disk: an empty list would let the cluster
+// detach them.
+func (m *Manager) InUse() (names []v1.UniqueVolumeName, known bool) {
+	select {
+	case <-m.reconstructed:
+	default:
+		return nil, false
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.inUseLocked()
+	return m.inUseLocked(), true
 }
 
 func (m *Manager) inUseLocked() []v1.UniqueVolumeName {
@@ -83,7 +89,7 @@ func (m *Manager) reserveLocked(st *podState, resolved []resolution) {
 
 // initialState returns the state of a volume before it is set up.
 func initialState(v *podvolumes.Volume) volumeState {
-	state := volumeState{inUse: v.InUse, size: v.ClaimedSize(), plugin: pluginOf(v)}
+	state := volumeState{inUse: v.InUse, size: v.ClaimedSize(), plugin: pluginOf(v), group: v.ExtraGroup}
 	if v.PV != nil {
 		state.pv = v.PV.Name
 	}

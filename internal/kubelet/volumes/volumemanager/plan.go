@@ -26,7 +26,7 @@ type step struct {
 	id     podvolumes.ID      // for retain and tearDown
 	name   string             // the volume's name in the pod, for setUp and retain
 	volume *podvolumes.Volume // for setUp and grow
-	err    error              // for retain: why the content cannot be updated, if that is the reason
+	err    error              // the step's failure; for retain, why the content cannot be updated
 }
 
 // String describes the step for logs and problem reports.
@@ -91,6 +91,27 @@ func planMount(resolved []resolution, actual map[podvolumes.ID]volumeState) (ste
 		}
 	}
 	return steps, errs
+}
+
+// sequences divides steps into sequences that may run concurrently. The setup of each CSI volume has its own,
+// because a driver may take minutes, which must not delay the pod's other volumes. The built-in plugins take
+// one call at a time for a pod.
+func sequences(steps []step) [][]*step {
+	var all [][]*step
+	index := map[podvolumes.ID]int{}
+	for i := range steps {
+		s := &steps[i]
+		var key podvolumes.ID
+		if s.id.Kind == podvolumes.CSI && s.op != tearDown {
+			key = s.id
+		}
+		if _, exists := index[key]; !exists {
+			index[key] = len(all)
+			all = append(all, nil)
+		}
+		all[index[key]] = append(all[index[key]], s)
+	}
+	return all
 }
 
 func planUnmount(sweep bool, actual map[podvolumes.ID]volumeState) []step {

@@ -36,6 +36,9 @@ const (
 func (m *Manager) Run(ctx context.Context) error {
 	m.reconstruct(ctx)
 	close(m.reconstructed)
+	m.mu.Lock()
+	m.notifyInUseLocked()
+	m.mu.Unlock()
 
 	var work sync.WaitGroup
 	slots := make(chan struct{}, m.cfg.Parallel)
@@ -171,28 +174,49 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	actual := maps.Clone(st.volumes)
 	m.mu.Unlock()
 	steps, errs := plan(want, sweep, resolved, actual)
+
+	var work sync.WaitGroup
+	for _, sequence := range sequences(steps) {
+		work.Go(func() { m.applySequence(ctx, st, want, sequence, actual) })
+	}
+	work.Wait()
 	for _, s := range steps {
-		unmountFailed := want == intentUnmount && len(errs) > 0
-		if unmountFailed && s.op != tearDown {
-			break // the pod's directory is removed only if every earlier step has succeeded
+		if s.op != retain {
+			errs = append(errs, s.err)
+		}
+	}
+	m.finishAttempt(ctx, st, generation, want, podvolumes.Join(errs...))
+	if ctx.Err() == nil {
+		m.reportStale(st, steps)
+	}
+}
+
+// applySequence performs steps in order, and stores each failure in its step. before is the actual state at
+// the start of the attempt.
+func (m *Manager) applySequence(ctx context.Context, st *podState, want intent, steps []*step, before map[podvolumes.ID]volumeState) {
+	failed := false
+	for _, s := range steps {
+		if failed && s.op == removePod {
+			return // the pod's directory is removed only if every earlier step has succeeded
 		}
 		if !m.hasIntent(st, want) {
-			break // the desired state has changed
+			return // the desired state has changed
 		}
 		if s.op == grow && (m.cfg.Grower == nil || !m.isSetUp(st, s.id)) {
 			continue // A failed setUp has reported its own error.
 		}
 		start := time.Now()
-		err := m.apply(ctx, st, s)
-		m.metrics.observeStep(s, actual[s.id], start, err)
-		if err != nil {
-			errs = append(errs, err)
-			if s.op == cleanSubPaths {
-				break // a volume with a mounted subPath cannot be torn down
-			}
+		err := m.apply(ctx, st, *s)
+		m.metrics.observeStep(*s, before[s.id], start, err)
+		if err == nil || s.op == grow && s.volume.GrowthOptional {
+			continue // The Grower reports a failed expansion, and the next attempt repeats it.
+		}
+		s.err = err
+		failed = true
+		if s.op == cleanSubPaths {
+			return // a volume with a mounted subPath cannot be torn down
 		}
 	}
-	m.finishAttempt(ctx, st, generation, want, podvolumes.Join(errs...))
 }
 
 // hasIntent reports whether a pod's intent is still want.
@@ -230,9 +254,9 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 
 // apply performs one step and updates the actual state.
 func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
-	m.setOperation(st, s.String())
-	defer m.setOperation(st, "")
-	ctx = podvolumes.WithProgress(ctx, func() { m.recordProgress(st) })
+	running := m.beginOperation(st, s.String())
+	defer m.endOperation(st, running)
+	ctx = podvolumes.WithProgress(ctx, func() { m.recordProgress(running) })
 	switch s.op {
 	case setUp:
 		// A setup that fails may have taken effect. The volume must then be torn down, and stay
@@ -325,7 +349,6 @@ func (m *Manager) finishAttempt(ctx context.Context, st *podState, generation ui
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st.busy = false
-	st.operation = operation{}
 	defer st.broadcast()
 	defer m.wake.Notify() // the pod may be due again, and a slow pod has no slot left whose release would wake the loop
 	m.notifyInUseLocked()

@@ -66,9 +66,12 @@ type podState struct {
 	blocked      bool          // the last attempt needed a volume that another pod uses
 	due          time.Time     // time of the next attempt; zero means only on request
 	busy         bool          // a goroutine is reconciling the pod
-	operation    operation     // the step that the goroutine is performing
+	operations   []*operation  // the steps that are being performed
 	gone         bool          // the pod has been removed from Manager.mu.pods
 	changed      chan struct{} // closed and replaced after every attempt
+
+	stale         []string  // why mounted volumes cannot be updated, as last reported
+	staleReported time.Time // when that was
 }
 
 // volumeState is the actual state of one volume.
@@ -83,6 +86,7 @@ type volumeState struct {
 	plugin   string              // see pluginName
 	pv       string              // name of its PersistentVolume, if any
 	inUse    v1.UniqueVolumeName // see podvolumes.Volume
+	group    *int64              // see podvolumes.Volume.ExtraGroup
 }
 
 // A phase is a state in the diagram of podState.

@@ -216,7 +216,7 @@ func TestInUse(t *testing.T) {
 		if !errors.Is(waiting[0].blocked, podvolumes.ErrWaiting) {
 			t.Errorf("it is not blocked: %v", waiting[0].blocked)
 		}
-		if diff := cmp.Diff(w.InUse(), []v1.UniqueVolumeName{name}); diff != "" {
+		if diff := cmp.Diff(w.inUse(), []v1.UniqueVolumeName{name}); diff != "" {
 			t.Errorf("in use before it is mounted (-got +want):\n%s", diff)
 		}
 
@@ -231,11 +231,11 @@ func TestInUse(t *testing.T) {
 		if free[0].blocked != nil {
 			t.Errorf("blocked: %v", free[0].blocked)
 		}
-		if diff := cmp.Diff(w.InUse(), []v1.UniqueVolumeName{name}); diff != "" {
+		if diff := cmp.Diff(w.inUse(), []v1.UniqueVolumeName{name}); diff != "" {
 			t.Errorf("in use until it is gone (-got +want):\n%s", diff)
 		}
 		w.request(podOf("a"), intentUnmount)
-		if got := w.InUse(); len(got) != 0 {
+		if got := w.inUse(); len(got) != 0 {
 			t.Errorf("still in use: %v", got)
 		}
 		if len(told) != 2 || len(told[0]) != 1 || len(told[1]) != 0 {

@@ -26,7 +26,7 @@ func TestFailedSetUpPreventsDetach(t *testing.T) {
 		w.disk.setFail("tearDown pv", errDriver)
 		w.request(podOf("a", claim("disk")), intentMount)
 		w.request(podOf("a"), intentUnmount)
-		if got := w.InUse(); len(got) != 1 {
+		if got := w.inUse(); len(got) != 1 {
 			t.Errorf("in use: %v, want the volume that may be staged", got)
 		}
 	})

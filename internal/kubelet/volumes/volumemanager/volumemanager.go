@@ -10,8 +10,8 @@
 // pod that already has the volume retains its content.
 //
 // Goroutines: Run schedules the work. It starts at most one goroutine per pod, and one per subPath
-// being bound, so a hung mount blocks only its own pod; such a goroutine may outlive Run. All
-// methods are safe for concurrent use.
+// being bound, so a hung mount blocks only its own pod; such a goroutine may outlive Run. A pod's
+// goroutine sets up its CSI volumes concurrently, and waits for them. All methods are safe for concurrent use.
 package volumemanager
 
 import (
@@ -23,6 +23,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -61,6 +62,16 @@ type objectCache interface {
 	Release(uid types.UID)
 }
 
+// recorder emits Kubernetes events. It must not block.
+type recorder interface {
+	Eventf(object runtime.Object, eventType, reason, format string, args ...any)
+}
+
+// nopRecorder discards events.
+type nopRecorder struct{}
+
+func (nopRecorder) Eventf(runtime.Object, string, string, string, ...any) {}
+
 // Config configures a Manager.
 type Config struct {
 	Log      *slog.Logger
@@ -70,6 +81,7 @@ type Config struct {
 	Dirs     podDirs
 	Cache    objectCache
 	Objects  podvolumes.Objects
+	Events   recorder // receives the failures to update a mounted volume; optional
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
@@ -101,6 +113,9 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Host == nil {
 		c.Host = func() podvolumes.Host { return podvolumes.Host{} }
+	}
+	if c.Events == nil {
+		c.Events = nopRecorder{}
 	}
 	if c.Reported == nil {
 		c.Reported = func(v1.UniqueVolumeName) bool { return true }

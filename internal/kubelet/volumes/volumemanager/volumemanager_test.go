@@ -328,6 +328,54 @@ func TestHangingMount(t *testing.T) {
 	})
 }
 
+// A slow CSI driver delays neither the pod's other CSI volumes nor its built-in ones.
+func TestSlowDriver(t *testing.T) {
+	d := newDisk()
+	d.concurrent = true
+	run(t, d, func(t *testing.T, w *world) {
+		release := make(chan struct{})
+		d.hang["setUp slow"] = release
+		pod := podOf("a", inlineCSI("slow"), inlineCSI("fast"), emptyDir("data"))
+		if err := w.mountWithin(pod, time.Minute); err == nil || !strings.Contains(err.Error(), `set up volume "slow": operation is taking long`) {
+			t.Errorf("err = %v", err)
+		}
+		if diff := cmp.Diff(slices.Sorted(maps.Keys(w.Paths("a"))), []string{"data", "fast"}); diff != "" {
+			t.Errorf("mounted volumes (-got +want):\n%s", diff)
+		}
+		close(release)
+		w.mount(pod)
+	})
+}
+
+func TestGroups(t *testing.T) {
+	run(t, newDisk(), func(t *testing.T, w *world) {
+		w.api.annotations = map[string]string{"pv.beta.kubernetes.io/gid": "1234"}
+		pod := podOf("a", emptyDir("data"), claim("disk"))
+		for _, when := range []string{"at first", "after a restart"} {
+			w.mount(pod)
+			if got := w.Groups("a"); !slices.Equal(got, []int64{1234}) {
+				t.Errorf("%s: got %v, want [1234]", when, got)
+			}
+			w.restart()
+		}
+	})
+}
+
+// An expansion that no resizer waits for is attempted, but its failure does not block the pod.
+func TestOptionalGrowth(t *testing.T) {
+	d := newDisk()
+	run(t, d, func(_ *testing.T, w *world) {
+		w.api.setSizes("2Gi", "1Gi")
+		w.api.editClaim = func(c *v1.PersistentVolumeClaim) { c.Status.AllocatedResourceStatuses = nil }
+		d.setFail("grow disk", errors.New("no tool"))
+		w.mount(podOf("a", claim("disk")))
+		w.wantSteps("setUp a disk", "grow a disk 2147483648")
+		w.Trigger("a")
+		synctest.Wait()
+		w.wantSteps("grow a disk 2147483648")
+	})
+}
+
 func TestParallel(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -388,6 +436,9 @@ func TestSweepSparesDesired(t *testing.T) {
 func TestContextWithoutRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(Config{})
+		if _, known := m.InUse(); known {
+			t.Error("the volumes in use count as known before the disk was read")
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		for what, err := range map[string]error{"mount": m.WaitForMount(ctx, podOf("a")), "unmount": m.Unmount(ctx, "a"), "sweep": m.Sweep(ctx, nil)} {

@@ -3,6 +3,7 @@ package volumemanager
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -260,6 +261,22 @@ func (m *Manager) Relabel(uid types.UID, volume string) (bool, error) {
 	default:
 		return id.Kind == podvolumes.Local, nil
 	}
+}
+
+// Groups returns, sorted, the supplemental groups that a pod's PersistentVolumes give to its containers.
+func (m *Manager) Groups(uid types.UID) []int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var groups []int64
+	if st := m.mu.pods[uid]; st != nil {
+		for _, v := range st.volumes {
+			if v.group != nil {
+				groups = append(groups, *v.group)
+			}
+		}
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups)
 }
 
 // Devices returns each set-up block volume of a pod, by volume name.

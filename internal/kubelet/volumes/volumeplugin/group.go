@@ -32,8 +32,7 @@ func (h *Host) setGroup(ctx context.Context, path string, v *podvolumes.Volume) 
 
 // reportSlow emits a pod event when applying an fsGroup takes long.
 func (h *Host) reportSlow(v *podvolumes.Volume, files int64) {
-	pod := &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: v.Pod.Namespace, Name: v.Pod.Name, UID: v.PodUID}
-	h.events.Eventf(pod, v1.EventTypeWarning, reason.VolumePermissionChangeInProgress,
+	h.warnf(v, reason.VolumePermissionChangeInProgress,
 		"changing the ownership of %s to fsGroup %d is taking long, %d files so far; fsGroupChangePolicy OnRootMismatch checks only the root directory",
 		podvolumes.Describe(v.Name), *v.FSGroup, files)
 }

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
@@ -73,7 +73,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err != nil {
 		return err
 	}
-	if v.FSGroup != nil && !v.ReadOnly {
+	if v.FSGroup != nil {
 		if err := h.setLocalGroup(ctx, v, source, shared); err != nil {
 			return err
 		}
@@ -92,16 +92,14 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 // setLocalGroup applies the pod's fsGroup to a local volume before the pod can see it. As upstream, a
 // volume that another pod uses retains its group.
 func (h *Host) setLocalGroup(ctx context.Context, v *podvolumes.Volume, source string, shared bool) error {
-	if shared {
-		if !fsgroup.Owns(source, *v.FSGroup) {
-			h.log.Warn("not applying fsGroup: the volume is in use by another pod", "podUID", v.PodUID, "volume", v.Name, "fsGroup", *v.FSGroup)
-		}
+	if shared && !fsgroup.Owns(source, *v.FSGroup) {
+		h.warnf(v, reason.AlreadyMountedVolume, "fsGroup %d is not applied to %s, because another pod uses it with another group: give both pods the same fsGroup",
+			*v.FSGroup, podvolumes.Describe(v.Name))
+	}
+	if shared || v.ReadOnly {
 		return nil
 	}
-	if v.FSPolicy == v1.FSGroupChangeOnRootMismatch && fsgroup.Has(source, *v.FSGroup) {
-		return nil
-	}
-	return h.setGroup(ctx, source, v)
+	return h.SetGroup(ctx, source, v)
 }
 
 // checkSameDir returns an error unless source is what is mounted on dir.

@@ -34,6 +34,7 @@ import (
 	"k8s.io/utils/lru"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -44,7 +45,7 @@ const dirMode = 0o750
 type Config struct {
 	Dir    string // the kubelet's root directory; must be absolute
 	Log    *slog.Logger
-	Events recorder // receives events about slow setups; optional
+	Events recorder // receives the warnings about a pod's volumes; optional
 
 	// PrepareHostPath, if not nil, receives the path of a hostPath volume before the path is checked.
 	PrepareHostPath func(path string)
@@ -121,6 +122,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	case podvolumes.HostPath:
 		if err = h.checkCurrent(ctx, v); err != nil {
 			break
+		}
+		if v.PV != nil && len(v.PV.Spec.MountOptions) > 0 {
+			h.warnf(v, reason.MountOptionsIgnored, "spec.mountOptions of PersistentVolume %s are ignored, because it is a hostPath: remove them, or use a local volume", v.PV.Name)
 		}
 		if h.prepareHostPath != nil {
 			h.prepareHostPath(v.HostPath)
@@ -237,6 +241,11 @@ func checkNames(names ...string) error {
 		}
 	}
 	return nil
+}
+
+// warnf emits a warning event on the volume's pod.
+func (h *Host) warnf(v *podvolumes.Volume, why, format string, args ...any) {
+	h.events.Eventf(podvolumes.PodReference(v.Pod, v.PodUID), v1.EventTypeWarning, why, format, args...)
 }
 
 // makeDir creates a directory and its parents.

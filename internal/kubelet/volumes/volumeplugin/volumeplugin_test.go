@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
@@ -292,6 +293,32 @@ func TestHostPath(t *testing.T) {
 	}
 }
 
+func recordEvents(h *Host) *record.FakeRecorder {
+	events := record.NewFakeRecorder(10)
+	h.events = events
+	return events
+}
+
+func wantEvent(t *testing.T, events *record.FakeRecorder, want string) {
+	t.Helper()
+	if len(events.Events) != 1 {
+		t.Fatalf("got %d events, want one with %q", len(events.Events), want)
+	}
+	if got := <-events.Events; !strings.Contains(got, want) {
+		t.Errorf("got the event %q, want %q", got, want)
+	}
+}
+
+func TestHostPathWithMountOptions(t *testing.T) {
+	h := newHost(t)
+	events := recordEvents(h)
+	v := volume(podvolumes.HostPath)
+	v.HostPath = t.TempDir()
+	v.PV = &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{MountOptions: []string{"noexec"}}}
+	setUp(t, h, v)
+	wantEvent(t, events, "Warning MountOptionsIgnored")
+}
+
 func TestLocal(t *testing.T) {
 	h := newHost(t)
 	disk := t.TempDir()
@@ -315,10 +342,12 @@ func TestLocal(t *testing.T) {
 	other := int64(4000)
 	shared := v
 	shared.PodUID, shared.FSGroup, shared.ReadOnly = "other", &other, true
+	events := recordEvents(h)
 	second, err := h.SetUp(t.Context(), &shared)
 	if err != nil {
 		t.Fatal(err)
 	}
+	wantEvent(t, events, "AlreadyMountedVolume fsGroup 4000")
 	if !fsgroup.Owns(disk, gid) {
 		t.Error("the group changed under the first pod")
 	}

@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -174,7 +175,8 @@ func permanentError(e *v1.Event) error {
 	permanent := []string{"not found", "hostPath type ", "is not of type "} // a missing object, or a missing or unsuitable host path
 	isFailedMount := e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount
 	isPermanent := slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) })
-	if isFailedMount && isPermanent {
+	isMounted := strings.HasSuffix(e.Message, podvolumes.KeptContent)
+	if isFailedMount && isPermanent && !isMounted {
 		return failf(CodeStart, "pod %s/%s: %s: %s", e.InvolvedObject.Namespace, e.InvolvedObject.Name, e.Reason, e.Message)
 	}
 	return nil

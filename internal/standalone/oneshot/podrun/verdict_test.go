@@ -107,6 +107,7 @@ func TestFatalEvents(t *testing.T) {
 		want            bool
 	}{
 		{"FailedMount", `MountVolume.SetUp failed for volume "v" : ConfigMap default/x: not found`, true},
+		{"FailedMount", `MountVolume.SetUp failed for volume "v" : ConfigMap default/x: not found; the volume keeps its content`, false},
 		{"FailedMount", "the device is busy", false},
 		{"Unhealthy", "page not found", false},
 	} {

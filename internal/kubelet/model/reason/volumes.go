@@ -1,0 +1,8 @@
+package reason
+
+// Reasons of events about a pod's volumes.
+const (
+	AlreadyMountedVolume   = "AlreadyMountedVolume"
+	FileSystemResizeFailed = "FileSystemResizeFailed"
+	MountOptionsIgnored    = "MountOptionsIgnored" // specific to Holdfast
+)
