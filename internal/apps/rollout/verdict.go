@@ -30,6 +30,8 @@ const (
 	// settleTime is how long all pods must stay ready. A container without a readiness probe is ready
 	// between its crashes.
 	settleTime = time.Minute
+	// maxSettleTime limits how far a liveness probe extends settleTime.
+	maxSettleTime = 2 * time.Minute
 	// flickerTime is how long a pod may seem to be starting between two failed attempts.
 	flickerTime = 15 * time.Second
 	// maxStep limits the time that counts between two observations, in case the host was suspended or the
@@ -91,8 +93,10 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	var failure, inherited *Failure
 	var watched, restarts int32
 	ready, crashed := true, false
+	settle := settleTime
 	for m, w := range t.servers(s) {
 		watched++
+		settle = max(settle, min(livenessAllowance(&w.template.Spec), maxSettleTime))
 		ready = ready && m.isReady(w)
 		if CountReady(w.pods()) == 0 || (m.refusal != nil && CountReady(w.previous) == 0) {
 			t.Seamless = false
@@ -132,7 +136,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 		if !crashed {
 			t.Failure = nil // only a container that crashes can be ready between two failures
 		}
-	case s.now.Sub(t.readySince) >= settleTime:
+	case s.now.Sub(t.readySince) >= settle:
 		return Succeeded
 	case s.now.Sub(t.readySince) >= flickerTime:
 		t.Failure = nil

@@ -33,6 +33,8 @@ func (p phase) snapshot(now time.Time) *Snapshot {
 		s.workloads[siblingObject] = &workload{desired: 1, deadline: 5 * time.Minute, current: []*v1.Pod{pod}}
 	case "old pod ready":
 		s.workloads[webObject].previous = []*v1.Pod{podIn("ready", "old", now)}
+	case "liveness probe":
+		s.workloads[webObject].template.Spec.Containers = []v1.Container{{LivenessProbe: &v1.Probe{PeriodSeconds: 10, FailureThreshold: 3}}}
 	case "pressure":
 		s.nodes = []v1.Node{{Spec: v1.NodeSpec{Taints: []v1.Taint{{Key: v1.TaintNodeDiskPressure}}}}}
 	case "old pod stopping":
@@ -51,6 +53,7 @@ func TestVerdict(t *testing.T) {
 		want   string
 	}{
 		"ready":                       {[]phase{{"ready", hour, ""}}, "succeeded after 1m0s"},
+		"ready until its probe kills": {[]phase{{"ready", 62 * second, "liveness probe"}, {"crashing", hour, ""}}, "failed"},
 		"no image":                    {[]phase{{"no-image", hour, ""}}, "failed after 46s: container c cannot start: ImagePullBackOff"},
 		"no command":                  {[]phase{{"no-command", hour, ""}}, "failed after 46s: container c cannot start"},
 		"too large":                   {[]phase{{"too-large", hour, ""}}, "failed after 46s: a pod cannot be scheduled"},

@@ -158,6 +158,21 @@ func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
 	return own
 }
 
+// livenessAllowance returns how long a pod can stay ready although a liveness probe fails from the start: until
+// the container is killed, the grace period has passed, and the status shows that.
+func livenessAllowance(spec *v1.PodSpec) time.Duration {
+	const statusDelay = 10 // seconds
+	podGrace := ptr.Deref(spec.TerminationGracePeriodSeconds, v1.DefaultTerminationGracePeriodSeconds)
+	var seconds int64
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		if p := c.LivenessProbe; p != nil {
+			probing := int64(p.InitialDelaySeconds) + int64(p.FailureThreshold)*int64(p.PeriodSeconds)
+			seconds = max(seconds, probing+ptr.Deref(p.TerminationGracePeriodSeconds, podGrace)+statusDelay)
+		}
+	}
+	return time.Duration(seconds) * time.Second
+}
+
 // startupAllowance returns the default deadline, or the time that a startup probe allows if that is
 // longer. It adds minReadySeconds.
 func startupAllowance(spec *v1.PodSpec, minReadySeconds int32) time.Duration {
