@@ -134,7 +134,7 @@ type Config struct {
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
-	CheckHostPath func(path string, isData bool) error
+	CheckHostPath func(ctx context.Context, path string, isData bool) error
 	// ConfineHostPath, if not nil, prevents pods from writing to the host; see podvolumes.Host.
 	ConfineHostPath func(path string, ownData bool) (_ string, readOnly bool)
 	// AllowAPIReferences lets static pods refer to API objects.

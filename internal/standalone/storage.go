@@ -102,7 +102,10 @@ func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, c
 }
 
 // checkHostPath returns an error for a pod's own hostPath volume that the pod may not use now.
-func (s *storage) checkHostPath(path string, isData bool) error {
+func (s *storage) checkHostPath(ctx context.Context, path string, isData bool) error {
+	if err := s.gate.CheckAutomount(ctx, path); err != nil {
+		return err
+	}
 	if isData {
 		if err := s.gate.CheckHostDisk(path); err != nil {
 			return err

@@ -30,7 +30,7 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err error) {
 	switch {
 	case v.PV == nil && h.checkHostPath != nil:
-		return h.checkHostPath(v.HostPath, v.HostData)
+		return h.checkHostPath(ctx, v.HostPath, v.HostData)
 	case v.PV == nil:
 	case h.checkLocal != nil:
 		err = h.checkLocal(ctx, v.PV, v.Claim)

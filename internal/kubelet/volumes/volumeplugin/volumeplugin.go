@@ -53,7 +53,7 @@ type Config struct {
 	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
-	CheckHostPath func(path string, isData bool) error
+	CheckHostPath func(ctx context.Context, path string, isData bool) error
 	// ScheduleWalk, if not nil, decides when Measure walks a directory.
 	ScheduleWalk WalkScheduler
 }
@@ -84,7 +84,7 @@ type Host struct {
 
 	prepareHostPath func(path string)                                                            // may be nil
 	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
-	checkHostPath   func(path string, isData bool) error                                         // may be nil
+	checkHostPath   func(ctx context.Context, path string, isData bool) error                    // may be nil
 
 	wholeMounts       *lru.Cache    // mountKey to bool; see isWholeFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
