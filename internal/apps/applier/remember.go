@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 
@@ -199,4 +198,4 @@ func (r *round) hasRun(key manifest.Key, d manifest.Document) bool {
 	return bytes.Equal(r.accepted.docs[key].Written, d.Written) || stone.Job == digest(d)
 }
 
-func digest(d manifest.Document) string { return fmt.Sprintf("%x", sha256.Sum256(d.Written)) }
+func digest(d manifest.Document) string { return fmt.Sprintf("%x", d.Sum()) }

@@ -1,12 +1,14 @@
 package applier
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -126,19 +128,15 @@ func (s *acceptedSet) save() error {
 	}
 
 	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true, Unmarked: s.unmarked}
-	for key, d := range s.docs {
-		state.Documents = append(state.Documents, savedDocument{Saved: d.Saved(), Namespace: key.Namespace, Adopted: s.adopted[key]})
-	}
-	slices.SortFunc(state.Documents, func(a, b savedDocument) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), slices.Compare(a.Written, b.Written))
+	keys := slices.SortedFunc(maps.Keys(s.docs), func(k, l manifest.Key) int {
+		a, b := s.docs[k], s.docs[l]
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), bytes.Compare(a.Written, b.Written))
 	})
-
-	data, err := statefile.Encode(s.path, state)
-	if err != nil {
-		return err
+	var texts manifest.Splicer
+	for _, key := range keys {
+		state.Documents = append(state.Documents, savedDocument{Saved: texts.Saved(s.docs[key]), Namespace: key.Namespace, Adopted: s.adopted[key]})
 	}
-
-	if err := keyring.WriteState(s.path, data); err != nil {
+	if err := keyring.SaveSpliced(s.path, state, texts.Splice); err != nil {
 		return err
 	}
 	s.dirty = false

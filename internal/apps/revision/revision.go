@@ -98,7 +98,7 @@ func (p Pins) With(image rollout.Image, digest string) Pins {
 func (r *Revision) Digest() string {
 	var sums []string
 	for _, d := range r.Documents {
-		sum := sha256.Sum256(d.Written)
+		sum := d.Sum()
 		sums = append(sums, hex.EncodeToString(sum[:]))
 	}
 	sums = slices.AppendSeq(sums, maps.Values(r.Charts))
@@ -125,14 +125,14 @@ func (r *Revision) Describe(objects []manifest.Document) {
 	slices.SortFunc(r.Needs, func(a, b Need) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
 }
 
-// unparsed returns a copy for the history. A parsed document takes many times the memory of its text.
+// unparsed returns a copy for the history.
 func (r *Revision) unparsed() *Revision {
 	entry := *r
 	entry.Needs = nil
 	entry.LeftBehind = nil
 	entry.Documents = make([]manifest.Document, len(r.Documents))
 	for i, d := range r.Documents {
-		entry.Documents[i] = manifest.Document{File: d.File, Line: d.Line, Written: d.Written}
+		entry.Documents[i] = d.Unparsed()
 	}
 	return &entry
 }

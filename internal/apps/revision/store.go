@@ -3,6 +3,7 @@ package revision
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -20,7 +21,7 @@ const storeVersion = 1
 // of them atomically. It is not safe for concurrent use.
 type Store struct {
 	Path string
-	// saved is the digest of the file's content, or zero if there is no file.
+	// saved is the fingerprint of the file, or zero if there is no file.
 	saved [sha256.Size]byte
 	// inherited is nil until it is known.
 	inherited []string
@@ -38,6 +39,20 @@ type storeFile struct {
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
 	Documents []storedDocument `json:"documents"`
+
+	// texts has the texts of Documents.
+	texts manifest.Splicer
+}
+
+// fingerprint changes with the content of the file. Its cost does not depend on the size of the documents.
+func (f *storeFile) fingerprint() ([sha256.Size]byte, error) {
+	hash := sha256.New()
+	err := json.NewEncoder(hash).Encode(f)
+	for _, d := range f.texts {
+		sum := d.Sum()
+		hash.Write(sum[:])
+	}
+	return [sha256.Size]byte(hash.Sum(nil)), err
 }
 
 type storedDocument struct {
@@ -68,12 +83,7 @@ func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	records, err := s.Decode(data, parser)
-	if err != nil {
-		return nil, err
-	}
-	s.saved = sha256.Sum256(data)
-	return records, nil
+	return s.Decode(data, parser)
 }
 
 // Decode returns the records in the decrypted content of the file.
@@ -84,9 +94,15 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 	}
 
 	docs := map[int]manifest.Document{}
-	for _, d := range file.Documents {
-		docs[d.Ref] = manifest.Document{File: d.File, Line: d.Line, Written: d.Written}
+	for i, d := range file.Documents {
+		docs[d.Ref] = d.Unparsed()
+		file.Documents[i].Saved = file.texts.Saved(docs[d.Ref])
 	}
+	saved, err := file.fingerprint() // before the records are changed
+	if err != nil {
+		return nil, err
+	}
+
 	records := maps.Collect(maps.All(file.Removed))
 	maps.Copy(records, file.Applications)
 	for name, r := range records {
@@ -98,6 +114,7 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		}
 	}
 	s.inherited = file.Inherited
+	s.saved = saved
 	return records, nil
 }
 
@@ -144,9 +161,8 @@ func (r *Record) revisions() []*Revision {
 	return append(all, r.History...)
 }
 
-// Encode returns the content of the file, before its encryption.
-func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
-	file := storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited, Masked: true}
+func (s *Store) fileOf(records map[string]*Record) *storeFile {
+	file := &storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited, Masked: true}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]
@@ -158,30 +174,36 @@ func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
 		for _, rev := range r.revisions() {
 			rev.Refs = nil
 			for _, d := range rev.Documents {
-				sum := sha256.Sum256(d.Written)
+				sum := d.Sum()
 				if refs[sum] == 0 {
 					refs[sum] = len(file.Documents) + 1
-					file.Documents = append(file.Documents, storedDocument{Saved: d.Saved(), Ref: refs[sum]})
+					file.Documents = append(file.Documents, storedDocument{Saved: file.texts.Saved(d), Ref: refs[sum]})
 				}
 				rev.Refs = append(rev.Refs, refs[sum])
 			}
 		}
 	}
+	return file
+}
 
-	return statefile.Encode(s.Path, file)
+// Encode returns the content of the file, before its encryption.
+func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
+	file := s.fileOf(records)
+	data, err := statefile.Encode(s.Path, file)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(file.texts.Splice(data)...), nil
 }
 
 // Save writes the records if they have changed. Each must have an active revision.
 func (s *Store) Save(records map[string]*Record) error {
-	data, err := s.Encode(records)
-	if err != nil {
+	file := s.fileOf(records)
+	sum, err := file.fingerprint()
+	if err != nil || sum == s.saved {
 		return err
 	}
-	sum := sha256.Sum256(data)
-	if sum == s.saved {
-		return nil
-	}
-	if err := keyring.WriteState(s.Path, data); err != nil {
+	if err := keyring.SaveSpliced(s.Path, file, file.texts.Splice); err != nil {
 		return err
 	}
 	s.saved = sum

@@ -67,3 +67,35 @@ func TestStore(t *testing.T) {
 		t.Errorf("the loss of a document is not noticed: %v", err)
 	}
 }
+
+// Overwriting the text of a document, which no caller does, shows whether a round reads it again.
+func TestRoundReadsNoDocument(t *testing.T) {
+	docs := manifest.New().Parse("app.yaml", []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}\n")).Documents
+	var record Record
+	record.Apply(&Revision{Documents: docs}, nil, time.Time{})
+	record.Accept()
+	records := map[string]*Record{"app": &record}
+	store := &Store{Path: filepath.Join(t.TempDir(), "applications.json")}
+	saves := func() bool {
+		t.Helper()
+		if err := store.Save(records); err != nil {
+			t.Fatal(err)
+		}
+		return os.Remove(store.Path) == nil
+	}
+	digest := record.Active.Digest()
+	if !saves() {
+		t.Error("a new record is not saved")
+	}
+
+	clear(docs[0].Written)
+	if record.Active.Digest() != digest || record.History[0].Digest() != digest || saves() {
+		t.Error("an unchanged document is read again")
+	}
+	if record.PausedByOwner = true; !saves() {
+		t.Error("a changed record is not saved")
+	}
+	if docs[0].Line++; !saves() {
+		t.Error("a moved document is not saved")
+	}
+}

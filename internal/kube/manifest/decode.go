@@ -122,7 +122,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 
 	written := d.written(root, k)
 	doc := Document{
-		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, ignored: d.ignored,
+		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, ignored: d.ignored, sum: sumOf(written),
 	}
 	if isEncrypted {
 		written = d.written(plain, k)

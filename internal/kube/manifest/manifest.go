@@ -69,6 +69,7 @@ type Document struct {
 	sources  Sources   // the objects from which a generated document may come
 	original []byte    // see EncryptedFile
 	ignored  []Problem // see Ignored
+	sum      *textSum  // see Sum; may be nil
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -287,6 +288,7 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.problems[0].Message)
 	}
 	doc := Document{File: file, Line: line, Key: d.key, GVK: k.GVK, Written: d.written(root, k)}
+	doc.sum = sumOf(doc.Written)
 	plain := doc.Written
 	if doc.IsEncrypted() {
 		plain = d.written(withPlaceholders(root), k)

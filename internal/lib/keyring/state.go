@@ -1,11 +1,13 @@
 package keyring
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -45,6 +47,15 @@ func SaveState(path string, value any) error {
 	return WriteState(path, data)
 }
 
+// SaveSpliced is [SaveState] for a value with placeholders. splice returns the parts of the complete file.
+func SaveSpliced(path string, value any, splice func(encoded []byte) [][]byte) error {
+	data, err := statefile.Encode(path, value)
+	if err != nil {
+		return err
+	}
+	return WriteState(path, splice(data)...)
+}
+
 // ReadState reads a state file and decrypts its Secrets. It omits the entries that it cannot
 // decrypt, for example because the key file is missing.
 func ReadState(path string) ([]byte, error) {
@@ -65,8 +76,9 @@ func ReadState(path string) ([]byte, error) {
 
 // WriteState replaces a state file atomically, with mode 0600, and encrypts its Secrets if the
 // settings of its directory say so. With encryption on, it fails while the key file is unusable, even
-// if data has no Secret. The write would otherwise erase the entries that ReadState omitted.
-func WriteState(path string, data []byte) error {
+// if the content, which is given in consecutive parts, has no Secret. The write would otherwise erase the
+// entries that ReadState omitted.
+func WriteState(path string, parts ...[]byte) error {
 	return withLock(filepath.Dir(path), func() error {
 		settings, err := ReadSettings(filepath.Dir(path))
 		if err != nil {
@@ -77,15 +89,22 @@ func WriteState(path string, data []byte) error {
 			if err != nil {
 				return fmt.Errorf("write %s: %w", path, err)
 			}
-			if s, ok := decodeState(data); ok && s.hasPlaintext() {
+			if s, ok := decodeState(slices.Concat(parts...)); ok && s.hasPlaintext() {
 				s.seal(keys)
-				data, err = s.encode()
+				sealed, err := s.encode()
 				if err != nil {
 					return err
 				}
+				parts = [][]byte{sealed}
 			}
 		}
-		return atomicfile.Write(path, data, 0o600)
+		return atomicfile.WriteFunc(path, 0o600, func(w io.Writer) error {
+			buffered := bufio.NewWriterSize(w, 64<<10)
+			for _, part := range parts {
+				_, _ = buffered.Write(part) // Flush returns the error
+			}
+			return buffered.Flush()
+		})
 	})
 }
 

@@ -102,10 +102,11 @@ func (d *Dir) save() {
 	}
 
 	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations}
+	var texts manifest.Splicer
 	for _, doc := range docs {
-		s.Documents = append(s.Documents, doc.Saved())
+		s.Documents = append(s.Documents, texts.Saved(doc))
 	}
-	if err := keyring.SaveState(d.cfg.StateFile, s); err != nil {
+	if err := keyring.SaveSpliced(d.cfg.StateFile, s, texts.Splice); err != nil {
 		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}
