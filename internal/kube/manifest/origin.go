@@ -34,6 +34,15 @@ func ParseSources(file string, data []byte) Sources {
 	return sources
 }
 
+// Keys returns the kind, the namespace and the name of each source, as they are written.
+func (s Sources) Keys() []Key {
+	keys := make([]Key, len(s))
+	for i, source := range s {
+		keys[i] = Key{Kind: source.kind(), Namespace: source.namespace(), Name: source.name()}
+	}
+	return keys
+}
+
 // Trace sets the Origin of the problems in r, and of those that its documents will report. r is the result
 // of [Parser.ParseGenerated] for data. If several sources fit equally well, the first counts.
 func (s Sources) Trace(r *Result, data []byte) {

@@ -42,6 +42,10 @@ type build struct {
 	inputs map[string]fingerprint // by absolute path; zero if it does not exist
 	bases  []string               // roots of the other kustomizations that it includes
 
+	parts map[string]*build // of a list, by the ID of their route; see parts.go
+	route route             // of a part
+	names names             // of a part
+
 	readErr      error         // the first error from reading an input that exists
 	wait         time.Duration // time until an input that may be half-written can be parsed
 	racy         bool          // an input may change without changing its fingerprint
@@ -86,24 +90,35 @@ func (b *build) current() bool {
 	return true
 }
 
-// run builds the kustomization and stores the result in b.files.
-func (b *build) run() {
+// run builds the kustomization and stores the result in b.files. cached are the parts of the previous build.
+func (b *build) run(cached map[string]*build) {
 	b.files = map[string]file{}
+	if !b.runParts(cached) {
+		b.runWhole()
+	}
+	if b.wait > 0 {
+		b.markUnfinished()
+	}
+}
+
+func (b *build) runWhole() {
 	a := b.isolate(nil, b.root)
 	if a.err == nil {
-		for name, objects := range a.split() {
-			parsed := b.scanner.parser.ParseGenerated(name, objects, a.encrypted...)
-			a.sourcesFor(name).Trace(&parsed, objects)
-			f := b.scanner.checked(parsed, objects)
-			f.generated = true
-			b.files[name] = f
-		}
+		a.parse()
 	}
 	for _, failed := range a.omitted {
 		b.files[failed.name] = failed.file
 	}
-	if b.wait > 0 {
-		b.markUnfinished()
+}
+
+// parse adds the objects of a successful attempt to the files of its build.
+func (a *attempt) parse() {
+	for name, objects := range a.split() {
+		parsed := a.scanner.parser.ParseGenerated(name, objects, a.encrypted...)
+		a.sourcesFor(name).Trace(&parsed, objects)
+		f := a.scanner.checked(parsed, objects)
+		f.generated = true
+		a.files[name] = f
 	}
 }
 

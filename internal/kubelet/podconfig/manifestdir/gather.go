@@ -17,10 +17,12 @@ import (
 
 // A layer is one of the kustomizations that a build reads.
 type layer struct {
-	path      string   // of the kustomization file; absolute
-	dirs      []string // the directories among its resources, without symlinks
-	data      []string // the files that its generators read, without symlinks
-	renames   bool     // it sets a namespace, a prefix or a suffix
+	path      string         // of the kustomization file; absolute
+	dirs      []string       // the directories among its resources, without symlinks
+	data      []string       // the files that its generators read, without symlinks
+	renames   bool           // it sets a namespace, a prefix or a suffix
+	generated []manifest.Key // what its generators create, before any renaming
+	global    bool           // it has a setting that also applies to the objects of other kustomizations
 	component bool
 	malformed bool
 }
@@ -31,7 +33,11 @@ func (b *build) parseLayer(path string, text []byte) layer {
 	var k struct {
 		Kind, Namespace, NamePrefix, NameSuffix string
 		Resources, Bases                        []string
-		ConfigMapGenerator, SecretGenerator     []struct{ Files, Envs []string }
+		ConfigMapGenerator, SecretGenerator     []struct {
+			Name, Namespace string
+			Files, Envs     []string
+		}
+		Vars, Configurations, CRDs, OpenAPI any
 	}
 	l := layer{path: path}
 	if err := yaml.Unmarshal(text, &k); err != nil {
@@ -41,6 +47,7 @@ func (b *build) parseLayer(path string, text []byte) layer {
 	}
 	l.component = k.Kind == "Component"
 	l.renames = k.Namespace+k.NamePrefix+k.NameSuffix != ""
+	l.global = k.Vars != nil || k.Configurations != nil || k.CRDs != nil || k.OpenAPI != nil
 
 	for _, name := range slices.Concat(k.Resources, k.Bases) {
 		dir := resolve(filepath.Join(l.dir(), name))
@@ -51,7 +58,12 @@ func (b *build) parseLayer(path string, text []byte) layer {
 			l.dirs = append(l.dirs, dir)
 		}
 	}
-	for _, generator := range slices.Concat(k.ConfigMapGenerator, k.SecretGenerator) {
+	for i, generator := range slices.Concat(k.ConfigMapGenerator, k.SecretGenerator) {
+		key := manifest.Key{Kind: "ConfigMap", Namespace: generator.Namespace, Name: generator.Name}
+		if i >= len(k.ConfigMapGenerator) {
+			key.Kind = "Secret"
+		}
+		l.generated = append(l.generated, key)
 		for _, source := range slices.Concat(generator.Files, generator.Envs) {
 			name := source[strings.Index(source, "=")+1:]
 			l.data = append(l.data, resolve(filepath.Join(l.dir(), name)))
@@ -141,6 +153,12 @@ func (a *attempt) Read(path string) ([]byte, error) {
 		}
 		return []byte("resources: []\n"), nil
 	}
+	if l, text, found := a.route.listIn(filepath.Dir(path)); found && IsKustomization(path) {
+		if path != l.path {
+			return nil, fs.ErrNotExist
+		}
+		return a.addLayer(l, text)
+	}
 
 	forGenerator := slices.ContainsFunc(a.layers, func(l layer) bool { return slices.Contains(l.data, path) })
 	data, err := a.read(path, forGenerator)
@@ -159,7 +177,11 @@ func (a *attempt) Read(path string) ([]byte, error) {
 		return data, nil
 	}
 
-	l := a.parseLayer(path, data)
+	return a.addLayer(a.parseLayer(path, data), data)
+}
+
+// addLayer records a layer, and returns its text for kustomize.
+func (a *attempt) addLayer(l layer, data []byte) ([]byte, error) {
 	a.layers = append(a.layers, l)
 	if !a.mark || l.component {
 		return data, nil
@@ -255,6 +277,12 @@ func (a *attempt) split() map[string][]byte {
 	if len(a.layers) < 2 || a.layers[0].dir() != a.root {
 		return unsplit
 	}
+	if len(a.route.lists) == len(a.layers)-1 { // all objects are from the last layer
+		parts := map[string][]byte{a.name: nil}
+		parts[a.fileName(a.owner(a.layers))] = a.objects
+		return parts
+	}
+
 	marked := (&attempt{build: a.build, omitted: a.omitted, mark: true}).run(a.root)
 	objects := bytes.SplitAfter(a.objects, []byte(separator))
 	twins := bytes.Split(marked.objects, []byte(separator))

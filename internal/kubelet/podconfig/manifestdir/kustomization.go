@@ -42,10 +42,13 @@ func (k kustomizeState) clone() kustomizeState {
 
 const kustomizationFile = "kustomization.yaml"
 
+func kustomizationFiles() []string {
+	return []string{kustomizationFile, "kustomization.yml", "Kustomization"}
+}
+
 // IsKustomization reports whether a path, or the file of a document, names a kustomization file.
 func IsKustomization(file string) bool {
-	base := filepath.Base(strings.TrimPrefix(file, RevisionPrefix))
-	return base == kustomizationFile || base == "kustomization.yml" || base == "Kustomization"
+	return slices.Contains(kustomizationFiles(), filepath.Base(strings.TrimPrefix(file, RevisionPrefix)))
 }
 
 // within reports whether name is in dir or below it.
@@ -77,8 +80,12 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	root = resolve(root)
 	b := w.buildCache[dir]
 	if b == nil || !b.reusableFor(root, name) {
+		var parts map[string]*build
+		if b != nil {
+			parts = b.parts
+		}
 		b = &build{scanner: w.scanner, dir: dir, name: name, root: root, top: depth == 0, inputs: map[string]fingerprint{}}
-		b.run()
+		b.run(parts)
 	}
 
 	if b.ok() {
