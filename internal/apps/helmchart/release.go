@@ -102,6 +102,28 @@ func (c content) documents(parser *manifest.Parser, ch *chart, selects func(mani
 	return docs
 }
 
+// checkTypes returns an error for the first value whose type the API would reject. The checks would otherwise take
+// its object for removed, because [content.documents] skips it.
+func (c content) checkTypes(parser *manifest.Parser, ch *chart) error {
+	objects, _ := c.objects(ch.release().Namespace) // Helm has decoded the same text
+	for _, obj := range objects {
+		if _, err := documentOf(obj, parser, ch); err == nil {
+			continue
+		}
+		written, _ := obj.MarshalJSON() // it was decoded from JSON
+		for _, p := range parser.Parse("object.json", written).Problems {
+			if p.Reason == manifest.ReasonWrongType { // its message may quote a secret
+				return &fieldError{
+					field:   "spec",
+					message: fmt.Sprintf("the chart renders %s with a value of the wrong type in %s", p.Object, p.Field),
+					hint:    `correct the chart's values; where a string is required, a number or a boolean needs quotes, as in "1000"`,
+				}
+			}
+		}
+	}
+	return nil
+}
+
 func documentOf(obj *unstructured.Unstructured, parser *manifest.Parser, ch *chart) (manifest.Document, error) {
 	written, err := obj.MarshalJSON()
 	if err != nil {

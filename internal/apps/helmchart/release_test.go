@@ -55,3 +55,18 @@ func TestDocumentsOfARevision(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestCheckTypes(t *testing.T) {
+	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: c, image: i, env: [{name: UID, value: %s}]}]}}"
+	for text, want := range map[string]string{
+		fmt.Sprintf(pod, `"1000"`): "<nil>",
+		fmt.Sprintf(pod, "1000"):   "spec: the chart renders Pod shop/web with a value of the wrong type in spec.containers[0].env[0].value",
+		"{apiVersion: apps/v2, kind: Deployment, metadata: {name: web}}":       "<nil>",
+		"{apiVersion: v1, kind: ConfigMap, metadata: {name: web}, unknown: 1}": "<nil>",
+	} {
+		err := content{Manifest: "---\n" + text}.checkTypes(apikinds.NewParser(), &chart{spec: chartSpec{TargetNamespace: "shop"}})
+		if got := fmt.Sprint(err); got != want {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}

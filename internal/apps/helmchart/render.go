@@ -139,6 +139,9 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bo
 		o.cfg.Log.Debug("cannot render a new release", "name", o.release.String(), "err", err)
 		err = ctx.Err()
 	}
+	if err == nil && !rollout.SkipsPreflight(o.unapplied) {
+		err = c.checkTypes(o.cfg.Parser, o.chart)
+	}
 
 	edit.Opaque = edit.Opaque || !exists || slices.ContainsFunc(c.Hooks, hook.precedesUpgrade)
 	for _, h := range c.Hooks {
