@@ -235,8 +235,7 @@ func (e *evaluation) raiseOutages(problems []health.Problem) {
 		}
 	}
 	for i, p := range problems {
-		preventsReadiness := p.Code == health.PodNotReady || p.Code == health.PodUnschedulable
-		if preventsReadiness && down.Has(p.Object) && e.Now.Sub(p.Since) > grace {
+		if preventsReadiness(p) && down.Has(p.Object) && e.Now.Sub(p.Since) > grace {
 			problems[i].Severity = health.Error
 		}
 	}

@@ -135,6 +135,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = slices.Concat(problems, e.tlsProblems(problems), e.apiServiceProblems(problems), e.crashProblems(problems))
 	problems = append(problems, e.nextStartProblems(problems)...)
 	e.adviseRecreate(problems)
+	problems = e.withFailedApplications(problems)
 	problems = e.withSilences(problems)
 	for i := range problems {
 		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
