@@ -181,16 +181,20 @@ func authenticationInfo(a *api) clusterauthenticationtrust.ClusterAuthentication
 // InUse implements manager.Usage. The objects of an aggregated API server are
 // not in the store, so its resources always count as in use.
 func (a *api) InUse(ctx context.Context, resource schema.GroupResource) (bool, error) {
+	if isAggregated, err := a.isAggregated(resource); isAggregated || err != nil {
+		return isAggregated, err
+	}
+	return a.storages.usage.inUse(ctx, resource)
+}
+
+func (a *api) isAggregated(resource schema.GroupResource) (bool, error) {
 	services, err := a.apiServices.List(labels.Everything())
 	if err != nil {
 		return false, fmt.Errorf("list APIServices: %w", err)
 	}
-	if slices.ContainsFunc(services, func(s *apiregistrationv1.APIService) bool {
+	return slices.ContainsFunc(services, func(s *apiregistrationv1.APIService) bool {
 		return s.Spec.Service != nil && s.Spec.Group == resource.Group
-	}) {
-		return true, nil
-	}
-	return a.storages.usage.inUse(ctx, resource)
+	}), nil
 }
 
 // Changed implements manager.Usage.

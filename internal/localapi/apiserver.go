@@ -31,6 +31,7 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/capabilities"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/localapi/openapidoc"
@@ -61,6 +62,8 @@ type api struct {
 	informers informers.SharedInformerFactory
 	mapper    meta.ResettableRESTMapper
 	storages  *storages
+	// controllers is set before the server runs.
+	controllers *manager.Manager
 
 	// routes are the routes of the built-in kinds.
 	routes  []*restful.WebService

@@ -245,6 +245,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	if err != nil {
 		return errors.Join(err, a.storages.close(), s.Close())
 	}
+	a.controllers = controllers
 	s.api.Store(a)
 
 	var servers, workers sync.WaitGroup

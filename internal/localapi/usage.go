@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -35,18 +36,27 @@ type usage struct {
 	prefixes map[schema.GroupResource]string // key prefixes of the storages created so far
 	// used says whether a resource has had an object. A resource has no entry until the store is queried
 	// or an object is created.
-	used map[schema.GroupResource]bool
-	// writes counts the writes that have ended since the server started.
-	writes map[schema.GroupResource]uint64
+	used   map[schema.GroupResource]bool
+	writes map[schema.GroupResource]writeState
 	// changed is closed and replaced when a resource comes into use.
 	changed chan struct{}
+}
+
+// A writeState describes the writes of a resource since the server started.
+type writeState struct {
+	running int
+	ended   uint64
+	// revision is that of the last write that is known to have taken effect.
+	revision int64
+	// uncertain is set if a write has failed since, and may still take effect.
+	uncertain bool
 }
 
 func newUsage(store clientv3.KV) *usage {
 	return &usage{
 		store: store, changed: make(chan struct{}),
 		prefixes: map[schema.GroupResource]string{}, used: map[schema.GroupResource]bool{},
-		writes: map[schema.GroupResource]uint64{},
+		writes: map[schema.GroupResource]writeState{},
 	}
 }
 
@@ -87,6 +97,14 @@ func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool,
 	return u.used[resource], nil
 }
 
+// isEmptyUnlessUsed reports whether the store has a resource, and none of the defaultKeys is among its objects.
+func (u *usage) isEmptyUnlessUsed(resource schema.GroupResource) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	prefix, isStored := u.prefixes[resource]
+	return isStored && !slices.ContainsFunc(defaultKeys, func(key string) bool { return strings.HasPrefix(key, prefix+"/") })
+}
+
 // nextChange returns a channel that is closed when another resource comes into use.
 func (u *usage) nextChange() <-chan struct{} {
 	u.mu.Lock()
@@ -105,16 +123,35 @@ func (u *usage) markUsed(resource schema.GroupResource) {
 }
 
 // writeCount returns a number that changes after each write of one of the resource's objects.
-func (u *usage) writeCount(resource schema.GroupResource) uint64 {
+func (u *usage) writeCount(resource schema.GroupResource) uint64 { return u.writeState(resource).ended }
+
+func (u *usage) writeState(resource schema.GroupResource) writeState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.writes[resource]
 }
 
-func (u *usage) countWrite(resource schema.GroupResource) {
+func (u *usage) beginWrite(resource schema.GroupResource) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.writes[resource]++
+	state := u.writes[resource]
+	state.running++
+	u.writes[resource] = state
+}
+
+func (u *usage) endWrite(resource schema.GroupResource, succeeded bool, revision int64, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	state := u.writes[resource]
+	state.running--
+	state.ended++
+	if err != nil {
+		state.uncertain = true
+	} else if succeeded {
+		state.revision = max(state.revision, revision)
+		state.uncertain = false
+	}
+	u.writes[resource] = state
 }
 
 // trackedStore reports the writes of one resource.
@@ -131,11 +168,15 @@ func (s trackedStore) OptimisticPut(ctx context.Context, key string, value []byt
 	if expectedRevision == 0 && !slices.Contains(defaultKeys, key) {
 		s.usage.markUsed(s.resource)
 	}
-	defer s.usage.countWrite(s.resource)
-	return s.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
+	s.usage.beginWrite(s.resource)
+	response, err := s.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
+	s.usage.endWrite(s.resource, response.Succeeded, response.Revision, err)
+	return response, err
 }
 
 func (s trackedStore) OptimisticDelete(ctx context.Context, key string, expectedRevision int64, opts kubernetes.DeleteOptions) (kubernetes.DeleteResponse, error) {
-	defer s.usage.countWrite(s.resource)
-	return s.Interface.OptimisticDelete(ctx, key, expectedRevision, opts)
+	s.usage.beginWrite(s.resource)
+	response, err := s.Interface.OptimisticDelete(ctx, key, expectedRevision, opts)
+	s.usage.endWrite(s.resource, response.Succeeded, response.Revision, err)
+	return response, err
 }

@@ -13,7 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -169,11 +168,11 @@ func withCurrentStatus(pods []*v1.Pod, isTerminating func(types.UID) bool) []*v1
 // addObjects adds what the rules need from the API, or nothing after an error. It leaves out the node's own
 // pods, of which the kubelet has a newer status.
 func (n *node) addObjects(ctx context.Context, in *rules.Input) error {
-	notOnThisNode := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
-	objects, err := workloads.List(ctx, n.api.admin, notOnThisNode.String())
+	objects, err := workloads.List(ctx, n.api.admin, n.api.Cached)
 	if err != nil {
 		return err
 	}
+	objects.Pods = slices.DeleteFunc(objects.Pods, func(pod *v1.Pod) bool { return pod.Spec.NodeName == n.cfg.NodeName })
 	resources, err := n.api.CustomResources(ctx)
 	if err != nil {
 		return err

@@ -92,6 +92,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	s.secrets = secrets
 	s.objects, err = applier.New(applier.Config{
 		API:           api.AdminConfig(),
+		Cache:         api.Cached,
 		StateFile:     env.in.AppliedState(),
 		TombstoneFile: env.in.Path("state", "pruned.json"),
 		Decrypt:       secrets.Decrypt,

@@ -35,12 +35,14 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -71,6 +73,8 @@ const (
 type Config struct {
 	// API is a client configuration with full access. Required.
 	API *rest.Config
+	// Cache, if set, saves the lists of objects that have not changed.
+	Cache cachedlist.Cache
 	// StateFile, if set, persists the accepted documents. Its directory must
 	// exist. It is written with mode 0600 because it contains Secrets.
 	StateFile string
@@ -131,6 +135,8 @@ type Applier struct {
 	// tracked contains the kinds that may have managed objects. It is nil until the
 	// first reconcile, which searches all kinds.
 	tracked map[schema.GroupKind]bool
+	// labeled contains the objects with Label, as the last reconcile has read them.
+	labeled map[types.UID]*object
 	// retained contains the objects that the last pruning retained, so that each is logged only once.
 	retained map[manifest.Key]bool
 	problems []manifest.Problem

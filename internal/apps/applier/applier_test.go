@@ -3,6 +3,7 @@ package applier_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
@@ -23,11 +24,15 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
+
+// caches has the cache of each API server, by its address.
+var caches sync.Map
 
 // api runs the embedded API server until the test ends. Only the real server
 // implements server-side apply faithfully.
@@ -70,6 +75,7 @@ func api(t *testing.T) (kubernetes.Interface, *rest.Config) {
 		t.Fatal(err)
 	}
 	cfg.QPS, cfg.Burst = 200, 400
+	caches.Store(cfg.Host, cachedlist.Cache(s.Cached))
 	return kubernetes.NewForConfigOrDie(cfg), cfg
 }
 
@@ -115,9 +121,12 @@ func startWith(t *testing.T, api *rest.Config, cfg applier.Config) *running {
 			return next.RoundTrip(req)
 		})
 	})
+	cache, _ := caches.Load(api.Host)
+	cfg.Cache, _ = cache.(cachedlist.Cache)
 	var err error
 	r.Applier, err = applier.New(applier.Config{
-		API: api, StateFile: cfg.StateFile, TombstoneFile: cfg.TombstoneFile,
+		Cache: cfg.Cache,
+		API:   api, StateFile: cfg.StateFile, TombstoneFile: cfg.TombstoneFile,
 		Remember: cfg.Remember, Retry: 20 * time.Millisecond, MaxRetry: max(cfg.MaxRetry, maxRetry),
 		Warn: func(warnings []health.Problem) {
 			r.mu.Lock()
@@ -490,4 +499,30 @@ func TestNothingBeforeUpdate(t *testing.T) {
 	if n := r.requests.Load(); n != 0 {
 		t.Errorf("got %d requests", n)
 	}
+}
+
+func TestEditReadsOnlyWhatHasChanged(t *testing.T) {
+	_, cfg := api(t)
+	var reads atomic.Int64
+	counted := rest.CopyConfig(cfg)
+	counted.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(req *http.Request) (*http.Response, error) {
+			isList := strings.HasSuffix(req.URL.Path, "/configmaps") && !req.URL.Query().Has("watch")
+			if isList || strings.Contains(req.URL.Path, "/untouched") {
+				reads.Add(1)
+			}
+			return next.RoundTrip(req)
+		})
+	})
+	r, version := start(t, counted), 0
+	// The first edits read everything, and so may one on a host that is too busy for the cache.
+	testkit.Until(t, "an edit that reads no other object", func() bool {
+		version++
+		docs := manifest.New().Parse("a.yaml", fmt.Appendf(nil, "{apiVersion: v1, kind: ConfigMap, metadata: {name: untouched}}\n---\n"+
+			"{apiVersion: v1, kind: ConfigMap, metadata: {name: edited}, data: {version: v%d}}\n", version)).Documents
+		reads.Store(0)
+		r.update(docs)
+		testkit.Until(t, "the edit", func() bool { return r.IsApplied(docs[1]) })
+		return reads.Load() == 0
+	})
 }

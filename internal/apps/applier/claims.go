@@ -48,50 +48,79 @@ func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj 
 	return nil
 }
 
+// A claimUse is a volume or a claim template of a document.
+type claimUse struct {
+	doc           manifest.Document
+	field         string
+	templateIndex int // -1 for a volume
+}
+
 // syncClaims calls syncClaim for the claims that the documents' pods may use.
 func (r *round) syncClaims(ctx context.Context) error {
-	users := map[manifest.Key]manifest.Document{}
+	uses := map[types.NamespacedName][]claimUse{}
 	for key, d := range r.desired {
-		if len(mountedClaims(d)) > 0 || len(claimTemplates(d)) > 0 {
-			users[key] = d
+		add := func(name, field string, templateIndex int) {
+			claim := types.NamespacedName{Namespace: key.Namespace, Name: name}
+			uses[claim] = append(uses[claim], claimUse{d, field, templateIndex})
+		}
+		for name, field := range mountedClaims(d) {
+			add(name, field, -1)
+		}
+		for i, template := range claimTemplates(d) {
+			add(template.Name+"-"+d.Key.Name+anyOrdinal, fmt.Sprintf("spec.volumeClaimTemplates[%d]", i), i)
 		}
 	}
-	if len(users) == 0 {
+	if len(uses) == 0 {
 		return nil
 	}
 
 	r.watch(claimKind, anyChange)
-	claims, err := listTyped[corev1.PersistentVolumeClaim](ctx, r.session, claimKind, "")
+	claims, err := r.listClaims(ctx)
 	if err != nil {
 		return err
 	}
-	for key, d := range users {
-		for _, claim := range claims {
-			if claim.Namespace != key.Namespace {
-				continue
-			}
-			if err := r.syncClaim(ctx, d, &claim); err != nil {
-				r.failed(ctx, keyOf(claimKind, &claim).String(), err)
+	for _, claim := range claims {
+		for _, name := range slices.Compact([]string{claim.Name, withAnyOrdinal(claim.Name)}) {
+			for _, use := range uses[types.NamespacedName{Namespace: claim.Namespace, Name: name}] {
+				if err := r.syncClaim(ctx, use, &claim); err != nil {
+					r.failed(ctx, keyOf(claimKind, &claim).String(), err)
+				}
 			}
 		}
 	}
 	return nil
 }
 
-// syncClaim warns if a claim that d uses is being deleted, and expands a claim whose template in d has
-// grown.
-func (r *round) syncClaim(ctx context.Context, d manifest.Document, claim *corev1.PersistentVolumeClaim) error {
-	templateIndex := templateOf(claim.Name, d.Key.Name, claimTemplates(d))
-	field, mounted := mountedClaims(d)[claim.Name]
+func (r *round) listClaims(ctx context.Context) (claims []corev1.PersistentVolumeClaim, err error) {
+	cached, ok := r.cfg.Cache.Get(ctx, r.resources[claimKind].gvr)
+	if !ok {
+		return listTyped[corev1.PersistentVolumeClaim](ctx, r.session, claimKind, "")
+	}
+	for _, obj := range cached {
+		claims = append(claims, *obj.(*corev1.PersistentVolumeClaim))
+	}
+	return claims, nil
+}
+
+// anyOrdinal stands for the end of the name of a StatefulSet's claim.
+const anyOrdinal = "-*"
+
+func withAnyOrdinal(claim string) string {
+	if stem := strings.TrimRight(claim, "0123456789"); strings.HasSuffix(stem, "-") {
+		return strings.TrimSuffix(stem, "-") + anyOrdinal
+	}
+	return claim
+}
+
+// syncClaim warns if a claim that is in use is being deleted, and expands a claim whose template has grown.
+func (r *round) syncClaim(ctx context.Context, use claimUse, claim *corev1.PersistentVolumeClaim) error {
 	switch {
 	case claim.Status.Phase != corev1.ClaimBound:
 		return nil
-	case claim.DeletionTimestamp != nil && mounted:
-		return r.warnDeleting(ctx, d, field, claim)
-	case claim.DeletionTimestamp != nil && templateIndex >= 0:
-		return r.warnDeleting(ctx, d, fmt.Sprintf("spec.volumeClaimTemplates[%d]", templateIndex), claim)
-	case templateIndex >= 0 && r.accepted.docs[d.Key].Equal(d):
-		return r.expandClaim(ctx, d, templateIndex, claim)
+	case claim.DeletionTimestamp != nil:
+		return r.warnDeleting(ctx, use.doc, use.field, claim)
+	case use.templateIndex >= 0 && r.accepted.docs[use.doc.Key].Equal(use.doc):
+		return r.expandClaim(ctx, use.doc, use.templateIndex, claim)
 	default:
 		return nil
 	}

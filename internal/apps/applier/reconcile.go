@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -153,6 +154,7 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 		r.tracked[kindOf(key)] = true
 	}
 
+	labeled := map[types.UID]*object{}
 	for kind := range kinds {
 		res, ok := r.resources[kind]
 		if !ok {
@@ -162,20 +164,22 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 			}
 			continue
 		}
-		list, err := r.metadata.Resource(res.gvr).List(ctx, metav1.ListOptions{LabelSelector: Label})
+		objects, err := r.listLabeled(ctx, res.gvr)
 		if err != nil {
 			r.failed(ctx, kind.String(), err)
 			r.tracked[kind] = true
 			r.unlisted[kind] = true
 			continue
 		}
-		for i := range list.Items {
-			if obj := &list.Items[i]; isManaged(obj) && r.marks.isOriginal(obj) {
+		for _, obj := range objects {
+			labeled[obj.UID] = obj
+			if isManaged(obj) && r.marks.isOriginal(obj) {
 				r.live[keyOf(kind, obj)] = obj
 				r.tracked[kind] = true
 			}
 		}
 	}
+	r.labeled = labeled
 
 	for kind := range r.tracked {
 		r.watch(kind, managedFields)

@@ -40,7 +40,11 @@ func isRolling(d *appsv1.Deployment) bool {
 
 // planStrategy records whether a document is applied with the default strategy in this round.
 func (r *round) planStrategy(ctx context.Context, key manifest.Key, d manifest.Document) error {
-	r.recreates[key] = key.Kind == "Deployment" && !r.autoscaled[key] && poddata.DefaultsToRecreate(d.Written)
+	// The typed object and the last apply save decoding each Deployment in each round.
+	deployment, isTyped := d.Object.(*appsv1.Deployment)
+	mayRecreate := key.Kind == "Deployment" && !r.autoscaled[key] && (!isTyped || poddata.RunsAlone(deployment))
+	hasRecreated := r.applied[key].recreates && bytes.Equal(r.applied[key].doc.Written, d.Written)
+	r.recreates[key] = mayRecreate && (hasRecreated || poddata.DefaultsToRecreate(d.Written))
 	isEdited := !bytes.Equal(r.accepted.docs[key].Written, d.Written)
 	if !r.recreates[key] || r.applied[key].recreates || isEdited || r.live[key] == nil {
 		return nil

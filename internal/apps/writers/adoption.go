@@ -42,7 +42,7 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 	if r.declared == nil || r.declared.Incomplete {
 		return errUndeclared
 	}
-	live, err := workloads.List(ctx, a.cfg.Client, "")
+	live, err := workloads.List(ctx, a.cfg.Client, nil)
 	if err != nil {
 		return err
 	}

@@ -322,7 +322,7 @@ func TestReplacedPodIsAwaitedWithoutTheRule(t *testing.T) {
 
 // warnings returns the warnings about the node.
 func (n *node) warnings() []health.Problem {
-	live, err := workloads.List(n.Context(), n.client, "")
+	live, err := workloads.List(n.Context(), n.client, nil)
 	testkit.Must(n, err)
 	var pods []*v1.Pod
 	for _, pod := range n.pods {

@@ -72,7 +72,7 @@ func (s *imageStore) listUsers(ctx context.Context) (*workloads.Objects, []contr
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	objects, err := workloads.List(ctx, client, "")
+	objects, err := workloads.List(ctx, client, nil)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -2,7 +2,7 @@
 // and shares each result between the gauge, the record of past problems and its subscribers. Package
 // rules decides what is a problem.
 //
-// Each evaluation, including that of "holdfast status", lists the objects, because watches would cost an
+// Each evaluation, including that of "holdfast status", reads the objects again, because watches would cost an
 // idle node memory. Container exits are too short to sample, so they come from the kubelet's journal.
 //
 // Run starts no goroutines. A Monitor is safe for concurrent use.
@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// period is the time between evaluations. Each evaluation lists the API's workloads, which an idle node should rarely do.
+// period is the time between evaluations. Each evaluation reads the API's workloads, which an idle node should rarely do.
 const period = time.Minute
 
 // maxWithheld bounds how long an outage of the API delays a new problem that an annotation may silence.

@@ -25,7 +25,6 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
-	"k8s.io/controller-manager/pkg/informerfactory"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
@@ -84,7 +83,7 @@ type Manager struct {
 	cfg Config
 	// anyInformers serves every resource: built-in resources with full objects,
 	// and the others with metadata only.
-	anyInformers informerfactory.InformerFactory
+	anyInformers *anyInformers
 	ready        chan struct{}
 
 	// The constructors of the garbage collector and the binder set these fields. Both start at once, so

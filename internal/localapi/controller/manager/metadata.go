@@ -97,3 +97,17 @@ func (f *anyInformers) Start(stop <-chan struct{}) {
 		}
 	}
 }
+
+// Informer returns the garbage collector's informer of a resource that is in use, or nil. It may not have started yet.
+func (m *Manager) Informer(resource schema.GroupVersionResource) cache.SharedIndexInformer {
+	f := m.anyInformers
+	if informer, err := f.typed.ForResource(resource); err == nil {
+		return informer.Informer()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if informer := f.custom[resource]; informer != nil {
+		return informer.Informer()
+	}
+	return nil
+}

@@ -1,7 +1,7 @@
 // Package workloads relates the API's workloads, pods and Services to each other, and summarizes
 // them for "holdfast status" and the dashboard. Package rules finds their problems.
 //
-// The agent lists the objects for each report and watches nothing, so it retains no copy of them.
+// The agent reads the objects for each report, from the embedded API's own caches, and retains no copy of them.
 package workloads
 
 import (
@@ -15,11 +15,12 @@ import (
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -45,44 +46,49 @@ type Objects struct {
 	Downloads control.Downloads
 }
 
-// List reads the objects of all namespaces. podFields is a field selector for the pods.
-func List(ctx context.Context, client kubernetes.Interface, podFields string) (*Objects, error) {
+// List reads the objects of all namespaces. cache may be nil.
+func List(ctx context.Context, client kubernetes.Interface, cache cachedlist.Cache) (*Objects, error) {
 	var o Objects
 	g, ctx := errgroup.WithContext(ctx)
-	apps := client.AppsV1()
-	core := client.CoreV1()
-	networking := client.NetworkingV1()
-	g.Go(list(ctx, apps.Deployments("").List, "", &o.Deployments))
-	g.Go(list(ctx, apps.StatefulSets("").List, "", &o.StatefulSets))
-	g.Go(list(ctx, apps.DaemonSets("").List, "", &o.DaemonSets))
-	g.Go(list(ctx, apps.ReplicaSets("").List, "", &o.ReplicaSets))
-	g.Go(list(ctx, core.ReplicationControllers("").List, "", &o.ReplicationControllers))
-	g.Go(list(ctx, client.BatchV1().Jobs("").List, "", &o.Jobs))
-	g.Go(list(ctx, client.BatchV1().CronJobs("").List, "", &o.CronJobs))
-	g.Go(list(ctx, client.AutoscalingV2().HorizontalPodAutoscalers("").List, "", &o.Autoscalers))
-	g.Go(list(ctx, core.Pods("").List, podFields, &o.Pods))
-	g.Go(list(ctx, core.PersistentVolumeClaims("").List, "", &o.Claims))
-	g.Go(list(ctx, core.Events("").List, "type="+v1.EventTypeWarning, &o.Warnings))
-	g.Go(list(ctx, core.Services("").List, "", &o.Services))
-	g.Go(list(ctx, client.DiscoveryV1().EndpointSlices("").List, "", &o.EndpointSlices))
-	g.Go(list(ctx, networking.Ingresses("").List, "", &o.Ingresses))
-	g.Go(list(ctx, networking.IngressClasses().List, "", &o.IngressClasses))
+	apps, core, networking := client.AppsV1(), client.CoreV1(), client.NetworkingV1()
+	ofApps, ofCore := appsv1.SchemeGroupVersion.WithResource, v1.SchemeGroupVersion.WithResource
+	ofBatch, ofNetworking := batchv1.SchemeGroupVersion.WithResource, networkingv1.SchemeGroupVersion.WithResource
+	g.Go(list(ctx, cache, ofApps("deployments"), apps.Deployments("").List, &o.Deployments))
+	g.Go(list(ctx, cache, ofApps("statefulsets"), apps.StatefulSets("").List, &o.StatefulSets))
+	g.Go(list(ctx, cache, ofApps("daemonsets"), apps.DaemonSets("").List, &o.DaemonSets))
+	g.Go(list(ctx, cache, ofApps("replicasets"), apps.ReplicaSets("").List, &o.ReplicaSets))
+	g.Go(list(ctx, cache, ofCore("replicationcontrollers"), core.ReplicationControllers("").List, &o.ReplicationControllers))
+	g.Go(list(ctx, cache, ofBatch("jobs"), client.BatchV1().Jobs("").List, &o.Jobs))
+	g.Go(list(ctx, cache, autoscalingv2.SchemeGroupVersion.WithResource("horizontalpodautoscalers"), client.AutoscalingV2().HorizontalPodAutoscalers("").List, &o.Autoscalers))
+	g.Go(list(ctx, cache, ofCore("pods"), core.Pods("").List, &o.Pods))
+	g.Go(list(ctx, cache, ofCore("persistentvolumeclaims"), core.PersistentVolumeClaims("").List, &o.Claims))
+	g.Go(list(ctx, cache, ofCore("services"), core.Services("").List, &o.Services))
+	g.Go(list(ctx, cache, discoveryv1.SchemeGroupVersion.WithResource("endpointslices"), client.DiscoveryV1().EndpointSlices("").List, &o.EndpointSlices))
+	g.Go(list(ctx, cache, ofNetworking("ingresses"), networking.Ingresses("").List, &o.Ingresses))
+	g.Go(list(ctx, cache, ofNetworking("ingressclasses"), networking.IngressClasses().List, &o.IngressClasses))
+
+	// The time of a CronJob's last edit is in its managed fields, which a cache does not have.
+	if cronJobs, ok := cache.Get(ctx, ofBatch("cronjobs")); !ok || len(cronJobs) > 0 {
+		g.Go(list(ctx, nil, ofBatch("cronjobs"), client.BatchV1().CronJobs("").List, &o.CronJobs))
+	}
+	warnings := func(ctx context.Context, options metav1.ListOptions) (*v1.EventList, error) {
+		options.FieldSelector = "type=" + v1.EventTypeWarning
+		return core.Events("").List(ctx, options)
+	}
+	g.Go(list(ctx, nil, ofCore("events"), warnings, &o.Warnings))
+
 	if err := g.Wait(); err != nil {
 		return nil, fmt.Errorf("list workloads and Services: %w", err)
 	}
 	return &o, nil
 }
 
-// list returns a function that lists the objects that match a field selector, and appends them to into.
-func list[L runtime.Object, T any](ctx context.Context, call func(context.Context, metav1.ListOptions) (L, error), fields string, into *[]T) func() error {
-	return func() error {
-		result, err := call(ctx, metav1.ListOptions{FieldSelector: fields})
-		if err != nil {
-			return err
-		}
-		return meta.EachListItem(result, func(item runtime.Object) error {
-			*into = append(*into, item.(T))
-			return nil
-		})
+// list returns a function that stores the objects of a resource in into.
+func list[T metav1.Object, L runtime.Object](
+	ctx context.Context, cache cachedlist.Cache, resource schema.GroupVersionResource, call func(context.Context, metav1.ListOptions) (L, error), into *[]T,
+) func() error {
+	return func() (err error) {
+		*into, err = cachedlist.List[T](ctx, cache, resource, call)
+		return err
 	}
 }

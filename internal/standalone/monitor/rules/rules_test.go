@@ -42,7 +42,7 @@ func input(t *testing.T, documents ...string) Input {
 		}
 		all = append(all, object)
 	}
-	objects, err := workloads.List(t.Context(), fake.NewSimpleClientset(all...), "")
+	objects, err := workloads.List(t.Context(), fake.NewSimpleClientset(all...), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
