@@ -39,6 +39,7 @@ type options struct {
 
 	updates     int
 	deployments int
+	edits       int
 
 	baseline string
 	profile  string
@@ -58,8 +59,9 @@ func run(ctx context.Context) error {
 	flag.BoolVar(&o.life, "podlife", false, "only print measurements of the pod lifecycle: one at a time, bursts, a full node")
 	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap reaches a pod, this many times")
 	flag.IntVar(&o.deployments, "deployments", 0, "measure only how soon a new Deployment responds through its Service, this many times")
+	flag.IntVar(&o.edits, "edits", 0, "measure only what an edit costs the agent among few and many applications, this many times")
 	flag.StringVar(&o.baseline, "baseline", "", "measure only what a pod's start costs the agent, beside this `binary`, in -bursts bursts")
-	flag.StringVar(&o.profile, "profile", "", "with -baseline, write the CPU profile of one more burst to this `file`")
+	flag.StringVar(&o.profile, "profile", "", "write a CPU profile to this `file`: of one more burst with -baseline, or of the last edit with -edits")
 	flag.Parse()
 	if o.starts < 1 || o.pods < 1 || o.bursts < 1 {
 		return errors.New("-starts, -pods and -bursts must be at least 1")
@@ -87,6 +89,14 @@ func run(ctx context.Context) error {
 	}
 	if o.deployments > 0 {
 		table, err := deployments(ctx, o)
+		if err != nil {
+			return err
+		}
+		fmt.Fprint(os.Stdout, table)
+		return nil
+	}
+	if o.edits > 0 {
+		table, err := editCosts(ctx, o)
 		if err != nil {
 			return err
 		}

@@ -198,14 +198,7 @@ func (m costMeter) burst(ctx context.Context, prefix string, count int) error {
 // profile writes the agent's CPU profile of one burst.
 func (m costMeter) profile(ctx context.Context, file string) error {
 	var requests errgroup.Group
-	requests.Go(func() error {
-		seconds := strconv.Itoa(int(profileTime.Seconds()))
-		data, err := m.client.RESTClient().Get().AbsPath(kubeletPath, "debug/pprof/profile").Param("seconds", seconds).DoRaw(ctx)
-		if err != nil {
-			return fmt.Errorf("profile the agent: %w", err)
-		}
-		return os.WriteFile(file, data, 0o644)
-	})
+	requests.Go(func() error { return m.writeProfile(ctx, file) })
 	requests.Go(func() error {
 		if !retry.Sleep(ctx, time.Second) { // until the profile has begun
 			return ctx.Err()
@@ -213,6 +206,16 @@ func (m costMeter) profile(ctx context.Context, file string) error {
 		return m.burst(ctx, "profiled", burstPods)
 	})
 	return requests.Wait()
+}
+
+// writeProfile writes the agent's CPU profile of the next profileTime.
+func (m costMeter) writeProfile(ctx context.Context, file string) error {
+	seconds := strconv.Itoa(int(profileTime.Seconds()))
+	data, err := m.client.RESTClient().Get().AbsPath(kubeletPath, "debug/pprof/profile").Param("seconds", seconds).DoRaw(ctx)
+	if err != nil {
+		return fmt.Errorf("profile the agent: %w", err)
+	}
+	return os.WriteFile(file, data, 0o644)
 }
 
 // countCalls returns the API requests and the CRI calls since the agent's start, by kind.

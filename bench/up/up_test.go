@@ -33,3 +33,10 @@ func TestCostTable(t *testing.T) {
 		t.Errorf("got:\n%s\nwant it to end with:\n%s", got, want)
 	}
 }
+
+func TestEditTable(t *testing.T) {
+	const want = "| one edit, until its revision is good | 1.50 s | 1.00 s | 1.50 |\n"
+	if got := editTable(procfs.Machine{}, podlife.Series{time.Second}, podlife.Series{1500 * time.Millisecond}); !strings.HasSuffix(got, want) {
+		t.Errorf("got:\n%s\nwant it to end with:\n%s", got, want)
+	}
+}
