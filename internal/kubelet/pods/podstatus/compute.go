@@ -2,7 +2,6 @@ package podstatus
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -62,13 +61,6 @@ func Compute(in Input) v1.PodStatus {
 		ResourceClaimStatuses:       pod.Status.ResourceClaimStatuses,
 		ExtendedResourceClaimStatus: pod.Status.ExtendedResourceClaimStatus,
 	}
-	if pod.Spec.Resources != nil {
-		s.AllocatedResources = pod.Spec.Resources.Requests
-		s.Resources = pod.Spec.Resources.DeepCopy()
-		if in.Progress != nil && in.Previous.Resources != nil {
-			s.Resources = in.Previous.Resources.DeepCopy() // until the containers have been resized
-		}
-	}
 
 	setAddresses(&s, &in)
 	s.InitContainerStatuses = containerStatuses(&in, initContainers)
@@ -76,6 +68,7 @@ func Compute(in Input) v1.PodStatus {
 	s.EphemeralContainerStatuses = containerStatuses(&in, ephemeralContainers)
 
 	setPhase(&s, &in)
+	setResources(&s, &in)
 	forConditions := s
 	if in.KillReason != nil && in.Observed.Running() {
 		forConditions.Phase = phase(&s, &in) // the pod stays ready until it has stopped
@@ -319,8 +312,7 @@ func isRegular(pod *v1.Pod, name string) bool {
 	return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return c.Name == name })
 }
 
-// setAddresses sets the host and pod IPs. Like upstream, it reports the pod's first address of the
-// node's primary family and its first address of the other family. A hostNetwork pod has the node's
+// setAddresses sets the host and pod IPs. A hostNetwork pod has the node's
 // addresses. A terminated pod retains its addresses after its sandbox is removed.
 func setAddresses(s *v1.PodStatus, in *Input) {
 	for _, ip := range in.HostIPs[:min(len(in.HostIPs), 2)] {
@@ -330,22 +322,12 @@ func setAddresses(s *v1.PodStatus, in *Input) {
 		s.HostIP = s.HostIPs[0].IP
 	}
 
-	var ips []string
-	if in.Observed != nil {
-		ips = in.Observed.IPs
-	}
+	ips := in.Observed.PodIPs(s.HostIP)
 	if in.Pod.Spec.HostNetwork && len(ips) == 0 {
-		ips = in.HostIPs
+		ips = (&observed.Status{IPs: in.HostIPs}).PodIPs(s.HostIP)
 	}
-
-	primaryIs6 := len(in.HostIPs) > 0 && is6(in.HostIPs[0])
-	for _, want6 := range []bool{primaryIs6, !primaryIs6} {
-		for _, ip := range ips {
-			if a, err := netip.ParseAddr(ip); err == nil && is6(ip) == want6 {
-				s.PodIPs = append(s.PodIPs, v1.PodIP{IP: a.String()})
-				break
-			}
-		}
+	for _, ip := range ips {
+		s.PodIPs = append(s.PodIPs, v1.PodIP{IP: ip})
 	}
 
 	if len(s.PodIPs) == 0 && in.Ended {
@@ -354,11 +336,6 @@ func setAddresses(s *v1.PodStatus, in *Input) {
 	if len(s.PodIPs) > 0 {
 		s.PodIP = s.PodIPs[0].IP
 	}
-}
-
-func is6(ip string) bool {
-	a, err := netip.ParseAddr(ip)
-	return err == nil && a.Is6() && !a.Is4In6()
 }
 
 // maxMessage is the limit in bytes on all termination messages of one pod, as upstream.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -495,17 +496,37 @@ func TestResize(t *testing.T) {
 }
 
 func TestResourcesOfThePod(t *testing.T) {
-	p := pod(v1.RestartPolicyAlways, "a")
-	if s := Compute(Input{Pod: p, Now: now}); s.Resources != nil || s.AllocatedResources != nil {
-		t.Errorf("got %v, %v", s.Resources, s.AllocatedResources)
+	const containers = `containers: [{name: a, resources: {requests: {cpu: 1, ephemeral-storage: 1Gi}, limits: {cpu: 2, memory: 1Gi}}},
+		{name: b, resources: {requests: {cpu: 1}, limits: {cpu: 1}}}]`
+	for name, tc := range map[string]struct{ spec, seen, want string }{
+		"none": {"containers: [{name: a}]", "a:running", "resources: {}"},
+		"pending": {containers, "", `allocatedResources: {cpu: 2, ephemeral-storage: 1Gi},
+			resources: {requests: {cpu: 2, ephemeral-storage: 1Gi}, limits: {cpu: 3, memory: 1Gi}}`},
+		"running": {containers, "a:running b:running", `allocatedResources: {cpu: 2, ephemeral-storage: 1Gi},
+			resources: {requests: {cpu: 2}, limits: {cpu: 3}}`},
+		"pod-level": {containers + ", resources: {requests: {cpu: 4}}, overhead: {cpu: 1}", "", `allocatedResources: {cpu: 5, ephemeral-storage: 1Gi},
+			resources: {requests: {cpu: 4}}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var p v1.Pod
+			if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{spec: {%s}, status: {%s}}", tc.spec, tc.want), &p); err != nil {
+				t.Fatal(err)
+			}
+			s := Compute(Input{Pod: &v1.Pod{Spec: p.Spec}, Observed: seen(tc.seen), Now: now})
+			got := v1.PodStatus{Resources: s.Resources, AllocatedResources: s.AllocatedResources}
+			if diff := cmp.Diff(got, p.Status, cmpopts.EquateEmpty()); diff != "" {
+				t.Errorf("got -, want +:\n%s", diff)
+			}
+		})
 	}
-	p.Spec.Resources = &v1.ResourceRequirements{Requests: v1.ResourceList{v1.ResourceCPU: resource.MustParse("1")}}
-	s := Compute(Input{Pod: p, Now: now})
-	if diff := cmp.Diff(s.Resources, p.Spec.Resources); diff != "" {
-		t.Errorf("got -, want +:\n%s", diff)
-	}
-	if diff := cmp.Diff(s.AllocatedResources, p.Spec.Resources.Requests); diff != "" {
-		t.Errorf("got -, want +:\n%s", diff)
+}
+
+func TestInitializedStaysTrue(t *testing.T) {
+	in := Input{Pod: pod(v1.RestartPolicyAlways, "a", withInit("s*")), Observed: seen("s:running a:running"), Now: now}
+	in.Previous = Compute(in)
+	in.Observed, in.Waits = seen("s:1 a:1"), wait("s", reason.CrashLoopBackOff, "a", reason.CrashLoopBackOff)
+	if s := Compute(in); !isTrue(&s, v1.PodInitialized) {
+		t.Errorf("conditions while all containers are in backoff: %+v", s.Conditions)
 	}
 }
 

@@ -124,7 +124,7 @@ func sandboxProblem(pod *v1.Pod, o *observed.Status) string {
 }
 
 // initialized returns the Initialized condition. It stays true once all init containers have
-// completed, even if a sidecar restarts.
+// completed, even if a sidecar restarts or they run again.
 func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 	yes := v1.PodCondition{Type: v1.PodInitialized, Status: v1.ConditionTrue}
 	no := v1.PodCondition{Type: v1.PodInitialized, Status: v1.ConditionFalse, Reason: containersNotInitialized}
@@ -156,8 +156,8 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 		}
 	}
 
-	if podutil.AllContainersCouldRestart(&in.Pod.Spec) && isTrue(&in.Previous, v1.PodInitialized) {
-		return yes // stays true even when the init containers run again
+	if isTrue(&in.Previous, v1.PodInitialized) {
+		return yes
 	}
 	no.Message = containersMessage(unknown, "incomplete", incomplete)
 	if no.Message != "" {

@@ -69,4 +69,5 @@ hostIPs:
 observedGeneration: 3
 phase: Failed
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T12:00:00Z"

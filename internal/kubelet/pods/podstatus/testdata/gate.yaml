@@ -53,4 +53,5 @@ podIP: 10.1.0.7
 podIPs:
 - ip: 10.1.0.7
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T12:00:00Z"

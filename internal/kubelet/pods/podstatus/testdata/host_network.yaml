@@ -52,4 +52,5 @@ podIPs:
 - ip: 192.0.2.1
 - ip: 2001:db8::1
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T12:00:00Z"

@@ -72,4 +72,5 @@ hostIPs:
 observedGeneration: 3
 phase: Running
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T11:00:00Z"

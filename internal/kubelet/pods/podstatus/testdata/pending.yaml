@@ -58,4 +58,5 @@ hostIPs:
 observedGeneration: 3
 phase: Pending
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T12:00:00Z"

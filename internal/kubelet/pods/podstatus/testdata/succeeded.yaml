@@ -53,4 +53,5 @@ hostIPs:
 observedGeneration: 3
 phase: Succeeded
 qosClass: BestEffort
+resources: {}
 startTime: "2026-03-01T12:00:00Z"
