@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -31,9 +31,8 @@ type run struct {
 	users     *criconfig.UserIDs           // the pod's user namespace; nil if it uses the host's, or not looked up yet
 	sandboxID string
 
-	restartAll bool             // the status has the condition AllContainersRestarting
-	newSandbox bool             // Restart was called
-	finished   sets.Set[string] // the containers that have exited and will not restart
+	reported   *v1.PodStatus // the API status at the beginning of the sync
+	newSandbox bool          // Restart was called
 
 	imageVolumes map[string]imageVolume // pulled so far, by volume name
 
@@ -73,9 +72,9 @@ func (r *run) do(ctx context.Context) error {
 		backoffs:   podBackoffs{r.s.crashBackoff, r.pod},
 		sizes:      r.sizes,
 		now:        time.Now(),
-		restartAll: r.restartAll,
+		restartAll: restartsAll(r.reported),
 		newSandbox: newSandbox,
-		finished:   r.finished,
+		finished:   finished(r.pod, r.reported),
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync
@@ -128,7 +127,7 @@ func (p podBackoffs) until(key string, failed time.Time) (time.Time, time.Durati
 	return p.backoff.until(p.pod.UID, key, failed)
 }
 
-// stop performs the plan's kills.
+// stop performs the plan's kills, concurrently.
 func (r *run) stop(ctx context.Context, acts actions) error {
 	if acts.killPod {
 		if acts.createSandbox {
@@ -145,15 +144,18 @@ func (r *run) stop(ctx context.Context, acts actions) error {
 		}
 		return nil
 	}
-	for _, k := range acts.kills {
-		err := r.s.killContainer(ctx, r.pod, stop{
-			id: k.id, name: k.name, message: k.message, grace: gracePeriod(r.pod, k.probe), ips: r.ips(),
+
+	errs := make([]error, len(acts.kills))
+	var wg sync.WaitGroup
+	for i, k := range acts.kills {
+		wg.Go(func() {
+			errs[i] = r.s.killContainer(ctx, r.pod, stop{
+				id: k.id, name: k.name, message: k.message, grace: gracePeriod(r.pod, k.probe), ips: r.ips(),
+			})
 		})
-		if err != nil {
-			return err
-		}
 	}
-	return nil
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // recordKills journals the exits that the plan's kills have caused. Only this process knows their causes, and
@@ -361,10 +363,13 @@ func failedStart(waitReason string, err error) *startError {
 	}
 }
 
-// configError returns the startError of a container whose configuration cannot be built yet.
-func (r *run) configError(err error) *startError {
+// configError returns the startError of a container whose configuration cannot be built yet. The retries
+// back off, because each may pull the image again. A missing object that appears triggers a sync by itself.
+func (r *run) configError(c *v1.Container, err error) *startError {
+	now := time.Now()
+	r.s.configBackoff.lengthen(r.pod.UID, c.Name, now, now)
 	failed := failedStart(reason.CreateContainerConfigError, err)
-	failed.retryAt = time.Now().Add(r.s.cfg.ConfigRetry)
+	failed.retryAt, _ = r.s.configBackoff.until(r.pod.UID, c.Name, now)
 	return failed
 }
 
@@ -382,7 +387,7 @@ func (r *run) recordStartFailure(st start, err error) error {
 	if hasRetryTime && (r.retryAt.IsZero() || why.retryAt.Before(r.retryAt)) {
 		r.retryAt = why.retryAt
 	}
-	if why.event != "" && changed {
+	if why.event != "" {
 		r.s.events.container(r.pod, name, v1.EventTypeWarning, reason.Failed, "Error: "+why.event)
 	}
 	if hasRetryTime {
@@ -415,11 +420,11 @@ func (r *run) startOne(ctx context.Context, st start) error {
 
 	covering, err := r.coveringMounts(ctx, st.container, image)
 	if err != nil {
-		return r.configError(err)
+		return r.configError(st.container, err)
 	}
 	config, err := r.containerConfig(ctx, st, image, covering)
 	if err != nil {
-		return r.configError(err)
+		return r.configError(st.container, err)
 	}
 	id, err := r.s.cfg.Runtime.CreateContainer(ctx, r.sandboxID, config, r.sandbox)
 	if err != nil {
@@ -468,5 +473,5 @@ func (r *run) ips() []string {
 	if r.pod.Spec.HostNetwork {
 		return r.node.IPs
 	}
-	return r.status.IPs
+	return orderedIPs(r.status, r.node)
 }

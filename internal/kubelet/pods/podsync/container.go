@@ -75,10 +75,26 @@ func (r *run) attempt(st start) int32 {
 		}
 		return st.previous.RestartCount + 1
 	}
-	// The runtime may lose containers, for example on reboot. Their logs preserve the count and
-	// must not be overwritten.
+
+	// The runtime may lose containers, for example on reboot. Their logs must not be overwritten, and the
+	// count in the API must not fall.
+	attempt := reportedAttempt(r.reported, st.container.Name)
 	if last, ok := r.s.cfg.Dirs.LastAttempt(r.pod.Namespace, r.pod.Name, r.pod.UID, st.container.Name); ok {
-		return last + 1
+		return max(attempt, last+1)
+	}
+	return attempt
+}
+
+// reportedAttempt returns the lowest restart count that a pod's status allows for a container's next run.
+func reportedAttempt(status *v1.PodStatus, container string) int32 {
+	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
+		switch {
+		case s.Name != container:
+		case s.State.Terminated != nil:
+			return s.RestartCount + 1
+		default:
+			return s.RestartCount
+		}
 	}
 	return 0
 }
@@ -262,5 +278,5 @@ func (r *run) hostsContent() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return criconfig.Hosts(r.status.IPs, name, domain, r.pod.Spec.HostAliases), nil
+	return criconfig.Hosts(r.ips(), name, domain, r.pod.Spec.HostAliases), nil
 }

@@ -15,6 +15,7 @@ const (
 	sandboxChangedText   = "Pod sandbox changed, it will be killed and re-created."
 	failedSandboxText    = "Failed to create pod sandbox: %v"
 	failedInspectionText = "Unable to get pod sandbox status: %v"
+	missingSecretsText   = "Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed."
 )
 
 // events emits events for pods and their containers.

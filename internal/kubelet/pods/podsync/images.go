@@ -94,6 +94,8 @@ type request struct {
 	// credentials returns the credentials to pull with. They are resolved lazily, because that may
 	// run a plugin or call the API server.
 	credentials func() []criconfig.Credential
+	// missingSecrets names the pod's pull secrets that credentials has not found.
+	missingSecrets []string
 
 	// presentLabel and pullRequiredLabel are the values of the metric labels present_locally and
 	// pull_required: "true", "false", or empty if unknown.
@@ -121,7 +123,10 @@ func (p *puller) ensure(ctx context.Context, req request) (pulled, error) {
 		return pulled{}, &startError{wait: reason.Wait{Reason: reason.InvalidImageName, Message: message}, event: reason.InvalidImageName, err: err}
 	}
 
-	q.credentials = sync.OnceValue(func() []criconfig.Credential { return p.keyring.credentials(ctx, pod, q.ref, q.secrets) })
+	q.credentials = sync.OnceValue(func() (all []criconfig.Credential) {
+		all, q.missingSecrets = p.keyring.credentials(ctx, pod, q.ref, q.secrets)
+		return all
+	})
 	if q.prefersLocal() {
 		image, err := p.usableLocalImage(ctx, q)
 		if err != nil || image != nil {

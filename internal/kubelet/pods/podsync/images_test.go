@@ -157,7 +157,15 @@ func TestImages(t *testing.T) {
 		}}
 		w.mustSync()
 		w.wantRunning("main")
-		w.wantEvents("Warning FailedToRetrieveImagePullSecret Unable to retrieve some image pull secrets (none); attempting to pull the image may not succeed.")
+		if got := strings.Join(w.eventsSoFar(), "\n"); strings.Contains(got, "Warning") {
+			t.Errorf("a pull that works causes a warning:\n%s", got)
+		}
+
+		delete(w.secrets, "a")
+		w.main().ImagePullPolicy = v1.PullAlways
+		w.exit("main", 1)
+		w.mustSync()
+		w.wantEvents("Warning FailedToRetrieveImagePullSecret Unable to retrieve some image pull secrets (a, none); attempting to pull the image may not succeed.")
 	})
 }
 

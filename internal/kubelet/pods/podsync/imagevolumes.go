@@ -23,7 +23,7 @@ func (r *run) pullVolumes(ctx context.Context, c *v1.Container, ran bool) error 
 			continue
 		}
 		if err := r.node.CheckImageVolumes(); err != nil {
-			return r.configError(err)
+			return r.configError(c, err)
 		}
 		v, pulled := r.imageVolumes[c.VolumeMounts[i].Name]
 		if !pulled {

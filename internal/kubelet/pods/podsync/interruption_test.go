@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
@@ -34,17 +35,17 @@ func (m marked) Inspect(ctx context.Context, uid types.UID) (*observed.Status, e
 	return status, m.dirs.ReadMarks(status)
 }
 
-// A story is a world with the real status manager, in which the kubelet's process can be replaced. The pod's
+// A testNode is a world with the real status manager, in which the kubelet's process can be replaced. The pod's
 // own status stands for the API's.
-type story struct {
+type testNode struct {
 	*world
 	marked   marked
 	statuses *podstatus.Manager
 }
 
-func newStory(t *testing.T, pod string) *story {
+func newTestNode(t *testing.T, pod string) *testNode {
 	t.Helper()
-	s := &story{world: newWorld(t, nil)}
+	s := &testNode{world: newWorld(t, nil)}
 	s.marked = marked{s.runtime, poddir.New(s.root+"/kubelet", "")}
 	s.pod = planPod(pod)
 	for _, c := range criconfig.Containers(s.pod) {
@@ -55,14 +56,14 @@ func newStory(t *testing.T, pod string) *story {
 	return s
 }
 
-func (s *story) must(err error) {
+func (s *testNode) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *story) status() *observed.Status {
+func (s *testNode) status() *observed.Status {
 	s.t.Helper()
 	status, err := s.marked.Inspect(s.t.Context(), s.pod.UID)
 	s.must(err)
@@ -70,7 +71,7 @@ func (s *story) status() *observed.Status {
 }
 
 // do performs one step of a scenario.
-func (s *story) do(step string) {
+func (s *testNode) do(step string) {
 	s.t.Helper()
 	ctx := s.t.Context()
 	switch verb, arg, _ := strings.Cut(step, ":"); verb {
@@ -89,8 +90,13 @@ func (s *story) do(step string) {
 		s.must(s.fake.Exit(s.newest(arg).ID, 0))
 	case "crash":
 		s.must(s.fake.Exit(s.newest(arg).ID, 1))
-	case "remove":
-		s.must(s.runtime.RemoveContainer(ctx, s.newest(arg).ID))
+	case "lose": // the runtime's records and the logs
+		s.must(s.removeAll(ctx, s.status()))
+		s.must(s.cfg.Dirs.RemoveLogs(s.pod.Namespace, s.pod.Name, s.pod.UID))
+	case "oom":
+		s.must(s.fake.ExitWith(s.newest(arg).ID, crifake.Exit{Reason: reason.OOMKilled}))
+	case "resize":
+		s.main().Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi")}
 	case "down":
 		d := drain.Drainer{Runtime: s.runtime, Mark: s.marked.dirs.MarkInterrupted}
 		s.must(d.Stop(ctx, func(string) {}))
@@ -115,7 +121,7 @@ func (s *story) do(step string) {
 }
 
 // result returns the pod's phase, and the running containers with their restart counts.
-func (s *story) result() string {
+func (s *testNode) result() string {
 	result := string(s.pod.Status.Phase)
 	for _, c := range slices.Concat(s.pod.Status.InitContainerStatuses, s.pod.Status.ContainerStatuses) {
 		if c.State.Running != nil {
@@ -126,7 +132,7 @@ func (s *story) result() string {
 }
 
 func TestInterruption(t *testing.T) {
-	for name, tc := range map[string]struct{ pod, steps, want string }{
+	runScenarios(t, map[string]scenario{
 		"OnFailure":                       {"OnFailure: a", "down", "Running a/1"},
 		"Never":                           {"Never: a", "down", "Running a/1"},
 		"Never, exit code 143":            {"Never: rude", "down", "Running rude/1"},
@@ -150,9 +156,27 @@ func TestInterruption(t *testing.T) {
 		"evicted, and the kubelet dies":   {"Never: a", "evict kubelet", "Running a/1"},
 		"the exit is already in the API":  {"OnFailure: a", "evict publish kubelet", "Failed"},
 		"so is that of an init container": {"OnFailure: init i a", "evict publish kubelet", "Failed"},
-	} {
+	})
+}
+
+func TestRestarts(t *testing.T) {
+	runScenarios(t, map[string]scenario{
+		"a sidecar's count in a new sandbox":  {"Always: sidecar r sidecar s a", "crash:s sync replace", "Running r/1 s/2 a/1"},
+		"the count after all is lost":         {"Always: a", "crash:a sync replace sync lose kubelet", "Running a/2"},
+		"a backoff holds":                     {"Always: a", "crash:a sync crash:a", "Running"},
+		"a resize ends a backoff":             {"Always: a", "crash:a sync crash:a sync resize", "Running a/2"},
+		"init container survives an OOM kill": {"Always: init i a", "oom:i", "Running a/0"},
+	})
+}
+
+// A scenario is a pod for planPod, the steps after its start, and the result.
+type scenario struct{ pod, steps, want string }
+
+func runScenarios(t *testing.T, scenarios map[string]scenario) {
+	t.Helper()
+	for name, tc := range scenarios {
 		t.Run(name, func(t *testing.T) {
-			s := newStory(t, tc.pod)
+			s := newTestNode(t, tc.pod)
 			for step := range strings.FieldsSeq("sync " + tc.steps + " sync") {
 				s.do(step)
 			}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,21 +34,21 @@ type keyring struct {
 	providers providers
 }
 
-// credentials returns all credentials for one image. A missing or invalid source only causes an
-// event, because the pull may succeed without it. unapplied is Candidate.Secrets.
-func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) []criconfig.Credential {
-	all := append(k.secrets(ctx, pod, ref, unapplied), k.nodeCredentials(pod, ref)...)
+// credentials returns all credentials for one image. An invalid source only causes an event, and a missing
+// pull secret is only named in missing, because the pull may succeed without it. unapplied is Candidate.Secrets.
+func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) (all []criconfig.Credential, missing []string) {
+	all, missing = k.secrets(ctx, pod, ref, unapplied)
+	all = append(all, k.nodeCredentials(pod, ref)...)
 	provided, err := k.providers.Credentials(ctx, pod, ref)
 	if err != nil && ctx.Err() == nil {
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to get image credentials from a provider: %v", err)
 	}
-	return append(all, provided...)
+	return append(all, provided...), missing
 }
 
-// secrets returns the credentials for an image from the pod's pull secrets.
-func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) []criconfig.Credential {
+// secrets returns the credentials for an image from the pod's pull secrets, and the names of the missing secrets.
+func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string, unapplied []*v1.Secret) (_ []criconfig.Credential, missing []string) {
 	var secrets []*v1.Secret
-	var missing []string
 	for _, s := range pod.Spec.ImagePullSecrets {
 		if s.Name == "" {
 			continue
@@ -61,14 +60,11 @@ func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string, unapplied
 		}
 		secrets = append(secrets, secret)
 	}
-	if len(missing) > 0 {
-		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", strings.Join(missing, ", "))
-	}
 	found, err := criconfig.Credentials(secrets, ref)
 	if err != nil {
 		k.events.warn(pod, reason.FailedToRetrieveImagePullSecret, "Unable to use some image pull secrets: %v", err)
 	}
-	return found
+	return found, missing
 }
 
 // secret returns one pull secret of a pod, as the API has it or will have it.

@@ -48,6 +48,7 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	}
 
 	order := newStopOrder(pod, running)
+	deadline := time.Now().Add(grace)
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
 	for i, c := range running {
@@ -63,17 +64,14 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	}
 
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		return err // stopping a sandbox would kill the remaining containers without a grace period
+	// Stopping a sandbox kills the containers that did not stop, so that waits for the end of the grace period.
+	if err := errors.Join(errs...); err != nil && (time.Until(deadline) > time.Second || ctx.Err() != nil) {
+		return err
 	}
-
-	var sandboxErrs []error
 	for _, sandbox := range status.Sandboxes {
-		if err := s.cfg.Runtime.StopSandbox(ctx, sandbox.GetId()); err != nil {
-			sandboxErrs = append(sandboxErrs, err)
-		}
+		errs = append(errs, s.cfg.Runtime.StopSandbox(ctx, sandbox.GetId()))
 	}
-	return errors.Join(sandboxErrs...)
+	return errors.Join(errs...)
 }
 
 // markInterrupted announces that the node stops a pod's containers for its own reasons. It only logs an error,
@@ -102,18 +100,25 @@ func (s *Syncer) podIPs(status *observed.Status) []string {
 	if status.ReadySandbox().GetLinux().GetNamespaces().GetOptions().GetNetwork() == runtimeapi.NamespaceMode_NODE {
 		return s.cfg.Node().IPs
 	}
-	return status.IPs
+	return orderedIPs(status, s.cfg.Node())
+}
+
+// orderedIPs returns the addresses of a pod that has its own network, as its API status shows them.
+func orderedIPs(status *observed.Status, node *criconfig.Node) []string {
+	if len(node.IPs) == 0 {
+		return status.PodIPs("")
+	}
+	return status.PodIPs(node.IPs[0])
 }
 
 // A stop describes how to stop one container.
 type stop struct {
-	id        string
-	name      string
-	message   string // for the event; empty for the default
-	grace     time.Duration
-	immediate bool       // skip the grace period and the preStop hook
-	ips       []string   // the pod's IPs, for hooks
-	order     *stopOrder // nil if unordered
+	id      string
+	name    string
+	message string // for the event; empty for the default
+	grace   time.Duration
+	ips     []string   // the pod's IPs, for hooks
+	order   *stopOrder // nil if unordered
 }
 
 // killContainer runs a container's preStop hook and stops it. The hook and the wait for other
@@ -128,9 +133,12 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		s.events.container(pod, k.name, v1.EventTypeNormal, reason.Killing, k.message)
 		c := criconfig.Container(pod, k.name)
 		hasHook := c != nil && c.Lifecycle != nil && c.Lifecycle.PreStop != nil
-		if hasHook && k.grace > 0 && s.claimPreStopHook(pod.UID, k.id) {
+		if hasHook && k.grace > 0 && !s.hasRunPreStop(pod.UID, k.id) {
 			end := s.preStop(ctx, pod, c, k)
 			defer end()
+			if ctx.Err() == nil {
+				s.rememberPreStop(pod.UID, k.id)
+			}
 		}
 	}
 
@@ -139,9 +147,6 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		return err
 	}
 	left := max(time.Until(deadline), minGrace).Round(time.Second)
-	if k.immediate {
-		left = 0
-	}
 	if err := s.cfg.Runtime.StopContainer(ctx, k.id, left); err != nil {
 		return fmt.Errorf("stop %s: %w", k.name, err)
 	}

@@ -1,6 +1,9 @@
 package podsync
 
 import (
+	"context"
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -9,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 )
 
@@ -93,5 +97,72 @@ func TestLiveness(t *testing.T) {
 	}
 	if diff := cmp.Diff(w.log, []string{"add probes", "add probes", "end liveness", "remove probes"}); diff != "" {
 		t.Errorf("got -, want +:\n%s", diff)
+	}
+}
+
+// A meetingRuntime completes no stop before the expected number of stops has begun.
+type meetingRuntime struct {
+	*cri.Runtime
+	begun *sync.WaitGroup
+}
+
+func (m meetingRuntime) StopContainer(ctx context.Context, id string, grace time.Duration) error {
+	m.begun.Done()
+	m.begun.Wait()
+	return m.Runtime.StopContainer(ctx, id, grace)
+}
+
+func TestFailedContainersStopTogether(t *testing.T) {
+	probes := planProbes{results: map[string]string{}}
+	var begun sync.WaitGroup
+	w := newWorld(t, func(c *Config) { c.Probes, c.Runtime = probes, meetingRuntime{c.Runtime.(*cri.Runtime), &begun} })
+	w.pod.Spec.Containers = append(w.pod.Spec.Containers, v1.Container{Name: "other", Image: image})
+	w.mustSync()
+	for _, c := range w.inspect().Containers {
+		probes.results[c.ID] = "dead"
+		begun.Add(1)
+	}
+	w.mustSync()
+	if main, other := w.newest("main"), w.newest("other"); main.RestartCount != 1 || other.RestartCount != 1 {
+		t.Errorf("got %d and %d restarts, want one each", main.RestartCount, other.RestartCount)
+	}
+}
+
+// A worker cancels its step if the pod is deleted or its grace period shrinks.
+func TestHookOfACancelledStep(t *testing.T) {
+	hook := &v1.LifecycleHandler{Exec: &v1.ExecAction{Command: []string{"hook"}}}
+	for name, tc := range map[string]struct {
+		lifecycle v1.Lifecycle
+		want      []string
+	}{
+		"preStop runs again":     {v1.Lifecycle{PreStop: hook}, []string{"ExecSync", "StopContainer"}},
+		"postStart is abandoned": {v1.Lifecycle{PostStart: hook}, []string{"StopContainer"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, nil)
+			w.main().Lifecycle = &tc.lifecycle
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			remove := w.fake.Inject(crifake.Fault{Op: "ExecSync", Hang: true, Match: func(any) bool {
+				cancel()
+				return true
+			}})
+			_, err := w.SyncPod(ctx, w.pod, nil, w.inspect())
+			if err == nil {
+				err = w.SyncTerminating(ctx, w.pod, w.inspect(), nil)
+			}
+			if !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want a cancelled step", err)
+			}
+
+			remove()
+			w.fake.ForgetCalls()
+			if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), nil); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(w.fake.Calls("ExecSync", "StopContainer"), tc.want); diff != "" {
+				t.Errorf("got -, want +:\n%s", diff)
+			}
+		})
 	}
 }

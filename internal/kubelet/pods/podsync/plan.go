@@ -91,7 +91,7 @@ func plan(in planInput) actions {
 			p.regular()
 		}
 	}
-	p.out.removals = planRemovals(in.pod, in.status, p.out)
+	p.out.removals = planRemovals(in.status)
 	for i := range p.out.starts {
 		p.applyBackoff(&p.out.starts[i], in.backoffs, in.now)
 	}
@@ -449,6 +449,8 @@ func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 	switch {
 	case s.previous == nil, s.previous.Interrupted:
 		return
+	case s.previous.State == observed.Exited && s.previous.ExitCode == 0 && s.init && !criconfig.IsSidecar(s.container):
+		return // It has completed in an earlier sandbox.
 	case s.previous.State == observed.Exited:
 		s.failed = s.previous.FinishedAt
 		lastExit = s.previous.FinishedAt
@@ -477,22 +479,22 @@ func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 	}
 }
 
-// backoffKey returns the key of a container's crash backoff. It includes the spec hash, so a
-// changed container starts without delay.
-func backoffKey(c *v1.Container) string { return c.Name + "/" + criconfig.Hash(c) }
+// backoffKey returns the key of a container's crash backoff. A container with a new image or new
+// resources starts without delay, because the change may be the remedy.
+func backoffKey(c *v1.Container) string {
+	requests, limits := c.Resources.Requests, c.Resources.Limits
+	return fmt.Sprint(c.Name, "/", criconfig.Hash(c), requests.Cpu(), requests.Memory(), limits.Cpu(), limits.Memory())
+}
 
 // planRemovals returns the dead containers and sandboxes to remove. It retains the newest dead
-// container of each name for its logs and exit code, the newest sandbox, and the sandboxes of
+// container of each name for its logs, exit code and restart count, the newest sandbox, and the sandboxes of
 // retained containers.
-func planRemovals(pod *v1.Pod, status *observed.Status, planned actions) removals {
+func planRemovals(status *observed.Status) removals {
 	var out removals
 	retained := map[string]bool{} // container names
 	needed := map[string]bool{}   // sandbox IDs
-	initAgain := planned.createSandbox && planned.replacesSandbox
 	for _, c := range status.Containers {
 		switch {
-		case initAgain && isInit(pod, c.Name): // already stopped; they run again in the new sandbox
-			out.containers = append(out.containers, c)
 		case c.State == observed.Running || c.State == observed.Unknown:
 			needed[c.SandboxID] = true
 		case c.State == observed.Created, retained[c.Name]:
@@ -509,8 +511,4 @@ func planRemovals(pod *v1.Pod, status *observed.Status, planned actions) removal
 		}
 	}
 	return out
-}
-
-func isInit(pod *v1.Pod, name string) bool {
-	return slices.ContainsFunc(pod.Spec.InitContainers, func(c v1.Container) bool { return c.Name == name })
 }

@@ -185,3 +185,7 @@ func (m *model) settle(history string) {
 		}
 	}
 }
+
+func isInit(pod *v1.Pod, name string) bool {
+	return slices.ContainsFunc(pod.Spec.InitContainers, func(c v1.Container) bool { return c.Name == name })
+}

@@ -180,6 +180,12 @@ func TestPlan(t *testing.T) {
 			want:   "killPod, sandbox 1, start b",
 		},
 
+		{
+			name: "Always, but one container never restarts", pod: "Always: a b", status: "s0:dead a=exit0 b=exit1",
+			change: func(p *v1.Pod) { p.Spec.Containers[0].RestartPolicy = new(v1.ContainerRestartPolicyNever) },
+			want:   "killPod, sandbox 1, start b",
+		},
+
 		// Restart policies.
 		{name: "Always: exit 0", pod: "Always: a b", status: "s0:ready a=exit0 b=running", want: "start a"},
 		{name: "OnFailure: exit 0", pod: "OnFailure: a b", status: "s0:ready a=exit0 b=running", want: ""},
@@ -228,7 +234,7 @@ func TestPlan(t *testing.T) {
 		{name: "init unknown, OnFailure", pod: "OnFailure: init i a", status: "s0:ready i=unknown", want: `kill i-1 (Container is in "unknown" state, try killing it before restart), start i`},
 		{name: "init created", pod: "Never: init i a", status: "s0:ready i=created", want: "remove i-1, start i"},
 		{name: "init forgotten, container runs", pod: "Always: init i a b", status: "s0:ready a=running", want: "start b"},
-		{name: "init again in a new sandbox", pod: "Always: init i a", status: "s0:dead a=exit1 i=exit0", want: "killPod, remove i-2, sandbox 1, start i"},
+		{name: "init again in a new sandbox", pod: "Always: init i a", status: "s0:dead a=exit1 i=exit0", want: "killPod, sandbox 1, start i", backoffs: planBackoffs{"i": time.Hour}},
 		{name: "init again, old container does not count", pod: "Always: init i a", status: "s1:ready s0:dead a@s0=exit1", want: "start i"},
 
 		// Sidecars.

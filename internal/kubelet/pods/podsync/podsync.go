@@ -270,7 +270,6 @@ type Config struct {
 	MountNotice time.Duration // how often a wait for volumes is checked for a reason to report; default 2 s
 	MountWait   time.Duration // timeout for mounting and unmounting volumes; default 2 min 3 s, as upstream
 	ResizeRetry time.Duration // delay before a failed resize is retried; default 10 s
-	ConfigRetry time.Duration // delay before a container with a missing object is retried; default 1 s
 	OrphanGrace time.Duration // grace period for an orphan whose containers record none; default 30 s
 
 	CrashBackoff    time.Duration // initial backoff for a crashed container, doubled each time; default 10 s, capped at the maximum
@@ -323,7 +322,6 @@ func (c Config) withDefaults() Config {
 	c.MountNotice = cmp.Or(c.MountNotice, 2*time.Second)
 	c.MountWait = cmp.Or(c.MountWait, 2*time.Minute+3*time.Second)
 	c.ResizeRetry = cmp.Or(c.ResizeRetry, 10*time.Second)
-	c.ConfigRetry = cmp.Or(c.ConfigRetry, time.Second)
 	c.OrphanGrace = cmp.Or(c.OrphanGrace, 30*time.Second)
 	c.CrashBackoff = cmp.Or(c.CrashBackoff, 10*time.Second)
 	c.MaxCrashBackoff = cmp.Or(c.MaxCrashBackoff, 5*time.Minute)
@@ -334,6 +332,12 @@ func (c Config) withDefaults() Config {
 
 // crashReset is how long a container must run to reset its crash backoff, as upstream.
 const crashReset = 10 * time.Minute
+
+// The backoff of a container whose configuration cannot be built, for example because a Secret is missing.
+const (
+	firstConfigRetry = time.Second
+	maxConfigRetry   = 15 * time.Second // the longest interval upstream
+)
 
 // noProbes is the default for Config.Probes.
 type noProbes struct{}
@@ -354,13 +358,14 @@ func (freePorts) Confirm(context.Context, string, []*runtimeapi.PortMapping) err
 
 // A Syncer implements podworker.Syncer.
 type Syncer struct {
-	cfg          Config
-	log          *slog.Logger
-	events       events
-	puller       *puller
-	starts       *startMetrics
-	crashBackoff *backoff
-	gate         *succession.Gate // may be nil
+	cfg           Config
+	log           *slog.Logger
+	events        events
+	puller        *puller
+	starts        *startMetrics
+	crashBackoff  *backoff
+	configBackoff *backoff
+	gate          *succession.Gate // may be nil
 
 	mu struct {
 		sync.Mutex
@@ -387,10 +392,11 @@ type podState struct {
 func New(cfg Config) *Syncer {
 	cfg = cfg.withDefaults()
 	s := &Syncer{
-		cfg:          cfg,
-		log:          cfg.Log,
-		events:       events{cfg.Recorder},
-		crashBackoff: newBackoff(cfg.CrashBackoff, cfg.MaxCrashBackoff, crashReset),
+		cfg:           cfg,
+		log:           cfg.Log,
+		events:        events{cfg.Recorder},
+		crashBackoff:  newBackoff(cfg.CrashBackoff, cfg.MaxCrashBackoff, crashReset),
+		configBackoff: newBackoff(firstConfigRetry, maxConfigRetry, crashReset),
 	}
 	s.starts = newStartMetrics(cfg.Metrics)
 	s.puller = newPuller(cfg, s.events, s.starts)
@@ -432,20 +438,23 @@ func (s *Syncer) remember(uid types.UID, waits map[string]reason.Wait, retryAt t
 	state.retryAt = retryAt
 }
 
-// claimPreStopHook reports whether a container's preStop hook has yet to run, and marks it as run. A step
-// that is repeated because the grace period shrank must not run the hook twice.
-func (s *Syncer) claimPreStopHook(uid types.UID, containerID string) bool {
+// hasRunPreStop reports whether a container's preStop hook has ended or has used up its time. A repeated step
+// does not run such a hook twice. It does repeat a hook that was cancelled with its step, so that the
+// container gets no SIGTERM while the hook's work is half done.
+func (s *Syncer) hasRunPreStop(uid types.UID, containerID string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stateLocked(uid).hooked[containerID]
+}
+
+func (s *Syncer) rememberPreStop(uid types.UID, containerID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state := s.stateLocked(uid)
-	if state.hooked[containerID] {
-		return false
-	}
 	if state.hooked == nil {
 		state.hooked = map[string]bool{}
 	}
 	state.hooked[containerID] = true
-	return true
 }
 
 func (s *Syncer) stateLocked(uid types.UID) *podState {
@@ -463,6 +472,7 @@ func (s *Syncer) forget(pod types.UID) {
 	delete(s.mu.pods, pod)
 	s.mu.Unlock()
 	s.crashBackoff.forget(pod)
+	s.configBackoff.forget(pod)
 	s.puller.forget(pod)
 	s.cfg.Journal.Forget(pod)
 	s.cfg.Probes.RemovePod(pod)

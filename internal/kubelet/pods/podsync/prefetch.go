@@ -53,7 +53,8 @@ func (s *Syncer) Prefetch(ctx context.Context, c Candidate) (*runtimeapi.Image, 
 
 // Credentials returns the credentials with which Prefetch would pull, in order.
 func (s *Syncer) Credentials(ctx context.Context, c Candidate) []criconfig.Credential {
-	return s.puller.keyring.credentials(ctx, c.Pod, c.Container.Image, c.Secrets)
+	all, _ := s.puller.keyring.credentials(ctx, c.Pod, c.Container.Image, c.Secrets)
+	return all
 }
 
 // ImportedImage returns the local image of a name if it was loaded or comes from an archive, or nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -75,6 +76,10 @@ func (p *puller) pull(ctx context.Context, q *request) (pulled, error) {
 	case err == nil:
 		p.clearFailure(q.pod, q.c)
 		return got, nil
+	}
+
+	if len(q.missingSecrets) > 0 {
+		p.events.warn(q.pod, reason.FailedToRetrieveImagePullSecret, missingSecretsText, strings.Join(q.missingSecrets, ", "))
 	}
 	return p.fallBack(ctx, q, err)
 }

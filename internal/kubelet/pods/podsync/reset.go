@@ -45,14 +45,14 @@ func resets(pod *v1.Pod, status *observed.Status) []observed.ContainerStatus {
 	return append(first, last...)
 }
 
-// reset stops and removes the containers one by one, without a grace period, as upstream. Each
-// container's last log is retained, because its name records the restart count.
+// reset stops and removes the containers one by one, without hooks and within minGrace, as upstream.
+// Each container's last log is retained, because its name records the restart count.
 func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error {
 	r.waits = map[string]reason.Wait{}
 	for i := range list {
 		c := &list[i]
 		if c.State != observed.Exited {
-			err := r.s.killContainer(ctx, r.pod, stop{id: c.ID, name: c.Name, message: resetText, immediate: true, ips: r.status.IPs})
+			err := r.s.killContainer(ctx, r.pod, stop{id: c.ID, name: c.Name, message: resetText})
 			if err != nil {
 				return err
 			}

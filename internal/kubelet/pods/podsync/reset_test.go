@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -40,7 +41,7 @@ func TestRestartsAll(t *testing.T) {
 	did := w.watchContainerEnds(names)
 	w.conditions = []v1.PodCondition{{Type: v1.AllContainersRestarting, Status: v1.ConditionTrue}}
 	w.mustSync()
-	want := []string{"stop beside", "remove beside", "remove init", "remove source"}
+	want := []string{"stop within 2 s beside", "remove beside", "remove init", "remove source"}
 	if diff := cmp.Diff(did(), want); diff != "" {
 		t.Errorf("calls: got -, want +:\n%s", diff)
 	}
@@ -82,7 +83,8 @@ func (w *world) watchContainerEnds(names map[string]string) func() []string {
 		return false
 	}
 	w.fake.Inject(crifake.Fault{Op: "StopContainer", Match: func(req any) bool {
-		return recordFailure("stop", req.(*runtimeapi.StopContainerRequest).GetContainerId())
+		stop := req.(*runtimeapi.StopContainerRequest)
+		return recordFailure(fmt.Sprintf("stop within %d s", stop.GetTimeout()), stop.GetContainerId())
 	}})
 	w.fake.Inject(crifake.Fault{Op: "RemoveContainer", Match: func(req any) bool {
 		return recordFailure("remove", req.(*runtimeapi.RemoveContainerRequest).GetContainerId())

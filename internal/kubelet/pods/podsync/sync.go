@@ -33,8 +33,7 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 	}
 
 	s.cfg.Probes.AddPod(pod) // before any step that can fail or take long
-	r.restartAll = restartsAll(&reported)
-	r.finished = finished(pod, &reported)
+	r.reported = &reported
 	restarts := s.takeRestarts(pod.UID)
 	r.newSandbox = len(restarts) > 0
 	if r.newSandbox {
@@ -76,6 +75,7 @@ func (r *run) prepare(ctx context.Context) error {
 		return fmt.Errorf("create cgroup: %w", err)
 	}
 	if err := r.s.cfg.Dirs.Create(r.pod.UID); err != nil {
+		r.s.events.warn(r.pod, reason.Failed, "Cannot create the pod's directory: %v", err)
 		return fmt.Errorf("create pod directory: %w", err)
 	}
 	return r.s.waitForVolumes(ctx, r.pod)
@@ -166,7 +166,7 @@ func (s *Syncer) SyncTerminated(ctx context.Context, pod *v1.Pod, status *observ
 func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
 	if pod.DeletionTimestamp == nil {
 		r := &run{s: s, pod: pod}
-		r.remove(ctx, planRemovals(pod, status, actions{}))
+		r.remove(ctx, planRemovals(status))
 		return nil
 	}
 	if err := s.removeAll(ctx, status); err != nil {

@@ -323,6 +323,12 @@ func TestContainersThatCannotStart(t *testing.T) {
 		w.wantWait("main", "CreateContainerConfigError", `configmaps "later" not found`)
 		w.wantRetry(time.Second)
 		w.wantEvents(`Warning Failed Error: configmaps "later" not found`)
+		for range 5 {
+			w.eventsSoFar()
+			w.mustSync()
+		}
+		w.wantRetry(15 * time.Second)
+		w.wantEvents(`Warning Failed Error: configmaps "later" not found`) // It would expire if it were not repeated.
 		w.maps["later"] = &v1.ConfigMap{Data: map[string]string{"A": "1"}}
 		w.mustSync()
 		w.wantRunning("main other")
@@ -471,11 +477,18 @@ func TestStopThatFails(t *testing.T) {
 	w := newWorld(t, nil)
 	w.mustSync()
 	w.fake.Inject(crifake.Fault{Op: "StopContainer", Times: 1, Err: errors.New("stuck")})
-	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(2))); err == nil {
+	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(3600))); err == nil {
 		t.Error("got no error while a container runs")
 	}
 	w.wantRunning("main")
-	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(2))); err != nil {
+
+	// Once the grace period is over, the container ends with its sandbox.
+	w.fake.Inject(crifake.Fault{Op: "StopContainer", Err: errors.New("stuck")})
+	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(1))); err == nil {
+		t.Error("got no error")
+	}
+	w.wantRunning("")
+	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(1))); err != nil {
 		t.Error(err)
 	}
 }

@@ -181,7 +181,8 @@ func (w *world) runs(id string, since time.Time) {
 func (w *world) reports(containers ...observed.ContainerStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.statuses["u1"] = &observed.Status{UID: "u1", IPs: []string{"10.1.0.2"}, Containers: containers}
+	// Probes go to the address of the node's family, whatever the runtime's order.
+	w.statuses["u1"] = &observed.Status{UID: "u1", IPs: []string{"fd00::2", "10.1.0.2"}, Containers: containers}
 }
 
 func pod(change ...func(*v1.Container)) *v1.Pod {

@@ -179,10 +179,11 @@ func (w *worker) ip(status *observed.Status) string {
 	if w.pod.Spec.HostNetwork {
 		return w.p.cfg.HostIP()
 	}
-	if len(status.IPs) == 0 {
+	ips := status.PodIPs(w.p.cfg.HostIP())
+	if len(ips) == 0 {
 		return ""
 	}
-	return status.IPs[0]
+	return ips[0]
 }
 
 // runProbe probes the container and stores the result once the threshold is reached.
