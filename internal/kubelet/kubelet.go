@@ -66,19 +66,23 @@ func New(cfg Config) (_ *Kubelet, err error) {
 	node := newNodeGroup(env, resources, volumes, pods, reclaim)
 	servers := newServerGroup(env, resources, pods, analyzer)
 
+	shuttingDown := podadmit.ShutdownHandler(node.shutdown.Err)
+	fitsNode := podadmit.RecheckStaleNode(env.nodeState.Refresh, podadmit.NodeHandler(podadmit.NodeSource{
+		Node:          env.nodeInfo.Node,
+		Devices:       resources.devices,
+		Pressure:      reclaim.evictions.Blocking,
+		AppArmor:      hoststats.AppArmor,
+		UnsafeSysctls: cfg.UnsafeSysctls,
+	}))
+	pods.resizeAdmission.Append(shuttingDown, fitsNode) // A resize changes no devices, ports or exclusive CPUs.
+
 	// The first handler that does not admit a pod decides. As upstream, devices are allocated
 	// before the pod is checked against the node's resources. CPUs come last, so that a critical pod
 	// can preempt others for them, and a rejected pod never shrinks the shared pool.
 	pods.admission.Append(
-		podadmit.ShutdownHandler(node.shutdown.Err),
+		shuttingDown,
 		podadmit.DeviceHandler(resources.devices),
-		podadmit.RecheckStaleNode(env.nodeState.Refresh, podadmit.NodeHandler(podadmit.NodeSource{
-			Node:          env.nodeInfo.Node,
-			Devices:       resources.devices,
-			Pressure:      reclaim.evictions.Blocking,
-			AppArmor:      hoststats.AppArmor,
-			UnsafeSysctls: cfg.UnsafeSysctls,
-		})),
+		fitsNode,
 		hostPortHandler(cfg.AdmitPorts),
 		podadmit.CPUHandler(resources.cpus.Admit),
 	)

@@ -48,7 +48,8 @@ type podGroup struct {
 	pullRecords  *pullauth.Store
 	probeMetrics *prometheus.Registry // served separately, at /metrics/probes
 
-	admission *podadmit.Chain
+	admission       *podadmit.Chain
+	resizeAdmission *podadmit.Chain
 	// changed is published when the set of pods changes.
 	changed *topic
 
@@ -151,6 +152,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 
 	admission := new(podadmit.Chain)
+	resizeAdmission := new(podadmit.Chain)
 	changed := new(topic)
 	changed.subscribe(e.checkpointer.Trigger)
 	changed.subscribe(resources.cpus.PodsPublished)
@@ -167,6 +169,9 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Mirrors:     mirrors,
 		Admit: func(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
 			return syncloop.Verdict(admission.Admit(pod, others))
+		},
+		AdmitResize: func(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
+			return syncloop.Verdict(resizeAdmission.Admit(pod, others))
 		},
 		CheckResize:   resources.cpus.CheckResize,
 		Decided:       resources.devices.Decided(),
@@ -189,7 +194,8 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 	g := &podGroup{
 		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, freezer: podFreezer, mirrors: mirrors,
-		journal: exits, dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics, admission: admission, changed: changed,
+		journal: exits, dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics,
+		admission: admission, resizeAdmission: resizeAdmission, changed: changed,
 	}
 	e.podView.attach(g)
 	return g, nil

@@ -274,3 +274,46 @@ func TestResizeBeforeARestart(t *testing.T) {
 		w.wantEvents()
 	})
 }
+
+// A resize that did not fit before a reboot must not get its pod rejected afterwards.
+func TestDeferredResizeBeforeAReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, has("a", "db", observed.Exited))
+		w.Deliver(t.Context(), "api", []*v1.Pod{sized("2", "1Gi", func(p *v1.Pod) {
+			p.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", Resources: new(memoryOf("64Mi"))}}
+			p.Status.Conditions = []v1.PodCondition{{Type: v1.PodResizePending, Status: v1.ConditionTrue}}
+		})})
+		w.wantMemory("64Mi")
+		w.Deliver(t.Context(), "file", nil)
+		w.wantMemory("1Gi") // It fits by now.
+	})
+}
+
+func TestResizePreemptsNoPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.Deliver(t.Context(), "file", nil)
+		w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("1", "64Mi", 1), pod("o", "other")})
+		w.wantMemory("64Mi")
+		w.mu.Lock()
+		w.rejections, w.log = map[string]string{"db": "victims"}, nil
+		w.mu.Unlock()
+		w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("2", "1Gi", 2), pod("o", "other")})
+		w.wantDone("observe a", "update a", "update a")
+		w.wantMemory("64Mi")
+	})
+}
+
+// The admission of a new pod also waits for its devices, which a resize does not change.
+func TestResizeHasItsOwnAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, has("a", "db", observed.Running))
+		synctest.Wait()
+		w.cfg.Admit = func(*v1.Pod, []*v1.Pod) Verdict { return Verdict{Wait: true} }
+		w.rejections = map[string]string{"db": "OutOfmemory"}
+		w.Deliver(t.Context(), "file", nil)
+		w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("1", "64Mi", 1)})
+		w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("2", "1Gi", 2)})
+		w.wantMemory("64Mi")
+	})
+}

@@ -91,8 +91,7 @@ func (l *Loop) add(pods []*v1.Pod, restored bool) {
 		return cmp.Compare(a.CreationTimestamp.Unix(), b.CreationTimestamp.Unix())
 	})
 	// Adopt all allocations first: each uses capacity that another pod's resize may request.
-	alreadyRunning := slices.DeleteFunc(slices.Clone(pods), func(p *v1.Pod) bool { return !running.Has(p.UID) })
-	l.adoptAllocations(alreadyRunning)
+	l.adoptAllocations(pods, running)
 	for _, p := range pods {
 		l.observe(p)
 		p = l.allocated(p)

@@ -8,6 +8,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
@@ -82,11 +84,13 @@ func (l *Loop) forgetResize(p *v1.Pod) {
 	}
 }
 
-// adoptAllocations restores the allocations of running pods from the status that a previous kubelet
-// process reported.
-func (l *Loop) adoptAllocations(pods []*v1.Pod) {
+// adoptAllocations restores allocations from the status that a previous kubelet process reported. A pod that
+// does not run, as after a reboot, starts with the desired resources, unless they are known not to fit.
+func (l *Loop) adoptAllocations(pods []*v1.Pod, running sets.Set[types.UID]) {
 	for _, p := range pods {
-		if !staticpod.IsStatic(p) && l.pods[p.UID] == nil {
+		_, pending := podutil.GetPodCondition(&p.Status, v1.PodResizePending)
+		keepsAllocation := running.Has(p.UID) || pending != nil
+		if keepsAllocation && !staticpod.IsStatic(p) && l.pods[p.UID] == nil {
 			l.setPod(allocation.Preserve(p, allocation.FromStatus(p)))
 		}
 	}
@@ -107,7 +111,10 @@ func (l *Loop) admitResizes() {
 			delete(l.resizes, uid)
 			continue
 		}
-		l.admitResize(uid, l.resizes[uid])
+		// A pod that is not admitted has no allocation to change, and an update would start its worker.
+		if _, rejected := l.rejected[uid]; !rejected && !l.waitsToStart(uid) {
+			l.admitResize(uid, l.resizes[uid])
+		}
 	}
 }
 
@@ -156,7 +163,7 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 		l.postponeResize(r, v1.PodReasonInfeasible, reason.ResizeInfeasible, err.Error())
 		return
 	}
-	v := l.cfg.Admit(p, l.active(p))
+	v := l.cfg.AdmitResize(p, l.active(p))
 	if v.Reason == "" {
 		l.forgetResize(p)
 		l.setPod(p)
@@ -183,7 +190,7 @@ func (l *Loop) postponeResize(r *resize, conditionReason, eventReason, message s
 	sameGeneration := r.pending.Generation == pending.Generation
 	r.pending = pending
 	l.cfg.Resizes.SetPending(p, &pending)
-	if sameGeneration || l.waitsToStart(uid) {
+	if sameGeneration {
 		l.cfg.Workers.Trigger(uid)
 		return
 	}

@@ -112,6 +112,9 @@ type Config struct {
 	// Admit decides whether the node admits pod next to others, the pods that use resources. Nil
 	// admits every pod.
 	Admit func(pod *v1.Pod, others []*v1.Pod) Verdict
+	// AdmitResize is like Admit for the new resources of an admitted pod. Any Reason defers the resize, which
+	// preempts no pod. Nil admits every resize.
+	AdmitResize func(pod *v1.Pod, others []*v1.Pod) Verdict
 	// CheckResize returns an error for a resize that the node can never apply. Optional.
 	CheckResize func(desired, allocated *v1.Pod) error
 	// Sweep removes what unknown pods left on disk. It may block and is never called concurrently.
@@ -138,6 +141,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Admit == nil {
 		c.Admit = func(*v1.Pod, []*v1.Pod) Verdict { return Verdict{} }
+	}
+	if c.AdmitResize == nil {
+		c.AdmitResize = func(*v1.Pod, []*v1.Pod) Verdict { return Verdict{} }
 	}
 	if c.CheckResize == nil {
 		c.CheckResize = func(_, _ *v1.Pod) error { return nil }

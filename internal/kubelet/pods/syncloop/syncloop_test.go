@@ -78,7 +78,7 @@ func newIdleWorld(t *testing.T, pods *desired.Pods, running ...observed.Pod) *wo
 	w.Loop = New(Config{
 		Log: slog.New(slog.DiscardHandler), Desired: pods,
 		Workers: w, Statuses: w, Store: store{w}, Runtime: runtimeList{w}, Mirrors: w, Resizes: w, Recorder: w.recorder,
-		Events: w.events, PodFinished: w.ended, Decided: w.decided, Admit: w.admit,
+		Events: w.events, PodFinished: w.ended, Decided: w.decided, Admit: w.admit, AdmitResize: w.admit,
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Sweep: w.sweepAll, Known: func(uid types.UID) bool { return uid == "known" },
 	})
 	return w

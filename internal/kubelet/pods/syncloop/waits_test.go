@@ -41,3 +41,23 @@ func TestAdmissionWaits(t *testing.T) {
 		w.wantDone("reject b NoDevices", "kill b")
 	})
 }
+
+func TestResizeStartsNoWaitingPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := critical(t)
+		w.wantDone(ended...)
+		w.mu.Lock()
+		w.rejections["db"] = "victims"
+		w.mu.Unlock()
+		waiting := func(version, memory string) []*v1.Pod {
+			return []*v1.Pod{sized(version, memory, func(p *v1.Pod) { p.UID = "w" })}
+		}
+		w.Deliver(t.Context(), "api", waiting("1", "64Mi"))
+		synctest.Wait()
+		w.mu.Lock()
+		w.rejections, w.log = nil, nil
+		w.mu.Unlock()
+		w.Deliver(t.Context(), "api", waiting("2", "1Gi"))
+		w.wantDone("observe w")
+	})
+}
