@@ -53,6 +53,7 @@ type noVolumes struct{}
 func (noVolumes) WaitForMount(context.Context, *v1.Pod) error    { return nil }
 func (noVolumes) Paths(types.UID) map[string]string              { return nil }
 func (noVolumes) Devices(types.UID) map[string]podvolumes.Device { return nil }
+func (noVolumes) Groups(types.UID) []int64                       { return nil }
 func (noVolumes) Relabel(types.UID, string) (bool, error)        { return false, nil }
 func (noVolumes) ReadOnly(types.UID, string) bool                { return false }
 func (noVolumes) Unmount(context.Context, types.UID) error       { return nil }

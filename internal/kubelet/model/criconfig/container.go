@@ -24,6 +24,8 @@ type ContainerInput struct {
 	Allocation DeviceAllocation // added to Env, Mounts and Devices
 	Users      *UserIDs         // the pod's user namespace; nil for the host's
 	TargetID   string           // container whose PID namespace to join; empty to follow the pod's setting
+
+	VolumeGroups []int64 // added to the pod's supplemental groups
 }
 
 // Container returns a container's CRI configuration. It fails if the pod's security context cannot
@@ -37,6 +39,11 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 	}
 
 	sc.NamespaceOptions.UsernsOptions = userNamespace(in.Users)
+	for _, gid := range in.VolumeGroups {
+		if !slices.Contains(sc.SupplementalGroups, gid) {
+			sc.SupplementalGroups = append(sc.SupplementalGroups, gid)
+		}
+	}
 	in.Env = slices.Concat(in.Allocation.Env, in.Env)
 	in.Mounts = slices.Concat(in.Allocation.Mounts, in.Mounts)
 	in.Devices = slices.Concat(in.Allocation.Devices, in.Devices)

@@ -58,6 +58,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled, moreM
 		Pod: r.pod, Container: c, Attempt: attempt,
 		ImageRef: image.ref, ImageUser: image.user,
 		Env: env, Mounts: mounts, Devices: devices, Allocation: deviceAllocation, TargetID: target, Users: r.users,
+		VolumeGroups: r.s.cfg.Volumes.Groups(r.pod.UID),
 	})
 	if err != nil {
 		return nil, err

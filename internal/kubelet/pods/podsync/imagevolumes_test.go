@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -95,6 +96,17 @@ func TestImageVolumes(t *testing.T) {
 
 // TestReadOnlyVolume checks that a read-only volume is passed to the runtime as read-only even if
 // the mount does not say so. The runtime would otherwise make it writable.
+func TestGroupsOfVolumes(t *testing.T) {
+	w := newWorld(t, nil)
+	w.pod.Spec.SecurityContext = &v1.PodSecurityContext{SupplementalGroups: []int64{7}}
+	w.groups = []int64{7, 1234}
+	w.mustSync()
+	got := w.fake.Config(w.newest("main").ID).GetLinux().GetSecurityContext().GetSupplementalGroups()
+	if !slices.Equal(got, []int64{7, 1234}) {
+		t.Errorf("got the groups %v, want [7 1234]", got)
+	}
+}
+
 func TestReadOnlyVolume(t *testing.T) {
 	w := newWorld(t, nil)
 	w.paths["disk"], w.paths["other"] = "/volumes/disk", "/volumes/other"

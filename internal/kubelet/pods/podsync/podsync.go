@@ -85,6 +85,8 @@ type volumes interface {
 	ReadOnly(uid types.UID, volume string) bool
 	// Relabel reports whether a volume from outside the pod must get the pod's SELinux label.
 	Relabel(uid types.UID, volume string) (bool, error)
+	// Groups returns the supplemental groups that the pod's volumes give to its containers.
+	Groups(uid types.UID) []int64
 	// Devices returns the pod's block volumes, by name.
 	Devices(uid types.UID) map[string]podvolumes.Device
 	// SubPath returns a path that is pinned to the requested subpath of a mounted volume, whatever

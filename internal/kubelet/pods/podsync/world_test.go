@@ -57,6 +57,7 @@ type world struct {
 	parts              []podvolumes.SubPath // the requested subpaths
 	readOnly           string               // the name of a read-only volume
 	relabel            string               // the name of a volume to relabel
+	groups             []int64
 	partErr            error
 	secrets            map[string]*v1.Secret
 	maps               map[string]*v1.ConfigMap
@@ -139,6 +140,8 @@ func (v *worldVolumes) ReadOnly(_ types.UID, volume string) bool { return v.read
 func (v *worldVolumes) Relabel(_ types.UID, volume string) (bool, error) {
 	return v.relabel == volume, nil
 }
+
+func (v *worldVolumes) Groups(types.UID) []int64 { return v.groups }
 
 func (v *worldVolumes) Devices(types.UID) map[string]podvolumes.Device { return v.devices }
 
