@@ -42,14 +42,15 @@ func TestNeeds(t *testing.T) {
 	set := strings.NewReplacer("Deployment", "StatefulSet", "spec: {selector",
 		"spec: {volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}], selector")
 	for name, tc := range map[string]struct{ doc, want string }{
-		"a key":              {web("w", usesGreeting, ""), "containers[0].env[0].valueFrom settings; containers[0].env[0].valueFrom settings greeting"},
-		"a Secret":           {web("w", "envFrom: [{secretRef: {name: a, optional: true}}, {secretRef: {name: b}}]", ""), "containers[0].envFrom[1] b"},
-		"an item":            {web("w", mount, "volumes: [{name: v, secret: {secretName: s, items: [{key: k, path: p}]}}]"), "volumes[0] s; volumes[0] s k"},
-		"a claim":            {web("w", "", claim), "volumes[0] data"},
-		"an unused Secret":   {web("w", "", "volumes: [{name: v, secret: {secretName: s}}]"), ""},
-		"a claim's template": {set.Replace(web("w", "", claim)), ""},
-		"an account":         {web("w", "", "serviceAccountName: robot"), "serviceAccountName robot"},
-		"a pull secret":      {web("w", "", "imagePullSecrets: [{name: login}]"), ""},
+		"a key":                      {web("w", usesGreeting, ""), "containers[0].env[0].valueFrom settings; containers[0].env[0].valueFrom settings greeting"},
+		"a Secret":                   {web("w", "envFrom: [{secretRef: {name: a, optional: true}}, {secretRef: {name: b}}]", ""), "containers[0].envFrom[1] b"},
+		"an item":                    {web("w", mount, "volumes: [{name: v, secret: {secretName: s, items: [{key: k, path: p}]}}]"), "volumes[0] s; volumes[0] s k"},
+		"a claim":                    {web("w", "", claim), "volumes[0] data"},
+		"an unused Secret":           {web("w", "", "volumes: [{name: v, secret: {secretName: s}}]"), ""},
+		"an unused claim and a node": {web("w", "", claim+", nodeName: n1"), ""},
+		"a claim's template":         {set.Replace(web("w", "", claim)), ""},
+		"an account":                 {web("w", "", "serviceAccountName: robot"), "serviceAccountName robot"},
+		"a pull secret":              {web("w", "", "imagePullSecrets: [{name: login}]"), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string

@@ -81,8 +81,10 @@ func ReferencesOf(d manifest.Document) []Reference {
 		}
 	}
 	for i, volume := range pod.Spec.Volumes {
+		// The binder needs even the claim of an unused volume, but a pod that names its node bypasses the binder.
+		isNeeded := pod.Spec.NodeName == "" || podvolumes.IsUsed(pod, volume.Name)
 		// The controller replaces a volume that has the name of a claim template.
-		if volume.PersistentVolumeClaim != nil && !hasClaimTemplate(d, volume.Name) {
+		if volume.PersistentVolumeClaim != nil && isNeeded && !hasClaimTemplate(d, volume.Name) {
 			add(fmt.Sprintf("spec.volumes[%d]", i), kindClaim, volume.PersistentVolumeClaim.ClaimName, "")
 		}
 	}

@@ -117,7 +117,7 @@ func (n Node) missingObjects(pod *v1.Pod) []obstacle {
 // created again whenever it is deleted.
 func (n Node) missingAccount(pod *v1.Pod) []obstacle {
 	name := pod.Spec.ServiceAccountName
-	if name == "" || name == "default" || !slices.ContainsFunc(pod.Spec.Volumes, projectsToken) {
+	if name == "" || name == "default" || !needsToken(pod) {
 		return nil
 	}
 	_, err := n.Object(podvolumes.Ref{Kind: podvolumes.RefServiceAccount, Namespace: pod.Namespace, Name: name})
@@ -127,8 +127,14 @@ func (n Node) missingAccount(pod *v1.Pod) []obstacle {
 	return []obstacle{{"ServiceAccount " + name + " does not exist", "create it again, or change the pod's serviceAccountName"}}
 }
 
-func projectsToken(v v1.Volume) bool {
-	return v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, func(s v1.VolumeProjection) bool { return s.ServiceAccountToken != nil })
+func needsToken(pod *v1.Pod) bool {
+	isToken := func(s v1.VolumeProjection) bool { return s.ServiceAccountToken != nil }
+	for _, v := range podvolumes.Used(pod) {
+		if v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, isToken) {
+			return true
+		}
+	}
+	return false
 }
 
 // missingHandler checks the pod's RuntimeClass and its handler.

@@ -103,6 +103,7 @@ func TestObstacles(t *testing.T) {
 		"is replaced":              {meta: "ownerReferences: [{kind: Job, controller: true}]", container: goneSecret, spec: "restartPolicy: Never", want: "Secret gone"},
 		"ServiceAccount":           {container: mount, spec: "serviceAccountName: gone, " + token, want: "ServiceAccount gone does not exist"},
 		"account without a token":  {spec: "serviceAccountName: gone"},
+		"unused token":             {spec: "serviceAccountName: gone, " + token},
 		"unused volumes":           {spec: "volumes: [{name: a, secret: {secretName: gone}}, {name: b, hostPath: {path: /gone, type: File}}, {name: c, image: {reference: gone}}]"},
 
 		"loaded image":              {container: "image: 'gone:1', imagePullPolicy: Never", want: "gone:1 is no longer on the node: "},
