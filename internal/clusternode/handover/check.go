@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -80,8 +81,21 @@ func unsupported(ctx context.Context, client *kubeapi.Client, pod *v1.Pod) (caus
 		if host := pv.Spec.HostPath; host != nil && !filepath.IsAbs(host.Path) {
 			return fmt.Sprintf("PersistentVolume %s: spec.hostPath.path %q is relative", pv.Name, host.Path), nil
 		}
+		if podvolumes.ForcesReadOnly(pv) && mayWrite(pod, v) {
+			return fmt.Sprintf("Holdfast mounts PersistentVolume %s read-only, but the pod's volume %s does not say readOnly", pv.Name, v.Name), nil
+		}
 	}
 	return "", nil
+}
+
+// mayWrite reports whether the upstream kubelet lets a container write to the claim of a volume.
+func mayWrite(pod *v1.Pod, v *v1.Volume) bool {
+	if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly {
+		return false
+	}
+	return slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(c v1.Container) bool {
+		return slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly })
+	})
 }
 
 // relativeHostPath describes the first hostPath volume that only the upstream kubelet can mount, or returns "".

@@ -20,6 +20,7 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -168,8 +169,7 @@ func (r resolver) checkAbsolute(field, path string) error {
 	return fmt.Errorf("%s: %s %q must be an absolute path", Describe(r.volume.Name), field, path)
 }
 
-// nfs resolves an NFS volume. As upstream, fsGroup does not apply. Upstream ignores readOnly in a PersistentVolume,
-// which would leave its owner's data unprotected.
+// nfs resolves an NFS volume. As upstream, fsGroup does not apply.
 func (r resolver) nfs(out Volume, source *v1.NFSVolumeSource) Volume {
 	out.Kind = NFS
 	out.NFSServer = source.Server
@@ -222,11 +222,11 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, err
 	}
 
-	// As upstream, the access modes serve binding and attaching: ReadOnlyMany does not make a volume read-only.
+	out.ReadOnly = ForcesReadOnly(pv)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
-		out.ReadOnlyByPod = source.ReadOnly && onHost && !hasOption(pv.Spec.MountOptions, "ro")
-		out.ReadOnly = source.ReadOnly
+		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
+		out.ReadOnly = out.ReadOnly || source.ReadOnly
 	}
 	out.ExtraGroup = extraGroup(pv)
 	out.Claim = claim
@@ -267,6 +267,17 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		out.GrowthOptional = true
 	}
 	return r.confine(out), nil
+}
+
+// ForcesReadOnly reports whether a PersistentVolume is read-only for every pod, although upstream lets pods write
+// to it. That holds for nfs.readOnly, and for a ReadOnlyMany disk of the provisioner, which may offer such a disk again
+// without a wipe. Otherwise, as upstream, access modes do not restrict writing.
+func ForcesReadOnly(pv *v1.PersistentVolume) bool {
+	if pv.Spec.NFS != nil {
+		return pv.Spec.NFS.ReadOnly
+	}
+	isDiscovered := strings.HasPrefix(pv.Annotations[provisionedBy], wellknown.DiskProvisionerPrefix)
+	return isDiscovered && slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
 }
 
 // groupAnnotation names a group that has access to the files of a PersistentVolume.

@@ -104,8 +104,11 @@ const (
 	FailedMirrorPod      = "FailedMirrorPod"      // a mirror pod cannot be created; upstream only logs this
 )
 
-// Reasons of volume expansion events.
+// Reasons of events about the setup and expansion of volumes.
 const (
+	AlreadyMountedVolume       = "AlreadyMountedVolume"
+	MountOptionsIgnored        = "MountOptionsIgnored" // specific to Holdfast
+	FileSystemResizeFailed     = "FileSystemResizeFailed"
 	FileSystemResizeSuccessful = "FileSystemResizeSuccessful"
 	VolumeResizeFailed         = "VolumeResizeFailed"
 )

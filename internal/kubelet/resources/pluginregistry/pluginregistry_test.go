@@ -145,6 +145,11 @@ func TestSubdirectories(t *testing.T) {
 	}
 	hidden := newDriver(t, ".hidden")
 	hidden.Announce(t, w.dir)
+	sockets, err := filepath.Glob(filepath.Join(w.dir, ".hidden*"))
+	if err != nil || len(sockets) != 1 {
+		t.Fatalf("got %v, %v; want the hidden socket", sockets, err)
+	}
+	testkit.Must(t, os.Symlink(sockets[0], filepath.Join(w.dir, "link")))
 	last := newDriver(t, "last")
 	last.Announce(t, w.dir)
 	w.handler.want(t, "register last csi.sock 1.0.0")
