@@ -81,7 +81,7 @@ func TestNextStart(t *testing.T) {
 	n.kubectlIn(needs+
 		demoWorkload("Deployment", "account", "", demoImage, "serve", "", "serviceAccountName: robot")+
 		demoWorkload("Deployment", "handler", "", demoImage, "serve", "", "runtimeClassName: other")+
-		demoWorkload("Deployment", "host", "", demoImage, "serve", "", "volumes: [{name: v, hostPath: {path: "+hostDir+", type: Directory}}]")+
+		demoWorkload("Deployment", "host", "", demoImage, "serve", "volumeMounts: [{name: v, mountPath: /v}]", "volumes: [{name: v, hostPath: {path: "+hostDir+", type: Directory}}]")+
 		demoWorkload("Deployment", "image", "", image, "serve", "", "")+
 		demoWorkload("Deployment", "key", "", demoImage, "serve", "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]", "")+
 		demoWorkload("Deployment", "label", "", demoImage, "serve", "", "nodeSelector: {zone: a}")+
