@@ -5,6 +5,7 @@
 package drain
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
@@ -30,13 +32,8 @@ const defaultGracePeriod = v1.DefaultTerminationGracePeriodSeconds * time.Second
 type runtime interface {
 	Pods(ctx context.Context) ([]observed.Pod, error)
 	Inspect(ctx context.Context, uid types.UID) (*observed.Status, error)
-	containers
-	sandboxes
-}
-
-type containers interface {
-	StopContainer(ctx context.Context, id string, grace time.Duration) error
 	RemoveContainer(ctx context.Context, id string) error
+	sandboxes
 }
 
 type sandboxes interface {
@@ -52,28 +49,38 @@ type syncer interface {
 // A Drainer stops and removes the pods in a runtime that no running kubelet manages.
 type Drainer struct {
 	Runtime runtime
-	// Mark is called before a pod gets any hook or signal, and records that its exits are no result. A pod
-	// is stopped even if Mark fails. Stop requires it.
-	Mark func(*observed.Status) error
 
-	// Desired contains the pods whose spec is known, and Syncer stops these pods. Any other pod gets
-	// the grace period recorded on its containers, and no hooks. Both fields are optional.
+	// Mark records that the exits of a pod's running containers will be no result, so that they run again.
+	Mark func(*observed.Status) error
+	// StopOrphan stops a pod whose spec is unknown, by what its containers record.
+	StopOrphan func(context.Context, *observed.Status) error
+
+	// Desired contains the pods whose spec is known, and Syncer stops these pods. Both fields are optional.
 	Desired []*v1.Pod
 	Syncer  syncer
 }
 
 // Stop stops every pod, group by group, and reports each group to progress. As in upstream's node
-// shutdown, lower priorities stop first; a static pod also stops before its dependencies. Stop
-// continues after a failure and returns all errors.
+// shutdown, lower priorities stop first; a static pod also stops before its dependencies. If ctx has a
+// deadline, Stop shortens the grace periods that do not fit. It continues after a failure and returns all errors.
 func (d Drainer) Stop(ctx context.Context, progress func(string)) error {
 	pods, err := d.Runtime.Pods(ctx)
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
+	groups := d.stopOrder(pods)
+	periods := make([]time.Duration, len(groups))
+	for i, group := range groups {
+		for _, pod := range group {
+			periods[i] = max(periods[i], gracePeriod(d.spec(pod.UID)))
+		}
+	}
+
 	var errs []error
-	for _, group := range d.stopOrder(pods) {
+	for i, group := range groups {
 		progress("stopping " + describe(group))
-		errs = append(errs, d.stopGroup(ctx, group, progress))
+		limit := share(timeLeft(ctx), periods[i:])
+		errs = append(errs, d.stopGroup(ctx, group, limit, progress))
 	}
 	errs = append(errs, d.stopDeadSandboxes(ctx, pods))
 	return errors.Join(errs...)
@@ -135,55 +142,46 @@ func (d Drainer) stopOrder(pods []observed.Pod) [][]observed.Pod {
 	return groups
 }
 
-// stopGroup stops pods concurrently.
-func (d Drainer) stopGroup(ctx context.Context, pods []observed.Pod, progress func(string)) error {
+// stopGroup stops pods concurrently, each with a grace period of at most limit.
+func (d Drainer) stopGroup(ctx context.Context, pods []observed.Pod, limit time.Duration, progress func(string)) error {
 	errs := make([]error, len(pods))
-	markErrs := make([]error, len(pods))
 	var wg sync.WaitGroup
 	for i, pod := range pods {
 		wg.Go(func() {
-			status, err := d.Runtime.Inspect(ctx, pod.UID)
-			if err == nil {
-				markErrs[i] = d.Mark(status)
-				err = d.stopPod(ctx, pod, status)
-			}
-			if err != nil {
+			if err := d.stopPod(ctx, pod, limit, progress); err != nil {
 				errs[i] = fmt.Errorf("stop pod %s/%s: %w", pod.Namespace, pod.Name, err)
 			}
 		})
 	}
 	wg.Wait()
-	if err := errors.Join(markErrs...); err != nil {
-		progress("an interrupted Job may count as complete: " + err.Error())
-	}
 	return errors.Join(errs...)
 }
 
-func (d Drainer) stopPod(ctx context.Context, pod observed.Pod, status *observed.Status) error {
-	if spec := d.spec(pod.UID); spec != nil {
-		ctx, cancel := context.WithTimeout(ctx, gracePeriod(spec)+stopTimeout)
-		defer cancel()
-		return d.Syncer.SyncTerminating(ctx, spec, status, nil)
+func (d Drainer) stopPod(ctx context.Context, pod observed.Pod, limit time.Duration, progress func(string)) error {
+	status, err := d.Runtime.Inspect(ctx, pod.UID)
+	if err != nil {
+		return err
+	}
+	if err := d.Mark(status); err != nil { // A full disk must not prevent the stop.
+		progress(fmt.Sprintf("pod %s/%s may count as complete: %v", pod.Namespace, pod.Name, err))
+	}
+	spec := d.spec(pod.UID)
+	if spec == nil {
+		return d.stopOrphan(ctx, status, limit)
 	}
 
-	errs := make([]error, len(status.Containers))
-	var wg sync.WaitGroup
-	for i, c := range status.Containers {
-		wg.Go(func() {
-			grace := defaultGracePeriod
-			if c.Grace != nil {
-				grace = *c.Grace
-			}
-			errs[i] = d.Runtime.StopContainer(ctx, c.ID, grace) // has its own timeout
-		})
-	}
-	wg.Wait()
+	grace := min(gracePeriod(spec), limit)
+	ctx, cancel := context.WithTimeout(ctx, grace+stopTimeout)
+	defer cancel()
+	return d.Syncer.SyncTerminating(ctx, spec, status, new(int64(grace.Seconds())))
+}
 
-	// The sandboxes are stopped even if a container did not stop, because that kills what is left.
-	for _, s := range pod.Sandboxes {
-		errs = append(errs, d.Runtime.StopSandbox(ctx, s.ID))
+func (d Drainer) stopOrphan(ctx context.Context, status *observed.Status, limit time.Duration) error {
+	for i := range status.Containers {
+		c := &status.Containers[i]
+		c.Grace = new(min(ptr.Deref(c.Grace, defaultGracePeriod), limit))
 	}
-	return errors.Join(errs...)
+	return d.StopOrphan(ctx, status)
 }
 
 // stopDeadSandboxes stops the sandboxes that exited on their own, for example because their shim
@@ -209,11 +207,16 @@ func isRunning(pod observed.Pod) bool {
 		slices.ContainsFunc(pod.Containers, func(c observed.Container) bool { return c.State == observed.Running })
 }
 
+// gracePeriod returns the grace period of a pod, which may be nil.
 func gracePeriod(pod *v1.Pod) time.Duration {
-	if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil {
-		return time.Duration(*seconds) * time.Second
+	if pod == nil {
+		return defaultGracePeriod
 	}
-	return defaultGracePeriod
+	seconds := cmp.Or(pod.DeletionGracePeriodSeconds, pod.Spec.TerminationGracePeriodSeconds)
+	if seconds == nil {
+		return defaultGracePeriod
+	}
+	return time.Duration(*seconds) * time.Second
 }
 
 // describe names a group of pods in a progress message.

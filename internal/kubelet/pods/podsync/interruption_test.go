@@ -98,7 +98,7 @@ func (s *testNode) do(step string) {
 	case "resize":
 		s.main().Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi")}
 	case "down":
-		d := drain.Drainer{Runtime: s.runtime, Mark: s.marked.dirs.MarkInterrupted}
+		d := drain.Drainer{Runtime: s.runtime, Mark: s.marked.dirs.MarkInterrupted, StopOrphan: NewStopper(s.runtime)}
 		s.must(d.Stop(ctx, func(string) {}))
 		s.do("kubelet")
 	case "signal": // "down" is killed before it has stopped the sandbox.
