@@ -75,10 +75,17 @@ type agent struct {
 // errNotReady is the response to requests that need a ready node.
 var errNotReady = errors.New(`the node is not ready: see "holdfast status"`)
 
-// stopTimeout is how long "holdfast down" waits for the node's components. The pods' grace periods follow it.
-const stopTimeout = 30 * time.Second
+// stopTimeout returns how long "holdfast down" waits for the node's components. The pods' grace periods follow,
+// and get most of the time until a deadline.
+func stopTimeout(ctx context.Context) time.Duration {
+	const limit = 30 * time.Second
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(limit, time.Until(deadline)/3)
+	}
+	return limit
+}
 
-var errStopTimeout = fmt.Errorf("the agent did not stop within %v", stopTimeout)
+var errStopTimeout = errors.New("the agent did not stop in time")
 
 // serve runs the node and its control socket.
 func (a *agent) serve(ctx context.Context) error {
@@ -118,7 +125,7 @@ func (a *agent) serve(ctx context.Context) error {
 			select {
 			case <-nodeReturned:
 				return a.down(ctx, step)
-			case <-time.After(stopTimeout):
+			case <-time.After(stopTimeout(ctx)):
 				step(errStopTimeout.Error() + "; it exits, and the pods are stopped without it")
 				abandon()
 				return control.ErrStopping
@@ -229,26 +236,30 @@ func findPod(pods []*v1.Pod, namespace, name, nodeName string) *v1.Pod {
 // down stops the pods. It also stops the node's systemd unit, which would otherwise start them again.
 // The node's components must have returned. step receives progress messages.
 func (a *agent) down(ctx context.Context, step func(string)) error {
-	stopPods := func(context.Context) error { return nil } // Without a kubelet, the runtime stops the pods.
-	if n := a.node.Load(); n != nil {
-		stopPods = func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
-
-		// The pods' grace periods may exceed the unit's stop timeout.
-		extendCtx, stopExtending := context.WithCancel(ctx)
-		var extend sync.WaitGroup
-		extend.Go(func() { n.serviceManager.ExtendStop(extendCtx) })
-		defer extend.Wait()
-		defer stopExtending()
-	}
-	var err error
-	if a.env.externalRuntime() {
-		err = stopPods(ctx)
-	} else {
-		err = teardown.StopRuntime(ctx, a.env.in, a.env.log, step, stopPods)
-	}
+	err := a.stopPods(ctx, step)
 	if unit := a.env.cfg.Invocation.Unit; unit != "" {
 		// The unit is stopped even if some pods were not, because it would otherwise restart the node.
 		err = errors.Join(err, unit.RequestStop(ctx))
 	}
 	return err
+}
+
+func (a *agent) stopPods(ctx context.Context, step func(string)) error {
+	n := a.node.Load()
+	if n == nil { // There is no kubelet, but the pods of an earlier agent may run.
+		return teardown.DownLocked(ctx, a.env.in, step)
+	}
+
+	// The pods' grace periods may exceed the unit's stop timeout.
+	extendCtx, stopExtending := context.WithCancel(ctx)
+	var extend sync.WaitGroup
+	extend.Go(func() { n.serviceManager.ExtendStop(extendCtx) })
+	defer extend.Wait()
+	defer stopExtending()
+
+	stop := func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
+	if a.env.externalRuntime() {
+		return stop(ctx)
+	}
+	return teardown.StopRuntime(ctx, a.env.in, a.env.log, step, stop)
 }

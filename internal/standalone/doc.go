@@ -6,7 +6,7 @@
 // then uses the uplink's address.
 //
 // An agent that exits leaves its pods, containerd, the DNS server and the rules of Services in
-// place, and adopts them at the next start. Only `holdfast down` stops pods.
+// place, and adopts them at the next start. Only `holdfast down` and the host's shutdown stop pods.
 //
 // Start with node.go, which creates the node's groups of components and lists them in start order.
 // Each group has a file and is complete when its constructor returns. agent.go is the process

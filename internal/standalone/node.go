@@ -123,6 +123,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 // run runs the components until ctx is done or one of them fails. They stop in reverse order.
 func (n *node) run(ctx context.Context) error {
 	var g rungroup.Group
+	g.Add("host shutdown", n.prepareShutdown)
 	if n.runtime != nil {
 		g.Add(componentRuntime, n.status.Track(componentRuntime, n.runtime.Run, n.runtime.Ready()))
 		n.services.AddEarly(&g, n.runtime.Ready())

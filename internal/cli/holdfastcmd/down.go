@@ -2,10 +2,13 @@ package holdfastcmd
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 
@@ -37,4 +40,32 @@ A systemd unit that runs the node is stopped too, but remains enabled.
 			return nil
 		},
 	}
+}
+
+// newHostShutdown returns the command of the node's shutdown unit.
+func newHostShutdown(g *global) *cobra.Command {
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:    standalone.ShutdownCommand,
+		Short:  "Stop the node's pods if the host is shutting down",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if stopping, err := shutdownunit.HostIsStopping(cmd.Context()); !stopping {
+				return err
+			}
+			in, err := openAsRoot(cmd, g)
+			if err != nil {
+				return err
+			}
+			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
+			if err := supervisor.StopForShutdown(cmd.Context(), in, timeout, step); err != nil {
+				return err
+			}
+			step("The node is down.")
+			return nil
+		},
+	}
+	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "the time for the whole stop")
+	return cmd
 }

@@ -75,6 +75,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newVersion(),
 		newManPages(),
 		newTryUpgrade(),
+		newHostShutdown(g),
 	)
 	root.SetHelpCommandGroupID(other)
 	root.SetCompletionCommandGroupID(other)

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
@@ -38,8 +39,9 @@ runs the pods in the manifest directory. It stays in the foreground unless
 --detach is given.
 
 Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
-adopts them. "holdfast down" stops them. In a container of which this command is
-the main process, or whose entry script waits for it, SIGTERM stops them too.
+adopts them. "holdfast down" stops them, and so does the shutdown of a host with
+systemd. In a container of which this command is the main process, or whose entry
+script waits for it, SIGTERM stops them too.
 
 The node reads its settings from /etc/holdfast/config.yaml, if that exists.
 Without any flag that configures the node, the flags of its last start apply;
@@ -201,4 +203,7 @@ Try:
   %s status%s
 
 `, took.Seconds(), cfg.ManifestDir, in.Kubeconfig(), example, commandName(exe), flag, commandName(exe), flag)
+	if !shutdownunit.Available() && !supervisor.HasInit() {
+		fmt.Fprintf(w, "This host does not run systemd. Stop the pods before you shut it down:\n  %s down%s\n\n", commandName(exe), flag)
+	}
 }

@@ -8,7 +8,7 @@
 //	GET  /downloads the Downloads of a report
 //	POST /downloads/prune removes the layers of interrupted downloads
 //	GET  /store   a snapshot of the store
-//	POST /down    stops the pods and the node; streams one Progress per line
+//	POST /down    stops the pods and the node, within the optional parameter timeout; streams one Progress per line
 //	POST /images  syncs the pods that use the images in the parameter ref
 //	POST /restart restarts the pod that the parameters namespace and name select
 //	POST /rollback returns the manifest in the parameter file to its last good version
@@ -230,9 +230,13 @@ func (c *Client) Store(ctx context.Context, w io.Writer) error {
 }
 
 // Down stops the node's pods and then the node. It calls step with each progress message and
-// returns when the node reports completion.
+// returns when the node reports completion. If ctx has a deadline, the node shortens the grace periods to meet it.
 func (c *Client) Down(ctx context.Context, step func(string)) error {
-	body, err := c.do(ctx, http.MethodPost, "/down")
+	path := "/down"
+	if deadline, ok := ctx.Deadline(); ok {
+		path += "?timeout=" + url.QueryEscape(time.Until(deadline).String())
+	}
+	body, err := c.do(ctx, http.MethodPost, path)
 	if err != nil {
 		return err
 	}

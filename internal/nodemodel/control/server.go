@@ -54,7 +54,7 @@ type ServerConfig struct {
 	ImagesLoaded func(refs []string)
 
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
-	// stopped. Calls of Down do not overlap, but calls of step may.
+	// stopped. ctx has the client's deadline, if any. Calls of Down do not overlap, but calls of step may.
 	Down func(ctx context.Context, step func(string)) error
 }
 
@@ -190,7 +190,13 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 	}
 
-	err := s.cfg.Down(context.WithoutCancel(r.Context()), func(step string) { send(Progress{Step: step}) })
+	ctx := context.WithoutCancel(r.Context())
+	if timeout, err := time.ParseDuration(r.FormValue("timeout")); err == nil { // The parameter is optional.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	err := s.cfg.Down(ctx, func(step string) { send(Progress{Step: step}) })
 	if err != nil {
 		send(Progress{Error: err.Error()})
 		return

@@ -227,6 +227,9 @@ func (in *Instance) DNSDir() string { return in.Run("dns") }
 // Bridge is the name of the pod bridge.
 func (in *Instance) Bridge() string { return "hf-" + in.ID }
 
+// ShutdownUnit is the name of the systemd unit that stops the pods when the host shuts down.
+func (in *Instance) ShutdownUnit() string { return "holdfast-shutdown-" + in.ID + ".service" }
+
 // CgroupParent is the parent cgroup of the instance's pods.
 func (in *Instance) CgroupParent() string { return "/holdfast-" + in.ID }
 

@@ -92,6 +92,10 @@ type Config struct {
 	// node flap.
 	PLEGThreshold *metav1.Duration `json:"plegThreshold,omitempty"`
 
+	// ShutdownTimeout is how long a shutdown of the host waits for the pods, in total. Grace periods that do
+	// not fit are shortened. Default 5m; from 10s to 30m.
+	ShutdownTimeout *metav1.Duration `json:"shutdownTimeout,omitempty"`
+
 	// Kubelet contains fields of upstream's KubeletConfiguration.
 	Kubelet KubeletSettings `json:"kubelet,omitzero"`
 
@@ -215,6 +219,21 @@ func (c *Config) RelistThreshold() time.Duration {
 	return c.PLEGThreshold.Duration
 }
 
+// The default and the range of ShutdownTimeout. systemd forces a shutdown that has taken 30 minutes.
+const (
+	defaultShutdownTimeout = 5 * time.Minute
+	minShutdownTimeout     = 10 * time.Second
+	maxShutdownTimeout     = 30 * time.Minute
+)
+
+// HostShutdownTimeout returns ShutdownTimeout, or its default.
+func (c *Config) HostShutdownTimeout() time.Duration {
+	if c.ShutdownTimeout == nil {
+		return defaultShutdownTimeout
+	}
+	return c.ShutdownTimeout.Duration
+}
+
 // Complete returns c with defaults applied, and all validation errors. It does not check the files that
 // [Config.CheckPullFiles] checks.
 func (c Config) Complete() (Config, error) {
@@ -307,6 +326,9 @@ func (c Config) validate() error {
 	}
 	if t := c.PLEGThreshold; t != nil && t.Duration < minPLEGThreshold {
 		errs = append(errs, fmt.Errorf("plegThreshold: %v is too short: at least %v", t.Duration, minPLEGThreshold))
+	}
+	if t := c.HostShutdownTimeout(); t < minShutdownTimeout || t > maxShutdownTimeout {
+		errs = append(errs, fmt.Errorf("shutdownTimeout: %v is out of range: want %v to %v", t, minShutdownTimeout, maxShutdownTimeout))
 	}
 	if _, err := c.ServiceRanges(); err != nil {
 		errs = append(errs, err)

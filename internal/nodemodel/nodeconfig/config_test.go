@@ -82,12 +82,12 @@ func TestPodCIDR(t *testing.T) {
 }
 
 func TestValidateNamesEveryProblem(t *testing.T) {
-	cfg, err := Config{RootDir: "/srv", NodeName: "Edge 1", APIPort: new(70000), KubeletPort: new(-1), ContainerRuntimeEndpoint: "/run/x.sock", PLEGThreshold: &metav1.Duration{Duration: time.Second}, RuntimeHandlers: []runtimehost.Handler{{Name: "crun", Binary: "crun"}}, PodsPerShim: new(0)}.withDefaults()
+	cfg, err := Config{RootDir: "/srv", NodeName: "Edge 1", APIPort: new(70000), KubeletPort: new(-1), ContainerRuntimeEndpoint: "/run/x.sock", PLEGThreshold: &metav1.Duration{Duration: time.Second}, RuntimeHandlers: []runtimehost.Handler{{Name: "crun", Binary: "crun"}}, PodsPerShim: new(0), ShutdownTimeout: &metav1.Duration{}}.withDefaults()
 	if err != nil {
 		t.Fatal(err)
 	}
 	err = cfg.validate()
-	for _, want := range []string{`rootDir "/srv"`, `nodeName "Edge 1"`, "apiPort: 70000", "kubeletPort: -1", "plegThreshold: 1s is too short: at least 10s", "want a unix socket", `runtimeHandlers[0]: binary: "crun" is not a clean absolute path`, "runtimeHandlers: applies only to the private containerd", "podsPerShim: 0 is too small", "podsPerShim: applies only"} {
+	for _, want := range []string{`rootDir "/srv"`, `nodeName "Edge 1"`, "apiPort: 70000", "kubeletPort: -1", "plegThreshold: 1s is too short: at least 10s", "shutdownTimeout: 0s is out of range: want 10s to 30m0s", "want a unix socket", `runtimeHandlers[0]: binary: "crun" is not a clean absolute path`, "runtimeHandlers: applies only to the private containerd", "podsPerShim: 0 is too small", "podsPerShim: applies only"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -22,17 +23,27 @@ import (
 // Stop stops an instance's pods, its agent and its unit. It returns that unit, if there is one.
 func Stop(ctx context.Context, in *instance.Instance, step func(string)) (systemdunit.Unit, error) {
 	unit := unitOf(ctx, in)
+	if err := stopWithUnit(ctx, in, unit, step); err != nil {
+		return unit, err
+	}
+	if err := shutdownunit.Remove(ctx, in.ShutdownUnit()); err != nil {
+		step("a unit remains until the next reboot: " + err.Error()) // It will find no pods to stop.
+	}
+	return unit, nil
+}
+
+func stopWithUnit(ctx context.Context, in *instance.Instance, unit systemdunit.Unit, step func(string)) error {
 	err := stopNode(ctx, in, step)
 	if unit == "" || err != nil {
-		return unit, err
+		return err
 	}
 	// A running agent stops its own unit. An agent that had crashed, or an agent of an earlier release, does
 	// not, and its successor may have started pods by now. The node is therefore stopped once more.
 	step("stopping " + string(unit))
 	if err := unit.Stop(ctx); err != nil {
-		return unit, err
+		return err
 	}
-	return unit, stopNode(ctx, in, func(string) {})
+	return stopNode(ctx, in, func(string) {})
 }
 
 // StopAndDisable is like Stop, and also prevents the unit from creating a new node at the next boot.

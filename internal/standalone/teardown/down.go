@@ -113,11 +113,12 @@ func Down(ctx context.Context, in *instance.Instance, step func(string)) error {
 	if err != nil {
 		return err
 	}
-	err = downLocked(ctx, in, step)
+	err = DownLocked(ctx, in, step)
 	return errors.Join(err, release())
 }
 
-func downLocked(ctx context.Context, in *instance.Instance, step func(string)) error {
+// DownLocked is Down for a caller that holds the instance's lock.
+func DownLocked(ctx context.Context, in *instance.Instance, step func(string)) error {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return err

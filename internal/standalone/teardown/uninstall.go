@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -49,6 +50,9 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (r
 	notes, err = host.Remove(ctx)
 	if err != nil {
 		return nil, notes, err
+	}
+	if err := shutdownunit.Remove(ctx, in.ShutdownUnit()); err != nil {
+		notes = append(notes, "a unit remains until the next reboot: "+err.Error())
 	}
 	if err := kubelet.RemoveLogindOverride(in.ID); err != nil {
 		return nil, notes, fmt.Errorf("remove the logind configuration: %w", err)

@@ -1,0 +1,56 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+)
+
+// maxResponseTime is how long a shutdown waits for the agent's first response. A healthy agent responds immediately.
+const maxResponseTime = 10 * time.Second
+
+var errUnresponsive = errors.New("no response")
+
+// StopForShutdown stops an instance's pods and its agent within timeout, and shortens the grace periods if
+// necessary. It leaves the agent's unit to systemd, which stops that next.
+func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Duration, step func(string)) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	err := requestDown(ctx, in, min(maxResponseTime, timeout/5), step)
+	if err == nil {
+		return nil
+	}
+	if err := in.CheckLocal(); err != nil {
+		return err
+	}
+
+	// No operator can repair an agent that hangs or fails now, and its lock would keep the pods running.
+	// A stop that is already in progress is ended too, because it has no deadline.
+	if pid := agentPID(in); pid != 0 {
+		step(fmt.Sprintf("killing process %d, which has not stopped the pods: %v", pid, err))
+		if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("kill process %d: %w", pid, err)
+		}
+	}
+	return stopNode(ctx, in, step)
+}
+
+// requestDown makes the agent stop the pods. It fails if the agent does not begin within responseTime.
+func requestDown(ctx context.Context, in *instance.Instance, responseTime time.Duration, step func(string)) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(responseTime, func() { cancel(errUnresponsive) })
+	defer silence.Stop()
+
+	return control.NewClient(in.ControlSocket()).Down(ctx, func(message string) {
+		silence.Stop()
+		step(message)
+	})
+}
