@@ -36,6 +36,7 @@ import (
 //	log rotation, volumeStatsAggPeriod     TestDefaultPeriods
 //	git polls, heartbeats, snapshots       TestDefaultPeriods, up to the first snapshot
 //	runtimeRequestTimeout                  TestDefaultRuntimeTimeout
+//	shutdownTimeout                        TestShutdownStopsPods
 //	crashLoopBackOff                       TestKubectl; internal/kubelet/pods/podsync TestRestartsWithBackOff
 //	the progress deadline                  internal/apps/rollout TestWorkloadMustAcceptConnectionsAgain
 //	backups.schedule                       internal/nodemodel/nodeconfig TestBackupsAreHourlyByDefault

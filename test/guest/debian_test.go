@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/fakes/saver/savertest"
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/harness/hostimage"
 	"github.com/holdfast-dev/holdfast/test/harness/release"
@@ -27,6 +28,11 @@ ip -n outside address add 192.0.2.2/24 dev eth0; ip -n outside link set eth0 up`
 // the start of a container, whose processes follow only one replacement.
 const outdateProfile = `/usr/libexec/holdfast/ctr apparmor-profile cri-containerd.apparmor.d | grep -v '//&unconfined' | apparmor_parser --replace --skip-cache`
 
+// mountFUSE adds a FUSE filesystem to the running host. With nofail, it belongs to none of systemd's targets.
+const mountFUSE = `mkdir -p /srv/plain /srv/fuse /mnt/fuse
+echo '/srv/fuse /mnt/fuse fuse.bindfs nofail 0 0' >>/etc/fstab
+systemctl daemon-reload; systemctl start /mnt/fuse`
+
 // psql, followed by a quoted statement, runs it in the database of examples/db.
 const psql = "holdfast kubectl exec deployment/db -- psql -U postgres -Atc "
 
@@ -34,6 +40,7 @@ const psql = "holdfast kubectl exec deployment/db -- psql -U postgres -Atc "
 // application and PostgreSQL, upgrade, edit, reload the firewall, reboot, remove.
 func TestDebian(t *testing.T) {
 	m := newDebian(t, guest.DebianConfig{CPUs: 1, VirtualClock: true, Files: map[string]string{
+		"/srv/saver":        savertest.Build(t),
 		"/srv/first.deb":    release.Package(t, "1.0.0", "deb"),
 		"/srv/second.deb":   release.Package(t, "1.1.0", "deb"),
 		"/srv/postgres.tar": postgresArchive(t),
@@ -94,6 +101,22 @@ func TestDebian(t *testing.T) {
 	sh(t, m, "busctl call --timeout=infinity org.fedoraproject.FirewallD1 /org/fedoraproject/FirewallD1 org.fedoraproject.FirewallD1 reload")
 	n.expectServing()
 
+	t.Log("start programs that save when they are stopped")
+	sh(t, m, mountFUSE)
+	for name, manifest := range map[string]string{
+		"plain":  savertest.Deployment("plain", "/srv/saver", "/srv/plain"),
+		"fuse":   savertest.Deployment("fuse", "/srv/saver", "/mnt/fuse"),
+		"import": savertest.Job("import", "/srv/saver", "/srv/plain"),
+	} {
+		sh(t, m, "cat >/var/lib/holdfast/manifests/"+name+".yaml <<'END'\n"+manifest+"END")
+	}
+	const (
+		steps = "echo $(cat /srv/plain/plain) / $(cat /srv/fuse/fuse) / $(cat /srv/plain/import)"
+		uids  = "holdfast kubectl get pods -o jsonpath={..metadata.uid}"
+	)
+	n.await(steps, "started / started / started\n")
+	pods := sh(t, m, uids)
+
 	t.Log("reboot")
 	if err := m.ShutDown(); err != nil {
 		t.Fatal(err)
@@ -103,6 +126,13 @@ func TestDebian(t *testing.T) {
 	n.expectServing()
 	n.await("holdfast kubectl exec notes-guest -- /demo cat /data/note", "retained")
 	n.await(psql+`"select current_setting('max_connections'), note from notes order by note"`, "42|first\n42|second\n")
+	n.await(steps, "started hook saved started / started hook saved started / started saved started done\n")
+	n.await("holdfast kubectl logs --previous deployment/plain", "saved")
+	n.await("holdfast kubectl logs --previous deployment/db", "database system is shut down")
+	n.await("holdfast kubectl get job import", "Complete")
+	if got := sh(t, m, uids); got != pods {
+		t.Errorf("the pods' UIDs changed from %s to %s", pods, got)
+	}
 
 	t.Log("remove")
 	sh(t, m, "dpkg --purge holdfast")

@@ -3,6 +3,8 @@
 out=$1 suite=$2 mirror=$3 modules=$4 extra=$5
 
 packages=systemd-sysv,udev,dbus,kmod,procps,linux-sysctl-defaults,systemd-resolved,apparmor,firewalld,nftables,iptables,iproute2,curl,ca-certificates
+# A FUSE filesystem, for the test of a reboot.
+packages=$packages,bindfs
 # The images of the conformance tests are built from these.
 packages=$packages,busybox-static,netcat-openbsd${extra:+,$extra}
 

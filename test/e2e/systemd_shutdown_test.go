@@ -1,0 +1,90 @@
+//go:build full
+
+package e2e
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
+)
+
+// TestShutdownOfAnyAgent checks that the pods stop whatever has become of their agent.
+func TestShutdownOfAnyAgent(t *testing.T) {
+	t.Parallel()
+	const (
+		underUnit = "systemctl start holdfast"
+		// A shutdown stops a login session at once, with containerd and the shims in it.
+		inSession = "systemd-run --scope --unit session-1 holdfast up --detach"
+	)
+	for _, c := range []struct{ name, start, then string }{
+		{"stopped", underUnit, "systemctl stop holdfast"},
+		{"hung", underUnit, "kill -STOP $(cat /var/lib/holdfast/up.lock)"},
+		{"started by hand", inSession, "true"},
+		{"restarted from another session", inSession, "systemd-run --scope --unit session-2 holdfast restart"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			h := bootSavers(t)
+			h.must(c.start)
+			h.awaitSteps("started / started")
+			h.must(c.then)
+			if got, want := h.shutDown(), "started hook saved / started saved"; got != want {
+				t.Errorf("before the network stopped: got the steps %q, want %q", got, want)
+			}
+			h.reboot()
+			h.must(underUnit)
+			h.awaitSteps("started hook saved started / started saved started done")
+			h.eventually("holdfast kubectl logs --previous deployment/server | grep saved")
+		})
+	}
+}
+
+// A pod whose hook outlasts the timeout neither holds up the shutdown nor takes the time of a later pod.
+func TestShutdownTimeout(t *testing.T) {
+	t.Parallel()
+	h := bootSavers(t)
+	slow := demoPod("web", "sleep, forever", "    lifecycle: {preStop: {sleep: {seconds: 3600}}}\n")
+	h.must("cat >/var/lib/holdfast/manifests/web.yaml <<END\n" + strings.Replace(slow, "GracePeriodSeconds: 2", "GracePeriodSeconds: 3600", 1) + "\nEND")
+	h.must(`sed -i 's/^      volumes:/      priorityClassName: system-node-critical\n&/' /var/lib/holdfast/manifests/server.yaml`)
+	h.must("systemctl start holdfast")
+	h.container()
+	h.awaitSteps("started / started")
+	h.must(`mkdir -p /etc/holdfast; echo '{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, shutdownTimeout: 60s}' >/etc/holdfast/config.yaml`)
+	h.must("holdfast restart")
+	h.eventually("systemctl show --value -p TimeoutStopUSec 'holdfast-shutdown-*' | grep -x 1min")
+
+	if got, want := h.shutDown(), "started hook saved / started saved"; got != want {
+		t.Errorf("before the network stopped: got the steps %q, want %q", got, want)
+	}
+	h.isDown()
+}
+
+func TestDownRemovesShutdownUnit(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(*systemdhost.Host) error { return nil })
+	const units = "systemctl list-units --all --no-legend 'holdfast-shutdown-*'"
+	for _, end := range []string{"holdfast down", "holdfast uninstall --yes"} {
+		h.must("systemctl start holdfast")
+		h.eventually(units + " | grep -w active")
+		h.must(end)
+		h.eventually(`test -z "$(` + units + `)"`)
+	}
+}
+
+// The node waits for the disk of its root directory, however late that is, and creates nothing in its place.
+func TestLateRootDisk(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(h *systemdhost.Host) error {
+		return errors.Join(
+			h.Write("/etc/units/disk.service", "[Service]\nType=oneshot\nExecStart=/bin/sh -c 'echo >>/run/attempts; test -d /var/lib/disk'\n[Unit]\nStartLimitIntervalSec=0\n"),
+			h.Write("/etc/units/var-lib-holdfast.mount", "[Unit]\nRequires=disk.service\nAfter=disk.service\n[Mount]\nWhat=/var/lib/disk\nWhere=/var/lib/holdfast\nOptions=bind\n"),
+		)
+	})
+	h.must("systemctl start --no-block holdfast")
+	h.eventually("test $(wc -l </run/attempts) -gt 1")
+	h.must("test ! -e /var/lib/holdfast/instance.json; cp -r /var/lib/holdfast /var/lib/new; mv /var/lib/new /var/lib/disk")
+	h.container()
+	h.must("test -e /var/lib/disk/instance.json")
+}
