@@ -39,6 +39,8 @@ type application struct {
 
 	// forward checks the pending change, and back a rollback. Each may be nil.
 	forward, back *check
+	// growing are the servers that request more since the last change; see [preflight.Request.Admitted].
+	growing []manifest.Document
 	// lastHold is what held the pending edit when the application was suspended, which ends its checks.
 	lastHold hold
 	// request is the update or restart that a command waits for, or nil.

@@ -42,8 +42,14 @@ func failure(at manifest.Document, err error) result {
 // circumstances returns what the checks of a plan need to know of its application and of the others.
 func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	r := preflight.Request{History: historyOf(a.name, a.Record), First: p.isFirst(), Inherited: p.inherited, PortWaits: c.portWaits(a)}
-	if !r.First {
-		r.Others = c.others(a, p)
+	if r.First {
+		return r
+	}
+	r.Others = c.others(a, p)
+	for _, other := range c.sorted() {
+		if other != a && other.Phase == revision.OnTrial && !other.isSuspended() {
+			r.Admitted = append(r.Admitted, other.growing...)
+		}
 	}
 	return r
 }

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +31,8 @@ type check struct {
 
 	began  time.Time
 	passed bool
+	// isOutdated is set if a growing edit has been admitted since the last attempt began.
+	isOutdated bool
 	// movesNoData is set by the attempts; see [Controller.evaluate]. isDownloading is set once such an attempt has
 	// waited for a download, which may take hours.
 	movesNoData   atomic.Bool
@@ -54,6 +57,8 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	running := make(chan attempt, 1) // buffered, because an abandoned attempt has no receiver
 	k.cancel = cancel
 	k.running = running
+	k.passed = false
+	k.isOutdated = false
 
 	p, r := k.plan, c.circumstances(a, k.plan)
 	r.LossReported = len(k.result.Data.Problems) > 0
@@ -67,7 +72,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 
 func (k *check) state() revision.CheckState {
 	switch {
-	case k == nil:
+	case k == nil, k.passed && k.isOutdated && k.result.Interrupts:
 		return revision.CheckDue
 	case k.passed:
 		return revision.CheckPassed
@@ -82,7 +87,7 @@ func (k *check) state() revision.CheckState {
 
 // collect records the result of the running attempt, and reports whether it has ended.
 func (k *check) collect() bool {
-	if k == nil || len(k.running) == 0 {
+	if len(k.running) == 0 {
 		return false
 	}
 	ended := <-k.running
@@ -175,9 +180,14 @@ func drop(k **check) {
 	*k = nil
 }
 
+// checks returns the checks that exist.
+func (a *application) checks() []*check {
+	return slices.DeleteFunc([]*check{a.forward, a.back}, func(k *check) bool { return k == nil })
+}
+
 // collectChecks receives the results of the checks. A step that follows from them needs fresh facts.
 func (a *application) collectChecks() {
-	for _, k := range []*check{a.forward, a.back} {
+	for _, k := range a.checks() {
 		if k.collect() {
 			if k.change == revision.Edited {
 				a.AwaitedStores = k.plan.awaited

@@ -14,12 +14,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// reviewInterval is how often the node checks whether data that an edit has left behind has been deleted.
+// reviewInterval is how often the node checks whether data that an edit has left behind has changed.
 const reviewInterval = time.Minute
 
 // historyOf returns what the record of an application says about its data.
 func historyOf(name string, r *revision.Record) datacheck.History {
-	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed}
+	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed, Stopped: r.StoppedData}
 	h.NeverWorked = h.HasFailed && r.Fallback == nil
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind
@@ -57,7 +57,11 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 		a.reviewAt = time.Time{}
 		return
 	}
-	forgetLeftBehind(a.Active, func(l datacheck.LeftBehind) bool {
+	if a.Phase == revision.Good {
+		a.AwaitedStores = a.Awaited() // which outlast the entries
+	}
+	// Running checks share the slice.
+	a.Active.LeftBehind = slices.DeleteFunc(slices.Clone(a.Active.LeftBehind), func(l datacheck.LeftBehind) bool {
 		return l.HasExpired(time.Now(), a.Phase == revision.Good, a.objects)
 	})
 
@@ -72,10 +76,12 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 
 	active, left := a.Active, a.Active.LeftBehind
 	c.running.Go(func() {
-		deleted, err := c.cfg.Checks.Data.Deleted(ctx, left)
-		if err == nil && len(deleted) > 0 {
+		remaining, err := c.cfg.Checks.Data.Review(ctx, left)
+		if err == nil && !slices.Equal(remaining, left) {
 			err = c.call(ctx, func(context.Context) error {
-				forgetLeftBehind(active, func(l datacheck.LeftBehind) bool { return slices.Contains(deleted, l) })
+				if slices.Equal(active.LeftBehind, left) {
+					active.LeftBehind = remaining
+				}
 				return nil
 			})
 		}
@@ -83,11 +89,6 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 			c.cfg.Log.Warn("cannot check the data that an edit has left behind", "err", err)
 		}
 	})
-}
-
-// forgetLeftBehind replaces the slice, which running checks share.
-func forgetLeftBehind(r *revision.Revision, isOver func(datacheck.LeftBehind) bool) {
-	r.LeftBehind = slices.DeleteFunc(slices.Clone(r.LeftBehind), isOver)
 }
 
 // leftBehindProblems returns a warning for each workload that has left data behind. A chart stands for its workloads,
@@ -98,6 +99,9 @@ func (a *application) leftBehindProblems() []health.Problem {
 	}
 	var problems []health.Problem
 	for _, l := range a.Active.LeftBehind {
+		if l.Quiet {
+			continue
+		}
 		at := a.placeOf(rollout.ObjectOf(l.Workload))
 		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(),
 			"if that is a mistake, save what the pods have written since, and undo the edit; "+

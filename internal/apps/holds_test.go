@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -72,6 +73,10 @@ func TestEveryCallerHolds(t *testing.T) {
 			n.serve(n.server("other", "cpu: 500m", "cpu: 1800m", "/data}", "/other}"))
 		}},
 		"another writer": {want: "the new pod would wait", callers: ifServing, prepare: func(n *holdNode) { n.serve(n.server("other")) }},
+		"a hostPath": {want: "films does not exist", callers: ifServing, prepare: func(n *holdNode) {
+			testkit.Must(n.t, os.Rename(n.dir+"/films", n.dir+"/flims"))
+		}},
+		"a root image": {want: "has runAsNonRoot", callers: "edit restart paused update", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
 		"hidden data": {want: "would erase", callers: "edit diff update", prepare: func(n *holdNode) {
 			n.checks.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
 		}},
@@ -101,6 +106,28 @@ func TestEveryCallerHolds(t *testing.T) {
 	}
 }
 
+// TestEditsOfOneCommit makes two edits that each fit the node alone.
+func TestEditsOfOneCommit(t *testing.T) {
+	for cpu, want := range map[string]int{"900m": 0, "1200m": 1} {
+		for _, caller := range []string{"edit", "diff"} {
+			t.Run(cpu+"/"+caller, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := startHoldNode(t, "web")
+					// Both checks have read the node before either ends.
+					n.checks.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) {
+						time.Sleep(time.Second)
+						return nil, nil
+					}
+					got := n.try(caller, n.server("db", "cpu: 500m", "cpu: "+cpu), n.server("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
+					if strings.Count(got, "would not fit") != want {
+						t.Errorf("got %q, want %d held", got, want)
+					}
+				})
+			})
+		}
+	}
+}
+
 // A holdNode is a real Controller on a node with two CPUs. Its applier only deletes, so pods stay as they are.
 type holdNode struct {
 	*Controller
@@ -109,8 +136,9 @@ type holdNode struct {
 	api    *fake.Clientset
 	checks *preflight.Checker
 	// build is what the registry has for any tag.
-	build atomic.Int32
-	held  atomic.Pointer[[]manifest.Problem]
+	build  atomic.Int32
+	isRoot atomic.Bool
+	held   atomic.Pointer[[]manifest.Problem]
 }
 
 // startHoldNode returns a node on which the application db and some others are good.
@@ -126,6 +154,7 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 		return []hostport.Conflict{{Request: requests[0], Process: "httpd"}}, nil
 	}}
 	n.checks = &preflight.Checker{Cluster: cluster, Data: &datacheck.Checker{Cluster: cluster}, DryRun: n.dryRun, OneWriter: func() bool { return true }}
+	n.checks.LocalImage = holdImages{n: n}.LocalImage
 	log := slog.New(slog.DiscardHandler)
 	n.Controller = New(Config{
 		Cluster: cluster, Checks: n.checks, Applier: holdApplier{n: n}, Parser: apikinds.NewParser(), Log: log,
@@ -209,7 +238,9 @@ func (n *holdNode) try(caller string, edited ...manifest.Document) string {
 		for _, r := range records {
 			applied = append(applied, r.Active.Documents...)
 		}
-		predictions, err := Predict(ctx, n.checks, records, applied, edited, nil)
+		checks := *n.checks
+		checks.LocalImage = nil // a preview reads no images
+		predictions, err := Predict(ctx, &checks, records, applied, edited, nil)
 		testkit.Must(n.t, err)
 		for _, p := range predictions {
 			problems = slices.Concat(problems, p.Problems, p.Warnings)
@@ -245,7 +276,11 @@ func (*holdNode) dryRun(_ context.Context, edits []manifest.Edit) (rejections []
 }
 
 func (n *holdNode) image() *runtimeapi.Image {
-	return &runtimeapi.Image{Id: fmt.Sprintf("sha256:%064d", n.build.Load())}
+	image := &runtimeapi.Image{Id: fmt.Sprintf("sha256:%064d", n.build.Load())}
+	if !n.isRoot.Load() {
+		image.Uid = &runtimeapi.Int64Value{Value: 1000}
+	}
+	return image
 }
 
 type (

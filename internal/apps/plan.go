@@ -90,7 +90,7 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 		}
 		p := a.newPlan(*failed)
 		p.exact = true
-		p.awaited = a.AwaitedStores
+		p.awaited = a.Awaited()
 		return p, nil
 	case revision.Updated, revision.Restarted:
 		return a.request.plan(a), nil
@@ -106,7 +106,7 @@ func planEdit(a *application) plan {
 	p := a.newPlan(*a.desired)
 	p.refresh = a.Imported
 	p.wasGood = a.WasGood(a.desired)
-	p.awaited = a.AwaitedStores
+	p.awaited = a.Awaited()
 	p.to.Pins = a.Active.Pins
 	if !a.asksForRetry() {
 		p.rejected = a.RejectedImages

@@ -40,20 +40,11 @@ func (c *Controller) reservePorts(apps []*application) {
 func (c *Controller) portWaits(a *application) []preflight.PortWait {
 	var waits []preflight.PortWait
 	for _, other := range c.apps {
-		for _, k := range []*check{other.forward, other.back} {
-			if other != a && k != nil && k.result.PortWait != nil {
+		for _, k := range other.checks() {
+			if other != a && k.result.PortWait != nil {
 				waits = append(waits, *k.result.PortWait)
 			}
 		}
 	}
 	return waits
-}
-
-// onPortsReleased ends the backoff of the checks that wait only for ports.
-func (a *application) onPortsReleased() {
-	for _, k := range []*check{a.forward, a.back} {
-		if k != nil && k.result.PortWait != nil {
-			k.retryNow()
-		}
-	}
 }

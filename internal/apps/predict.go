@@ -50,6 +50,7 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 	waits := []preflight.PortWait{{Released: checks.ReleasedPorts(rollout.Edit{Before: applied, After: desired})}}
 
 	var predictions []Prediction
+	var admitted []manifest.Document
 	for _, app := range in.applications {
 		charts, after := helmchart.Split(app.Documents)
 		edit := rollout.Edit{After: after, Opaque: len(charts) > 0, Expected: desired}
@@ -64,7 +65,7 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 			continue
 		}
 
-		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits}
+		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted}
 		r.History = predictedHistory(app, records[app.Name])
 		if r.First {
 			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)
@@ -83,6 +84,8 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 			for _, d := range slices.Concat(edit.Before, app.Documents) {
 				prediction.Blocked = append(prediction.Blocked, d.Key)
 			}
+		} else {
+			admitted = append(admitted, preflight.Growing(edit)...)
 		}
 		predictions = append(predictions, prediction)
 	}
@@ -93,7 +96,7 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 func predictedHistory(app grouping.Application, record *revision.Record) datacheck.History {
 	record = cmp.Or(record, &revision.Record{})
 	h := historyOf(app.Name, record)
-	h.Awaited = record.AwaitedStores
+	h.Awaited = record.Awaited()
 	// The digests of charts need the node's Secrets, so only the documents are compared.
 	h.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
 		return record.WasGood(&revision.Revision{Documents: app.Documents, Charts: r.Charts})

@@ -194,6 +194,54 @@ func TestMoveAfterUndo(t *testing.T) {
 	})
 }
 
+// TestUndoOfMove undoes a move whose revision has served, and follows the remedy.
+func TestUndoOfMove(t *testing.T) {
+	whileStopped := func(script string) func(*simApp, int) {
+		return func(a *simApp, disk int) {
+			a.insist("stop")
+			for _, volume := range movedVolumes() {
+				cmd := exec.CommandContext(a.w.t.Context(), "sh", "-c", `mkdir -p "$1" && `+script, a.diskDir(0, volume), a.diskDir(disk, volume))
+				testkit.Must(a.w.t, cmd.Run())
+			}
+			a.edit(func(f *files) { f.disk = disk })
+			a.insist("start")
+		}
+	}
+	for name, tc := range map[string]struct {
+		move  func(*simApp, int)
+		after time.Duration
+	}{
+		"the remedy":       {(*simApp).copyAsPrinted, longPause},
+		"cp":               {whileStopped(`cp -a "$0/." "$1"`), longPause},
+		"mv":               {whileStopped(`mv "$0"/* "$1"`), longPause},
+		"during its trial": {whileStopped(`cp -a "$0/." "$1"`), 20 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateMove(t, rollout.IfSafe, func(a *simApp, disk int) {
+				w := a.w
+				tc.move(a, disk)
+				w.pass(tc.after)
+				a.require(!w.triggers.Has(leftBehind), "a complete move causes no warning")
+				if a.state() == revision.Good {
+					a.record.Active.LeftBehind = nil // as a day later
+				}
+				w.restartAgent()
+
+				for _, next := range []int{0, disk} {
+					a.write()
+					a.edit(func(f *files) { f.disk = next })
+					w.pass(15 * time.Second)
+					a.require(a.state() == revision.Held, "the undo of a move is held")
+					a.write()
+					a.followCopyRemedy()
+					w.pass(longPause)
+					a.require(a.state() == revision.Good, "the remedy releases the undo")
+				}
+			})
+		})
+	}
+}
+
 // TestMoveWithAnotherHold moves the data in an edit that the API rejects at first.
 func TestMoveWithAnotherHold(t *testing.T) {
 	simulateMove(t, rollout.IfSafe, func(a *simApp, disk int) {

@@ -102,7 +102,7 @@ func newSimulation(t *testing.T) *simulation {
 	}
 
 	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
-		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), "")
+		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), dir) // the sizes differ, so neither is a copy
 	}
 	for _, name := range []string{"shop", "wiki"} {
 		(&simApp{w: &world{simulation: s, t: t}, name: name}).resetDisks()

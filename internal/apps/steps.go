@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
@@ -196,6 +197,17 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 
 	c.cfg.Log.Info("applying a revision", "name", a.name, "revision", a.Active.Number)
 	a.onActivated()
-	c.each((*application).onPortsReleased)
+	if p.isFirst() {
+		p.edit.After = p.to.Documents
+	}
+	a.growing = preflight.Growing(p.edit)
+	for _, other := range c.apps {
+		for _, k := range other.checks() {
+			k.isOutdated = k.isOutdated || len(a.growing) > 0
+			if k.result.PortWait != nil {
+				k.retryNow() // the edit may have released its ports
+			}
+		}
+	}
 	return nil
 }

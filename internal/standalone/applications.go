@@ -49,6 +49,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		DryRunPod:   api.DryRunPod,
 		OneWriter:   func() bool { return s.writers.Enforces() }, // s.writers is created later
 		Shortage:    api.Shortage,
+		LocalImage:  s.kubelet.LocalImage,
 		HiddenData:  s.hiddenData,
 	}
 	return apps.New(apps.Config{

@@ -95,7 +95,7 @@ func (s *stores) earlierCopies(ctx context.Context, e change, snapshot *rollout.
 		if len(m.to) == 1 {
 			l := loss{from: m.from, to: m.to[0], path: m.path}
 			isExclusive := len(s.otherWriters(e, snapshot, l))+len(s.usersOf(e, l.target())) == 0
-			if l.to.hasSameImage(l.from) && isExclusive && !e.mayCopy(l) && s.resembles(ctx, l.source(), l.target()) {
+			if l.to.hasSameImage(l.from) && isExclusive && !e.mayCopy(l) && s.compare(ctx, l.source(), l.target(), sharesFile) {
 				copies = append(copies, l)
 				continue
 			}

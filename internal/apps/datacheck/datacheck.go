@@ -4,8 +4,9 @@
 //	is a declared VOLUME that would get none.
 //
 // Files that then appear in that store release the edit only once the old pod has stopped, and if they lack none of
-// its writes. Any other move, switch or removal of a data mount is applied, and leaves data behind. The rule
-// uses only what the owner has declared and what the node can see: a database cannot be recognized.
+// its writes. The same holds for a return to a store whose data has been moved. Any other switch or removal of a data
+// mount is applied, and leaves data behind. The rule uses only what the owner has declared and what the node can see:
+// a database cannot be recognized.
 //
 //	moves.go        which containers no longer have which data; pure
 //	stores.go       what is in a claim or a directory
@@ -55,11 +56,22 @@ type History struct {
 	Digest func(rollout.Image) string
 	// LeftBehind is what earlier edits have left behind.
 	LeftBehind []LeftBehind
-	// Awaited are the stores that were empty at an earlier check of the pending edit, or that a rollback has left.
-	// Their files are a copy in progress.
+	// Awaited are the stores that were empty at an earlier check of the pending edit, or that a rollback or a move
+	// has left. Their files are an unfinished copy.
 	Awaited []poddata.Location
+	// Stopped is where the application had data when it was stopped.
+	Stopped []poddata.Location
 	// WithoutData is set if the owner accepts the losses, which then cause neither a hold nor a warning.
 	WithoutData bool
+}
+
+// NamesOf returns the names under which the node may have the image that a container will run. A tag may name
+// another image than the revision's digest, or none, as on a restored node.
+func (h History) NamesOf(image rollout.Image) []string {
+	if h.Digest == nil || h.Digest(image) == "" {
+		return []string{image.Container.Image}
+	}
+	return imagepin.Names(map[string]string{image.Container.Image: h.Digest(image)})
 }
 
 type change struct {
@@ -135,7 +147,9 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		losses = append(losses, lost...)
 		if len(lost) == 0 && old != absent {
 			switched = append(switched, m)
+			m.isMoved = stores.hasArrived(ctx, e, m, isLive)
 		}
+		m.isQuiet = old == emptyDir || (m.isMoved && !isLive)
 		if old == absent {
 			found.Vacated = true
 		} else {
@@ -239,17 +253,36 @@ func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared
 		old.Location, now.Location = l.from.dataAt(l.path), l.to.dataAt(l.path)
 	}
 
+	isAwaited := s.isAwaited(e, l.target())
+	wasMoved := slices.ContainsFunc(e.LeftBehind, func(left LeftBehind) bool { return left.Moved && left.Data == l.target() })
 	switch {
 	case !isStore(now):
 		return isDeclared && !e.Restores
 	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
 		return false
-	case s.isAwaited(e, l.target()) && (isLive || s.isOutdated(ctx, l.source(), l.target())):
+	case isAwaited && (isLive || s.compare(ctx, l.source(), l.target(), lacksWrite)):
 		return true
-	case e.Restores:
+	case e.Restores && !isAwaited && !wasMoved:
 		return s.inspectMount(ctx, now) == absent
 	default:
 		return s.inspectMount(ctx, now).isEmpty()
+	}
+}
+
+// hasArrived reports whether the data of a move that is not held has certainly been copied or moved to its new store.
+func (s *stores) hasArrived(ctx context.Context, e change, m move, isLive bool) bool {
+	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
+		return false
+	}
+	switch l := (loss{from: m.from, to: m.to[0], path: m.path}); {
+	case l.target() == "", s.inspect(ctx, l.target()).isEmpty(), e.mayCopy(l):
+		return false
+	case s.isAwaited(e, l.target()):
+		return !isLive // the copy has released the edit
+	case s.inspect(ctx, l.source()) == emptyDir:
+		return slices.Contains(e.Stopped, l.source())
+	default:
+		return s.compare(ctx, l.source(), l.target(), hasEveryFile)
 	}
 }
 
@@ -275,16 +308,15 @@ func (e change) mayCopy(l loss) bool {
 	})
 }
 
-// declaredVolumes returns the clean VOLUME paths of the image that a container will run. A tag may name another
-// image than the revision's digest, or none, as on a restored node.
+// declaredVolumes returns the clean VOLUME paths of the image that a container will run.
 func (c *Checker) declaredVolumes(ctx context.Context, e change, of container) ([]string, error) {
 	if c.ImageVolumes == nil {
 		return nil, nil
 	}
 	names := []string{of.image}
 	for _, image := range rollout.ImagesOf(of.doc) {
-		if e.Digest != nil && image.Container.Name == of.id.name && e.Digest(image) != "" {
-			names = imagepin.Names(map[string]string{of.image: e.Digest(image)})
+		if image.Container.Name == of.id.name {
+			names = e.NamesOf(image)
 		}
 	}
 

@@ -59,7 +59,9 @@ func TestCheck(t *testing.T) {
 			before: onClaim, after: app("/data=claim:new") + newClaim + staticVolume("pv", "old"), want: "held",
 		},
 
-		"a copy":                      {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new", want: "warned: Deployment default/app no longer has hostPath /HOST/old at /data"},
+		"a copy":                      {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new", want: "applied"},
+		"it never had a file":         {before: onHost, after: app(), prepare: "rm old/table", want: "applied"},
+		"other files":                 {before: onHost, after: app("/data=host:new"), prepare: "mkdir new; echo other >new/table", want: "warned: Deployment default/app no longer has hostPath /HOST/old at /data"},
 		"mv":                          {before: onHost, after: app("/data=host:new"), prepare: "mv old new", want: "applied"},
 		"another export":              {before: app("/data=nfs:a"), after: app("/data=nfs:b"), want: "warned"},
 		"a subPathExpr":               {before: onClaim, after: app(`/data=claim:old,subPathExpr: "$(POD)"`), want: "warned"},
@@ -142,7 +144,7 @@ func TestRealEdits(t *testing.T) {
 		"a worker or a copy": {before: state, after: state + runs("worker", "db", "/data=claim:state"), want: "applied"},
 		"more replicas":      {before: state, after: scaled(3, state), want: "applied"},
 
-		"a claim that names its volume":      {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), prepare: "cp -a state copy", want: "warned"},
+		"a claim that names its volume":      {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), prepare: "cp -a state copy", want: "applied"},
 		"a claim that names an empty volume": {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), want: "held"},
 		"a new claim for the same directory": {before: state, after: db("/data=claim:new") + static("new", "", "state"), want: "applied"},
 		"a new claim of another class":       {before: state, after: db("/data=claim:new") + claimDoc("new", "storageClassName: fast"), want: "held"},
@@ -202,8 +204,8 @@ func TestCopyOnHost(t *testing.T) {
 			}
 
 			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
-			if got := n.outcome(n.check(History{}, after)); !n.has(tc.copied) || !strings.HasPrefix(got, "warned") {
-				t.Errorf("after the remedy %q: got %s, want the file %s and a warning", found.Problems[0].Hint, got, tc.copied)
+			if got := n.outcome(n.check(History{}, after)); !n.has(tc.copied) || got != "applied" {
+				t.Errorf("after the remedy %q: got %s, want the file %s and no warning", found.Problems[0].Hint, got, tc.copied)
 			}
 		})
 	}
@@ -230,8 +232,8 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 
 	testkit.Must(t, deployments.Delete(t.Context(), "app", metav1.DeleteOptions{}))
 	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
-	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
-		t.Errorf("after the remedy: got %q, want a warning", got)
+	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); got != "applied" {
+		t.Errorf("after the remedy: got %q, want it applied", got)
 	}
 	for _, dir := range []string{"new/a", "b/inner"} {
 		if !n.has(dir+"/table") || n.has(dir+"/journal") || !n.has(dir+".partial/journal") {
@@ -269,8 +271,8 @@ func TestRemedyRepeatsACopyFromBeforeTheEdit(t *testing.T) {
 	if !n.has("new/a/table") || !n.has("early/later") || n.has("early/journal") || !n.has("early.partial/journal") {
 		t.Errorf("after %q: want exact copies of both volumes, and the earlier copy set aside", found.Problems[0].Hint)
 	}
-	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); !strings.HasPrefix(got, "warned") {
-		t.Errorf("after the remedy: got %q, want a warning", got)
+	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); got != "applied" {
+		t.Errorf("after the remedy: got %q, want it applied", got)
 	}
 }
 
@@ -321,11 +323,11 @@ func TestOutdatedCopy(t *testing.T) {
 		"behind a symbolic link":    {"mv old real; ln -s real old; cp -a real new" + later + write, "held"},
 		"a single file":             {"rm -r old; touch old; " + early + "echo row >old", "held"},
 
-		"nothing to update":    {early + "chmod 600 old/table; touch old/pid; rm old/pid", "warned"},
-		"an update":            {early + write + "; cp -au old/. new", "warned"},
-		"a copy without times": {"touch -d tomorrow old/table; cp -r old new", "warned"},
-		"an omitted file":      {"touch old/log; mkdir new; cp -a old/table new", "warned"},
-		"mv of the files":      {"mkdir new" + later + write + "; mv old/table new", "warned"},
+		"nothing to update":    {early + "chmod 600 old/table; touch old/pid; rm old/pid", "applied"},
+		"an update":            {early + write + "; cp -au old/. new", "applied"},
+		"a copy without times": {"touch -d tomorrow old/table; cp -r old new", "applied"},
+		"an omitted file":      {"touch old/log; mkdir new; cp -a old/table new", "applied"},
+		"mv of the files":      {"mkdir new" + later + write + "; mv old/table new", "applied"},
 		"mv of the directory":  {write + "; mv old new", "applied"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -345,8 +347,8 @@ func TestOutdatedCopy(t *testing.T) {
 				t.Errorf("without the data: got %q, want it applied", got)
 			}
 			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
-			if got := n.outcome(n.check(e, after)); !strings.HasPrefix(got, "warned") {
-				t.Errorf("after the remedy: got %q, want a warning", got)
+			if got := n.outcome(n.check(e, after)); got != "applied" {
+				t.Errorf("after the remedy: got %q, want it applied", got)
 			}
 		})
 	}
@@ -463,23 +465,77 @@ func TestLeftBehindEnds(t *testing.T) {
 	}
 }
 
-func TestDeleted(t *testing.T) {
-	n := newDataNode(t, runs("app", "app", "/a=claim:a", "/b=host:b", "/c=nfs:c"))
+func TestReview(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/a=claim:a", "/b=host:b", "/c=nfs:c", "/d=host:d"))
+	n.shell("rm d/table")
 	left := n.check(History{}, runs("app", "app")).LeftBehind
-	wantDeleted := func(want []LeftBehind) {
+	wantWarnings := func(when string, want ...string) {
 		t.Helper()
-		got, err := n.checker.Deleted(t.Context(), left)
+		var err error
+		left, err = n.checker.Review(t.Context(), left)
 		testkit.Must(t, err)
+		var got []string
+		for _, l := range filter(left, func(l LeftBehind) bool { return !l.Quiet }) {
+			got = append(got, l.Path)
+		}
 		if diff := cmp.Diff(got, want); diff != "" {
-			t.Errorf("entries (-got +want):\n%s", diff)
+			t.Errorf("%s (-got +want):\n%s", when, diff)
 		}
 	}
 
-	wantDeleted(left[:0])
+	wantWarnings("after the edit", "/a", "/b", "/c")
+	n.shell("touch d/dump")
+	wantWarnings("after a write at the stop", "/a", "/b", "/c", "/d")
 	testkit.Must(t, n.checker.Cluster.Client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "a", metav1.DeleteOptions{}))
-	wantDeleted(left[:1])
 	n.shell("rm -r b")
-	wantDeleted(left[:2])
+	wantWarnings("after deletions", "/c", "/d")
+}
+
+// TestUndo switches to another directory after a script, and returns while the new pod runs.
+func TestUndo(t *testing.T) {
+	for name, tc := range map[string]struct {
+		script            string
+		wasLive, hadFiles bool
+		wantEdit, want    string
+	}{
+		"cp":                      {script: "cp -a old new", hadFiles: true, wantEdit: "applied", want: "held"},
+		"mv of the files":         {script: "mkdir new; mv old/* new", hadFiles: true, wantEdit: "applied", want: "held"},
+		"cp without a stop":       {script: "cp -a old new", wasLive: true, wantEdit: "warned", want: "held"},
+		"another's files":         {script: "mkdir new; echo other >new/table", hadFiles: true, wantEdit: "warned", want: "warned"},
+		"some of the same files":  {script: "cp -a old new; touch old/own", hadFiles: true, wantEdit: "warned", want: "warned"},
+		"there was nothing to mv": {script: "mkdir new; touch new/other; rm old/*", wantEdit: "applied", want: "warned"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			original, edited := runs("app", "app", "/data=host:old"), runs("app", "app", "/data=host:new")
+			n := newDataNode(t, original)
+			start := func() { testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object)) }
+			var history History
+			if tc.hadFiles {
+				history.Stopped = []poddata.Location{poddata.HostPath(n.host + "/old")}
+			}
+			if tc.wasLive {
+				start()
+			}
+			n.shell(tc.script)
+			found := n.check(history, edited)
+			if got := n.outcome(found); !strings.HasPrefix(got, tc.wantEdit) {
+				t.Errorf("the edit: got %q, want %q", got, tc.wantEdit)
+			}
+
+			n.applied = n.parse(edited)
+			if !tc.wasLive {
+				start()
+			}
+			n.shell("touch new/row")
+			history = History{Restores: true, LeftBehind: found.LeftBehind}
+			if l := found.LeftBehind[0]; l.Moved {
+				history.Awaited = []poddata.Location{l.Data}
+			}
+			if got := n.outcome(n.check(history, original)); !strings.HasPrefix(got, tc.want) {
+				t.Errorf("its undo: got %q, want %q", got, tc.want)
+			}
+		})
+	}
 }
 
 func TestRenamesData(t *testing.T) {
@@ -509,7 +565,7 @@ func TestMoveWithoutReplicasIsHeldAtTheStart(t *testing.T) {
 		t.Errorf("before the copy: got %q, want it held", got)
 	}
 	n.shell("cp -a old new")
-	if got := n.outcome(n.check(parked, onNew)); !strings.HasPrefix(got, "warned") {
-		t.Errorf("after the copy: got %q, want a warning", got)
+	if got := n.outcome(n.check(parked, onNew)); got != "applied" {
+		t.Errorf("after the copy: got %q, want it applied", got)
 	}
 }

@@ -176,8 +176,8 @@ func (n *dataNode) outcome(found Result) string {
 		for _, p := range found.Problems {
 			text += " " + p.Message + "."
 		}
-	} else if len(found.LeftBehind) > 0 {
-		text = "warned: " + fmt.Sprint(found.LeftBehind)
+	} else if left := filter(found.LeftBehind, func(l LeftBehind) bool { return !l.Quiet }); len(left) > 0 {
+		text = "warned: " + fmt.Sprint(left)
 	}
 	return strings.ReplaceAll(text, n.host, "/HOST")
 }

@@ -21,6 +21,10 @@ type LeftBehind struct {
 	Object manifest.Key     `json:"object,omitzero"`
 	Key    string           `json:"key,omitempty"`
 	Since  time.Time        `json:"since"`
+	// Moved is set if Data has been copied or moved to the store that replaces it, so that a return is a move too.
+	Moved bool `json:"moved,omitempty"`
+	// Quiet is set if the entry needs no warning: the move has lost no write, or Data has no file.
+	Quiet bool `json:"quiet,omitempty"`
 }
 
 func (l LeftBehind) String() string {
@@ -44,10 +48,12 @@ func (l LeftBehind) HasExpired(now time.Time, isGood bool, objects []manifest.Do
 func (e change) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
 	for _, m := range moves {
-		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now()}
+		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now(), Moved: m.isMoved, Quiet: m.isQuiet}
 		// A removed container, such as a worker, leaves nothing behind if another has the data.
 		isInUse := len(m.to) == 0 && isMounted(e.After, l.Data)
-		if !isInUse && !slices.ContainsFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }) {
+		if i := slices.IndexFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }); i >= 0 {
+			all[i].Moved, all[i].Quiet = l.Moved, l.Quiet // the move began while the workload had no replicas
+		} else if !isInUse {
 			all = append(all, l)
 		}
 	}
@@ -114,14 +120,20 @@ func mountedKeys(docs []manifest.Document) []LeftBehind {
 	return keys
 }
 
-// Deleted returns the entries whose claim or directory no longer exists. It may wait for a dead mount.
-func (c *Checker) Deleted(ctx context.Context, left []LeftBehind) ([]LeftBehind, error) {
+// Review returns the entries whose claim or directory still exists. It updates [LeftBehind.Quiet], because a program
+// may write its first file when it stops. Review may wait for a dead mount.
+func (c *Checker) Review(ctx context.Context, left []LeftBehind) (remaining []LeftBehind, _ error) {
 	stores, err := c.readStores(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	return filter(left, func(l LeftBehind) bool {
+	for _, l := range left {
+		found := stores.inspect(ctx, l.Data)
 		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr
-		return l.Data != "" && (!stores.isBound(l.Data) || (!isPerPod && stores.inspect(ctx, l.Data) == absent))
-	}), nil
+		if l.Data == "" || (stores.isBound(l.Data) && (isPerPod || found != absent)) {
+			l.Quiet = (l.Quiet && l.Moved) || found == emptyDir
+			remaining = append(remaining, l)
+		}
+	}
+	return remaining, nil
 }

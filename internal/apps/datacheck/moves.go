@@ -114,6 +114,8 @@ type move struct {
 	isInner bool
 	// to has the successor. It is empty if the edit removes the container, and has several if a rename is ambiguous.
 	to []container
+	// isMoved and isQuiet are for [LeftBehind].
+	isMoved, isQuiet bool
 }
 
 func (m move) data() poddata.Location { return m.from.dataAt(m.path) }

@@ -14,16 +14,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
-// isOutdated reports whether a store lacks a write to the store that it is a copy of.
-func (s *stores) isOutdated(ctx context.Context, from, to poddata.Location) bool {
-	return s.compare(ctx, from, to, lacksWrite)
-}
-
-// resembles reports whether a store may be a copy of another.
-func (s *stores) resembles(ctx context.Context, from, to poddata.Location) bool {
-	return s.compare(ctx, from, to, sharesFile)
-}
-
 // compare runs a comparison of two stores. It reports false if the node cannot see both, or has no result in time.
 func (s *stores) compare(ctx context.Context, from, to poddata.Location, comparison func(ctx context.Context, source, target string) (bool, error)) bool {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
@@ -51,24 +41,27 @@ func (s *stores) compare(ctx context.Context, from, to poddata.Location, compari
 
 // sharesFile reports whether target has a file of the same name as one of source.
 func sharesFile(ctx context.Context, source, target string) (bool, error) {
-	return anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
-		var copied unix.Stat_t
-		return original.Mode&unix.S_IFMT == unix.S_IFREG && unix.Lstat(filepath.Join(target, strings.TrimPrefix(name, source)), &copied) == nil
+	return anyFile(ctx, source, target, func(_, copied *unix.Stat_t) bool { return copied != nil })
+}
+
+// hasEveryFile reports whether source has files, and target a copy of each with the same size and all writes.
+func hasEveryFile(ctx context.Context, source, target string) (bool, error) {
+	hasFile := false
+	differs, err := anyFile(ctx, source, target, func(original, copied *unix.Stat_t) bool {
+		hasFile = true
+		return copied == nil || copied.Size != original.Size || !mayBeCopiedSince(copied, writtenAt(original))
 	})
+	return hasFile && !differs, err
 }
 
 // lacksWrite reports whether a file of source was written after it was copied to target. A file that target does not
 // have counts only if it was written after the last change of target, because the owner may have left it out.
 func lacksWrite(ctx context.Context, source, target string) (bool, error) {
 	var lastOmitted time.Time
-	hasOlderCopy, err := anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
-		if original.Mode&unix.S_IFMT != unix.S_IFREG {
-			return false
-		}
+	hasOlderCopy, err := anyFile(ctx, source, target, func(original, copied *unix.Stat_t) bool {
 		written := writtenAt(original)
-		var copied unix.Stat_t
-		if unix.Lstat(filepath.Join(target, strings.TrimPrefix(name, source)), &copied) == nil {
-			return !mayBeCopiedSince(&copied, written)
+		if copied != nil {
+			return !mayBeCopiedSince(copied, written)
 		}
 		if written.After(lastOmitted) {
 			lastOmitted = written
@@ -81,6 +74,17 @@ func lacksWrite(ctx context.Context, source, target string) (bool, error) {
 
 	hasChanged, err := anyEntry(ctx, target, nil, func(_ string, entry *unix.Stat_t) bool { return mayBeCopiedSince(entry, lastOmitted) })
 	return !hasChanged, err
+}
+
+// anyFile reports whether a regular file of source matches. copied is its namesake in target, or nil.
+func anyFile(ctx context.Context, source, target string, matches func(original, copied *unix.Stat_t) bool) (bool, error) {
+	return anyEntry(ctx, source, []string{target, target + partialSuffix}, func(name string, original *unix.Stat_t) bool {
+		copied := &unix.Stat_t{}
+		if unix.Lstat(filepath.Join(target, strings.TrimPrefix(name, source)), copied) != nil {
+			copied = nil
+		}
+		return original.Mode&unix.S_IFMT == unix.S_IFREG && matches(original, copied)
+	})
 }
 
 // anyEntry reports whether a tree has a readable entry that matches, outside the directories to skip.

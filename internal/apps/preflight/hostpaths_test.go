@@ -27,3 +27,39 @@ func TestMissingHostPaths(t *testing.T) {
 		}
 	}
 }
+
+func TestHoldForAMissingHostPath(t *testing.T) {
+	host := t.TempDir()
+	testkit.WriteFile(t, host+"/old/table", "")
+	db := func(sources ...string) string {
+		var mounts, volumes string
+		for i, source := range sources {
+			mounts += fmt.Sprintf("{name: v%d, mountPath: /v%[1]d},", i)
+			volumes += fmt.Sprintf("{name: v%d, hostPath: {path: %s}},", i, strings.Replace(source, "HOST", host, 1))
+		}
+		return strings.ReplaceAll(web("db:1", "volumeMounts: ["+mounts+"]", "volumes: ["+volumes+"]"), "web", "db")
+	}
+	const old, films = "HOST/old", "HOST/films, type: Directory"
+	other := func(source string) string { return "\n---\n" + strings.ReplaceAll(db(source), "db", "other") }
+
+	for name, tc := range map[string]struct{ before, after, hook, want string }{
+		"a typo":                      {before: db(old), after: db(old, films), want: "db: /films does not exist"},
+		"the old pod serves":          {before: db(), after: strings.Replace(db(films), "mountPath", "readOnly: true, mountPath", 1)},
+		"a path of the node":          {before: db(old), after: db(old, "/var/lib/kubelet/plugins/absent, type: Directory")},
+		"another volume creates it":   {before: db(old), after: db(old, films, "HOST/films/new, type: DirectoryOrCreate")},
+		"a new workload may":          {before: db(old), after: db(old, films) + other("HOST")},
+		"a new workload needs it too": {before: db(old), after: db(old, films) + other(films), want: "db: /films does not exist"},
+		"a hook may":                  {before: db(old), after: db(old, films), hook: "the hook mkdir"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := edit(t, tc.before, tc.after)
+			r.Hook = tc.hook
+			servingNode(r.Before...).wantHold(t, r, tc.want)
+		})
+	}
+
+	move := edit(t, db(old), db("HOST/new, type: Directory"))
+	if got := servingNode(move.Before...).check(t, move).Problems(); len(got) != 1 || !strings.Contains(got[0].Hint, "mkdir") {
+		t.Errorf("a move: got %v, want only the commands that create the directory and copy the data", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
@@ -37,6 +38,8 @@ type Checker struct {
 	OneWriter func() bool
 	// Shortage returns why the store accepts no new objects, or nil.
 	Shortage func() *health.Problem
+	// LocalImage returns the image that a name or ID refers to, or nil.
+	LocalImage func(ctx context.Context, ref string) (*runtimeapi.Image, error)
 	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil.
 	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
 }
@@ -53,6 +56,8 @@ type Request struct {
 
 	// Declared are the servers of all applications before the edit.
 	Declared *writers.Declarations
+	// Admitted are the [Growing] servers of the edits that other applications are rolling out.
+	Admitted []manifest.Document
 	// PortWaits are the changes of other applications that wait only for ports.
 	PortWaits []PortWait
 
@@ -78,6 +83,8 @@ type Findings struct {
 	Replaced []manifest.Key
 	// Images are the images of the workloads whose pods the edit replaces.
 	Images []rollout.Image
+	// Interrupts is set if the edit stops a serving pod first. Only then does [Request.Admitted] matter.
+	Interrupts bool
 	// PortWait is set if the edit has passed all checks but that of its ports.
 	PortWait *PortWait
 }
@@ -145,6 +152,7 @@ func checks() []check {
 		{run: (*run).checkDataWaits},
 		{run: (*run).checkHostPaths, first: true},
 		{run: (*run).checkImages},
+		{run: (*run).checkUsers},
 		{run: (*run).checkInherited, first: true, last: true},
 		// Other changes may go ahead on the strength of Findings.PortWait, so no check may follow.
 		{run: (*run).checkPorts, first: true, last: true},
@@ -195,16 +203,4 @@ func (r *run) checkData(ctx context.Context) error {
 		r.found.Data = result
 	}
 	return err
-}
-
-// checkImages pulls the images of an edit that nothing else holds. A loss of data is reported without that delay, but
-// the next attempt pulls, because a copy of the data is wasted if an image then holds the edit.
-func (r *run) checkImages(ctx context.Context) error {
-	if r.Pull == nil || len(r.found.holds) > 0 || (r.found.isHeld() && !r.LossReported) {
-		return nil
-	}
-	if err := r.Pull(ctx, r.found); err != nil {
-		return err
-	}
-	return r.checkData(ctx) // only a pulled image shows its VOLUME directories
 }

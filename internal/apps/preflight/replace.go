@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -16,6 +17,8 @@ import (
 
 // An edit that stops a serving pod first is held if the node knows that the new pod would not be admitted
 // (admission.go) or would not fit (fit.go). A rollout that keeps the old pod until the new one is ready needs no hold.
+
+const wouldNotStart = "its pod would be stopped, and the new pod could not start: "
 
 // A replacement is the pods that an edit gives a server, in place of those that the server has.
 type replacement struct {
@@ -35,7 +38,8 @@ func (r *run) checkReplacements(ctx context.Context) error {
 	}
 	all := r.replacements()
 	r.interrupted = slices.DeleteFunc(slices.Clone(all), func(next *replacement) bool { return next.required == 0 })
-	if len(r.interrupted) == 0 {
+	r.found.Interrupts = len(r.interrupted) > 0
+	if !r.found.Interrupts {
 		return nil
 	}
 
@@ -51,7 +55,34 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			r.hold(next.doc, "", "its pod would be stopped, and the API would reject the new pod: "+rejection, "adapt the workload, or change the policy that rejects it")
 		}
 	}
+	if err := r.checkFit(ctx, all); err != nil || len(r.found.holds) > 0 || len(r.Admitted) == 0 {
+		return err
+	}
+
+	// The new pods must fit whether or not those of the admitted edits start.
+	for _, d := range r.Admitted {
+		next := r.replacementOf(d, rollout.ReplicasOf(d), false)
+		if next.replicas > 0 && !slices.ContainsFunc(all, func(other *replacement) bool { return other.doc.Key == d.Key }) {
+			next.pod, _ = newPod(d)
+			corev1.SetDefaults_Pod(next.pod)
+			all = append(all, next)
+		}
+	}
 	return r.checkFit(ctx, all)
+}
+
+// Growing returns the servers that request more of some resource after an edit.
+func Growing(e rollout.Edit) []manifest.Document {
+	return slices.DeleteFunc(slices.Clone(e.After), func(d manifest.Document) bool {
+		old, _ := rollout.Find(e.Before, d.Key)
+		before := requestsOf(old)
+		for name, request := range requestsOf(d) {
+			if request.Cmp(before[name]) > 0 || rollout.ReplicasOf(d) > rollout.ReplicasOf(old) {
+				return false
+			}
+		}
+		return true
+	})
 }
 
 // replacements returns the servers that an edit adds, scales or restarts, and those that it removes before its trial.

@@ -70,20 +70,15 @@ func (r *run) lacksRoom(d manifest.Document) (cause, remedy string) {
 	return "", ""
 }
 
-// exceeds returns why a pod would not even fit an empty node, or "". A resource that the node lacks altogether may
-// come from a device plugin of the same edit.
-func exceeds(pod *v1.Pod, allocatable v1.ResourceList) string {
+// requestsOf returns the requests of one pod of a server, and nil for any other document.
+func requestsOf(d manifest.Document) v1.ResourceList {
+	pod, _ := d.Pod()
+	if pod == nil || !rollout.IsServer(d.Key) {
+		return nil
+	}
 	pod = pod.DeepCopy()
 	corev1.SetDefaults_Pod(pod) // turns limits into requests
-	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
-
-	for _, name := range slices.Sorted(maps.Keys(requests)) {
-		request, available := requests[name], allocatable[name]
-		if !available.IsZero() && request.Cmp(available) > 0 {
-			return fmt.Sprintf("a pod requests %s of %s, and the node has %s", &request, name, &available)
-		}
-	}
-	return ""
+	return resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 }
 
 // neverFits returns why the pods of a server that has run on the node no longer could, or "". Its present pods
@@ -97,10 +92,13 @@ func (r *run) neverFits(d manifest.Document) (cause, remedy string) {
 		return "the node does not match their nodeSelector or affinity", "correct that, or label the node"
 	}
 
-	pod, _ := d.Pod()
+	requests := requestsOf(d)
 	for _, node := range r.snapshot.Nodes() {
-		if cause := exceeds(pod, node.Status.Allocatable); cause != "" {
-			return cause, "lower resources.requests; a limit without a request counts as one"
+		for _, name := range slices.Sorted(maps.Keys(requests)) {
+			// A resource that the node does not have at all may come from a device plugin of the same edit.
+			if request, available := requests[name], node.Status.Allocatable[name]; !available.IsZero() && request.Cmp(available) > 0 {
+				return fmt.Sprintf("a pod requests %s of %s, and the node has %s", &request, name, &available), "lower resources.requests; a limit without a request counts as one"
+			}
 		}
 	}
 	return "", ""

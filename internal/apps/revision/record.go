@@ -61,8 +61,8 @@ type Record struct {
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
-	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback has
-	// left; see [datacheck.History.Awaited].
+	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback or a
+	// finished move has left; see [datacheck.History.Awaited].
 	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`
 	// Active is the applied revision. It is nil before the first.
 	Active *Revision `json:"active"`
@@ -158,6 +158,21 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 	r.Active = next
 	r.Trial = trial
 	r.enter(OnTrial)
+}
+
+// Awaited returns AwaitedStores, and the stores from which the active revision has moved data. A revision that has
+// failed may be undone without another move.
+func (r *Record) Awaited() []poddata.Location {
+	awaited := slices.Clip(r.AwaitedStores)
+	if r.Active == nil || r.Phase == Failed {
+		return awaited
+	}
+	for _, l := range r.Active.LeftBehind {
+		if l.Moved && !slices.Contains(awaited, l.Data) {
+			awaited = append(awaited, l.Data)
+		}
+	}
+	return awaited
 }
 
 // IsRestarting reports whether the revision on trial is the last good one, whose pods were only replaced.

@@ -121,3 +121,16 @@ func TestRemedyOfAClosedHostPort(t *testing.T) {
 		t.Errorf("got %q, want the remedy for a hostPort", got)
 	}
 }
+
+func TestTrialsShareOneListOfServices(t *testing.T) {
+	client := fake.NewClientset()
+	c := &Cluster{Client: client, Accepts: func(context.Context, netip.AddrPort) bool { return true }}
+	s := snapshotOf(1, podIn("ready", "old", epoch), epoch)
+	for range 3 {
+		_, err := c.Begin(t.Context(), Edit{After: parse(t, web("web:1", "", ""))}, nil, s)
+		testkit.Must(t, err)
+	}
+	if got := client.Actions(); len(got) != 1 {
+		t.Errorf("got the requests %v, want one", got)
+	}
+}

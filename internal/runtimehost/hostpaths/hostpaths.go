@@ -78,6 +78,11 @@ func newIn(host string, cfg Config) *Paths {
 
 func (p *Paths) areas() []area { return []area{p.logs, p.kubelet} }
 
+// IsStandard reports whether [Paths.Prepare] may create a path.
+func IsStandard(hostPath string) bool {
+	return slices.ContainsFunc(New(Config{}).areas(), func(a area) bool { return a.covers(filepath.Clean(hostPath)) })
+}
+
 // Prepare claims the standard paths that a hostPath volume needs, if any. After a failure the volume
 // gets whatever the host has there, and Problems reports that.
 func (p *Paths) Prepare(hostPath string) {

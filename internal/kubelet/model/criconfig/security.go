@@ -30,6 +30,15 @@ type ImageUser struct {
 	Name string
 }
 
+// UserOf returns the user of an image.
+func UserOf(image *runtimeapi.Image) ImageUser {
+	user := ImageUser{Name: image.GetUsername()}
+	if uid := image.GetUid(); uid != nil {
+		user.UID = new(uid.GetValue())
+	}
+	return user
+}
+
 // securityContext returns a container's CRI security context. The container's fields override the
 // pod's.
 func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*runtimeapi.LinuxContainerSecurityContext, error) {
@@ -41,7 +50,7 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	if psc == nil {
 		psc = &v1.PodSecurityContext{}
 	}
-	if err := checkNonRoot(pod, c, user); err != nil {
+	if err := CheckNonRoot(pod, c, user); err != nil {
 		return nil, err
 	}
 
@@ -80,9 +89,9 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	return out, nil
 }
 
-// checkNonRoot enforces runAsNonRoot. It also rejects a non-numeric image user, which cannot be
+// CheckNonRoot enforces runAsNonRoot. It also rejects a non-numeric image user, which cannot be
 // verified.
-func checkNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
+func CheckNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
 	sc := c.SecurityContext
 	psc := pod.Spec.SecurityContext
 	if sc == nil {
