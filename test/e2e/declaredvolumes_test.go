@@ -34,6 +34,7 @@ func TestMistypedMountPath(t *testing.T) {
 	n := startNode(t)
 	n.holdfast("image", "load", databaseImage(t))
 	dir := t.TempDir()
+	writeFile(t, dir+"/note", "precious")
 	write := func(path string) {
 		for name, image := range map[string]string{"db": "holdfast.local/db:latest", "web": demoImage} {
 			n.write(name+".yaml", demoWorkload("Deployment", name, "", image, "serve", "volumeMounts: [{name: data, mountPath: "+path+"}]", hostData(dir)))

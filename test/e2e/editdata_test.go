@@ -34,6 +34,13 @@ func (n *node) awaitNote(namespace, deployment string) {
 	n.awaitOutput("kubectl -n "+namespace+" exec deployment/"+deployment+" -- /demo cat /data/note", "precious")
 }
 
+func (n *node) wantNothingLeftBehind(object string) {
+	n.t.Helper()
+	if p, err := n.problemOf(health.DataLeftBehind, object); err == nil {
+		n.t.Errorf("got the warning %s, want none", p)
+	}
+}
+
 // TestMoveOfADirectory moves the host directory of an application, first with cp and then with mv.
 func TestMoveOfADirectory(t *testing.T) {
 	t.Parallel()
@@ -52,7 +59,7 @@ func TestMoveOfADirectory(t *testing.T) {
 	n.copyData("db")
 	n.waitForApp("db", second)
 	n.awaitNote("default", "db")
-	n.wantOutput(n.awaitProblem(health.DataLeftBehind, "db").Message, "hostPath "+first+" at /data")
+	n.wantNothingLeftBehind("db")
 	n.fails("holdfast rollback db", "revision 1 uses hostPath "+first+", which lacks what has since been written to hostPath "+second)
 
 	// While the typo is held, the applied revision must not start on the directory that is gone.
@@ -69,18 +76,13 @@ func TestMoveOfADirectory(t *testing.T) {
 		t.Error("a pod has started on the former directory")
 	}
 
-	testkit.Must(t, os.RemoveAll(first))
-	n.awaitEnd(health.DataLeftBehind, "db")
-
 	// The owner gives the data up: first with an edit, and then without one.
 	write(dir + "/fresh")
 	n.awaitState("db", "Held", "empty hostPath")
 	_, command, _ := strings.Cut(n.awaitProblem(health.ManifestNotApplied, "db").Hint, "run: ")
 	n.mustShell(command)
 	n.waitForApp("db", dir+"/fresh")
-	if p, err := n.problemOf(health.DataLeftBehind, "db"); err == nil {
-		t.Errorf("got the warning %s for data that the owner has given up", p)
-	}
+	n.wantNothingLeftBehind("db")
 
 	n.demo("deployment/db", "write", "/data/note", "precious")
 	n.holdfast("stop", "db")
@@ -113,13 +115,15 @@ func TestMoveOfAClaim(t *testing.T) {
 	n.awaitState("db", "Held", "cannot be a complete copy")
 	n.copyData("db")
 	n.awaitNote("home", "db")
-	n.wantOutput(n.awaitProblem(health.DataLeftBehind, "db").Message, "claim default/db at /data")
+	n.wantNothingLeftBehind("db")
 
+	// The revert is a move too.
+	n.mustShell("kubectl -n home exec deployment/db -- /demo write /data/later newer")
 	n.write("db.yaml", original)
-	n.awaitNote("default", "db")
-	if got := n.awaitProblem(health.DataLeftBehind, "db").Message; !strings.Contains(got, "claim home/db") || strings.Contains(got, "claim default/db") {
-		t.Errorf("after the revert: got the warning %q, want it to name only the newer claim", got)
-	}
+	n.awaitState("db", "Held", "while its data is in claim home/db")
+	n.copyData("db")
+	n.awaitOutput("kubectl -n default exec deployment/db -- /demo cat /data/later", "newer")
+	n.wantNothingLeftBehind("db")
 }
 
 // TestUpgradeAppliesNoHeldEdit upgrades a node that holds edits which the present rules would apply.
