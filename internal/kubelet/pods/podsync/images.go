@@ -189,11 +189,7 @@ func (p *puller) reportPresent(q *request) {
 }
 
 func toPulled(image *runtimeapi.Image) pulled {
-	out := pulled{ref: image.GetId(), user: criconfig.ImageUser{Name: image.GetUsername()}}
-	if uid := image.GetUid(); uid != nil {
-		out.user.UID = new(uid.GetValue())
-	}
-	return out
+	return pulled{ref: image.GetId(), user: criconfig.UserOf(image)}
 }
 
 // checkBackoff returns an error during the backoff after a failed pull.
