@@ -16,7 +16,8 @@ import (
 )
 
 // An edit that stops a serving pod first is held if the node knows that the new pod would not be admitted
-// (admission.go) or would not fit (fit.go). A rollout that keeps the old pod until the new one is ready needs no hold.
+// (admission.go), would not fit (fit.go), or could not start (hostpaths.go, images.go, datawait.go). A rollout that
+// keeps the old pod until the new one is ready needs no hold.
 
 const wouldNotStart = "its pod would be stopped, and the new pod could not start: "
 
