@@ -11,11 +11,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
 
@@ -31,11 +30,11 @@ func (r *run) checkFit(ctx context.Context, all []*replacement) error {
 	objects.Node = &r.snapshot.Nodes()[0]
 	objects.Pods = r.snapshot.Pods()
 
-	misfits := placeAll(binder.NewPreview(objects, r.Preemption), all, r.waitingForRoom(all))
+	misfits := placeAll(binder.NewPreview(objects, r.Preemption), all)
 	for _, next := range all {
 		const message = "its pod would be stopped, and the new pod would not fit the node: "
-		if reasons := misfits[next]; len(reasons) > 0 {
-			r.hold(next.doc, "", message+strings.Join(reasons, ", "), fitRemedy(reasons[0]))
+		if misfit := misfits[next]; misfit != nil {
+			r.hold(next.doc, "", message+misfit.String(), fitRemedy(misfit.Reasons))
 		}
 		if next.required == 0 || next.pod == nil || r.mayProvideDevices(all) {
 			continue
@@ -53,20 +52,20 @@ func (r *run) checkFit(ctx context.Context, all []*replacement) error {
 	return nil
 }
 
-func fitRemedy(reason string) string {
+func fitRemedy(reasons unschedulable.Reasons) string {
 	switch {
-	case strings.HasPrefix(reason, "Insufficient"):
+	case reasons.Has(unschedulable.Insufficient):
 		return `lower resources.requests here or in another workload; a limit without a request counts as one, and "holdfast kubectl describe node" lists them all`
-	case strings.Contains(reason, "persistent volumes"):
+	case reasons.Has(unschedulable.NoVolume):
 		return "correct the storageClassName of its new claim, or provide a volume for that claim"
 	default:
 		return "correct the workload; the edit goes ahead once its pod would fit"
 	}
 }
 
-// placeAll plays a rollout, and returns why required pods find no place. waiting are pods that take any room that
-// becomes free. Required pods come last, because they are created only when their predecessors have stopped.
-func placeAll(node *binder.Preview, all []*replacement, waiting []*v1.Pod) map[*replacement][]string {
+// placeAll plays a rollout, and returns why required pods find no place. Required pods come last, because they are
+// created only when their predecessors have stopped. The binder keeps their places from the pods that wait.
+func placeAll(node *binder.Preview, all []*replacement) map[*replacement]*binder.Misfit {
 	var required []*replacement
 	for _, next := range all {
 		if next.required == 0 {
@@ -77,24 +76,16 @@ func placeAll(node *binder.Preview, all []*replacement, waiting []*v1.Pod) map[*
 	}
 
 	for _, next := range all {
-		if next.required > 0 || next.pod == nil {
-			continue
-		}
-		// The binder keeps the place of a stopped pod from further replicas, but not from a workload without any pod.
-		if placed, _ := next.place(node, 0, next.replicas); placed == 0 && len(next.old) == 0 {
-			waiting = append(waiting, next.replica(0))
+		if next.required == 0 && next.pod != nil {
+			next.place(node, 0, next.replicas)
 		}
 	}
-
 	for _, next := range all {
 		node.Remove(next.old)
 	}
-	for _, pod := range waiting {
-		node.Place(pod)
-	}
 
 	// A pod may have an affinity for one that is placed later.
-	placed, misfits := map[*replacement]int32{}, map[*replacement][]string{}
+	placed, misfits := map[*replacement]int32{}, map[*replacement]*binder.Misfit{}
 	for isProgressing := true; isProgressing; {
 		isProgressing = false
 		for _, next := range required {
@@ -107,10 +98,10 @@ func placeAll(node *binder.Preview, all []*replacement, waiting []*v1.Pod) map[*
 }
 
 // place places the replicas from first up to end. It returns the first that does not fit and why, or else end.
-func (next *replacement) place(node *binder.Preview, first, end int32) (placed int32, reasons []string) {
+func (next *replacement) place(node *binder.Preview, first, end int32) (placed int32, misfit *binder.Misfit) {
 	for i := first; i < end; i++ {
-		if reasons := node.Place(next.replica(i)); len(reasons) > 0 {
-			return i, reasons
+		if misfit := node.Place(next.replica(i)); misfit != nil {
+			return i, misfit
 		}
 	}
 	return end, nil
@@ -128,24 +119,6 @@ func (next *replacement) replica(i int32) *v1.Pod {
 		pod.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
 	}
 	return &pod
-}
-
-// waitingForRoom returns a pod of each workload that has none on the node for lack of resources, apart from those
-// that the replacements remove.
-func (r *run) waitingForRoom(all []*replacement) []*v1.Pod {
-	shares := kubeworkload.Count(r.snapshot.Pods())
-	var waiting []*v1.Pod
-	for _, pod := range r.snapshot.Pods() {
-		key := kubeworkload.Of(pod)
-		_, scheduled := podutil.GetPodCondition(&pod.Status, v1.PodScheduled)
-		lacksRoom := rollout.IsActive(pod) && pod.Spec.NodeName == "" && scheduled != nil && strings.Contains(scheduled.Message, "Insufficient")
-		isRemoved := slices.ContainsFunc(all, func(next *replacement) bool { return slices.Contains(next.old, pod) })
-		if lacksRoom && !isRemoved && shares[key].Bound == 0 {
-			waiting = append(waiting, pod)
-			shares[key] = kubeworkload.Share{Bound: 1}
-		}
-	}
-	return waiting
 }
 
 // binderObjects returns the namespaces and the storage of the node, as they will be once some documents are applied.

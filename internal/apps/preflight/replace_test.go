@@ -81,15 +81,15 @@ func TestCheckReplacements(t *testing.T) {
 		"no response":                {before: docs{db}, after: docs{edited}, refusal: errors.New("connection refused")},
 
 		"the old pod's room":  {before: docs{db}, after: docs{recreated("db", "1", "")}, others: neighbor},
-		"too large":           {before: docs{db}, after: docs{recreated("db", "1100m", "")}, others: neighbor, want: "db: Insufficient cpu"},
+		"too large":           {before: docs{db}, after: docs{recreated("db", "1100m", "")}, others: neighbor, want: "db: Insufficient cpu (cpu: 1100m requested, 1 of 2 free, "},
 		"a sibling shrinks":   {before: docs{db, recreated("web", "1", "")}, after: docs{recreated("db", "1500m", ""), recreated("web", "500m", "")}},
 		"a sibling goes":      {before: docs{db, recreated("web", "1", "")}, after: docs{recreated("db", "2", "")}},
 		"a new sibling":       {before: docs{db}, after: docs{edited, recreated("web", "1500m", "")}, want: "db: Insufficient cpu"},
 		"a hopeless sibling":  {before: docs{db}, after: docs{edited, recreated("web", "3", "")}},
 		"an extra replica":    {before: docs{db}, after: docs{strings.Replace(recreated("db", "1500m", ""), "spec: {", "spec: {replicas: 2, ", 1)}},
 		"a mistyped nodeName": {before: docs{db}, after: docs{recreated("db", "1", "nodeName: typo")}, want: "db: node name"},
-		"a waiting pod takes the room": {
-			before: docs{db}, after: docs{edited}, others: docs{recreated("other", "1800m", "")}, want: "db: Insufficient cpu",
+		"a waiting pod does not take the room": {
+			before: docs{db}, after: docs{edited}, others: docs{recreated("other", "1800m", "")},
 			prepare: func(n *testNode) {
 				n.pods[1].Spec.NodeName = ""
 				n.pods[1].Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Message: "1 Insufficient cpu"}}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -53,8 +53,7 @@ func diagnose(pod *v1.Pod) symptom {
 	if c := condition(pod, v1.PodScheduled); c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable {
 		found.message = "a pod cannot be scheduled: " + c.Message
 		// A volume or a device may take long to provision.
-		isProvisioning := strings.Contains(c.Message, "unbound") || strings.Contains(c.Message, "allocate all claims")
-		if !isProvisioning {
+		if !unschedulable.Parse(c.Message).Has(unschedulable.ClaimUnbound, unschedulable.NoDevices) {
 			found.state = unplaced
 		}
 		return found

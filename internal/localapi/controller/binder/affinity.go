@@ -6,24 +6,26 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 // interPodReasons returns the affinity and spread rules that exclude pod from the node. The only node is
 // the whole topology domain for each label that it has. So a term only tests whether some pod on the
 // node matches.
-func interPodReasons(pod *corev1.Pod, snap *snapshot) []string {
-	var reasons []string
+func interPodReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
+	var reasons unschedulable.Reasons
 	if !affinitySatisfied(pod, snap) {
-		reasons = append(reasons, reasonAffinity)
+		reasons = append(reasons, unschedulable.New(unschedulable.Affinity))
 	}
 	if violatesAntiAffinity(pod, snap) {
-		reasons = append(reasons, reasonAntiAffinity)
+		reasons = append(reasons, unschedulable.New(unschedulable.AntiAffinity))
 	}
 	if violatesExistingAntiAffinity(pod, snap) {
-		reasons = append(reasons, reasonExistingAnti)
+		reasons = append(reasons, unschedulable.New(unschedulable.ExistingAnti))
 	}
 	if violatesSpread(pod, snap) {
-		reasons = append(reasons, reasonSpread)
+		reasons = append(reasons, unschedulable.New(unschedulable.Spread))
 	}
 	return reasons
 }

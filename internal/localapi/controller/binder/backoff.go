@@ -1,7 +1,6 @@
 package binder
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -50,7 +50,7 @@ func (r rejectionBackoff) reason(pod *corev1.Pod) string {
 	if owner == nil || !r.byOwner.IsInBackOffSinceUpdate(string(owner.UID), time.Now()) {
 		return ""
 	}
-	return fmt.Sprintf("back-off: the node rejected the previous pod of %s %s; its events give the reason", owner.Kind, owner.Name)
+	return unschedulable.New(unschedulable.AfterRejection, owner.Kind, owner.Name).String()
 }
 
 // rejected reports whether a pod failed without ever having a container, and not

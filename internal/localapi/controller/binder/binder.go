@@ -7,8 +7,8 @@
 // considered in order of priority, and one that does not fit preempts pods of lower priority. Pods
 // with scheduling gates or another scheduler are left alone.
 //
-// There is no other node, so no workload may crowd the others out (fairness.go), and after an eviction only the
-// evicted workload waits (evicted.go).
+// There is no other node, so no workload may crowd the others out (fairness.go), a workload keeps its place while
+// its pod is replaced (vacancies.go), and after an eviction only the evicted workload waits (evicted.go).
 //
 // It writes bindings, the conditions PodScheduled and DisruptionTarget, and the events Scheduled,
 // FailedScheduling and Preempted. For a claim that waits for its first consumer it picks a volume,
@@ -84,8 +84,10 @@ type Binder struct {
 	// preempted are the pods that were deleted but are not terminating in the cache yet.
 	preempted map[types.UID]bool
 	// reported is the last status of each unschedulable pod.
-	reported map[types.UID]podStatus
-	timer    *time.Timer // see wakeAt
+	reported map[types.UID]reportedStatus
+	// detailsDue is when details that the current reconciliation has withheld are to be written, or zero.
+	detailsDue time.Time
+	timer      *time.Timer // see wakeAt
 }
 
 // New returns a Binder and registers its informers.
@@ -108,7 +110,7 @@ func New(cfg Config) *Binder {
 		places:    places{},
 		assumed:   map[types.UID]*corev1.Pod{},
 		preempted: map[types.UID]bool{},
-		reported:  map[types.UID]podStatus{},
+		reported:  map[types.UID]reportedStatus{},
 	}
 }
 

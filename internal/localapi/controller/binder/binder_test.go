@@ -16,6 +16,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -101,7 +103,7 @@ func TestRunTellsAndRetries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "Unschedulable: 0/1 nodes are available: 1 " + reasonSelector + "."
+	want := "Unschedulable: 0/1 nodes are available: 1 " + string(unschedulable.Selector) + "."
 	got := ""
 	if len(pod.Status.Conditions) > 0 {
 		got = pod.Status.Conditions[0].Reason + ": " + pod.Status.Conditions[0].Message

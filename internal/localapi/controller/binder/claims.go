@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -25,15 +26,15 @@ func claimKey(namespace, name string) string { return namespace + "/" + name }
 
 // planClaims returns why the pod's claims exclude it from the node, and a plan for the claims that wait
 // for a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
-func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, plan claimPlan) {
+func planClaims(pod *corev1.Pod, snap *snapshot) (reasons unschedulable.Reasons, plan claimPlan) {
 	chosen := map[string]*corev1.PersistentVolume{}
 	for _, name := range workload.Claims(pod) {
 		claim := snap.claims[claimKey(pod.Namespace, name)]
 		switch {
 		case claim == nil:
-			reasons = append(reasons, fmt.Sprintf("persistentvolumeclaim %q not found", name))
+			reasons = append(reasons, unschedulable.New(unschedulable.ClaimMissing, name))
 		case claim.DeletionTimestamp != nil:
-			reasons = append(reasons, fmt.Sprintf("persistentvolumeclaim %q is being deleted", name))
+			reasons = append(reasons, unschedulable.New(unschedulable.ClaimDeleting, name))
 		case bound(claim):
 			reasons = append(reasons, snap.checkBoundClaim(pod, claim)...)
 		default:
@@ -60,17 +61,17 @@ func bound(claim *corev1.PersistentVolumeClaim) bool {
 }
 
 // checkBoundClaim returns why pod cannot use a bound claim on the node.
-func (snap *snapshot) checkBoundClaim(pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) []string {
+func (snap *snapshot) checkBoundClaim(pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) unschedulable.Reasons {
 	i := slices.IndexFunc(snap.volumes, func(v *corev1.PersistentVolume) bool { return v.Name == claim.Spec.VolumeName })
 	if i < 0 {
-		return []string{reasonVolumeGone}
+		return unschedulable.Reasons{unschedulable.New(unschedulable.VolumeMissing)}
 	}
-	var reasons []string
+	var reasons unschedulable.Reasons
 	if volume.CheckNodeAffinity(snap.volumes[i], snap.node.Labels) != nil {
-		reasons = append(reasons, reasonVolumeNode)
+		reasons = append(reasons, unschedulable.New(unschedulable.VolumeNode))
 	}
 	if slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) && snap.usedByOther(pod, claim.Name) {
-		reasons = append(reasons, reasonOncePod)
+		reasons = append(reasons, unschedulable.New(unschedulable.ClaimInUse))
 	}
 	return reasons
 }
@@ -84,10 +85,10 @@ func (snap *snapshot) usedByOther(pod *corev1.Pod, claim string) bool {
 // planUnboundClaim adds to plan a claim whose class waits for the first consumer, or returns why the claim
 // gets no volume. The volume controller binds other claims by itself. chosen contains, by name, the
 // volumes that were chosen for the pod's claims so far.
-func (snap *snapshot) planUnboundClaim(claim *corev1.PersistentVolumeClaim, chosen map[string]*corev1.PersistentVolume, plan *claimPlan) []string {
+func (snap *snapshot) planUnboundClaim(claim *corev1.PersistentVolumeClaim, chosen map[string]*corev1.PersistentVolume, plan *claimPlan) unschedulable.Reasons {
 	class := volume.GetPersistentVolumeClaimClass(claim)
 	if !snap.waitsForConsumer[class] {
-		return []string{"pod has unbound immediate PersistentVolumeClaims"}
+		return unschedulable.Reasons{unschedulable.New(unschedulable.ClaimUnbound)}
 	}
 	if claim.Spec.VolumeName != "" {
 		return nil // the volume controller is binding it
@@ -96,25 +97,25 @@ func (snap *snapshot) planUnboundClaim(claim *corev1.PersistentVolumeClaim, chos
 	found, err := volume.FindMatchingVolume(claim, snap.volumes, snap.node, chosen, false, true)
 	prebound := found != nil && volume.IsVolumeBoundToClaim(found, claim)
 	if !prebound && snap.mustWait != nil {
-		if reason := snap.mustWait(claim); reason != "" {
-			return []string{reason}
+		if reasons := snap.mustWait(claim); len(reasons) > 0 {
+			return reasons
 		}
 	}
 
 	switch {
 	case err != nil:
-		return []string{err.Error()}
+		return unschedulable.Reasons{unschedulable.New(unschedulable.ClaimWaits, claim.Name, fmt.Errorf("gets no volume: %w", err))}
 	case found != nil:
 		v, changed, err := volume.GetBindVolumeToClaim(found, claim)
 		if err != nil {
-			return []string{err.Error()}
+			return unschedulable.Reasons{unschedulable.New(unschedulable.ClaimWaits, claim.Name, fmt.Errorf("gets no volume: %w", err))}
 		}
 		chosen[v.Name] = v
 		if changed {
 			plan.prebind = append(plan.prebind, v)
 		}
 	case snap.hasNoProvisioner[class]:
-		return []string{reasonNoVolume}
+		return unschedulable.Reasons{unschedulable.New(unschedulable.NoVolume)}
 	case claim.Annotations[volume.AnnSelectedNode] != snap.node.Name:
 		plan.provision = append(plan.provision, claim)
 	}

@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 func testClaim(name, class string, change func(*corev1.PersistentVolumeClaim)) *corev1.PersistentVolumeClaim {
@@ -84,12 +86,12 @@ func TestPlanClaims(t *testing.T) {
 			name: "bound to another node's volume", mounts: []string{"a"},
 			claims:  []*corev1.PersistentVolumeClaim{testClaim("a", "late", boundTo("v"))},
 			volumes: []*corev1.PersistentVolume{testVolume("v", "late", "node2")},
-			want:    result{Why: []string{reasonVolumeNode}},
+			want:    result{Why: []string{string(unschedulable.VolumeNode)}},
 		},
 		{
 			name: "bound to a volume that is gone", mounts: []string{"a"},
 			claims: []*corev1.PersistentVolumeClaim{testClaim("a", "late", boundTo("v"))},
-			want:   result{Why: []string{reasonVolumeGone}},
+			want:   result{Why: []string{string(unschedulable.VolumeMissing)}},
 		},
 		{
 			name: "for one pod only, and in use", mounts: []string{"a"},
@@ -99,7 +101,7 @@ func TestPlanClaims(t *testing.T) {
 			})},
 			volumes: []*corev1.PersistentVolume{testVolume("v", "late", "node1")},
 			pods:    []*corev1.Pod{testPod("other", mounts("a"))},
-			want:    result{Why: []string{reasonOncePod}},
+			want:    result{Why: []string{string(unschedulable.ClaimInUse)}},
 		},
 		{
 			name: "unbound, immediate", mounts: []string{"a"},
@@ -122,12 +124,12 @@ func TestPlanClaims(t *testing.T) {
 			name: "two claims, one volume: nothing is reserved", mounts: []string{"a", "b"},
 			claims:  []*corev1.PersistentVolumeClaim{testClaim("a", "late", nil), testClaim("b", "late", nil)},
 			volumes: []*corev1.PersistentVolume{testVolume("v1", "late", "node1")},
-			want:    result{Why: []string{reasonNoVolume}},
+			want:    result{Why: []string{string(unschedulable.NoVolume)}},
 		},
 		{
 			name: "no provisioner", mounts: []string{"a"},
 			claims: []*corev1.PersistentVolumeClaim{testClaim("a", "late", nil)},
-			want:   result{Why: []string{reasonNoVolume}},
+			want:   result{Why: []string{string(unschedulable.NoVolume)}},
 		},
 		{
 			name: "node is selected for the provisioner", mounts: []string{"a"},
@@ -157,7 +159,7 @@ func TestPlanClaims(t *testing.T) {
 				snap.claims[claimKey(c.Namespace, c.Name)] = c
 			}
 			reasons, s := planClaims(testPod("pod", mounts(tc.mounts...)), snap)
-			got := result{Why: reasons, Pending: s.pending}
+			got := result{Why: texts(reasons), Pending: s.pending}
 			for _, v := range s.prebind {
 				if v.Spec.ClaimRef == nil {
 					t.Errorf("volume %s names no claim", v.Name)
@@ -188,7 +190,7 @@ func TestPlanClaimsTakesVolumes(t *testing.T) {
 		t.Fatalf("first pod: %v, %d volumes", reasons, len(s.prebind))
 	}
 	reasons, _ := planClaims(testPod("q", mounts("b")), snap)
-	if diff := cmp.Diff([]string{reasonNoVolume}, reasons); diff != "" {
+	if diff := cmp.Diff([]string{string(unschedulable.NoVolume)}, texts(reasons)); diff != "" {
 		t.Error("second pod: -want +got\n" + diff)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
 )
 
@@ -33,14 +34,15 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 	if released, err := plan.Release(ctx, b.client); released {
 		snap.devices = nil // a write makes the inventory outdated
 		b.retainNomination(pod, snap)
-		if err == nil && plan.Reason != "" {
-			b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", plan.Reason+"; allocating again")
+		if err == nil && plan.IsRejected() {
+			b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", plan.Reason.String()+"; allocating again")
 		}
 		return b.reportDeviceError(ctx, pod, err) // the claim's change triggers the next reconciliation
 	}
 
-	if plan.Reason != "" {
-		return b.report(ctx, pod, podStatus{message: unavailable([]string{plan.Reason}), routine: plan.Creating})
+	if plan.IsRejected() {
+		routine := plan.Reason.Cause == unschedulable.ResourceClaimCreating
+		return b.report(ctx, pod, podStatus{message: unschedulable.Message(plan.Reason), routine: routine})
 	}
 
 	snap.provided = plan.Provided

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -62,7 +63,7 @@ func (e *evictionBackoff) reason(pod *corev1.Pod) string {
 	if !time.Now().Before(until) {
 		return ""
 	}
-	return "back-off: the previous pod was evicted, so the next one waits until " + until.Format("15:04:05 MST")
+	return unschedulable.New(unschedulable.AfterEviction, until.Format("15:04:05 MST")).String()
 }
 
 // templateOf identifies the version of the template from which a pod was created, or returns "".

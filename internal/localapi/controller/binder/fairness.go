@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -33,52 +34,6 @@ func sortFairly(pending []*corev1.Pod, shares workload.Shares) {
 			cmp.Compare(ordinal[p], ordinal[q]),
 		)
 	})
-}
-
-// vacancyTimeout is how long a vacancy lasts. A vacancy is the place of a workload's last pod after that pod
-// has ended. Some controllers create the replacement only then, when a waiting pod would have taken the place.
-const vacancyTimeout = 15 * time.Second
-
-// places remembers a pod of each workload that replaces its pods.
-type places map[workload.Key]place
-
-type place struct {
-	pod         *corev1.Pod
-	vacantUntil time.Time // zero while the workload has a pod on the node
-}
-
-// update records the pods on the node, and sets the snapshot's vacancies.
-func (p places) update(snap *snapshot, now time.Time) {
-	occupied := map[workload.Key]bool{}
-	for _, pod := range snap.pods {
-		if key := workload.Of(pod); key.Kind != "Pod" && key.Kind != "Job" && key.Kind != "CronJob" {
-			p[key] = place{pod: pod}
-			occupied[key] = true
-		}
-	}
-
-	for key, last := range p {
-		if occupied[key] {
-			continue
-		}
-		last.vacantUntil = cmp.Or(last.vacantUntil, now.Add(vacancyTimeout))
-		if !now.Before(last.vacantUntil) {
-			delete(p, key)
-			continue
-		}
-		p[key] = last
-		snap.vacancies = append(snap.vacancies, last.pod)
-		snap.wakeBy(last.vacantUntil)
-	}
-}
-
-// vacancyReasons returns the resources that an extra replica could only get by taking a vacancy.
-func vacancyReasons(pod *corev1.Pod, snap *snapshot) []string {
-	if len(snap.vacancies) == 0 || snap.shares[workload.Of(pod)].Bound == 0 {
-		return nil
-	}
-	reserved := slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
-	return resourceReasons(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated, reserved)))
 }
 
 // extraReplicas returns the youngest pods of an oversized workload, as many as must end for pod to fit, or nil.
@@ -117,26 +72,26 @@ func extraReplicas(pod *corev1.Pod, snap *snapshot, of workload.Key) (victims []
 }
 
 // displaceOrReport handles a pod that would not fit even without the pods of lower priority.
-func (b *Binder) displaceOrReport(ctx context.Context, pod *corev1.Pod, snap *snapshot, reasons []string) error {
-	message := unavailable(reasons)
+func (b *Binder) displaceOrReport(ctx context.Context, pod *corev1.Pod, snap *snapshot, reasons unschedulable.Reasons, status podStatus) error {
 	var victims []*corev1.Pod
-	cause, found := snap.shares.Oversized(slices.Contains(reasons, reasonPods))
+	cause, found := snap.shares.Oversized(reasons.Has(unschedulable.TooManyPods))
 	if found {
 		victims = extraReplicas(pod, snap, cause)
 	}
 
 	switch {
 	case len(victims) == 0:
-		return b.report(ctx, pod, podStatus{message: message})
+		return b.report(ctx, pod, status)
 	case ptr.Deref(pod.Spec.PreemptionPolicy, corev1.PreemptLowerPriority) == corev1.PreemptNever:
-		return b.report(ctx, pod, podStatus{message: message + preemptionNever})
+		return b.report(ctx, pod, status.with(preemptionNever))
 	case !b.preemption:
-		message += fmt.Sprintf(` %s fills the node; scale it down, or set "preemption: true" in the node's configuration.`, cause)
-		return b.report(ctx, pod, podStatus{message: message})
+		remedy := fmt.Sprintf(` %s fills the node; scale it down, or set "preemption: true" in the node's configuration.`, cause)
+		return b.report(ctx, pod, status.with(remedy))
 	}
 
 	errDelete := b.deleteVictims(ctx, pod, snap, victims)
 	snap.nominated = append(snap.nominated, pod)
-	message += fmt.Sprintf(" preemption: waiting for extra pods of %s to terminate.", cause)
-	return errors.Join(errDelete, b.report(ctx, pod, podStatus{message: message, nominated: true}))
+	status = status.with(fmt.Sprintf(" preemption: waiting for extra pods of %s to terminate.", cause))
+	status.nominated = true
+	return errors.Join(errDelete, b.report(ctx, pod, status))
 }

@@ -45,25 +45,6 @@ func TestSortFairly(t *testing.T) {
 	}
 }
 
-func TestVacancy(t *testing.T) {
-	p := places{}
-	now := time.Now()
-	p.update(&snapshot{pods: slices.Concat(onNode("many", 2), onNode("web", 1))}, now)
-	fits := func(owner string, at time.Time) bool {
-		snap := &snapshot{node: testNode(nil), pods: onNode("many", 2)}
-		snap.shares = workload.Count(snap.pods)
-		p.update(snap, at)
-		reasons, _ := filter(waiting(owner, 1)[0], snap)
-		return len(reasons) == 0
-	}
-	if fits("many", now) || !fits("web", now) {
-		t.Error("the place of web's last pod is not reserved for its replacement")
-	}
-	if !fits("many", now.Add(vacancyTimeout)) {
-		t.Error("the vacancy does not expire")
-	}
-}
-
 func TestExtraReplicas(t *testing.T) {
 	terminating := onNode("many", 3)
 	terminating[0] = asTerminating(terminating[0])

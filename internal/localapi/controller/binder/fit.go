@@ -1,7 +1,6 @@
 package binder
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -14,24 +13,9 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
-)
-
-// The reasons why a pod does not fit are the scheduler's messages, which users search for.
-const (
-	reasonSelector      = "node(s) didn't match Pod's node affinity/selector"
-	reasonUnschedulable = "node(s) were unschedulable"
-	reasonPorts         = "node(s) didn't have free ports for the requested pod ports"
-	reasonPods          = "Too many pods"
-	reasonAffinity      = "node(s) didn't match pod affinity rules"
-	reasonAntiAffinity  = "node(s) didn't match pod anti-affinity rules"
-	reasonExistingAnti  = "node(s) didn't satisfy existing pods anti-affinity rules"
-	reasonSpread        = "node(s) didn't match pod topology spread constraints"
-	reasonOncePod       = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
-	reasonVolumeNode    = "node(s) didn't match PersistentVolume's node affinity"
-	reasonNoVolume      = "node(s) didn't find available persistent volumes to bind"
-	reasonVolumeGone    = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
 )
 
 // A snapshot is the state that one reconciliation works from.
@@ -46,8 +30,8 @@ type snapshot struct {
 	waitsForConsumer map[string]bool
 	// hasNoProvisioner says, by StorageClass, whether volumes are created statically.
 	hasNoProvisioner map[string]bool
-	// mustWait returns why a pending claim gets no volume yet, or "". May be nil.
-	mustWait func(*corev1.PersistentVolumeClaim) string
+	// mustWait returns why a pending claim gets no volume yet, or nil. May be nil.
+	mustWait func(*corev1.PersistentVolumeClaim) unschedulable.Reasons
 
 	// nominated are the pending pods that reserve their resources against the pods considered after them.
 	nominated []*corev1.Pod
@@ -61,7 +45,7 @@ type snapshot struct {
 
 	// shares counts the pods of each workload, as of the start of the reconciliation.
 	shares workload.Shares
-	// vacancies reserve resources against the extra replicas of other workloads.
+	// vacancies reserve resources against the pods of other workloads.
 	vacancies []*corev1.Pod
 }
 
@@ -84,13 +68,13 @@ func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
 // filter returns why pod cannot run on the node, or else the plan for its volumes. The pod must fit with
 // the nominated pods, which reserve resources. It must also fit without them: they may never be bound, so
 // they cannot satisfy its pod affinity.
-func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
+func filter(pod *corev1.Pod, snap *snapshot) (unschedulable.Reasons, claimPlan) {
 	reasons := fit(pod, snap)
 	if len(reasons) == 0 && len(snap.nominated) > 0 {
 		reasons = fit(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated)))
 	}
-	if len(reasons) == 0 {
-		reasons = vacancyReasons(pod, snap)
+	if vacancies := snap.vacanciesAgainst(pod); len(reasons) == 0 && len(vacancies) > 0 {
+		reasons = resourceReasons(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated, vacancies)))
 	}
 	if len(reasons) > 0 {
 		return reasons, claimPlan{}
@@ -99,26 +83,26 @@ func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
 }
 
 // fit returns why pod cannot run on the node, apart from its volumes.
-func fit(pod *corev1.Pod, snap *snapshot) []string {
-	var reasons []string
+func fit(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
+	var reasons unschedulable.Reasons
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(snap.node); err != nil || !ok {
-		reasons = append(reasons, reasonSelector)
+		reasons = append(reasons, unschedulable.New(unschedulable.Selector))
 	}
 	reasons = append(reasons, taintReasons(pod, snap.node)...)
 	reasons = append(reasons, resourceReasons(pod, snap)...)
 	if portsConflict(pod, snap.pods) {
-		reasons = append(reasons, reasonPorts)
+		reasons = append(reasons, unschedulable.New(unschedulable.Ports))
 	}
 	return append(reasons, interPodReasons(pod, snap)...)
 }
 
 // taintReasons returns the cordon or the taint that excludes pod from the node.
-func taintReasons(pod *corev1.Pod, node *corev1.Node) []string {
+func taintReasons(pod *corev1.Pod, node *corev1.Node) unschedulable.Reasons {
 	logger := klog.TODO() // upstream's helper logs only tolerations that validation rejects
 	if node.Spec.Unschedulable {
 		cordon := corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 		if !schedulinghelpers.TolerationsTolerateTaint(logger, pod.Spec.Tolerations, &cordon, false) {
-			return []string{reasonUnschedulable}
+			return unschedulable.Reasons{unschedulable.New(unschedulable.Cordoned)}
 		}
 	}
 
@@ -131,7 +115,7 @@ func taintReasons(pod *corev1.Pod, node *corev1.Node) []string {
 		return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
 	}, false)
 	if found {
-		return []string{fmt.Sprintf("node(s) had untolerated taint(s) {%s: %s}", taint.Key, taint.Value)}
+		return unschedulable.Reasons{unschedulable.New(unschedulable.Taint, taint.Key, taint.Value)}
 	}
 	return nil
 }
@@ -150,15 +134,15 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 
 // resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
 // free.
-func resourceReasons(pod *corev1.Pod, snap *snapshot) []string {
+func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
 	free := snap.node.Status.Allocatable.DeepCopy()
 	if free == nil {
 		return nil // not reported yet; the kubelet's own admission still applies
 	}
 
-	var reasons []string
+	var reasons unschedulable.Reasons
 	if limit, ok := free[corev1.ResourcePods]; ok && int64(len(snap.pods)) >= limit.Value() {
-		reasons = append(reasons, reasonPods)
+		reasons = append(reasons, unschedulable.New(unschedulable.TooManyPods))
 	}
 
 	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
@@ -179,7 +163,7 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) []string {
 		isRequested := quantity.Cmp(apiresource.Quantity{}) > 0
 		exceedsFree := isRequested && quantity.Cmp(left) > 0
 		if exceedsFree && !slices.Contains(snap.provided, name) {
-			reasons = append(reasons, "Insufficient "+string(name))
+			reasons = append(reasons, unschedulable.New(unschedulable.Insufficient, name))
 		}
 	}
 	return reasons

@@ -1,13 +1,13 @@
 package binder
 
 import (
-	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -28,28 +28,28 @@ type claimGate struct {
 	timer *time.Timer
 	// waiting contains, by claim, the reasons to wait in this reconciliation. last contains the reasons of
 	// the previous reconciliation, so that an event is emitted only for a new reason.
-	waiting, last map[types.UID]string
+	waiting, last map[types.UID]unschedulable.Reason
 }
 
-// reason returns why a pending claim must wait, or "". It emits an event on the claim, because a
+// reason returns why a pending claim must wait, or nil. It emits an event on the claim, because a
 // static pod has no scheduling condition.
-func (g *claimGate) reason(claim *corev1.PersistentVolumeClaim) string {
+func (g *claimGate) reason(claim *corev1.PersistentVolumeClaim) unschedulable.Reasons {
 	if g.check == nil {
-		return ""
+		return nil
 	}
 	err := g.check(claim)
 	if err == nil {
-		return ""
+		return nil
 	}
-	reason := fmt.Sprintf("persistentvolumeclaim %q %v", claim.Name, err)
+	reason := unschedulable.New(unschedulable.ClaimWaits, claim.Name, err)
 	if reason != g.last[claim.UID] && reason != g.waiting[claim.UID] {
-		g.events.Event(claim, corev1.EventTypeWarning, "FailedBinding", reason)
+		g.events.Event(claim, corev1.EventTypeWarning, "FailedBinding", reason.String())
 	}
 	if g.waiting == nil {
-		g.waiting = map[types.UID]string{}
+		g.waiting = map[types.UID]unschedulable.Reason{}
 	}
 	g.waiting[claim.UID] = reason
-	return reason
+	return unschedulable.Reasons{reason}
 }
 
 // endRound schedules another reconciliation if a claim had to wait in this one.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 // A PortAdmission grants a pod its host ports, or returns why it must wait for one of them.
@@ -21,5 +23,5 @@ func (b *Binder) portsReason(ctx context.Context, pod *corev1.Pod, snap *snapsho
 		return ""
 	}
 	snap.wakeBy(time.Now().Add(gateRetryPeriod)) // the release of a port need not change a pod
-	return unavailable([]string{reasonPorts + " (" + err.Error() + ")"})
+	return unschedulable.Message(unschedulable.New(unschedulable.PortHeld, err))
 }

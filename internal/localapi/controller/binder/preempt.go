@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 // These continue the message of a pod that would fit without pods of lower priority.
@@ -20,20 +22,21 @@ const (
 )
 
 // preemptOrReport handles a pod that does not fit for the given reasons.
-func (b *Binder) preemptOrReport(ctx context.Context, pod *corev1.Pod, snap *snapshot, reasons []string) error {
-	message := unavailable(reasons)
+func (b *Binder) preemptOrReport(ctx context.Context, pod *corev1.Pod, snap *snapshot, reasons unschedulable.Reasons) error {
+	status := podStatus{message: unschedulable.Message(reasons...), details: shortages(pod, snap, reasons)}
 	switch {
 	case !preemptionHelps(pod, snap):
-		return b.displaceOrReport(ctx, pod, snap, reasons)
+		return b.displaceOrReport(ctx, pod, snap, reasons, status)
 	case ptr.Deref(pod.Spec.PreemptionPolicy, corev1.PreemptLowerPriority) == corev1.PreemptNever:
-		return b.report(ctx, pod, podStatus{message: message + preemptionNever})
+		return b.report(ctx, pod, status.with(preemptionNever))
 	case !b.preemption:
-		return b.report(ctx, pod, podStatus{message: message + preemptionDisabled})
+		return b.report(ctx, pod, status.with(preemptionDisabled))
 	}
 	// The pod is nominated even if a deletion fails, because other victims may already be terminating.
 	errPreempt := b.preempt(ctx, pod, snap)
 	snap.nominated = append(snap.nominated, pod)
-	errReport := b.report(ctx, pod, podStatus{message: message + preemptionStarted, nominated: true})
+	status.nominated = true
+	errReport := b.report(ctx, pod, status.with(preemptionStarted))
 	return errors.Join(errPreempt, errReport)
 }
 

@@ -12,6 +12,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -70,10 +71,24 @@ func (p *Preview) Remove(pods []*corev1.Pod) {
 	p.snap.pods = slices.DeleteFunc(p.snap.pods, func(pod *corev1.Pod) bool { return slices.Contains(pods, pod) })
 }
 
-// Place puts a pod on the node, or returns why it does not fit. The pod has the API's defaults, and its own UID.
-func (p *Preview) Place(pod *corev1.Pod) (reasons []string) {
+// A Misfit is why a pod does not fit.
+type Misfit struct {
+	unschedulable.Reasons
+	details string
+}
+
+func (m *Misfit) String() string {
+	if m.details == "" {
+		return m.Reasons.String()
+	}
+	return m.Reasons.String() + " (" + m.details + ")"
+}
+
+// Place puts a pod on the node and returns nil, or returns why it does not fit. The pod has the API's defaults, and
+// its own UID.
+func (p *Preview) Place(pod *corev1.Pod) *Misfit {
 	if name := pod.Spec.NodeName; name != "" && name != p.snap.node.Name {
-		return []string{"node(s) didn't match the requested node name"}
+		return &Misfit{Reasons: unschedulable.Reasons{unschedulable.New(unschedulable.NodeName)}}
 	}
 	pod = p.withoutUncertainNeeds(pod)
 	p.snap.provided = slices.DeleteFunc(slices.Collect(maps.Keys(resource.PodRequests(pod, resource.PodResourcesOptions{}))), func(name corev1.ResourceName) bool {
@@ -81,10 +96,10 @@ func (p *Preview) Place(pod *corev1.Pod) (reasons []string) {
 		return !strings.Contains(string(name), "/") || !allocatable.IsZero()
 	})
 
-	if reasons, _ = filter(pod, p.snap); len(reasons) > 0 {
+	if reasons, _ := filter(pod, p.snap); len(reasons) > 0 {
 		victims := p.victimsOf(pod, reasons)
 		if len(victims) == 0 {
-			return reasons
+			return &Misfit{reasons, shortages(pod, p.snap, reasons)}
 		}
 		p.Remove(victims)
 	}
@@ -108,14 +123,14 @@ func (p *Preview) withoutUncertainNeeds(pod *corev1.Pod) *corev1.Pod {
 }
 
 // victimsOf returns the pods that would yield to a pod that does not fit, or none.
-func (p *Preview) victimsOf(pod *corev1.Pod, reasons []string) []*corev1.Pod {
+func (p *Preview) victimsOf(pod *corev1.Pod, reasons unschedulable.Reasons) []*corev1.Pod {
 	if !p.preemption || ptr.Deref(pod.Spec.PreemptionPolicy, corev1.PreemptLowerPriority) == corev1.PreemptNever {
 		return nil
 	}
 	if preemptionHelps(pod, p.snap) {
 		return selectVictims(pod, p.snap, nil)
 	}
-	if cause, found := p.snap.shares.Oversized(slices.Contains(reasons, reasonPods)); found {
+	if cause, found := p.snap.shares.Oversized(reasons.Has(unschedulable.TooManyPods)); found {
 		return extraReplicas(pod, p.snap, cause)
 	}
 	return nil

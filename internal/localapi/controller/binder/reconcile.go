@@ -56,16 +56,23 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	}
 
 	snap.shares = workload.Count(slices.Concat(snap.pods, pending))
-	b.places.update(snap, time.Now())
+	b.places.update(snap.pods, b.preempted, time.Now())
+	if len(pending) > 0 {
+		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key) })
+	}
 	sortFairly(pending, snap.shares)
 
 	b.statusWrites = 0
+	b.detailsDue = time.Time{}
 	for _, pod := range pending {
 		if b.statusWrites >= maxStatusWrites {
 			b.Notify()
 			break
 		}
 		errs = append(errs, b.schedule(ctx, pod, snap))
+	}
+	if !b.detailsDue.IsZero() {
+		snap.wakeBy(b.detailsDue)
 	}
 	b.wakeAt(snap.deadline)
 	return errors.Join(errs...)
@@ -80,7 +87,7 @@ func (b *Binder) prune(pods []*corev1.Pod) {
 		live[pod.UID] = pod.DeletionTimestamp == nil
 	}
 	maps.DeleteFunc(b.assumed, func(uid types.UID, _ *corev1.Pod) bool { return !unbound[uid] })
-	maps.DeleteFunc(b.reported, func(uid types.UID, _ podStatus) bool { return !unbound[uid] })
+	maps.DeleteFunc(b.reported, func(uid types.UID, _ reportedStatus) bool { return !unbound[uid] })
 	maps.DeleteFunc(b.preempted, func(uid types.UID, _ bool) bool { return !live[uid] })
 }
 
@@ -229,6 +236,7 @@ func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, snap *snapshot) erro
 	onNode.Spec.NodeName = b.node
 	b.assumed[pod.UID] = onNode
 	snap.pods = append(snap.pods, onNode)
+	b.places.fill(pod, snap)
 	return nil
 }
 

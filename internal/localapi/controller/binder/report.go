@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,28 +17,34 @@ import (
 // A podStatus says why a pod is not bound.
 type podStatus struct {
 	message string
+	// details are the numbers of a shortage, or "".
+	details string
 	// nominated reserves the pod's resources against pods that do not have a higher priority.
 	nominated bool
 	// routine marks a wait that is part of a normal start, and so gets no warning event.
 	routine bool
 }
 
-// unavailable returns the scheduler's message, which prefixes each reason with its number of nodes.
-// A reason that concerns no node, such as a missing claim, has no number.
-func unavailable(reasons []string) string {
-	var parts []string
-	for _, reason := range reasons {
-		// The second prefix is that of "pod has unbound immediate PersistentVolumeClaims".
-		concernsVolumeClaim := strings.HasPrefix(reason, "persistentvolumeclaim ") || strings.HasPrefix(reason, "pod has ")
-		concernsResourceClaim := strings.HasPrefix(reason, "resourceclaim")
-		if !concernsVolumeClaim && !concernsResourceClaim {
-			reason = "1 " + reason
-		}
-		if !slices.Contains(parts, reason) {
-			parts = append(parts, reason)
-		}
+// with returns the status with a longer message.
+func (s podStatus) with(sentence string) podStatus {
+	s.message += sentence
+	return s
+}
+
+func (s podStatus) text() string {
+	if s.details == "" {
+		return s.message
 	}
-	return "0/1 nodes are available: " + strings.Join(parts, ", ") + "."
+	return s.message + " " + s.details + "."
+}
+
+// detailsPeriod is the least time between two writes that only change the details of a status. They change with
+// each pod that starts or ends, for all pods that wait.
+const detailsPeriod = time.Minute
+
+type reportedStatus struct {
+	podStatus
+	at time.Time
 }
 
 func (b *Binder) reportAll(ctx context.Context, pods []*corev1.Pod, message string) error {
@@ -52,21 +58,26 @@ func (b *Binder) reportAll(ctx context.Context, pods []*corev1.Pod, message stri
 // report sets the pod's condition and nominated node and emits an event, once per status.
 func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) error {
 	last, wasReported := b.reported[pod.UID]
-	if last == status {
+	if last.podStatus == status {
+		return nil
+	}
+	isNews := last.message != status.message || last.nominated != status.nominated
+	if due := last.at.Add(detailsPeriod); !isNews && time.Now().Before(due) {
+		b.detailsDue = due
 		return nil
 	}
 
 	condition := corev1.PodCondition{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable,
-		Message: status.message, ObservedGeneration: pod.Generation, LastTransitionTime: metav1.Now(),
+		Message: status.text(), ObservedGeneration: pod.Generation, LastTransitionTime: metav1.Now(),
 	}
 	if i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodScheduled }); i >= 0 {
 		old := pod.Status.Conditions[i]
-		isUnchanged := old.Reason == condition.Reason && old.Message == status.message
+		isUnchanged := old.Reason == condition.Reason && old.Message == condition.Message
 		isNominated := pod.Status.NominatedNodeName != ""
 		if !wasReported && isUnchanged && isNominated == status.nominated {
 			// The binder reported this status before it was restarted.
-			b.reported[pod.UID] = status
+			b.reported[pod.UID] = reportedStatus{status, time.Now()}
 			return nil
 		}
 		if old.Status == condition.Status {
@@ -87,10 +98,10 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 		return fmt.Errorf("mark pod %s/%s unschedulable: %w", pod.Namespace, pod.Name, err)
 	}
 	b.statusWrites++
-	if !status.routine {
-		b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", status.message)
+	if isNews && !status.routine {
+		b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", condition.Message)
 	}
-	b.reported[pod.UID] = status
+	b.reported[pod.UID] = reportedStatus{status, time.Now()}
 	return nil
 }
 

@@ -15,6 +15,8 @@ import (
 	"k8s.io/dynamic-resource-allocation/resourceclaim"
 	"k8s.io/dynamic-resource-allocation/structured"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
 const (
@@ -27,10 +29,8 @@ const (
 // A Plan says whether a pod can get its devices, and what must be written for that. The zero Plan
 // is that of a pod without devices.
 type Plan struct {
-	// Reason is why the pod cannot get its devices, or "".
-	Reason string
-	// Creating is set if Reason is only that a claim has yet to be created from its template.
-	Creating bool
+	// Reason is why the pod cannot get its devices, or zero.
+	Reason unschedulable.Reason
 	// Waiting says what the pod waits for once its claims are reserved, or is "". At Deadline the
 	// devices are given up.
 	Waiting  string
@@ -53,13 +53,16 @@ type Plan struct {
 	obsolete *resourcev1.ResourceClaim
 }
 
+// IsRejected reports whether the plan has a Reason.
+func (p *Plan) IsRejected() bool { return p.Reason != unschedulable.Reason{} }
+
 // Plan decides on the devices of pod. It changes nothing. An error is worth a retry.
 func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) (Plan, error) {
 	p := Plan{pod: pod}
 	p.addExtendedClaim(inv)
 	for i := range pod.Spec.ResourceClaims {
 		p.addClaim(inv, &pod.Spec.ResourceClaims[i])
-		if p.Reason != "" {
+		if p.IsRejected() {
 			return p, nil
 		}
 	}
@@ -73,7 +76,7 @@ func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) 
 		}
 	}
 
-	if p.Reason != "" || len(unallocated) == 0 {
+	if p.IsRejected() || len(unallocated) == 0 {
 		return p, nil
 	}
 	results, reason, err := inv.allocate(ctx, unallocated)
@@ -110,10 +113,9 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 	name, generated, err := resourceclaim.Name(p.pod, entry)
 	if err != nil {
 		template := ptr.Deref(entry.ResourceClaimTemplateName, "")
-		p.Reason = fmt.Sprintf("resourceclaimtemplate %q not found", template)
-		p.Creating = find(inv.templates, p.pod.Namespace, template) != nil
-		if p.Creating {
-			p.Reason = fmt.Sprintf("resourceclaim is not created yet from template %q", template)
+		p.Reason = unschedulable.New(unschedulable.TemplateMissing, template)
+		if find(inv.templates, p.pod.Namespace, template) != nil {
+			p.Reason = unschedulable.New(unschedulable.ResourceClaimCreating, template)
 		}
 		return
 	}
@@ -124,11 +126,11 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 	claim := find(inv.claims, p.pod.Namespace, *name)
 	switch {
 	case claim == nil:
-		p.Reason = fmt.Sprintf("resourceclaim %q not found", *name)
+		p.Reason = unschedulable.New(unschedulable.ResourceClaimMissing, *name)
 	case claim.DeletionTimestamp != nil:
-		p.Reason = fmt.Sprintf("resourceclaim %q is being deleted", *name)
+		p.Reason = unschedulable.New(unschedulable.ResourceClaimDeleting, *name)
 	case generated && !metav1.IsControlledBy(claim, p.pod):
-		p.Reason = fmt.Sprintf("resourceclaim %q was not created for this pod", *name)
+		p.Reason = unschedulable.New(unschedulable.ResourceClaimForeign, *name)
 	case !slices.Contains(p.claims, claim):
 		p.claims = append(p.claims, claim)
 	}
@@ -146,7 +148,7 @@ func (p *Plan) checkAllocation(claim *resourcev1.ResourceClaim, allocation *reso
 	}
 
 	if failure != "" {
-		p.Reason = fmt.Sprintf("resourceclaim %q: %s", claim.Name, failure)
+		p.Reason = unschedulable.New(unschedulable.DevicesFailed, claim.Name, failure)
 		// A claim is deallocated only if no other pod has reserved it.
 		isOtherPod := func(c resourcev1.ResourceClaimConsumerReference) bool { return c.UID != p.pod.UID }
 		if !slices.ContainsFunc(claim.Status.ReservedFor, isOtherPod) {
@@ -198,11 +200,11 @@ func bindingState(allocation *resourcev1.AllocationResult, statuses []resourcev1
 }
 
 // allocate returns a result for each claim, or the reason why there is none.
-func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.ResourceClaim) (results []resourcev1.AllocationResult, reason string, err error) {
+func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.ResourceClaim) (results []resourcev1.AllocationResult, reason unschedulable.Reason, err error) {
 	for _, claim := range claims {
 		for _, class := range requestedClasses(claim) {
 			if find(inv.classes, "", class) == nil {
-				return nil, fmt.Sprintf("resourceclaim %q: device class %s does not exist", claim.Name, class), nil
+				return nil, unschedulable.New(unschedulable.DeviceClassMissing, claim.Name, class), nil
 			}
 		}
 	}
@@ -216,21 +218,21 @@ func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.Resourc
 	}
 	allocator, err := structured.NewAllocator(ctx, features, inv.allocated(), inv.classes, inv.slices, inv.selectors)
 	if err != nil {
-		return nil, "", fmt.Errorf("create the device allocator: %w", err)
+		return nil, reason, fmt.Errorf("create the device allocator: %w", err)
 	}
 
 	results, err = allocator.Allocate(ctx, inv.node, claims)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return nil, "", fmt.Errorf("search for devices: %w", ctx.Err())
+		return nil, reason, fmt.Errorf("search for devices: %w", ctx.Err())
 	case err != nil: // such as a selector that reads a missing attribute
-		return nil, "cannot allocate all claims: " + err.Error(), nil
+		return nil, unschedulable.New(unschedulable.NoDevices, err), nil
 	case len(results) > 0:
-		return results, "", nil
+		return results, reason, nil
 	case len(inv.slices) == 0:
-		return nil, "cannot allocate all claims: no driver has published devices", nil
+		return nil, unschedulable.New(unschedulable.NoDevices, "no driver has published devices"), nil
 	default:
-		return nil, "cannot allocate all claims: too few matching devices are free and untainted", nil
+		return nil, unschedulable.New(unschedulable.NoDevices, "too few matching devices are free and untainted"), nil
 	}
 }
 

@@ -58,7 +58,7 @@ func TestPlan(t *testing.T) {
 				claims:    []*resourcev1.ResourceClaim{decode[resourcev1.ResourceClaim](t, tc.claim)},
 			}
 			p, err := inv.Plan(t.Context(), decode[corev1.Pod](t, tc.pod), now)
-			if got := p.Reason + p.Waiting; err != nil || !strings.Contains(got, tc.want) || len(p.unusable) > 0 != tc.released {
+			if got := p.Reason.String() + p.Waiting; err != nil || !strings.Contains(got, tc.want) || len(p.unusable) > 0 != tc.released {
 				t.Errorf("got %q, %d released, %v; want %q, released: %t", got, len(p.unusable), err, tc.want, tc.released)
 			}
 		})

@@ -2,8 +2,8 @@ package rules
 
 import (
 	"fmt"
-	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -58,12 +58,13 @@ func (e *evaluation) raiseOversized(problems []health.Problem) {
 
 	for i := range problems {
 		p := &problems[i]
-		noPlace := strings.Contains(p.Message, "Too many pods")
-		if p.Code != health.PodUnschedulable || bound[p.Object] < 2 || !noPlace && !strings.Contains(p.Message, "Insufficient ") {
+		if p.Code != health.PodUnschedulable || bound[p.Object] < 2 {
 			continue
 		}
-		switch {
-		case p.Object.Kind == "CronJob" && noPlace:
+		switch reasons := unschedulable.Parse(p.Message); {
+		case !reasons.Has(unschedulable.TooManyPods, unschedulable.Insufficient):
+			continue
+		case p.Object.Kind == "CronJob" && reasons.Has(unschedulable.TooManyPods):
 			p.Hint = boundRuns
 		case p.Object.Kind != "CronJob" && p.Object.Kind != "Job" && waiting[p.Object] > bound[p.Object]:
 			p.Hint = "lower its replicas"

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -328,22 +329,28 @@ func eventUID(pod *v1.Pod) types.UID {
 
 // unschedulableHint returns the remedy for the scheduler's message.
 func unschedulableHint(message string) string {
+	reasons := unschedulable.Parse(message)
+	isPressure := func(r unschedulable.Reason) bool {
+		return r.Cause == unschedulable.Taint && strings.HasSuffix(r.Subject, "-pressure")
+	}
 	switch {
-	case strings.Contains(message, "the previous pod was evicted"):
+	case reasons.Has(unschedulable.AfterEviction):
 		return "correct what the eviction names; an edited workload starts at once"
-	case strings.Contains(message, "Too many pods"):
+	case reasons.Has(unschedulable.TooManyPods):
 		return "run fewer pods, or raise the kubelet's maxPods"
-	case strings.Contains(message, "is already used by"):
+	case reasons.Has(unschedulable.PortHeld):
 		return "free the port or choose another"
-	case strings.Contains(message, "-pressure: }"):
+	case slices.ContainsFunc(reasons, isPressure):
 		return "free the resource of which the node is short"
-	case strings.Contains(message, "cannot allocate all claims"):
+	case reasons.Has(unschedulable.NoDevices):
 		return "check that the devices' driver runs, and compare the node's ResourceSlices and DeviceTaintRules with its ResourceClaims"
-	case strings.Contains(message, "device class") && strings.Contains(message, "does not exist"):
+	case reasons.Has(unschedulable.DeviceClassMissing):
 		return "install the devices' driver, which usually creates the DeviceClass, or correct the claim's deviceClassName"
-	case strings.Contains(message, "resourceclaim") && strings.Contains(message, "not found"):
+	case reasons.Has(unschedulable.ResourceClaimMissing, unschedulable.TemplateMissing):
 		return "create it in the pod's namespace, or correct its name in the pod's resourceClaims"
-	case strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found"):
+	case reasons.Has(unschedulable.Insufficient):
+		return "lower resources.requests here or in another workload; a limit without a request counts as one"
+	case reasons.Has(unschedulable.ClaimMissing):
 		return "create the claim, or correct the pod's claimName; Helm creates a chart's deleted claim at the next upgrade"
 	default:
 		return "check the pod's requests, host ports, node selector, tolerations and claims"

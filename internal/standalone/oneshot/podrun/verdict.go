@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -58,15 +59,8 @@ func evaluate(pod *v1.Pod) verdict {
 // stop, for its devices, or for a claim to be created or bound. message is the scheduler's message.
 // [checkClaims] detects the volume claims that will never be bound.
 func mayBecomeSchedulable(pod *v1.Pod, message string) bool {
-	if pod.Status.NominatedNodeName != "" || strings.Contains(message, "resourceclaim is not created yet") {
-		return true
-	}
-	missing := strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found")
-	awaitsClaim := missing || strings.Contains(message, "unbound")
-	hasClaim := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
-		return v.PersistentVolumeClaim != nil || v.Ephemeral != nil
-	})
-	return awaitsClaim && hasClaim
+	return pod.Status.NominatedNodeName != "" ||
+		unschedulable.Parse(message).Has(unschedulable.ResourceClaimCreating, unschedulable.ClaimMissing, unschedulable.ClaimUnbound)
 }
 
 // startFailure returns the exit code and the cause if a container cannot start, and otherwise code 0.

@@ -1,0 +1,66 @@
+package binder
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/component-helpers/resource"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+)
+
+// maxHolders is how many workloads the description of a shortage names.
+const maxHolders = 3
+
+// shortages returns, for each resource that is insufficient for a pod, the numbers and who has the rest.
+func shortages(pod *corev1.Pod, snap *snapshot, reasons unschedulable.Reasons) string {
+	others := slices.Concat(snap.pods, snap.nominated, snap.vacanciesAgainst(pod))
+	var all []string
+	for _, r := range reasons {
+		if r.Cause == unschedulable.Insufficient {
+			all = append(all, shortage(corev1.ResourceName(r.Subject), pod, others, snap.node))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+func shortage(name corev1.ResourceName, pod *corev1.Pod, others []*corev1.Pod, node *corev1.Node) string {
+	total := node.Status.Allocatable[name]
+	free := total.DeepCopy()
+	held := map[workload.Key]*apiresource.Quantity{}
+	for _, other := range others {
+		if amount := resource.PodRequests(other, resource.PodResourcesOptions{UseStatusResources: true})[name]; !amount.IsZero() {
+			key := workload.Of(other)
+			held[key] = cmp.Or(held[key], &apiresource.Quantity{})
+			held[key].Add(amount)
+			free.Sub(amount)
+		}
+	}
+	if free.Sign() < 0 {
+		free.Set(0)
+	}
+
+	requested := resource.PodRequests(pod, resource.PodResourcesOptions{})[name]
+	text := fmt.Sprintf("%s: %s requested, %s of %s free", name, &requested, &free, &total)
+	holders := slices.SortedFunc(maps.Keys(held), func(a, b workload.Key) int {
+		return cmp.Or(held[b].Cmp(*held[a]), cmp.Compare(a.String(), b.String()))
+	})
+	var rest apiresource.Quantity
+	for i, key := range holders {
+		if i < maxHolders {
+			text += fmt.Sprintf(", %s has %s", key, held[key])
+		} else {
+			rest.Add(*held[key])
+		}
+	}
+	if !rest.IsZero() {
+		text += fmt.Sprintf(", other workloads have %s", &rest)
+	}
+	return text
+}

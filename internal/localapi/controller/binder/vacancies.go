@@ -1,0 +1,141 @@
+package binder
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+)
+
+// vacancyTimeout is how long a vacancy lasts. A vacancy is the place of a workload's pod after that pod has ended.
+// Some controllers create the replacement only then, when a waiting pod would have taken the place.
+const vacancyTimeout = 15 * time.Second
+
+// places remembers the pods on the node of the workloads that replace their pods.
+type places map[types.UID]place
+
+type place struct {
+	pod         *corev1.Pod
+	vacantUntil time.Time // zero while the pod is on the node
+}
+
+// update records the pods on the node, and the end of the others. A victim of preemption loses its place.
+func (p places) update(pods []*corev1.Pod, preempted map[types.UID]bool, now time.Time) {
+	for uid, last := range p {
+		last.vacantUntil = cmp.Or(last.vacantUntil, now.Add(vacancyTimeout))
+		p[uid] = last
+	}
+	for _, pod := range pods {
+		if kind := workload.Of(pod).Kind; kind == "Pod" || kind == "Job" || kind == "CronJob" || preempted[pod.UID] || isVictim(pod) {
+			delete(p, pod.UID)
+		} else {
+			p[pod.UID] = place{pod: pod}
+		}
+	}
+	maps.DeleteFunc(p, func(_ types.UID, last place) bool { return last.isVacant() && !now.Before(last.vacantUntil) })
+}
+
+func (p place) isVacant() bool { return !p.vacantUntil.IsZero() }
+
+func isVictim(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.DisruptionTarget && c.Reason == corev1.PodReasonPreemptionByScheduler
+	})
+}
+
+// reserve sets the snapshot's vacancies. A workload has no more of them than it needs for its desired pods. If it
+// desires none, a pending pod may succeed it, as after a rename.
+func (p places) reserve(snap *snapshot, pending []*corev1.Pod, desiredPods func(workload.Key) int) {
+	desired, reserved := map[workload.Key]int{}, map[workload.Key]int{}
+	for _, uid := range slices.Sorted(maps.Keys(p)) {
+		last := p[uid]
+		if !last.isVacant() {
+			continue
+		}
+		key := workload.Of(last.pod)
+		if _, known := desired[key]; !known {
+			desired[key] = desiredPods(key)
+		}
+
+		if snap.shares[key].Bound+reserved[key] < desired[key] {
+			reserved[key]++
+			snap.vacancies = append(snap.vacancies, last.pod)
+			snap.wakeBy(last.vacantUntil)
+		} else if i := slices.IndexFunc(pending, last.isSucceededBy); i >= 0 && desired[key] == 0 {
+			successor := *last.pod
+			successor.ObjectMeta = pending[i].ObjectMeta
+			successor.UID = uid
+			snap.vacancies = append(snap.vacancies, &successor)
+			snap.wakeBy(last.vacantUntil)
+		}
+	}
+}
+
+// isSucceededBy reports whether a pod writes the data or needs a host port of the place's pod.
+func (p place) isSucceededBy(pod *corev1.Pod) bool {
+	data := poddata.Written(p.pod.Namespace, &p.pod.Spec)
+	sharesData := slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), func(l poddata.Location) bool {
+		return slices.ContainsFunc(data, l.Overlaps)
+	})
+	return sharesData || portsConflict(pod, []*corev1.Pod{p.pod})
+}
+
+// fill ends a vacancy of the workload of a pod that has been bound.
+func (p places) fill(pod *corev1.Pod, snap *snapshot) {
+	if i := snap.vacancyOf(pod); i >= 0 {
+		delete(p, snap.vacancies[i].UID)
+		snap.vacancies = slices.Delete(snap.vacancies, i, i+1)
+	}
+}
+
+// vacancyOf returns the index of a vacancy of a pod's workload, or -1.
+func (snap *snapshot) vacancyOf(pod *corev1.Pod) int {
+	return slices.IndexFunc(snap.vacancies, func(v *corev1.Pod) bool { return workload.Of(v) == workload.Of(pod) })
+}
+
+// vacanciesAgainst returns the vacancies that a pod must leave free. A pod that has one itself waits for no other,
+// so that workloads can trade resources in one edit.
+func (snap *snapshot) vacanciesAgainst(pod *corev1.Pod) []*corev1.Pod {
+	if snap.vacancyOf(pod) >= 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
+}
+
+// desiredPods returns how many pods a workload asks for, or 1 if that is unknown. Workloads are needed too rarely
+// to be watched.
+func (b *Binder) desiredPods(ctx context.Context, key workload.Key) int {
+	var object metav1.Object
+	var replicas *int32
+	var err error
+	apps := b.client.AppsV1()
+	switch key.Kind {
+	case "Deployment":
+		d, errGet := apps.Deployments(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+		object, replicas, err = d, d.Spec.Replicas, errGet
+	case "StatefulSet":
+		s, errGet := apps.StatefulSets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+		object, replicas, err = s, s.Spec.Replicas, errGet
+	case "ReplicaSet":
+		s, errGet := apps.ReplicaSets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+		object, replicas, err = s, s.Spec.Replicas, errGet
+	case "DaemonSet":
+		object, err = apps.DaemonSets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	default:
+		return 1
+	}
+	if apierrors.IsNotFound(err) || err == nil && object.GetDeletionTimestamp() != nil {
+		return 0
+	}
+	return int(ptr.Deref(replicas, 1))
+}
