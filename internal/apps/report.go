@@ -260,15 +260,18 @@ func (a *application) delayedRollbackProblem() health.Problem {
 }
 
 func (a *application) rolledBackProblem() health.Problem {
-	p := a.failureProblem(health.RolledBack, "the edit was rolled back", a.Rollback.Failure)
+	what, isUpdate := "the edit", cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source
+	if isUpdate {
+		what = "the update of its images"
+	}
+	p := a.failureProblem(health.RolledBack, what+" was rolled back", a.Rollback.Failure)
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
 	left := a.Numbered(a.Rollback.Number)
 	if a.Rollback.Failure == nil || (left != nil && left.Outcome == revision.Good) {
 		p.Severity = health.Warning // the revision has not failed
 		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
 	}
-	if cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source {
-		p.Message = strings.Replace(p.Message, "the edit", "the update of its images", 1)
+	if isUpdate {
 		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, load it, or pull it with "holdfast update %s", or name another tag in the file`, shellword.Quote(a.name))
 	}
 	switch {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/imagegate"
@@ -84,11 +83,8 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 	field := ""
 	message := rejection.Message
 	hint := ""
-	if rejection.Reason == reason.UnsupportedField {
-		// The message begins with the field, which a name may follow: "spec.volumes[0] (cache): ...".
-		field, message, _ = strings.Cut(rejection.Message, ": ")
-		field, _, _ = strings.Cut(field, " ")
-		hint = "remove the field"
+	if f := podadmit.Unsupported(pod); f != nil {
+		field, message, hint = f.Path, f.Why, "remove the field"
 	}
 	field = strings.TrimSuffix(fieldPrefix+field, ".")
 	return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, message, hint)}

@@ -89,8 +89,8 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	case *networking.Ingress:
 		// Failing to look up a warning is no reason to reject the write.
 		if classes, err := w.client.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{}); err == nil {
-			if message := advice.Ingress(obj.Name, obj.Spec.IngressClassName, classes.Items); message != "" {
-				warning.AddWarning(ctx, "", message)
+			if cause, remedy := advice.Ingress(obj.Name, obj.Spec.IngressClassName, classes.Items); cause != "" {
+				warning.AddWarning(ctx, "", cause+"; "+remedy)
 			}
 		}
 	}

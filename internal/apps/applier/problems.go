@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
 )
 
-// immutable matches upstream's messages about fields that cannot be updated.
-var immutable = regexp.MustCompile(`immutable|may not change once set|updates to statefulset spec|cannot change roleRef`)
+// immutable matches upstream's messages about fields that cannot be updated, and no name of an object.
+var immutable = regexp.MustCompile(`(^| )immutable([^\w-]|$)|may not change once set|updates to statefulset spec|cannot change roleRef`)
 
 // MentionsImmutable reports whether a message of the API server is about a field that cannot be updated.
 func MentionsImmutable(message string) bool { return immutable.MatchString(message) }

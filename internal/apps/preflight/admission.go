@@ -59,7 +59,7 @@ func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) 
 		isCertain = !isRelabeled
 	case changesRules, r.changes(func(d manifest.Document) bool { return d.Key.Kind == "Namespace" || rollout.IsCustom(d) }):
 		// Namespaces are selected by their labels, and policy engines are configured by custom resources.
-	case strings.Contains(message, "quota"):
+	case strings.Contains(message, " quota:") || strings.Contains(message, " quota to "): // not the name of a pod
 		if isCertain, err = r.exceedsQuota(ctx, message, admitted, next, all); err != nil {
 			return "", err
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -83,7 +82,7 @@ func (s *Snapshot) taskOf(w *workload, created time.Time) Task {
 	case pod.Status.Phase == v1.PodSucceeded:
 		return task
 	case found.state == crashed:
-		found.message = strings.Replace(found.message, "keeps exiting", "has exited", 1)
+		found.message = found.lastRun
 	case hasRunningContainer(pod):
 		found.message = "it is still running"
 	case IsActive(pod):

@@ -34,6 +34,8 @@ const (
 type symptom struct {
 	state   state
 	message string
+	// lastRun replaces the message of a crash for a pod that does not run again.
+	lastRun string
 	pod     string
 	log     health.Log
 
@@ -64,7 +66,9 @@ func diagnose(pod *v1.Pod) symptom {
 			s.pod = pod.Name
 			s.container = containerKey(pod, status.Name)
 			if mayFailProbe(pod, &status) {
-				s.message += ", probably because its liveness or startup probe fails"
+				const guess = ", probably because its liveness or startup probe fails"
+				s.message += guess
+				s.lastRun += guess
 			}
 			return s
 		}
@@ -94,10 +98,12 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 	found := symptom{
 		state: crashed, runs: s.RestartCount + 1, lastStart: exit.StartedAt.Time,
 		message: fmt.Sprintf("container %s keeps exiting with code %d", s.Name, exit.ExitCode),
+		lastRun: fmt.Sprintf("container %s has exited with code %d", s.Name, exit.ExitCode),
 		log:     health.Log{Container: s.Name, Previous: s.State.Terminated == nil},
 	}
 	if exit.Reason == reason.OOMKilled {
 		found.message = "container " + s.Name + " keeps running out of memory"
+		found.lastRun = found.message
 	}
 	return found
 }

@@ -135,7 +135,7 @@ func TestWorkloadHistory(t *testing.T) {
 		Warnings: []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}},
 		Past: []control.PastProblem{
 			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web}, Exit: &control.Exit{Code: 139, Image: "web:7"}},
-			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web, Message: "container c exited with code 3"}, Exit: &control.Exit{Code: 3, Image: "web:6"}},
+			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web, Message: "container c exited with code 3"}, Exit: &control.Exit{Code: 3, EndedBy: "itself", Image: "web:6"}},
 		},
 		Applications: []control.Application{{Name: "shop", Workloads: []health.Object{web}, History: revisions}, {Name: "unrelated", History: revisions}},
 	})

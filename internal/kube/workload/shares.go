@@ -3,12 +3,16 @@ package workload
 import (
 	"cmp"
 	"errors"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 )
 
 // ErrBacklog is the reason for which a standalone node rejects further pods of a controller.
 var ErrBacklog = errors.New("too many pods of its controller already wait for a place on the node")
+
+// IsBacklog reports whether the message of a controller's event is about [ErrBacklog].
+func IsBacklog(message string) bool { return strings.Contains(message, ErrBacklog.Error()) }
 
 // A Share counts a workload's pods.
 type Share struct{ Bound, Pending int }

@@ -14,15 +14,16 @@ func NetworkPolicy(name string) string {
 	return fmt.Sprintf("NetworkPolicy %q is not enforced: Holdfast allows all traffic between pods", name)
 }
 
-// Ingress returns why no controller serves an Ingress, or "". A controller is known by its
+// Ingress returns why no controller serves an Ingress and the remedy, or "". A controller is known by its
 // IngressClass, and may also serve an Ingress whose class is nil.
-func Ingress(name string, class *string, classes []networkingv1.IngressClass) string {
+func Ingress(name string, class *string, classes []networkingv1.IngressClass) (cause, remedy string) {
 	if len(classes) == 0 {
-		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists; to install Traefik, copy %s into the manifest directory", name, traefikExample())
+		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists", name),
+			fmt.Sprintf("to install Traefik, copy %s into the manifest directory", traefikExample())
 	}
 	if class != nil && !slices.ContainsFunc(classes, func(c networkingv1.IngressClass) bool { return c.Name == *class }) {
-		return fmt.Sprintf("Ingress %q has no controller: IngressClass %q does not exist; set spec.ingressClassName to an installed class, such as %q",
-			name, *class, classes[0].Name)
+		return fmt.Sprintf("Ingress %q has no controller: IngressClass %q does not exist", name, *class),
+			fmt.Sprintf("set spec.ingressClassName to an installed class, such as %q", classes[0].Name)
 	}
-	return ""
+	return "", ""
 }

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -58,7 +59,7 @@ func (p PastProblem) ExitDetails() string {
 	switch {
 	case p.Exit == nil:
 		return ""
-	case strings.Contains(p.Message, fmt.Sprintf("exited with code %d", p.Exit.Code)):
+	case journal.Ender(p.Exit.EndedBy).NamesExitCode():
 		return "image " + p.Exit.Image
 	default:
 		return fmt.Sprintf("exit code %d, image %s", p.Exit.Code, p.Exit.Image)

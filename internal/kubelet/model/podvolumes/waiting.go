@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // ErrWaiting matches the error of a volume that needs a missing or unready API object. It clears
@@ -43,7 +45,7 @@ func (e *WaitingError) Error() string {
 func (e *WaitingError) Why() string {
 	// For a token or a certificate, NotFound may refer to another object: the pod or the request.
 	if apierrors.IsNotFound(e.Err) && e.Ref.Kind != RefServiceAccount && e.Ref.Kind != RefPodCertificate {
-		return "not found"
+		return reason.NotFound
 	}
 	return e.Err.Error()
 }

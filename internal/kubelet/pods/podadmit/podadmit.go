@@ -78,18 +78,27 @@ func identity(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 
 // supported rejects a pod that sets an unsupported field.
 func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
-	if f := unsupportedField(&pod.Spec); f != nil {
+	if f := Unsupported(pod); f != nil {
 		return &Rejection{reason.UnsupportedField, f.Error()}
 	}
+	return nil
+}
+
+// Unsupported returns the first field of a pod for which [Admit] rejects it, or nil.
+func Unsupported(pod *v1.Pod) *FieldError {
+	if f := unsupportedField(&pod.Spec); f != nil {
+		return f
+	}
 	if len(pod.Spec.ResourceClaims) > 0 && isStatic(pod) {
-		return &Rejection{reason.UnsupportedField, "spec.resourceClaims: not available to static pods: use a Deployment, or create the pod with kubectl"}
+		return &FieldError{Path: "spec.resourceClaims", Why: "not available to static pods: use a Deployment, or create the pod with kubectl"}
 	}
 	for i, v := range podvolumes.Used(pod) {
+		path := fmt.Sprintf("spec.volumes[%d]", i)
 		if err := podvolumes.Supported(v); err != nil {
-			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %v", i, v.Name, err)}
+			return &FieldError{Path: path, Why: err.Error(), name: v.Name}
 		}
 		if field := podvolumes.NeedsAPIPod(v); field != "" && isStatic(pod) {
-			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %s: not available to static pods: create the pod with kubectl", i, v.Name, field)}
+			return &FieldError{Path: path, Why: field + ": not available to static pods: create the pod with kubectl", name: v.Name}
 		}
 	}
 	return nil

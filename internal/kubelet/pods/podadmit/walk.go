@@ -11,13 +11,19 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// A fieldError names an unsupported field.
-type fieldError struct {
-	path string
-	why  string
+// A FieldError names an unsupported field.
+type FieldError struct {
+	Path, Why string
+
+	name string // of the item at Path, or ""
 }
 
-func (e *fieldError) Error() string { return e.path + ": " + e.why }
+func (e *FieldError) Error() string {
+	if e.name != "" {
+		return fmt.Sprintf("%s (%s): %s", e.Path, e.name, e.Why)
+	}
+	return e.Path + ": " + e.Why
+}
 
 // scalarTypes are the struct types that are treated as scalars.
 var scalarTypes = map[reflect.Type]bool{
@@ -32,13 +38,13 @@ var containerTypes = map[reflect.Type]bool{
 }
 
 // unsupportedField returns the first unsupported field that is set, or nil.
-func unsupportedField(spec *v1.PodSpec) *fieldError {
+func unsupportedField(spec *v1.PodSpec) *FieldError {
 	return walk(reflect.ValueOf(spec).Elem(), "spec", "")
 }
 
 // walk checks the fields of a struct. path is the struct's field path for messages, key its prefix
 // in the fields table.
-func walk(s reflect.Value, path, key string) *fieldError {
+func walk(s reflect.Value, path, key string) *FieldError {
 	for i := range s.NumField() {
 		field := s.Type().Field(i)
 		value := s.Field(i)
@@ -60,13 +66,13 @@ func walk(s reflect.Value, path, key string) *fieldError {
 }
 
 // check checks one field that is set.
-func check(value reflect.Value, path, key string) *fieldError {
+func check(value reflect.Value, path, key string) *FieldError {
 	r, ok := fields[key]
 	if !ok {
-		return &fieldError{path, "this version does not know it"}
+		return &FieldError{Path: path, Why: "this version does not know it"}
 	}
 	if r.unsupported {
-		return &fieldError{path, "this version does not support it"}
+		return &FieldError{Path: path, Why: "this version does not support it"}
 	}
 	if r.whole {
 		return nil
@@ -75,7 +81,7 @@ func check(value reflect.Value, path, key string) *fieldError {
 }
 
 // descend checks the structs nested in a field.
-func descend(value reflect.Value, path, key string) *fieldError {
+func descend(value reflect.Value, path, key string) *FieldError {
 	switch value.Kind() {
 	case reflect.Pointer:
 		return descend(value.Elem(), path, key)

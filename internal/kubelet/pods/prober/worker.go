@@ -238,10 +238,10 @@ func (w *worker) report(ok bool, output string, err error) {
 	switch {
 	case err != nil:
 		log.Debug("Probe errored", "err", err)
-		event(reason.Unhealthy, "%s probe errored and resulted in %s state: %s", w.key.kind, "unknown", err)
+		event(reason.Unhealthy, "%s", reason.ProbeErrored(string(w.key.kind), err))
 	case !ok:
 		log.Debug("Probe failed", "output", output)
-		event(reason.Unhealthy, "%s probe failed: %s", w.key.kind, output)
+		event(reason.Unhealthy, "%s", reason.ProbeFailed(string(w.key.kind), output))
 	case output != "":
 		log.Debug("Probe warned", "output", output)
 		event(reason.ProbeWarning, "%s probe warning: %s", w.key.kind, output)

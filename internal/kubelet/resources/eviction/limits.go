@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
@@ -86,7 +87,7 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if limit := podvolumes.DiskLimit(v); limit != nil && volumeUsage(u, v.Name) > limit.Value() {
-			return emptyDirLimit, fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, limit)
+			return emptyDirLimit, reason.EmptyDirExceeded(v.Name, limit)
 		}
 	}
 

@@ -157,5 +157,8 @@ func (e ending) describe(code int32) string {
 	}
 }
 
+// NamesExitCode reports whether the [Exit.Cause] of such an ending has the exit code.
+func (by Ender) NamesExitCode() bool { return by == Itself || by == Signal }
+
 // signalOf returns the name of the signal that an exit code stands for, or "".
 func signalOf(code int32) string { return unix.SignalName(syscall.Signal(code - signalBase)) }

@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // setUpHostPath checks the type of a hostPath, creating the path for the OrCreate types. It follows
@@ -33,7 +34,7 @@ func setUpHostPath(v *podvolumes.Volume) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("hostPath type %s: %w", want, err)
+		return reason.HostPathUnusable(string(want), err)
 	}
 
 	hasType, ok := typeChecks[want]
@@ -41,7 +42,7 @@ func setUpHostPath(v *podvolumes.Volume) error {
 	case !ok:
 		return fmt.Errorf("%q is not a type of hostPath", want)
 	case !hasType(info.Mode()):
-		return fmt.Errorf("hostPath %s is not of type %s: it is a %s", v.HostPath, want, describeFileType(info.Mode()))
+		return reason.HostPathMismatch(v.HostPath, string(want), describeFileType(info.Mode()))
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Code = health.ImagePullFailed
 		p.Message = cause + ": cannot pull image " + e.withLoadedVersions(imageOf(pod, s))
 		p.Hint = hint
-	case w.Reason == reason.CreateContainerConfigError && strings.Contains(w.Message, "runAsNonRoot"):
+	case w.Reason == reason.CreateContainerConfigError && reason.IsMayRunAsRoot(w.Message):
 		p.Hint = "set securityContext.runAsUser to a number other than 0, or remove runAsNonRoot"
 	case w.Reason == reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
@@ -201,7 +201,7 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 // failsLiveness reports whether a liveness probe failed during a run. A cluster has no better evidence.
 func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
 	return slices.ContainsFunc(e.events[eventUID(pod)], func(event *v1.Event) bool {
-		isLivenessFailure := event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness")
+		isLivenessFailure := event.Reason == reason.Unhealthy && reason.ProbeIn(event.Message) == reason.LivenessProbe
 		return isLivenessFailure && !lastSeen(event).Before(run.StartedAt.Time)
 	})
 }

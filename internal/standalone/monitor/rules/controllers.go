@@ -161,7 +161,7 @@ func (e *evaluation) createProblems() []health.Problem {
 		if !known || event.Reason != "FailedCreate" || retired.Has(event.InvolvedObject.UID) {
 			continue
 		}
-		if strings.Contains(event.Message, workload.ErrBacklog.Error()) {
+		if workload.IsBacklog(event.Message) {
 			continue // A backlog is reported through the pods that wait.
 		}
 		if rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner])) {

@@ -188,7 +188,7 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	case replaced:
 		p.Code = health.PodEvicted
 		p.Hint = "if the pod grows without end, correct that or give it a limit; otherwise raise its requests or limits"
-		if strings.Contains(pod.Status.Message, "EmptyDir volume") {
+		if reason.IsEmptyDirExceeded(pod.Status.Message) {
 			p.Hint = "raise the volume's sizeLimit, or make the pod write less to it"
 		}
 	case evicted:
@@ -276,8 +276,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	case event == nil || lastSeen(event).Before(p.Since):
 		// No event explains the present state.
 	case event.Reason == reason.Unhealthy:
-		probe, _, _ := strings.Cut(event.Message, " ") // the rest may be the probe's output
-		p.Message = "the " + strings.ToLower(probe) + " probe fails"
+		p.Message = "the " + reason.ProbeIn(event.Message) + " probe fails" // the event may quote the probe's output
 	default:
 		p.Message = event.Message
 	}

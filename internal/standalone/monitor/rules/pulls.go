@@ -38,7 +38,7 @@ func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
 		{"http response to https client", "the registry has no TLS", "configure the registry as an HTTP endpoint"},
 		{"too many requests", "the registry limits the rate of pulls", "wait, or use imagePullSecrets or a mirror"},
 		{"access denied", "access denied", login},
-		{"unauthorized", "access denied", login},
+		{" unauthorized", "access denied", login},
 		{"403 forbidden", "access denied", login},
 		{"no basic auth credentials", "access denied", login},
 		{"no match for platform", "no variant for this CPU architecture", "use an image that is built for this host"},

@@ -166,8 +166,7 @@ func (e *evaluation) ingressProblems() []health.Problem {
 	}
 	var problems []health.Problem
 	for _, i := range e.Ingresses {
-		if message := advice.Ingress(i.Name, i.Spec.IngressClassName, classes); message != "" {
-			cause, hint, _ := strings.Cut(message, "; ")
+		if cause, hint := advice.Ingress(i.Name, i.Spec.IngressClassName, classes); cause != "" {
 			problems = append(problems, health.Problem{
 				Code: health.IngressWithoutController, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
 				Message: cause, Hint: hint,

@@ -10,7 +10,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -166,11 +165,7 @@ func describeEvent(e *v1.Event) string {
 // permanentError returns an error for an event that will not resolve by itself: everything
 // that the pod needs was created before the pod.
 func permanentError(e *v1.Event) error {
-	permanent := []string{"not found", "hostPath type ", "is not of type "} // a missing object, or a missing or unsuitable host path
-	isFailedMount := e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount
-	isPermanent := slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) })
-	isMounted := strings.HasSuffix(e.Message, podvolumes.KeptContent)
-	if isFailedMount && isPermanent && !isMounted {
+	if e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount && reason.MountAwaitsOwner(e.Message) {
 		return failf(CodeStart, "pod %s/%s: %s: %s", e.InvolvedObject.Namespace, e.InvolvedObject.Name, e.Reason, e.Message)
 	}
 	return nil
