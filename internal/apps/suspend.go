@@ -176,7 +176,15 @@ func (c *Controller) revive(ctx context.Context, a *application, snapshot snapsh
 
 // undoSuspension ends the effects of a stop or a pause on the fields that the files do not set, and that the
 // applier and Helm therefore leave alone. What it cannot undo becomes a warning.
-func (c *Controller) undoSuspension(ctx context.Context, a *application, s *rollout.Snapshot) error {
+func (c *Controller) undoSuspension(ctx context.Context, a *application, s *rollout.Snapshot) (err error) {
+	if a.Repair != nil && a.Repair.Rescaled {
+		uncached := *c.cfg.Cluster
+		uncached.Cache = nil // only the managed fields show what kubectl has set
+		if s, err = uncached.Snapshot(ctx); err != nil {
+			return err
+		}
+	}
+
 	a.leftovers = nil
 	for _, d := range a.objects {
 		live := s.Object(rollout.ObjectOf(d.Key))

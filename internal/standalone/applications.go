@@ -23,6 +23,7 @@ import (
 func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 	return &rollout.Cluster{
 		Client:         api.admin,
+		Cache:          api.Cached,
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		PortConflicts:  s.ports.Conflicts,
 		Accepts:        portcheck.Accepts,

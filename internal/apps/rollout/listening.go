@@ -12,11 +12,11 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -46,7 +46,7 @@ type target struct {
 }
 
 // targetsOf returns the targets in the ready ones among pods.
-func targetsOf(pods []*v1.Pod, services []v1.Service) []target {
+func targetsOf(pods []*v1.Pod, services []*v1.Service) []target {
 	var targets []target
 	for _, pod := range pods {
 		if !isReady(pod) {
@@ -153,14 +153,14 @@ func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf f
 		return nil, nil
 	}
 	if s.services == nil {
-		services, err := c.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+		services, err := cachedlist.List[*v1.Service](ctx, c.Cache, v1.SchemeGroupVersion.WithResource("services"), c.Client.CoreV1().Services("").List)
 		if err != nil {
 			return nil, fmt.Errorf("list Services: %w", err)
 		}
 		s.services = services
 	}
 
-	remaining := slices.DeleteFunc(slices.Clone(s.services.Items), func(s v1.Service) bool {
+	remaining := slices.DeleteFunc(slices.Clone(s.services), func(s *v1.Service) bool {
 		return slices.Contains(trial.RemovedServices, health.Object{Kind: kindService, Namespace: s.Namespace, Name: s.Name})
 	})
 

@@ -12,9 +12,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -25,6 +27,8 @@ import (
 type Cluster struct {
 	// Client has full access to the API.
 	Client kubernetes.Interface
+	// Cache, if set, saves the lists of the most numerous objects.
+	Cache cachedlist.Cache
 	// NoLoadBalancer is set if LoadBalancers do not use the ports of the host.
 	NoLoadBalancer bool
 	// PortConflicts returns why some requests for ports of the host would not be granted now. If it is nil, all would.
@@ -48,10 +52,11 @@ type Snapshot struct {
 	warnings  []v1.Event
 	downloads control.Downloads
 	// services is nil until a trial needs it.
-	services *v1.ServiceList
+	services []*v1.Service
 }
 
-// Snapshot reads the workloads. Its number of requests does not depend on theirs.
+// Snapshot reads the workloads. Its number of requests does not depend on theirs. Its objects are shared, and
+// have managed fields only if the Cluster has no Cache.
 func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
 	pods, err := c.listPods(ctx)
 	if err != nil {
@@ -149,32 +154,39 @@ func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
 }
 
 func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
-	list, err := c.Client.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
+	pods, err := cachedlist.List[*v1.Pod](ctx, c.Cache, v1.SchemeGroupVersion.WithResource("pods"), c.Client.CoreV1().Pods("").List)
 	if err != nil {
 		return nil, fmt.Errorf("list pods: %w", err)
-	}
-
-	pods := make([]*v1.Pod, len(list.Items))
-	for i := range list.Items {
-		pods[i] = &list.Items[i]
 	}
 	return pods, nil
 }
 
 func (c *Cluster) addDeployments(ctx context.Context, s *Snapshot) error {
-	deployments, err := c.Client.AppsV1().Deployments("").List(ctx, metav1.ListOptions{})
-	if err != nil || len(deployments.Items) == 0 {
+	client, resource := c.Client.AppsV1(), appsv1.SchemeGroupVersion.WithResource
+	deployments, err := cachedlist.List[*appsv1.Deployment](ctx, c.Cache, resource("deployments"), client.Deployments("").List)
+	if err != nil || len(deployments) == 0 {
 		return err
 	}
-	replicaSets, err := c.Client.AppsV1().ReplicaSets("").List(ctx, metav1.ListOptions{})
+	replicaSets, err := cachedlist.List[*appsv1.ReplicaSet](ctx, c.Cache, resource("replicasets"), client.ReplicaSets("").List)
 	if err != nil {
 		return err
 	}
 
-	for _, d := range deployments.Items {
-		s.add(kindDeployment, &d, deploymentWorkload(&d, replicaSets.Items, s.pods))
+	sets, pods := byController(replicaSets), byController(s.pods)
+	for _, d := range deployments {
+		s.add(kindDeployment, d, deploymentWorkload(d, sets[d.UID], pods))
 	}
 	return nil
+}
+
+func byController[T metav1.Object](objects []T) map[types.UID][]T {
+	controlled := map[types.UID][]T{}
+	for _, obj := range objects {
+		if owner := metav1.GetControllerOfNoCopy(obj); owner != nil {
+			controlled[owner.UID] = append(controlled[owner.UID], obj)
+		}
+	}
+	return controlled
 }
 
 // addSets adds the StatefulSets and the DaemonSets.

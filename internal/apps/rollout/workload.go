@@ -71,7 +71,7 @@ func controlledBy(owner metav1.Object) func(*v1.Pod) bool {
 	return func(pod *v1.Pod) bool { return metav1.IsControlledBy(pod, owner) }
 }
 
-func deploymentWorkload(d *appsv1.Deployment, sets []appsv1.ReplicaSet, pods []*v1.Pod) *workload {
+func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsBySet map[types.UID][]*v1.Pod) *workload {
 	const revisionAnnotation = "deployment.kubernetes.io/revision"
 	deadline := time.Duration(ptr.Deref(d.Spec.ProgressDeadlineSeconds, 0)) * time.Second
 	w := &workload{
@@ -79,16 +79,12 @@ func deploymentWorkload(d *appsv1.Deployment, sets []appsv1.ReplicaSet, pods []*
 		deadline: deadlineOf(d, deadline), manual: d.Spec.Paused,
 	}
 	w.stale = d.Status.ObservedGeneration < d.Generation
-	for i := range sets {
-		set := &sets[i]
-		if !metav1.IsControlledBy(set, d) {
-			continue
-		}
+	for _, set := range sets {
 		isCurrent := !w.stale && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
 		if isCurrent {
 			w.creator = set.UID
 		}
-		w.collect(pods, controlledBy(set), func(*v1.Pod) bool { return isCurrent })
+		w.collect(podsBySet[set.UID], controlledBy(set), func(*v1.Pod) bool { return isCurrent })
 	}
 	return w
 }

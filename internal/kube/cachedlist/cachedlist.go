@@ -41,9 +41,9 @@ func List[T metav1.Object, L runtime.Object](
 		}
 	}
 
-	var typed []T
-	for _, object := range objects {
-		typed = append(typed, object.(T))
+	typed := make([]T, len(objects))
+	for i, object := range objects {
+		typed[i] = object.(T)
 	}
 	slices.SortFunc(typed, func(a, b T) int {
 		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
