@@ -25,7 +25,7 @@ var ErrCannotGrow = errors.New("the volume cannot grow so far")
 var ErrGrowsLater = errors.New("the volume cannot grow while it is in use")
 
 // errNoKey ends the error of a key that a ConfigMap or Secret lacks.
-var errNoKey = errors.New("not found")
+var errNoKey = errors.New(reason.NotFound)
 
 // KeptContent ends the event about a mounted volume that cannot be updated. The pod is not waiting for that volume.
 const KeptContent = "; the volume keeps its content"
