@@ -1,6 +1,7 @@
 package criconfig
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -8,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // The paths that are masked or read-only by default, matching the runtimes' defaults. Neither list
@@ -111,9 +114,9 @@ func CheckNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
 	case uid != nil:
 		return nil
 	case user.UID != nil && *user.UID == 0, user.UID == nil && user.Name == "":
-		return fmt.Errorf("container has runAsNonRoot and image will run as root %s", where)
+		return errors.New(reason.MayRunAsRoot("image will run as root " + where))
 	case user.UID == nil:
-		return fmt.Errorf("container has runAsNonRoot and image has non-numeric user (%s), cannot verify user is non-root %s", user.Name, where)
+		return errors.New(reason.MayRunAsRoot(fmt.Sprintf("image has non-numeric user (%s), cannot verify user is non-root %s", user.Name, where)))
 	}
 	return nil
 }

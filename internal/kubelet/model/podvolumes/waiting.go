@@ -27,9 +27,6 @@ var ErrGrowsLater = errors.New("the volume cannot grow while it is in use")
 // errNoKey ends the error of a key that a ConfigMap or Secret lacks.
 var errNoKey = errors.New(reason.NotFound)
 
-// KeptContent ends the event about a mounted volume that cannot be updated. The pod is not waiting for that volume.
-const KeptContent = "; the volume keeps its content"
-
 // A WaitingError identifies the object that a volume is waiting for.
 type WaitingError struct {
 	Ref    Ref

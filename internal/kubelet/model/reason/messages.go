@@ -46,6 +46,9 @@ func IsMayRunAsRoot(message string) bool { return strings.Contains(message, nonR
 // NotFound ends the message of a [FailedMount] event about a missing object or key.
 const NotFound = "not found"
 
+// KeptContent ends the message of a [FailedMount] event about a mounted volume that cannot be updated.
+const KeptContent = "; the volume keeps its content"
+
 const hostPathUnusable, hostPathMismatch = "hostPath type ", " is not of type "
 
 // HostPathUnusable returns the cause of a [FailedMount] event about a path that cannot be examined.
@@ -58,8 +61,11 @@ func HostPathMismatch(path, wantType, gotType string) error {
 	return fmt.Errorf("hostPath %s%s%s: it is a %s", path, hostPathMismatch, wantType, gotType)
 }
 
-// MountAwaitsOwner reports whether the message of a [FailedMount] event names something that is missing or
-// unsuitable, so that retries alone do not help.
+// MountAwaitsOwner reports whether the message of a [FailedMount] event says that the pod waits for something
+// that is missing or unsuitable, so that retries alone do not help.
 func MountAwaitsOwner(message string) bool {
+	if strings.HasSuffix(message, KeptContent) {
+		return false
+	}
 	return strings.Contains(message, " "+NotFound) || strings.Contains(message, hostPathUnusable) || strings.Contains(message, hostPathMismatch)
 }

@@ -29,7 +29,7 @@ func (m *Manager) reportStale(st *podState, steps []step) {
 	st.staleReported = time.Now()
 	for _, cause := range causes {
 		m.cfg.Log.Warn("cannot update volume; keeping its content", "pod", st.name.String(), "podUID", st.uid, "err", cause)
-		m.cfg.Events.Eventf(podvolumes.PodReference(st.name, st.uid), v1.EventTypeWarning, reason.FailedMount, "%s%s", cause, podvolumes.KeptContent)
+		m.cfg.Events.Eventf(podvolumes.PodReference(st.name, st.uid), v1.EventTypeWarning, reason.FailedMount, "%s%s", cause, reason.KeptContent)
 	}
 }
 
