@@ -27,6 +27,9 @@ import (
 // walkTimeout bounds one measurement, so that a lost response does not block a layer for good.
 const walkTimeout = 10 * time.Minute
 
+// listTimeout does the same for the list of layers, which an Update needs before any measurement.
+const listTimeout = 2 * time.Minute
+
 // A Snapshotter holds the layers of images and containers. The key of a container's writable layer is
 // the container's ID. Calls may be concurrent, and return when their context is done.
 type Snapshotter interface {
@@ -87,7 +90,9 @@ func (m *Meter) Run(ctx context.Context) error {
 // Update starts measuring the layers that are new or due, and waits for at most timeout. running and exited
 // have the IDs of the containers in those states, and diskUsed the bytes in use on the filesystem of the layers.
 func (m *Meter) Update(ctx context.Context, running, exited map[string]bool, diskUsed uint64, timeout time.Duration) error {
-	keys, err := m.snapshotter.Snapshots(ctx)
+	listCtx, cancel := context.WithTimeout(ctx, listTimeout)
+	keys, err := m.snapshotter.Snapshots(listCtx)
+	cancel()
 	if err != nil {
 		return fmt.Errorf("list the runtime's layers: %w", err)
 	}

@@ -186,3 +186,21 @@ func TestExitOfContainerNeverSeenRunning(t *testing.T) {
 		}
 	})
 }
+
+// silentSnapshotter never responds to a request for its layers.
+type silentSnapshotter struct{ *snapshotter }
+
+func (silentSnapshotter) Snapshots(ctx context.Context) ([]string, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// The stats collector gives Update no deadline, and starts no other until it has returned.
+func TestLostListEndsTheUpdate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(silentSnapshotter{}, new(walks.Scheduler), slog.New(slog.DiscardHandler))
+		if err := m.Update(t.Context(), nil, nil, 0, time.Second); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want a timeout", err)
+		}
+	})
+}
