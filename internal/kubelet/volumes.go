@@ -90,6 +90,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 				Labels:      e.nodeInfo.Labels(),
 				Attaches:    csiHost.Attaches,
 				Confine:     e.ConfineHostPath,
+				Standalone:  !e.Joined,
 			}
 		},
 		StoresLabels: volumeplugin.StoresLabels,

@@ -365,6 +365,49 @@ func TestResolveDisk(t *testing.T) {
 	}
 }
 
+func TestResolveOnStandaloneNode(t *testing.T) {
+	type modes = []v1.PersistentVolumeAccessMode
+	local := v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: "/disk"}}
+	for name, test := range map[string]struct {
+		source   v1.PersistentVolumeSource
+		modes    modes
+		size     string // of the PersistentVolume; the claim shows 1Gi
+		resize   v1.ClaimResourceStatus
+		readOnly bool
+		growTo   int64
+	}{
+		"ReadOnlyMany, local":      {source: local, modes: modes{v1.ReadOnlyMany}, readOnly: true},
+		"ReadOnlyMany, hostPath":   {source: v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/data"}}, modes: modes{v1.ReadOnlyMany}, readOnly: true},
+		"ReadOnlyMany, nfs":        {source: v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{}}, modes: modes{v1.ReadOnlyMany}, readOnly: true},
+		"ReadOnlyMany, csi":        {source: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{}}, modes: modes{v1.ReadOnlyMany}, readOnly: true},
+		"a mode for writers too":   {source: local, modes: modes{v1.ReadOnlyMany, v1.ReadWriteOnce}},
+		"only the volume is grown": {source: local, size: "2Gi"},
+		"the claim is grown too":   {source: local, size: "2Gi", resize: v1.PersistentVolumeClaimNodeResizePending, growTo: 2 << 30},
+	} {
+		t.Run(name, func(t *testing.T) {
+			claim := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c", UID: "claim"}}
+			claim.Spec.VolumeName = "pv"
+			claim.Status = v1.PersistentVolumeClaimStatus{
+				Phase:                     v1.ClaimBound,
+				Capacity:                  v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")},
+				AllocatedResourceStatuses: map[v1.ResourceName]v1.ClaimResourceStatus{v1.ResourceStorage: test.resize},
+			}
+			pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}}
+			pv.Spec = v1.PersistentVolumeSpec{PersistentVolumeSource: test.source, AccessModes: test.modes, ClaimRef: &v1.ObjectReference{UID: "claim"}}
+			if test.size != "" {
+				pv.Spec.Capacity = v1.ResourceList{v1.ResourceStorage: resource.MustParse(test.size)}
+			}
+
+			v := v1.Volume{Name: "v", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}
+			objects := api{"PersistentVolumeClaim ns/c": claim, "PersistentVolume pv": pv}
+			got, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{Standalone: true})
+			if err != nil || got.ReadOnly != test.readOnly || got.GrowTo != test.growTo {
+				t.Errorf("got ReadOnly %t, GrowTo %d, %v; want %t, %d", got.ReadOnly, got.GrowTo, err, test.readOnly, test.growTo)
+			}
+		})
+	}
+}
+
 // Every volume source in the API is either resolved or rejected by name.
 func TestSupportedNamesEverySource(t *testing.T) {
 	sources := reflect.TypeFor[v1.VolumeSource]()

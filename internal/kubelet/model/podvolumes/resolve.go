@@ -52,6 +52,9 @@ type Host struct {
 	// place of a host path, and whether the pod may only read the returned path. ownData is set if the pod
 	// expects its own data at the host path: in a PersistentVolume, or a hostPath of type DirectoryOrCreate.
 	Confine func(path string, ownData bool) (_ string, readOnly bool)
+	// Standalone means that the node is in no cluster. Its owner's data is then changed only on request: a
+	// ReadOnlyMany volume is read-only, and a local volume grows only when its claim does.
+	Standalone bool
 }
 
 // Resolve resolves a pod's volume against the API objects that it refers to. The error matches
@@ -222,7 +225,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, err
 	}
 
-	out.ReadOnly = ForcesReadOnly(pv)
+	out.ReadOnly = ForcesReadOnly(pv) || r.host.Standalone && isForReaders(pv)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
 		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
@@ -262,7 +265,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		}
 	}
 	out.GrowTo = growTo(claim, pv)
-	if out.GrowTo == 0 && wasEnlarged(claim, pv) {
+	if out.GrowTo == 0 && !r.host.Standalone && wasEnlarged(claim, pv) {
 		out.GrowTo = pv.Spec.Capacity.Storage().Value()
 		out.GrowthOptional = true
 	}
@@ -271,13 +274,18 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 
 // ForcesReadOnly reports whether a PersistentVolume is read-only for every pod, although upstream lets pods write
 // to it. That holds for nfs.readOnly, and for a ReadOnlyMany disk of the provisioner, which may offer such a disk again
-// without a wipe. Otherwise, as upstream, access modes do not restrict writing.
+// without a wipe. Otherwise, as upstream, access modes do not restrict writing in a cluster.
 func ForcesReadOnly(pv *v1.PersistentVolume) bool {
 	if pv.Spec.NFS != nil {
 		return pv.Spec.NFS.ReadOnly
 	}
 	isDiscovered := strings.HasPrefix(pv.Annotations[provisionedBy], wellknown.DiskProvisionerPrefix)
-	return isDiscovered && slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
+	return isDiscovered && isForReaders(pv)
+}
+
+// isForReaders reports whether ReadOnlyMany is the only access mode of a PersistentVolume.
+func isForReaders(pv *v1.PersistentVolume) bool {
+	return slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
 }
 
 // groupAnnotation names a group that has access to the files of a PersistentVolume.
