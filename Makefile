@@ -29,7 +29,7 @@ LINT        := $(BIN)/tools/golangci-lint
 CLUSTER     := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0)
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0 v0.8.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -342,9 +342,12 @@ $(BIN)/tools/v0.6.0:
 $(BIN)/tools/v0.7.0:
 	@./hack/build-release $(@F) 074ccfd0 $@ holdfast-provisioner holdfast-metrics-server
 
+$(BIN)/tools/v0.8.0:
+	@./hack/build-release $(@F) 821df106 $@
+
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.7.0
+$(BIN)/tools/released: $(BIN)/tools/v0.8.0
 $(BIN)/tools/first-release $(BIN)/tools/released:
 	@rm -rf $@ && ln -s $(<F) $@
 
