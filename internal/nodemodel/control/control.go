@@ -287,7 +287,7 @@ func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, er
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
-	if path == "/down" && resp.StatusCode == http.StatusConflict {
+	if req.URL.Path == "/down" && resp.StatusCode == http.StatusConflict {
 		return nil, errors.Join(ErrStopping, resp.Body.Close())
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4096))

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -90,6 +91,27 @@ func TestStoreIsCompleteOrFails(t *testing.T) {
 				t.Errorf("got %q, %v", got.String(), err)
 			}
 		})
+	}
+}
+
+func TestDownWithADeadline(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	socket := filepath.Join(t.TempDir(), "control.sock")
+	client := start(t, control.ServerConfig{
+		Socket: socket,
+		Down: func(request context.Context, _ func(string)) error {
+			if _, ok := request.Deadline(); !ok {
+				t.Error("the node does not get the deadline")
+			}
+			if err := control.NewClient(socket).Down(ctx, func(string) {}); !errors.Is(err, control.ErrStopping) {
+				t.Errorf("a second request: got %v, want %v", err, control.ErrStopping)
+			}
+			return nil
+		},
+	})
+	if err := client.Down(ctx, func(string) {}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -38,6 +38,7 @@ func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Du
 		if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("kill process %d: %w", pid, err)
 		}
+		awaitRelease(ctx, in, pid) // Until the process has exited, its socket accepts a request and then breaks.
 	}
 	return stopNode(ctx, in, step)
 }
