@@ -145,11 +145,12 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			continue
 		}
 		losses = append(losses, lost...)
+		isComplete := false
 		if len(lost) == 0 && old != absent {
 			switched = append(switched, m)
-			m.isMoved = stores.hasArrived(ctx, e, m, isLive)
+			m.isMoved, isComplete = stores.hasArrived(ctx, e, m, isLive)
 		}
-		m.isQuiet = old == emptyDir || (m.isMoved && !isLive)
+		m.isQuiet = old == emptyDir || isComplete
 		if old == absent {
 			found.Vacated = true
 		} else {
@@ -269,21 +270,25 @@ func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared
 	}
 }
 
-// hasArrived reports whether the data of a move that is not held has certainly been copied or moved to its new store.
-func (s *stores) hasArrived(ctx context.Context, e change, m move, isLive bool) bool {
+// hasArrived reports whether the data of a move that is not held has been copied or moved to its new store, and
+// whether the node has seen that no write is missing there. It cannot see that of a network volume, or of a store that
+// is too large to compare.
+func (s *stores) hasArrived(ctx context.Context, e change, m move, isLive bool) (isMoved, isComplete bool) {
 	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
-		return false
+		return false, false
 	}
 	switch l := (loss{from: m.from, to: m.to[0], path: m.path}); {
 	case l.target() == "", s.inspect(ctx, l.target()).isEmpty(), e.mayCopy(l):
-		return false
+		return false, false
 	case s.isAwaited(e, l.target()):
-		return !isLive // the copy has released the edit
+		// The copy has released the edit.
+		return !isLive, !isLive && s.compare(ctx, l.source(), l.target(), hasEveryWrite)
 	case s.inspect(ctx, l.source()) == emptyDir:
-		return slices.Contains(e.Stopped, l.source())
+		isMoved = slices.Contains(e.Stopped, l.source())
 	default:
-		return s.compare(ctx, l.source(), l.target(), hasEveryFile)
+		isMoved = s.compare(ctx, l.source(), l.target(), hasEveryFile)
 	}
+	return isMoved, isMoved && !isLive
 }
 
 // isAwaited reports whether a location is in one of [History.Awaited], under any name.

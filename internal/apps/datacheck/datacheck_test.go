@@ -1,9 +1,11 @@
 package datacheck
 
 import (
+	"context"
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -536,6 +538,35 @@ func TestUndo(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCopyThatCannotBeComparedLeavesAWarning(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=nfs:a"))
+	after := runs("app", "app", "/data=nfs:b")
+	history := History{Awaited: Targets(rollout.Edit{Before: n.applied, After: n.parse(after)})}
+	if got := n.outcome(n.check(history, after)); len(history.Awaited) == 0 || !strings.HasPrefix(got, "warned") {
+		t.Errorf("with the awaited stores %v: got %q, want a warning", history.Awaited, got)
+	}
+}
+
+func TestComparisonAfterATimeoutGetsTheWholeTime(t *testing.T) {
+	source, target := poddata.HostPath(t.TempDir()), poddata.HostPath(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		s := &stores{checker: &Checker{}}
+		for _, takes := range []time.Duration{2 * dirTimeout, dirTimeout / 2} {
+			got := s.compare(t.Context(), source, target, func(ctx context.Context, _, _ string) (bool, error) {
+				select {
+				case <-time.After(takes):
+				case <-ctx.Done():
+				}
+				return true, ctx.Err()
+			})
+			if want := takes < dirTimeout; got != want {
+				t.Errorf("a comparison that takes %v: got %t, want %t", takes, got, want)
+			}
+			synctest.Wait()
+		}
+	})
 }
 
 func TestRenamesData(t *testing.T) {

@@ -34,7 +34,9 @@ func (s *stores) compare(ctx context.Context, from, to poddata.Location, compari
 		if err != nil {
 			return false, err
 		}
-		return comparison(ctx, source, target)
+		// An error would shorten the next comparison's timeout, as if the mount were dead.
+		result, err := comparison(ctx, source, target)
+		return err == nil && result, nil
 	})
 	return err == nil && result
 }
@@ -74,6 +76,12 @@ func lacksWrite(ctx context.Context, source, target string) (bool, error) {
 
 	hasChanged, err := anyEntry(ctx, target, nil, func(_ string, entry *unix.Stat_t) bool { return mayBeCopiedSince(entry, lastOmitted) })
 	return !hasChanged, err
+}
+
+// hasEveryWrite is the opposite of [lacksWrite], for a caller that needs proof.
+func hasEveryWrite(ctx context.Context, source, target string) (bool, error) {
+	lacks, err := lacksWrite(ctx, source, target)
+	return !lacks, err
 }
 
 // anyFile reports whether a regular file of source matches. copied is its namesake in target, or nil.
