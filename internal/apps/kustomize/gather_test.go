@@ -2,6 +2,7 @@ package kustomize
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -142,5 +143,29 @@ func TestListBuildsOnlyWhatChanges(t *testing.T) {
 	w.want(t, "a=2 b=1 c=1")
 	if got := untouched.Load(); got != 1 {
 		t.Errorf("the untouched directory was built %d times", got)
+	}
+}
+
+// The new file has an old modification time, as after rsync -a.
+func TestBaseThatIsReplacedDuringABuild(t *testing.T) {
+	for name, afterRun := range map[string]int64{"within a part": 1, "between two parts": 2} {
+		t.Run(name, func(t *testing.T) {
+			top := t.TempDir()
+			write(t, top, files{"base/" + kustomization: listsA, "base/a.yaml": configMap("a", "1"), "next": configMap("a", "2")})
+			write(t, top+"/manifests", files{
+				kustomization:          "resources: [one, two]\n",
+				"one/" + kustomization: "resources: [../../base]\nnamespace: one\n",
+				"two/" + kustomization: "resources: [../../base]\nnamespace: two\n",
+			})
+			var runs atomic.Int64
+			w := watch(t, top+"/manifests", "", func(dir string, in manifestdir.Inputs) ([]byte, error) {
+				objects, err := Build(dir, in)
+				if runs.Add(1) == afterRun {
+					err = errors.Join(err, os.Rename(top+"/next", top+"/base/a.yaml"))
+				}
+				return objects, err
+			})
+			w.want(t, "a=2 a=2")
+		})
 	}
 }

@@ -165,7 +165,18 @@ func (b *build) stat(path string) (fingerprint, time.Time) {
 }
 
 // Track implements [Inputs].
-func (b *build) Track(path string) { b.inputs[path], _ = b.stat(path) }
+func (b *build) Track(path string) {
+	version, _ := b.stat(path)
+	b.record(path, version)
+}
+
+// record notes the version of an input. If the build has also used another version, it must be repeated.
+func (b *build) record(path string, version fingerprint) {
+	if was, ok := b.inputs[path]; ok && was != version {
+		b.wait = max(b.wait, min(debounceGap, b.scanner.settle))
+	}
+	b.inputs[path] = version
+}
 
 // noteReadError fails the attempt if an input exists and cannot be read.
 func (a *attempt) noteReadError(path string, err error) {
@@ -184,10 +195,7 @@ func (b *build) read(path string, forGenerator bool) ([]byte, error) {
 		return nil, fs.ErrNotExist // kustomize tries every resource as a file first
 	}
 	version, modified := b.stat(path)
-	if was, ok := b.inputs[path]; ok && was != version {
-		b.wait = max(b.wait, min(debounceGap, b.scanner.settle)) // the attempts have read different content
-	}
-	b.inputs[path] = version
+	b.record(path, version)
 	if time.Since(modified) <= racyWindow {
 		b.racy = true
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 
@@ -69,7 +68,9 @@ func (b *build) runParts(cached map[string]*build) bool {
 		for name, f := range p.files {
 			b.files[name] = f.merge(b.files[name])
 		}
-		maps.Copy(b.inputs, p.inputs)
+		for path, version := range p.inputs {
+			b.record(path, version) // parts may share a base
+		}
 		b.bases = append(b.bases, p.bases...)
 		b.racy = b.racy || p.racy
 	}
@@ -100,11 +101,13 @@ func (b *build) partsOf(lists []layer, cached map[string]*build) []*build {
 func (b *build) runPart() {
 	b.files = map[string]file{}
 	a := (&attempt{build: b}).run(b.root)
-	if a.err != nil || b.wait > 0 {
+	if a.err == nil {
+		a.parse() // which may read the inputs again
+	}
+	if a.err != nil || b.readErr != nil || b.wait > 0 {
 		b.markUnfinished() // the whole build finds out more
 		return
 	}
-	a.parse()
 	b.names = a.collectNames()
 	for _, l := range b.route.lists {
 		delete(b.inputs, l.path) // a new entry in a list changes no other part
