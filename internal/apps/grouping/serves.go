@@ -153,16 +153,16 @@ func (m *member) podSelector() labels.Selector {
 
 // link records which members each member serves.
 func link(members []*member) {
-	pods := map[*member]labels.Set{}
+	byName, pods := map[string][]*member{}, podIndex{}
 	for _, m := range members {
-		if pod, _ := m.Pod(); pod != nil {
-			pods[m] = pod.Labels
-		}
+		byName[m.Key.Name] = append(byName[m.Key.Name], m)
+		pods.add(m)
 	}
+	charts := filter(members, (*member).isChart)
 
 	for _, m := range members {
 		for _, r := range m.references() {
-			m.follow(r, members)
+			m.follow(r, byName[r.name], charts)
 		}
 		// A migration may share nothing with its application but the image.
 		if m.Key.Kind == "Job" && len(m.serves) == 0 {
@@ -171,21 +171,58 @@ func link(members []*member) {
 			})
 		}
 		if selector := m.podSelector(); selector != nil {
-			for workload, podLabels := range pods {
-				if workload.Key.Namespace == m.Key.Namespace && selector.Matches(podLabels) {
-					m.serves = append(m.serves, workload)
+			for _, pod := range pods.candidates(m.Key.Namespace, selector) {
+				if selector.Matches(pod.labels) {
+					m.serves = append(m.serves, pod.of)
 				}
 			}
 		}
 	}
 }
 
-// follow links m with the target of one of its references.
-func (m *member) follow(r reference, members []*member) {
-	targets := filter(members, func(o *member) bool { return o.is(r) })
+// A podIndex has the pods of members by each of their labels, and by their namespace alone.
+type podIndex map[podLabel][]memberPod
+
+type podLabel struct{ namespace, key, value string }
+
+type memberPod struct {
+	of     *member
+	labels labels.Set
+}
+
+func (index podIndex) add(m *member) {
+	pod, _ := m.Pod()
+	if pod == nil {
+		return
+	}
+	all := []podLabel{{namespace: m.Key.Namespace}}
+	for key, value := range pod.Labels {
+		all = append(all, podLabel{m.Key.Namespace, key, value})
+	}
+	for _, label := range all {
+		index[label] = append(index[label], memberPod{m, pod.Labels})
+	}
+}
+
+// candidates returns few pods, among which are all that a selector matches.
+func (index podIndex) candidates(namespace string, selector labels.Selector) []memberPod {
+	fewest := index[podLabel{namespace: namespace}]
+	requirements, _ := selector.Requirements()
+	for _, r := range requirements {
+		value, isExact := selector.RequiresExactMatch(r.Key())
+		if pods := index[podLabel{namespace, r.Key(), value}]; isExact && len(pods) < len(fewest) {
+			fewest = pods
+		}
+	}
+	return fewest
+}
+
+// follow links m with the target of one of its references. named are the members with the target's name.
+func (m *member) follow(r reference, named, charts []*member) {
+	targets := filter(named, func(o *member) bool { return o.is(r) })
 	if r.relation == supports {
 		if len(targets) == 0 {
-			targets = filter(members, func(o *member) bool { return o.mayRender(r) })
+			targets = filter(charts, func(o *member) bool { return o.mayRender(r) })
 		}
 		m.serves = append(m.serves, targets...)
 		return
