@@ -163,7 +163,7 @@ test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) #
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race test-skew faults ageing long silence lifetime fuzz guest-arm64 guest-small conformance
+	@$(MAKE) -k -j1 race test-skew test-upstream faults ageing long silence lifetime fuzz guest-arm64 guest-small conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -176,6 +176,9 @@ test-cluster: deps-smoke build $(CLUSTER) ## the kubelet and the provisioner aga
 
 test-skew: build $(CLUSTER) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
+
+test-upstream: build $(CLUSTER) $(BIN)/tools/upstream-kubelet ## the same pods under upstream's kubelet and Holdfast's: fixed cases, then generated pods (root; HOLDFAST_UPSTREAM_PODS=150)
+	@./test/runner/run upstream
 
 e2e: $(needs-e2e) ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
@@ -398,4 +401,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help check-root check-host outdated up test test-full test-cluster test-skew test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
+.PHONY: help check-root check-host outdated up test test-full test-cluster test-skew test-upstream test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean

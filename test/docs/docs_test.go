@@ -208,8 +208,8 @@ func TestSoakOnlyList(t *testing.T) {
 		}
 		where := "test/runner/soak-only.txt:" + strconv.Itoa(i+1)
 		columns := strings.Split(line, " ")
-		if len(columns) != 3 || !slices.Contains([]string{"long", "ageing", "silence"}, columns[2]) {
-			t.Errorf("%s: got %q, want a package, a test, and long, ageing or silence", where, line)
+		if len(columns) != 3 || !slices.Contains([]string{"long", "ageing", "silence", "upstream"}, columns[2]) {
+			t.Errorf("%s: got %q, want a package, a test, and long, ageing, silence or upstream", where, line)
 			continue
 		}
 		index.check(t, where, columns[0], strings.ReplaceAll(columns[1], "_", " "))

@@ -59,7 +59,7 @@ func observe(ctx context.Context, n *joined.Node, names *strings.Replacer) (fact
 	return f, nil
 }
 
-// addJSON adds the leaves of a value. List items are identified by name.
+// addJSON adds the leaves of a value.
 func (f facts) addJSON(path string, value any) {
 	switch v := value.(type) {
 	case map[string]any:
@@ -67,17 +67,27 @@ func (f facts) addJSON(path string, value any) {
 			f.addJSON(strings.TrimPrefix(path+"."+key, "."), child)
 		}
 	case []any:
-		for _, item := range v {
-			named, _ := item.(map[string]any)
-			if ref, ok := named["podRef"].(map[string]any); ok {
-				named = ref
-			}
-			f.addJSON(fmt.Sprintf("%s[%v]", path, named["name"]), item)
+		for i, item := range v {
+			f.addJSON(fmt.Sprintf("%s[%v]", path, itemKey(item, i)), item)
 		}
 	case nil:
 	default:
 		f[path] = v
 	}
+}
+
+// itemKey returns the field that identifies an item of a list, or else its index.
+func itemKey(item any, index int) any {
+	fields, _ := item.(map[string]any)
+	if ref, ok := fields["podRef"].(map[string]any); ok {
+		fields = ref
+	}
+	for _, name := range []string{"mountPath", "name", "type"} {
+		if key, ok := fields[name]; ok {
+			return key
+		}
+	}
+	return index
 }
 
 // addSeries adds the series of an endpoint, with their type. It omits cgroups that are not the

@@ -176,25 +176,27 @@ func mustRun(t *testing.T, program string, args ...string) {
 	}
 }
 
-// importObserver imports the image that runs observerScript.
-func importObserver(t *testing.T, in *instance.Instance) {
+// busyboxFiles returns the files of an image with the host's busybox and these applets.
+func busyboxFiles(t *testing.T, applets ...string) map[string]ociimage.File {
 	t.Helper()
 	path, err := exec.LookPath("busybox")
 	testkit.Must(t, err)
 	busybox, err := os.ReadFile(path)
 	testkit.Must(t, err)
 	files := map[string]ociimage.File{"/bin/busybox": {Mode: 0o755, Content: busybox}}
-	for _, applet := range []string{"sh", "awk", "cat", "grep", "sed", "sleep", "stat", "tr"} {
+	for _, applet := range applets {
 		files["/bin/"+applet] = ociimage.File{Mode: fs.ModeSymlink | 0o777, Content: []byte("busybox")}
 	}
+	return files
+}
 
-	var image bytes.Buffer
-	_, err = ociimage.Build(&image, ociimage.Image{
-		Refs: []string{observerImage}, Files: files, Cmd: []string{"sh", "-c", observerScript}, Env: []string{"PATH=/bin"},
-	})
+func importImage(t *testing.T, in *instance.Instance, image ociimage.Image) {
+	t.Helper()
+	var data bytes.Buffer
+	_, err := ociimage.Build(&data, image)
 	testkit.Must(t, err)
 	archive := filepath.Join(t.TempDir(), "image.tar")
-	testkit.WriteFile(t, archive, image.String())
+	testkit.WriteFile(t, archive, data.String())
 	ctr := filepath.Join(testenv.RuntimeDir(t), "ctr")
 	mustRun(t, ctr, "--address", in.Run("containerd.sock"), "--namespace", "k8s.io", "images", "import", archive)
 }
@@ -204,7 +206,10 @@ func importObserver(t *testing.T, in *instance.Instance) {
 func observePod(t *testing.T, client kubernetes.Interface, in *instance.Instance) view {
 	t.Helper()
 	ctx, pods := t.Context(), client.CoreV1().Pods(metav1.NamespaceDefault)
-	importObserver(t, in)
+	importImage(t, in, ociimage.Image{
+		Refs: []string{observerImage}, Files: busyboxFiles(t, "sh", "awk", "cat", "grep", "sed", "sleep", "stat", "tr"),
+		Cmd: []string{"sh", "-c", observerScript}, Env: []string{"PATH=/bin"},
+	})
 	pod := &v1.Pod{}
 	testkit.Must(t, yaml.UnmarshalStrict([]byte(observerPod), pod))
 	testkit.Eventually(t, "the pod is accepted", func() error { // its service account may not exist yet

@@ -16,6 +16,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/kubelet/config/v1beta1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -39,6 +40,8 @@ type Options struct {
 	Checkpoint *kubelet.Checkpoint
 	// ReservedCPUs, if set, selects the static CPU manager policy with these reservedSystemCPUs.
 	ReservedCPUs string
+	// Configuration is YAML whose fields replace those of the agent's KubeletConfiguration.
+	Configuration string
 	// Env is added to the agent's environment: NAME=value.
 	Env []string
 }
@@ -107,9 +110,13 @@ func newAgent(ctx context.Context, cfg agentConfig, in *instance.Instance) (*age
 	if kept := cfg.Options.Checkpoint; kept != nil {
 		kept.Dir = cmp.Or(kept.Dir, in.Path("checkpoint"))
 	}
-	var err error
+	k := configuration(cfg, in, a.host.Endpoint())
+	err := yaml.UnmarshalStrict([]byte(cfg.Options.Configuration), k)
+	if err != nil {
+		return nil, err
+	}
 	a.node, err = clusternode.New(ctx, clusternode.Config{
-		Kubelet: configuration(cfg, in, a.host.Endpoint()), Kubeconfig: cfg.Kubeconfig, Bootstrap: cfg.Bootstrap, Root: in.Path("kubelet"),
+		Kubelet: k, Kubeconfig: cfg.Kubeconfig, Bootstrap: cfg.Bootstrap, Root: in.Path("kubelet"),
 		Name: cfg.Name, NodeIP: in.Gateway().String(), Checkpoint: cfg.Options.Checkpoint, Log: log,
 	})
 	if err != nil {

@@ -1,0 +1,100 @@
+//go:build full
+
+package differential
+
+import "fmt"
+
+// Parts of specs.
+const (
+	sidecar       = "initContainers: [{name: side, restartPolicy: Always}]"
+	readyProbe    = "{exec: {command: [cat, /host/ready]}, periodSeconds: 2, timeoutSeconds: 60}"
+	aliveProbe    = "{exec: {command: [cat, /host/main.alive]}, periodSeconds: 2, timeoutSeconds: 60, initialDelaySeconds: 2, failureThreshold: 3}"
+	downwardItems = `[{path: labels, fieldRef: {fieldPath: metadata.labels}}, {path: meta/note, mode: 0440, fieldRef: {fieldPath: "metadata.annotations['note']"}},
+		{path: limit, resourceFieldRef: {containerName: main, resource: limits.memory}}]`
+)
+
+// inMain returns a spec with these fields of the container "main".
+func inMain(fields string) string { return "containers: [{name: main, " + fields + "}]" }
+
+// setting returns a spec with one variable of the container "main".
+func setting(name, value string) string {
+	return inMain(fmt.Sprintf("env: [{name: %s, value: %q}]", name, value))
+}
+
+// volume returns a spec with a volume that "main" mounts at /v/NAME.
+func volume(name, source, mountFields string) string {
+	return fmt.Sprintf("volumes: [{name: %[1]s, %[2]s}], ", name, source) + inMain(fmt.Sprintf("volumeMounts: [{name: %[1]s, mountPath: /v/%[1]s, %[2]s}]", name, mountFields))
+}
+
+// hook returns a hook that writes to the journal, and then runs a command.
+func hook(name, command string) string {
+	return fmt.Sprintf(`%[1]s: {exec: {command: [sh, -c, "echo %[1]s runs >>/host/journal; %[2]s"]}}`, name, command)
+}
+
+// fixedScenarios are differences that Holdfast once had, and combinations that the generator does not draw.
+func fixedScenarios() []scenario {
+	slowHook := "lifecycle: {" + hook("postStart", "sleep 15; : >/tmp/warm") + "}"
+	const warmProbe = "{exec: {command: [cat, /tmp/warm]}, periodSeconds: 2, timeoutSeconds: 60}"
+	const configError = `waiting\.reason: CreateContainerConfigError`
+	return []scenario{
+		{name: "plain", specs: []string{"automountServiceAccountToken: true"}},
+		{name: "static", isStatic: true, steps: []step{exit("main", 1)}},
+
+		// Probes and hooks.
+		{name: "slow-hook-liveness", specs: []string{inMain(slowHook + ", livenessProbe: " + warmProbe)}},
+		{name: "slow-hook-startup", specs: []string{"restartPolicy: Never", inMain(slowHook + ", startupProbe: " + warmProbe)}},
+		{name: "slow-start", specs: []string{"terminationGracePeriodSeconds: 10", inMain(`command: [sh, -c, "sleep 3; : >/tmp/warm; exec workload $0"],
+			startupProbe: {exec: {command: [cat, /tmp/warm]}, periodSeconds: 30, timeoutSeconds: 60, failureThreshold: 1}`)}},
+		{name: "probe-variable", specs: []string{inMain(`env: [{name: A, value: "1"}, {name: A, value: "2"}], readinessProbe: {exec: {command: [test, $(A), =, "2"]}, timeoutSeconds: 60}`)}},
+		{name: "liveness-on-failure", specs: []string{"restartPolicy: OnFailure", setting("ON_TERM", "1"), inMain("livenessProbe: " + aliveProbe)}, steps: []step{removeFile("main.alive")}},
+		{
+			name:  "unready-while-stopping",
+			specs: []string{setting("ON_TERM", "ignore"), inMain("startupProbe: " + readyProbe + ", readinessProbe: " + readyProbe)},
+			steps: []step{terminate.stuckAt(`journal\[main\].*TERM`), removeFile("ready").stuckAt(`conditions\[Ready\]\.status: False`), exit("main", 0)},
+		},
+
+		// Restarts and stops.
+		{name: "sidecar-count", specs: []string{sidecar, `initContainers: [{name: init, env: [{name: PLAN, value: "0"}]}]`}, steps: []step{exit("side", 1), killSandbox}},
+		{
+			name:  "restart-all",
+			specs: []string{"initContainers: [{name: side, restartPolicy: Always, restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]}]"},
+			steps: []step{exit("side", 42)},
+		},
+		{name: "job-with-sidecar", specs: []string{"restartPolicy: Never", sidecar}, steps: []step{exit("main", 0)}, stopsInOrder: true},
+		{name: "sidecars-stop-last", specs: []string{sidecar, "initContainers: [{name: side2, restartPolicy: Always}]"}, stopsInOrder: true},
+		{
+			name:  "long-last-line",
+			specs: []string{"restartPolicy: Never", setting("PLAN", "1"), setting("MESSAGE", "wide"), inMain("terminationMessagePolicy: FallbackToLogsOnError")},
+		},
+		{name: "unknown-image", specs: []string{inMain(`image: "` + workloadImage + `absent", imagePullPolicy: Never`)}, stuck: "ErrImageNeverPull", steps: []step{setImage("1")}},
+
+		// Variables.
+		{name: "late-secret", specs: []string{inMain("envFrom: [{secretRef: {name: NAME-late}}]")}, stuck: configError, steps: []step{putObjects("-late", 1).untilEvent("Started")}},
+		{name: "old-field-path", specs: []string{inMain("env: [{name: HOST, valueFrom: {fieldRef: {fieldPath: spec.host}}}]")}},
+		{name: "pod-limit", specs: []string{
+			"resources: {limits: {memory: 200Mi, cpu: 1}, requests: {cpu: 10m}}", volume("downward", "downwardAPI: {items: "+downwardItems+"}", ""),
+			inMain("env: [{name: LIMIT, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]"),
+		}},
+
+		// Volumes.
+		{name: "unused-volume", specs: []string{"volumes: [{name: unused, secret: {secretName: absent}}], imagePullSecrets: [{name: absent}]"}},
+		{name: "empty-projection", specs: []string{volume("projected", "projected: {sources: [{}]}", "")}},
+		{name: "missing-sub-path", specs: []string{volume("missing", "configMap: {name: absent, optional: true}", "subPath: key")}},
+		{
+			name: "empty-sub-path", specs: []string{volume("scratch", "emptyDir: {}", "subPathExpr: $(TENANT)"), setting("TENANT", "")},
+			stuck: configError, steps: []step{patch("{spec: {activeDeadlineSeconds: 1}}")},
+		},
+		{
+			name: "config-removed", specs: []string{volume("config", "configMap: {name: NAME}", "")},
+			steps: []step{deleteConfigMap.untilEvent("FailedMount"), putObjects("", 2).until("value 2")},
+		},
+
+		// Resources.
+		{name: "unlisted-resource", specs: []string{inMain("resources: {limits: {example.com/licence: 1}}")}},
+		{name: "too-large", specs: []string{inMain("resources: {requests: {memory: 9Ti}}")}},
+		{
+			name: "layer-limit", specs: []string{setting("ON_TERM", "1"), inMain("resources: {limits: {ephemeral-storage: 2Mi}}")},
+			steps: []step{fill("/tmp/filled").until("^status.reason: Evicted")},
+		},
+	}
+}
