@@ -4,19 +4,15 @@ import (
 	"context"
 	"errors"
 	"os"
-	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // ShutdownCommand is the hidden command that stops the pods when the host shuts down. The unit of one
 // release may call it in the binary of any later one.
 const ShutdownCommand = "host-shutdown"
-
-// systemdTimeout bounds one attempt to create the shutdown unit.
-const systemdTimeout = time.Minute
 
 // prepareShutdown makes the host's shutdown stop the pods. The unit that does so outlives the agent, as the pods do.
 func (e *environment) prepareShutdown(ctx context.Context) error {
@@ -27,23 +23,6 @@ func (e *environment) prepareShutdown(ctx context.Context) error {
 		return idle(ctx)
 	}
 
-	for attempt := 1; ; attempt++ {
-		err := e.ensureShutdownUnit(ctx)
-		if err == nil {
-			e.status.SetProblems("shutdown", nil)
-			return idle(ctx)
-		}
-		// The first attempt can find the name still taken by the unit that it has stopped.
-		if attempt > 1 && ctx.Err() == nil {
-			e.reportNoShutdown(err)
-		}
-		if !retry.Sleep(ctx, retry.Backoff(attempt, 200*time.Millisecond, 5*time.Minute)) {
-			return nil
-		}
-	}
-}
-
-func (e *environment) ensureShutdownUnit(ctx context.Context) error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
@@ -54,17 +33,21 @@ func (e *environment) ensureShutdownUnit(ctx context.Context) error {
 		Description: "Pods of the Holdfast node " + e.cfg.NodeName,
 		Command:     []string{program, ShutdownCommand, "--root-dir", e.in.Root, "--timeout", timeout.String()},
 		Timeout:     timeout,
+		OwnDir:      instance.RealPath(e.in.Root),
 	}
 	if dir := os.Getenv("HOLDFAST_RUNTIME_DIR"); dir != "" {
 		unit.Environment = []string{"HOLDFAST_RUNTIME_DIR=" + dir}
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, systemdTimeout)
-	defer cancel()
-	return shutdownunit.Ensure(ctx, unit)
+	unit.Run(ctx, e.reportNoShutdown)
+	return nil
 }
 
+// reportNoShutdown reports why a shutdown would not stop the pods. A nil cause ends the problem.
 func (e *environment) reportNoShutdown(cause error) {
+	if cause == nil {
+		e.status.SetProblems("shutdown", nil)
+		return
+	}
 	e.status.SetProblems("shutdown", []health.Problem{{
 		Code:     health.GracefulShutdownUnavailable,
 		Severity: health.Warning,

@@ -61,6 +61,24 @@ func TestShutdownTimeout(t *testing.T) {
 	h.isDown()
 }
 
+// A user mounts a filesystem while the node runs. A FUSE daemon would stay in the session, as this process does.
+func TestShutdownKeepsLaterMounts(t *testing.T) {
+	t.Parallel()
+	h := bootSavers(t)
+	h.must("systemctl start holdfast")
+	h.awaitSteps("started / started")
+	h.must(`mkdir /var/lib/pool
+echo 'trap "` + strings.ReplaceAll(recordedSteps, "$", `\$`) + ` >/var/log/session; exit" TERM; mount -t ramfs pool /var/lib/pool; sleep 1000 & wait' >/run/session
+systemd-run --scope --unit session-7 sh /run/session >/dev/null 2>&1 &`)
+	h.eventually("systemctl show -p After 'holdfast-shutdown-*' | grep -w var-lib-pool.mount")
+
+	h.shutDown()
+	h.eventually("test -s /var/log/session")
+	if got, want := h.must("cat /var/log/session"), "started hook saved / started saved"; got != want {
+		t.Errorf("before the session ended: got the steps %q, want %q", got, want)
+	}
+}
+
 func TestDownRemovesShutdownUnit(t *testing.T) {
 	t.Parallel()
 	h := bootHost(t, "", func(*systemdhost.Host) error { return nil })

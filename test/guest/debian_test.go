@@ -28,10 +28,11 @@ ip -n outside address add 192.0.2.2/24 dev eth0; ip -n outside link set eth0 up`
 // the start of a container, whose processes follow only one replacement.
 const outdateProfile = `/usr/libexec/holdfast/ctr apparmor-profile cri-containerd.apparmor.d | grep -v '//&unconfined' | apparmor_parser --replace --skip-cache`
 
-// mountFUSE adds a FUSE filesystem to the running host. With nofail, it belongs to none of systemd's targets.
+// mountFUSE adds a FUSE filesystem to the running host, as from a login session, in which its daemon then stays.
+// With nofail, it belongs to none of systemd's targets.
 const mountFUSE = `mkdir -p /srv/plain /srv/fuse /mnt/fuse
 echo '/srv/fuse /mnt/fuse fuse.bindfs nofail 0 0' >>/etc/fstab
-systemctl daemon-reload; systemctl start /mnt/fuse`
+systemctl daemon-reload; systemd-run --scope --unit session-1 mount /mnt/fuse`
 
 // psql, followed by a quoted statement, runs it in the database of examples/db.
 const psql = "holdfast kubectl exec deployment/db -- psql -U postgres -Atc "

@@ -11,10 +11,10 @@ package shutdownunit
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -26,12 +26,6 @@ import (
 // ignoreOrder is the mode of a job that waits for no other unit.
 const ignoreOrder = "ignore-dependencies"
 
-// hostTargets stop before the services and mounts that belong to them. multi-user.target covers every
-// service that starts at boot, and the others matter if the shutdown interrupts the boot.
-var hostTargets = []string{
-	"multi-user.target", "network.target", "network-online.target", "nss-lookup.target", "local-fs.target", "remote-fs.target",
-}
-
 // A Unit describes the service.
 type Unit struct {
 	Name        string
@@ -41,6 +35,8 @@ type Unit struct {
 	Environment []string
 	// Timeout is how long the shutdown waits for the command.
 	Timeout time.Duration
+	// OwnDir is the directory below which the caller mounts the volumes of pods.
+	OwnDir string
 }
 
 // Available reports whether systemd is the host's init.
@@ -59,9 +55,11 @@ func HostIsStopping(ctx context.Context) (bool, error) {
 	return isStopping(ctx, conn)
 }
 
-// Ensure creates the service, or replaces it if it is outdated. The unit of the calling process, such as its
-// login session, will stop only after the command. So will the units of earlier callers, whose children may still run.
-func Ensure(ctx context.Context, u Unit) error {
+// ensure creates the service, or replaces it if it is outdated. systemd cannot change a running unit's order.
+func (u Unit) ensure(ctx context.Context, mounts []string) error {
+	// A caller that stops in the middle must not leave the host without the service.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+	defer cancel()
 	conn, err := connect(ctx)
 	if err != nil {
 		return err
@@ -71,7 +69,7 @@ func Ensure(ctx context.Context, u Unit) error {
 		return err
 	}
 
-	after, err := dependencies(ctx, conn)
+	after, err := dependencies(ctx, conn, mounts)
 	if err != nil {
 		return err
 	}
@@ -79,17 +77,14 @@ func Ensure(ctx context.Context, u Unit) error {
 	if err != nil {
 		return fmt.Errorf("inspect %s: %w", u.Name, err)
 	}
-	if u.matches(present, after) {
+	environment, _ := present["Environment"].([]string)
+	if present["ActiveState"] == "active" && slices.Contains(environment, u.digest(after)) {
 		return nil
 	}
 
-	if present["LoadState"] == "loaded" {
-		earlier, _ := present["After"].([]string)
-		after = append(after, earlier...)
-		err := await(ctx, func(done chan<- string) (int, error) { return conn.StopUnitContext(ctx, u.Name, ignoreOrder, done) })
-		if err != nil && !isUnknownUnit(err) {
-			return fmt.Errorf("stop %s: %w", u.Name, err)
-		}
+	err = await(ctx, func(done chan<- string) (int, error) { return conn.StopUnitContext(ctx, u.Name, ignoreOrder, done) })
+	if err != nil && !isUnknownUnit(err) {
+		return fmt.Errorf("stop %s: %w", u.Name, err)
 	}
 	err = await(ctx, func(done chan<- string) (int, error) {
 		return conn.StartTransientUnitContext(ctx, u.Name, ignoreOrder, u.properties(after), done)
@@ -134,46 +129,6 @@ func isStopping(ctx context.Context, conn *systemd.Conn) (bool, error) {
 	return state.Value.Value() == "stopping", nil
 }
 
-// dependencies returns the units that must outlast the command.
-func dependencies(ctx context.Context, conn *systemd.Conn) ([]string, error) {
-	units := slices.Clone(hostTargets)
-
-	// A mount with the option nofail belongs to no target.
-	files, err := conn.ListUnitFilesByPatternsContext(ctx, nil, []string{"*.mount", "*.automount"})
-	if err != nil {
-		return nil, fmt.Errorf("list the mount units: %w", err)
-	}
-	for _, file := range files {
-		units = append(units, path.Base(file.Path))
-	}
-
-	cgroups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return nil, err
-	}
-	if unit := enclosingUnit(string(cgroups)); unit != "" {
-		units = append(units, unit)
-	}
-	return units, nil
-}
-
-// enclosingUnit returns the service or scope of the system's manager that contains a process, given its
-// /proc/PID/cgroup. The units below the first belong to another manager, such as a user's.
-func enclosingUnit(cgroups string) string {
-	for line := range strings.Lines(cgroups) {
-		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(fields) < 3 || (fields[1] != "" && fields[1] != "name=systemd") {
-			continue
-		}
-		for name := range strings.SplitSeq(fields[2], "/") {
-			if ext := path.Ext(name); ext == ".service" || ext == ".scope" {
-				return name
-			}
-		}
-	}
-	return ""
-}
-
 // An execCommand is the D-Bus type of a command line.
 type execCommand struct {
 	Path          string
@@ -200,28 +155,16 @@ func (u Unit) properties(after []string) []systemd.Property {
 		systemd.PropRemainAfterExit(true),
 		systemd.PropAfter(after...),
 		property("ExecStop", []execCommand{{Path: u.Command[0], Args: u.args()}}),
-		property("Environment", u.Environment),
+		property("Environment", append(slices.Clone(u.Environment), u.digest(after))),
 		property("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
 		property("IgnoreOnIsolate", true),
 		property("CollectMode", "inactive-or-failed"), // A failed service would keep its name.
 	}
 }
 
-// matches reports whether a service with the given properties is u, runs, and is ordered after the given units.
-func (u Unit) matches(present map[string]any, after []string) bool {
-	var args []string
-	if commands, _ := present["ExecStop"].([][]any); len(commands) == 1 {
-		args, _ = commands[0][1].([]string)
-	}
-	environment, _ := present["Environment"].([]string)
-	ordered, _ := present["After"].([]string)
-	isUnordered := func(unit string) bool { return !slices.Contains(ordered, unit) }
-
-	return present["ActiveState"] == "active" &&
-		present["TimeoutStopUSec"] == uint64(u.Timeout.Microseconds()) &&
-		slices.Equal(args, u.args()) &&
-		slices.Equal(environment, u.Environment) &&
-		!slices.ContainsFunc(after, isUnordered)
+// digest returns a variable for the service's environment that identifies its whole definition.
+func (u Unit) digest(after []string) string {
+	return fmt.Sprintf("HOLDFAST_UNIT_DIGEST=%x", sha256.Sum256(fmt.Append(nil, u, after)))
 }
 
 // await queues a job, and waits for its end.

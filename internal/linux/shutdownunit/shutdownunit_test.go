@@ -2,7 +2,9 @@ package shutdownunit
 
 import (
 	"testing"
-	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
 )
 
 func TestEnclosingUnit(t *testing.T) {
@@ -19,31 +21,24 @@ func TestEnclosingUnit(t *testing.T) {
 	}
 }
 
-func TestMatches(t *testing.T) {
-	u := Unit{Command: []string{"/bin/holdfast", "/srv/$a"}, Timeout: time.Second}
+func TestMountUnits(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		property string
-		value    any
-		want     bool
+		name, point, root, fsType string
+		want                      []string
 	}{
-		{"unchanged", "ActiveState", "active", true},
-		{"further dependencies", "After", []string{"a.mount", "session-1.scope"}, true},
-		{"being removed", "ActiveState", "deactivating", false},
-		{"another timeout", "TimeoutStopUSec", uint64(1), false},
-		{"another command", "ExecStop", [][]any{{"/bin/other", []string{"/bin/other"}}}, false},
-		{"another environment", "Environment", []string{"A=b"}, false},
-		{"a missing dependency", "After", []string{"b.mount"}, false},
+		{"a disk", "/mnt/usb-1", "/", "ext4", []string{`mnt-usb\x2d1.mount`}},
+		{"FUSE", "/mnt/pool", "/", "fuse.mergerfs", []string{"mnt-pool.mount"}},
+		{"a subvolume", "/srv", "/@srv", "btrfs", []string{"srv.mount"}},
+		{"an automount point", "/nas", "/", "autofs", []string{"nas.automount", "nas.mount"}},
+		{"the node's own disk", "/var/lib/node", "/", "xfs", []string{"var-lib-node.mount"}},
+		{"a pod's volume", "/var/lib/node/kubelet/pods/1/volumes/a", "/", "nfs4", nil},
+		{"a bind mount", "/var/log/pods", "/var/lib/node/logs", "ext4", nil},
+		{"another runtime's container", "/var/lib/docker/overlay2/1/merged", "/", "overlay", nil},
+		{"the kernel's files", "/sys/fs/cgroup", "/", "cgroup2", nil},
 	} {
-		present := map[string]any{
-			"ActiveState":     "active",
-			"TimeoutStopUSec": uint64(1e6),
-			"ExecStop":        [][]any{{"/bin/holdfast", []string{"/bin/holdfast", "/srv/$$a"}}},
-			"After":           []string{"a.mount"},
-		}
-		present[c.property] = c.value
-		if got := u.matches(present, []string{"a.mount"}); got != c.want {
-			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		got := mountUnits([]*mountinfo.Info{{Mountpoint: c.point, Root: c.root, FSType: c.fsType}}, "/var/lib/node")
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", c.name, diff)
 		}
 	}
 }
