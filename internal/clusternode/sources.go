@@ -68,6 +68,7 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 			AllowFile:       true,
 			OtherNames:      n.cfg.otherNames(),
 			PreferOriginals: true,
+			ClusterNode:     n.cfg.Name,
 			Period:          k.FileCheckFrequency.Duration,
 			StateFile:       filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
 			Parser:          parser,

@@ -84,6 +84,9 @@ type Config struct {
 	OtherNames OtherNames
 	// PreferOriginals lets a file such as etcd.yaml replace an active copy such as etcd-old.yaml.
 	PreferOriginals bool
+	// ClusterNode is the node's name if the directory is a cluster's staticPodPath. An edit that Holdfast 0.8.0
+	// rejected there is then not applied by the upgrade.
+	ClusterNode string
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
 	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool
@@ -152,6 +155,7 @@ type Dir struct {
 	saved               []manifest.Document // the documents in the state file
 	savedKustomizations kustomizeState      // the kustomizations in the state file
 	savedInvalid        []InvalidFile       // the invalid files in the state file
+	savedRejected       rejectedFiles       // the rejected files in the state file
 	burst               burst
 	waiters             []chan struct{} // of Rescan; sync closes them
 

@@ -45,13 +45,16 @@ type scanner struct {
 	buildCache     map[string]*build // by directory
 	kustomizations kustomizeState
 	restored       []manifest.Document // the state file's documents; nil once kustomizations.Checked is set
+
+	clusterNode string
+	rejected    rejectedFiles // see upgrade.go
 }
 
 func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
-		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
-		cache: map[string]cached{}, unterminated: map[string]observation{},
+		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize, clusterNode: cfg.ClusterNode,
+		cache: map[string]cached{}, unterminated: map[string]observation{}, rejected: rejectedFiles{},
 	}
 }
 
@@ -132,6 +135,7 @@ func (s *scanner) traverse() scanResult {
 	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
 	maps.DeleteFunc(s.unterminated, func(name string, _ observation) bool { return !r.has(name) })
+	maps.DeleteFunc(s.rejected, func(name, _ string) bool { return !r.has(name) })
 	return r
 }
 
@@ -341,7 +345,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		parser = w.coreParser
 	}
 	parsed := parser.Parse(name, data)
-	f := w.checked(parsed, data)
+	f := w.keepRejected(name, data, w.checked(parsed, data))
 	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && isForeign(data)
 	if f.awaitsHost() {
 		delete(w.cache, name)

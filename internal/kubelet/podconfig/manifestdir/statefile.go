@@ -3,6 +3,7 @@ package manifestdir
 import (
 	"errors"
 	"io/fs"
+	"maps"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -20,6 +21,9 @@ type stateFile struct {
 	Kustomize kustomizeState   `json:"kustomize,omitzero"`
 	// Invalid has the files that retain documents of other files.
 	Invalid []InvalidFile `json:"invalid,omitempty"`
+	// Rejected is written on a cluster's node even if it is empty, because its absence identifies a file of
+	// Holdfast 0.8.0 or older.
+	Rejected rejectedFiles `json:"rejected,omitzero"`
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
@@ -55,6 +59,10 @@ func (d *Dir) restore() error {
 	d.savedInvalid = saved.Invalid
 	d.scanner.restored = docs
 	d.scanner.kustomizations = saved.Kustomize
+	if d.cfg.ClusterNode != "" {
+		d.savedRejected = saved.rejected()
+		d.scanner.rejected = maps.Clone(d.savedRejected)
+	}
 	return nil
 }
 
@@ -97,11 +105,15 @@ func (d *Dir) save() {
 	docs := d.state.set.Documents
 	sameDocuments := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal)
 	invalid := d.state.moves()
-	if sameDocuments && slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal) && d.savedKustomizations.equal(d.scanner.kustomizations) {
+	sameFiles := slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal) && maps.Equal(d.savedRejected, d.scanner.rejected)
+	if sameDocuments && sameFiles && d.savedKustomizations.equal(d.scanner.kustomizations) {
 		return
 	}
 
 	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations}
+	if d.cfg.ClusterNode != "" {
+		s.Rejected = maps.Clone(d.scanner.rejected)
+	}
 	var texts manifest.Splicer
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, texts.Saved(doc))
@@ -113,6 +125,7 @@ func (d *Dir) save() {
 
 	d.saved = slices.Clone(docs)
 	d.savedInvalid = invalid
+	d.savedRejected = s.Rejected
 	d.savedKustomizations = s.Kustomize.clone()
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
