@@ -48,10 +48,12 @@ HOST_ARCH    = $(shell $(GO) env GOHOSTARCH)
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date +%s)
 RELEASE      = VERSION='$(VERSION)' SOURCE_DATE_EPOCH=$(SOURCE_DATE_EPOCH) NFPM=$(NFPM) CGO_ENABLED=0
 
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+# A line that begins with "## ---- " starts a group.
+help:
+	@awk -F ':.*## ' 'sub(/^## ---- /, "") { printf "%s%s:\n", gap, $$0; gap = "\n" } \
+		/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-## ---- for users
+## ---- Build and run
 
 up: check-root deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
 	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
@@ -91,6 +93,20 @@ $(programs):
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
 	@umask 022 && ./runtime/build.sh $(BIN)/runtime
 
+# Other distributions have the build's dependencies under other names and paths.
+DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
+
+# BUILT=1 installs or packages what is in bin/ as it is.
+install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
+	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX:%/=%)' UNITDIR='$(UNITDIR)' ./hack/install $(BIN) $(notdir $(programs))
+	@$(if $(DESTDIR),,$(unlink))
+	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
+
+# Removes the link of "make up", which would shadow an installed binary.
+unlink = [[ $$(readlink $(LINK)) != '$(abspath $(BIN))/holdfast' ]] || rm -f $(LINK) || true
+
+## ---- Images and packages
+
 images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev'
 
@@ -107,18 +123,6 @@ push: $(addons) runtime charts ## build the images and charts of the add-ons, an
 		CGO_ENABLED=0 $(GO) run ./hack/images -only $$image -bin $(BIN) -out '$(BIN)/addon-images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)' || exit; \
 	done
 	@HELM=$(BIN)/runtime/helm CHARTS='$(CHARTS)' PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/addon-images $(BIN)/charts
-
-# Other distributions have the build's dependencies under other names and paths.
-DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
-
-# BUILT=1 installs or packages what is in bin/ as it is.
-install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
-	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX:%/=%)' UNITDIR='$(UNITDIR)' ./hack/install $(BIN) $(notdir $(programs))
-	@$(if $(DESTDIR),,$(unlink))
-	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
-
-# Removes the link of "make up", which would shadow an installed binary.
-unlink = [[ $$(readlink $(LINK)) != '$(abspath $(BIN))/holdfast' ]] || rm -f $(LINK) || true
 
 packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm, a tarball and a single file for this machine in dist/ (FORMATS=, MAINTAINER=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
@@ -148,7 +152,7 @@ build-linux-%:
 triplet-amd64 := x86_64-linux-gnu
 triplet-arm64 := aarch64-linux-gnu
 
-## ---- for developers
+## ---- Test tiers and layers
 
 # The layers of the full tier, and what each needs. The guest runs alone, because its programs miss their timeouts
 # if it has less than a core.
@@ -182,6 +186,8 @@ test-upstream: build $(CLUSTER) $(BIN)/tools/upstream-kubelet ## the same pods u
 
 e2e: $(needs-e2e) ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
+
+## ---- Special tests and benchmarks
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
 	@GOARCH=arm64 $(MAKE) --no-print-directory BIN=$(BIN)/linux-arm64 $(BIN)/linux-arm64/holdfast
@@ -243,6 +249,8 @@ fuzz: ## every fuzz target for 30 s
 
 bench: deps-bench build $(BIN)/tools/controlplane ## run the benchmarks, and write the tables in the docs: hours (root; PART=docs: only those tables)
 	@./bench/run $(PART)
+
+## ---- Checks and upkeep
 
 fmt: $(LINT) ## format the code
 	@$(LINT) fmt ./...
