@@ -51,6 +51,14 @@ func (h *Host) Stop(ctx context.Context) error {
 	return nil
 }
 
+// Kill kills all containers and their shims immediately. It does not need containerd.
+func (h *Host) Kill(ctx context.Context) error {
+	if err := h.cfg.validate(); err != nil {
+		return err
+	}
+	return h.killRemaining(ctx)
+}
+
 // StopPods runs containerd while stopPods stops the pods gracefully. It adopts a running containerd
 // and replaces a hung containerd. If a shim hangs, StopPods stops its containers directly, kills the
 // shim, and retries stopPods after a failure. If containerd cannot be started, started is false and err

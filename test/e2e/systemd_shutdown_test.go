@@ -61,6 +61,18 @@ func TestShutdownTimeout(t *testing.T) {
 	h.isDown()
 }
 
+// No container outlives the timeout, even if the stop does not get as far as signalling it.
+func TestShutdownKillsAtTimeout(t *testing.T) {
+	t.Parallel()
+	h := bootSavers(t)
+	h.must(`mkdir -p /etc/holdfast; echo '{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, shutdownTimeout: 10s}' >/etc/holdfast/config.yaml`)
+	h.must("systemctl start holdfast")
+	h.container()
+	h.must("systemctl stop holdfast; pkill -STOP containerd") // also the shims
+	h.shutDown()
+	h.isDown()
+}
+
 // A user mounts a filesystem while the node runs. A FUSE daemon would stay in the session, as this process does.
 func TestShutdownKeepsLaterMounts(t *testing.T) {
 	t.Parallel()

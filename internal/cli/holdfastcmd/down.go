@@ -2,9 +2,11 @@ package holdfastcmd
 
 import (
 	"fmt"
+	"os/signal"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
@@ -59,7 +61,10 @@ func newHostShutdown(g *global) *cobra.Command {
 				return err
 			}
 			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
-			if err := supervisor.StopForShutdown(cmd.Context(), in, timeout, step); err != nil {
+			// systemd sends SIGTERM at the end of the timeout, which it has counted from before this process began.
+			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGTERM)
+			defer stop()
+			if err := supervisor.StopForShutdown(ctx, in, timeout, step); err != nil {
 				return err
 			}
 			step("The node is down.")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
 // maxResponseTime is how long a shutdown waits for the agent's first response. A healthy agent responds immediately.
@@ -18,17 +19,27 @@ const maxResponseTime = 10 * time.Second
 var errUnresponsive = errors.New("no response")
 
 // StopForShutdown stops an instance's pods and its agent within timeout, and shortens the grace periods if
-// necessary. It leaves the agent's unit to systemd, which stops that next.
+// necessary. If that fails, or ctx ends earlier, it kills the containers, for which systemd would otherwise wait
+// once more. It leaves the agent's unit to systemd, which stops that next.
 func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Duration, step func(string)) error {
+	if err := in.CheckLocal(); err != nil {
+		return err
+	}
+	err := stopWithin(ctx, in, timeout, step)
+	if err == nil {
+		return nil
+	}
+	step("killing the remaining containers")
+	return errors.Join(err, teardown.Kill(context.WithoutCancel(ctx), in))
+}
+
+func stopWithin(ctx context.Context, in *instance.Instance, timeout time.Duration, step func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	err := requestDown(ctx, in, min(maxResponseTime, timeout/5), step)
 	if err == nil {
 		return nil
-	}
-	if err := in.CheckLocal(); err != nil {
-		return err
 	}
 
 	// No operator can repair an agent that hangs or fails now, and its lock would keep the pods running.

@@ -91,6 +91,11 @@ func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) erro
 	return errors.Join(errRuntime, errServices)
 }
 
+// Kill kills the containers of the private containerd, whatever process is stopping them.
+func Kill(ctx context.Context, in *instance.Instance) error {
+	return runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Kill(ctx)
+}
+
 // stopServices stops the DNS server, releases the Service range and the host ports of Services,
 // removes the rules of NetworkPolicies, and releases the standard paths. These steps are independent,
 // so each of them runs even if another has failed.
