@@ -77,11 +77,8 @@ func TestDetachAsStartCommand(t *testing.T) {
 func TestUninstallUnderTransientUnit(t *testing.T) {
 	t.Parallel()
 	h := bootHost(t, "", func(*systemdhost.Host) error { return nil })
-	start := "systemd-run --unit edge --service-type notify --property KillMode=process " + holdfastBin + " up --node-name edge-1"
-	h.must(start)
+	h.must("systemd-run --unit edge --service-type notify --property KillMode=process " + holdfastBin + " up --node-name edge-1")
 	h.container()
-	h.must("systemctl stop edge")
-	h.eventually(start) // The shutdown unit must not keep the name taken.
 	h.must("holdfast uninstall --yes; test ! -e /var/lib/holdfast/instance.json")
 }
 

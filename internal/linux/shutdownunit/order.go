@@ -36,18 +36,11 @@ func dependencies(ctx context.Context, conn *systemd.Conn, mounts []string) ([]s
 	if err != nil {
 		return nil, err
 	}
-	if own := enclosingUnit(string(cgroups)); own != "" && !isTransientService(own) {
+	if own := enclosingUnit(string(cgroups)); own != "" {
 		units = append(units, own)
 	}
 	slices.Sort(units)
 	return slices.Compact(units), nil
-}
-
-// isTransientService reports whether a unit is a service of systemd-run. systemd keeps a unit that another
-// refers to, so the next systemd-run would find its name taken.
-func isTransientService(name string) bool {
-	_, err := os.Stat("/run/systemd/transient/" + name)
-	return err == nil && path.Ext(name) == ".service"
 }
 
 // enclosingUnit returns the service or scope of the system's manager that contains a process, given its
