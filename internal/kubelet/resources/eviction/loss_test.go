@@ -31,6 +31,7 @@ func startWalked(t *testing.T, claimBytes int64, walkTime map[string]time.Durati
 		{Name: "v", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}},
 		{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "videos"}}},
 	}
+	app.pod.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "v", MountPath: "/v"}, {Name: "data", MountPath: "/data"}}
 	n := &walkedNode{host: newHost(app), walkTime: walkTime}
 	n.others = claimBytes
 	n.rig = start(t, n.host, hard("nodefs.available", "100"), singleNode, func(c *Config) {

@@ -36,7 +36,7 @@ func TestImageGuard(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			objects, err := List(t.Context(), fake.NewSimpleClientset(object), "")
+			objects, err := List(t.Context(), fake.NewSimpleClientset(object), nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -23,7 +23,7 @@ func objects(t *testing.T, documents ...string) *Objects {
 		}
 		all = append(all, object)
 	}
-	o, err := List(t.Context(), fake.NewSimpleClientset(all...), "")
+	o, err := List(t.Context(), fake.NewSimpleClientset(all...), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
