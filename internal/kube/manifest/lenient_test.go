@@ -32,7 +32,8 @@ func TestLenient(t *testing.T) {
 		},
 		"a field of a list": {
 			"a.yaml", "{apiVersion: v1, kind: PodList, colour: red, items: [{metadata: {name: web}, spec: {containers: [{name: c, image: a}]}}]}",
-			"a", []string{"a.yaml:1: PodList: colour: ignored: unknown field"},
+			"a",
+			[]string{"a.yaml:1: PodList: colour: ignored: unknown field"},
 		},
 		"YAML named as JSON": {file: "a.json", text: head, image: "a"},
 		"a late merge key":   {file: "a.yaml", text: head + "    <<: {image: b}\n", image: "a"},

@@ -180,10 +180,6 @@ func removeFile(name string) step {
 	return step{name: "remove " + name, do: func(s *side) error { return os.RemoveAll(filepath.Join(s.dir, name)) }}
 }
 
-func createFile(name string) step {
-	return step{name: "create " + name, do: func(s *side) error { return s.write(name, "") }}
-}
-
 // fill writes 3 MiB into a file of the container "main".
 func fill(path string) step {
 	return step{name: "fill " + path, do: func(s *side) error {

@@ -22,11 +22,11 @@ type route struct {
 
 // id identifies a route, with all that [build.owner] reads of its lists.
 func (r route) id() string {
-	id := r.dir
+	id := []byte(r.dir)
 	for _, l := range r.lists {
-		id += fmt.Sprint("\x00", l.path, len(l.dirs) > 1)
+		id = fmt.Append(id, "\x00", l.path, len(l.dirs) > 1)
 	}
-	return id
+	return string(id)
 }
 
 // listIn returns the list in a directory, and a kustomization that names only the next directory of the route.

@@ -47,20 +47,20 @@ func shortage(name corev1.ResourceName, pod *corev1.Pod, others []*corev1.Pod, n
 	}
 
 	requested := resource.PodRequests(pod, resource.PodResourcesOptions{})[name]
-	text := fmt.Sprintf("%s: %s requested, %s of %s free", name, &requested, &free, &total)
+	clauses := []string{fmt.Sprintf("%s: %s requested, %s of %s free", name, &requested, &free, &total)}
 	holders := slices.SortedFunc(maps.Keys(held), func(a, b workload.Key) int {
 		return cmp.Or(held[b].Cmp(*held[a]), cmp.Compare(a.String(), b.String()))
 	})
 	var rest apiresource.Quantity
 	for i, key := range holders {
 		if i < maxHolders {
-			text += fmt.Sprintf(", %s has %s", key, held[key])
+			clauses = append(clauses, fmt.Sprintf("%s has %s", key, held[key]))
 		} else {
 			rest.Add(*held[key])
 		}
 	}
 	if !rest.IsZero() {
-		text += fmt.Sprintf(", other workloads have %s", &rest)
+		clauses = append(clauses, fmt.Sprintf("other workloads have %s", &rest))
 	}
-	return text
+	return strings.Join(clauses, ", ")
 }
