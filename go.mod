@@ -57,7 +57,6 @@ require (
 	k8s.io/client-go v0.37.3
 	k8s.io/component-base v0.37.3
 	k8s.io/component-helpers v0.37.3
-	k8s.io/controller-manager v0.37.3
 	k8s.io/cri-api v0.37.3
 	k8s.io/cri-streaming v0.37.3
 	k8s.io/dynamic-resource-allocation v0.37.3
@@ -183,6 +182,7 @@ require (
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/cli-runtime v0.37.3 // indirect
 	k8s.io/cloud-provider v0.37.3 // indirect
+	k8s.io/controller-manager v0.37.3 // indirect
 	k8s.io/csi-translation-lib v0.37.3 // indirect
 	k8s.io/endpointslice v0.37.3 // indirect
 	k8s.io/kms v0.37.3 // indirect
