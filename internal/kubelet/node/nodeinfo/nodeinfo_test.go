@@ -107,9 +107,11 @@ func TestHostIPs(t *testing.T) {
 		"":                                nil,
 		"Hostname=n1":                     nil,
 		"InternalIP=10.0.0.1 Hostname=n1": {"10.0.0.1"},
-		"ExternalIP=192.0.2.1 InternalIP=10.0.0.1":                                      {"10.0.0.1"},
-		"ExternalIP=192.0.2.1":                                                          {"192.0.2.1"},
-		"ExternalIP=192.0.2.1 InternalIP=a":                                             {"192.0.2.1"},
+
+		"ExternalIP=192.0.2.1 InternalIP=10.0.0.1": {"10.0.0.1"},
+		"ExternalIP=192.0.2.1":                     {"192.0.2.1"},
+		"ExternalIP=192.0.2.1 InternalIP=a":        {"192.0.2.1"},
+
 		"InternalIP=10.0.0.1 InternalIP=10.0.0.2 InternalIP=fd00::1 InternalIP=fd00::2": {"10.0.0.1", "fd00::1"},
 		"ExternalIP=192.0.2.1 ExternalIP=2001:db8::1 InternalIP=fd00::1":                {"fd00::1", "192.0.2.1"},
 	} {
