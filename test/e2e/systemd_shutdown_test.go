@@ -18,11 +18,11 @@ func TestShutdownOfAnyAgent(t *testing.T) {
 		// A shutdown stops a login session at once, with containerd and the shims in it.
 		inSession = "systemd-run --scope --unit session-1 holdfast up --detach"
 	)
-	for _, c := range []struct{ name, start, then string }{
-		{"stopped", underUnit, "systemctl stop holdfast"},
-		{"hung", underUnit, "kill -STOP $(cat /var/lib/holdfast/up.lock)"},
-		{"started by hand", inSession, "true"},
-		{"restarted from another session", inSession, "systemd-run --scope --unit session-2 holdfast restart"},
+	for _, c := range []struct{ name, start, then, end string }{
+		{"stopped", underUnit, "systemctl stop holdfast", "stopped by a signal"},
+		{"hung", underUnit, "kill -STOP $(cat /var/lib/holdfast/up.lock)", "after the host's restart"},
+		{"started by hand", inSession, "true", "after the host's restart"},
+		{"restarted from another session", inSession, "systemd-run --scope --unit session-2 holdfast restart", "after the host's restart"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -33,7 +33,10 @@ func TestShutdownOfAnyAgent(t *testing.T) {
 			if got, want := h.shutDown(), "started hook saved / started saved"; got != want {
 				t.Errorf("before the network stopped: got the steps %q, want %q", got, want)
 			}
-			h.reboot()
+			h.reboot() // The boot ID stays, as in a soft reboot.
+			if out, _ := h.sh("holdfast status"); !strings.Contains(out, c.end) {
+				t.Errorf("the status does not say %q:\n%s", c.end, out)
+			}
 			h.must(underUnit)
 			h.awaitSteps("started hook saved started / started saved started done")
 			h.eventually("holdfast kubectl logs --previous deployment/server | grep saved")

@@ -61,10 +61,10 @@ func newHostShutdown(g *global) *cobra.Command {
 				return err
 			}
 			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
-			// systemd sends SIGTERM at the end of the timeout, which it has counted from before this process began.
-			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGTERM)
+			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGTERM) // systemd sends it at the end of the timeout.
 			defer stop()
-			if err := supervisor.StopForShutdown(ctx, in, timeout, step); err != nil {
+			elapsed := min(shutdownunit.StoppingFor(ctx, in.ShutdownUnit()), timeout/2) // The clock may have been set.
+			if err := supervisor.StopForShutdown(ctx, in, timeout-elapsed, step); err != nil {
 				return err
 			}
 			step("The node is down.")

@@ -55,6 +55,25 @@ func HostIsStopping(ctx context.Context) (bool, error) {
 	return isStopping(ctx, conn)
 }
 
+// StoppingFor returns how long ago systemd began to stop the service, or 0 if that is unknown. Its timeout
+// runs from then, and on a slow host the command needs seconds to start.
+func StoppingFor(ctx context.Context, name string) time.Duration {
+	conn, err := connect(ctx)
+	if err != nil {
+		return 0
+	}
+	defer conn.Close()
+	property, err := conn.GetUnitPropertyContext(ctx, name, "ActiveExitTimestamp")
+	if err != nil {
+		return 0
+	}
+	began, _ := property.Value.Value().(uint64) // in microseconds
+	if began == 0 {
+		return 0
+	}
+	return max(time.Since(time.UnixMicro(int64(began))), 0)
+}
+
 // ensure creates the service, or replaces it if it is outdated. systemd cannot change a running unit's order.
 func (u Unit) ensure(ctx context.Context, mounts []string) error {
 	// A caller that stops in the middle must not leave the host without the service.

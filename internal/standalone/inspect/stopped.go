@@ -42,12 +42,12 @@ func describeEnd(r lastrun.Record, root string) (health.Code, string) {
 	switch {
 	case r.End == lastrun.Failed:
 		return health.AgentFailed, "the agent failed: " + strings.ReplaceAll(strings.TrimSpace(r.Error), "\n", "; ")
-	case r.Crash != "":
-		return health.AgentFailed, fmt.Sprintf("the agent crashed with %q; the report is in %s", r.Crash, lastrun.CrashFile(root))
-	case r.Rebooted:
-		return health.AgentStopped, "it was not started after the host's restart"
 	case r.End == lastrun.Down:
 		return health.AgentStopped, "it was stopped with holdfast down"
+	case r.Crash != "":
+		return health.AgentFailed, fmt.Sprintf("the agent crashed with %q; the report is in %s", r.Crash, lastrun.CrashFile(root))
+	case r.Rebooted, r.End == lastrun.Shutdown:
+		return health.AgentStopped, "it was not started after the host's restart"
 	case r.End == lastrun.Signal:
 		return health.AgentStopped, "the agent was stopped by a signal"
 	default:

@@ -14,8 +14,8 @@ func TestDescribeEnd(t *testing.T) {
 		code   health.Code
 		want   string
 	}{
-		{lastrun.Record{End: lastrun.Down}, health.AgentStopped, "holdfast down"},
-		{lastrun.Record{End: lastrun.Down, Rebooted: true}, health.AgentStopped, "not started after the host's restart"},
+		{lastrun.Record{End: lastrun.Shutdown}, health.AgentStopped, "not started after the host's restart"},
+		{lastrun.Record{End: lastrun.Down, Rebooted: true}, health.AgentStopped, "holdfast down"},
 		{lastrun.Record{End: lastrun.Signal}, health.AgentStopped, "by a signal"},
 		{lastrun.Record{End: lastrun.Signal, Rebooted: true}, health.AgentStopped, "not started after the host's restart"},
 		{lastrun.Record{Rebooted: true}, health.AgentStopped, "not started after the host's restart"},

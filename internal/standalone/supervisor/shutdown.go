@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
@@ -25,12 +26,19 @@ func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Du
 	if err := in.CheckLocal(); err != nil {
 		return err
 	}
+	agent := agentPID(in)
 	err := stopWithin(ctx, in, timeout, step)
-	if err == nil {
-		return nil
+	if err != nil {
+		step("killing the remaining containers")
+		err = errors.Join(err, teardown.Kill(context.WithoutCancel(ctx), in))
 	}
-	step("killing the remaining containers")
-	return errors.Join(err, teardown.Kill(context.WithoutCancel(ctx), in))
+
+	// The agent records a "holdfast down", or nothing if it was killed, which would look like a power cut.
+	if agent != 0 {
+		awaitRelease(ctx, in, agent)
+		lastrun.Finish(in.Root, lastrun.Shutdown, nil)
+	}
+	return err
 }
 
 func stopWithin(ctx context.Context, in *instance.Instance, timeout time.Duration, step func(string)) error {

@@ -25,6 +25,8 @@ const (
 	Down       End = "down"   // "holdfast down"
 	Signal     End = "signal" // SIGTERM or SIGINT
 	Failed     End = "error"
+	// Shutdown is recorded by the command that has stopped the node at a shutdown of the host.
+	Shutdown End = "shutdown"
 )
 
 // maxError bounds the error text, in bytes, so that a record fits the disk block of the previous record.
