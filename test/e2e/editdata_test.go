@@ -118,7 +118,7 @@ func TestMoveOfAClaim(t *testing.T) {
 	n.wantNothingLeftBehind("db")
 
 	// The revert is a move too.
-	n.mustShell("kubectl -n home exec deployment/db -- /demo write /data/later newer")
+	n.kubectl("-n", "home", "exec", "deployment/db", "--", "/demo", "write", "/data/later", "newer")
 	n.write("db.yaml", original)
 	n.awaitState("db", "Held", "while its data is in claim home/db")
 	n.copyData("db")
