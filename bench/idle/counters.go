@@ -167,7 +167,7 @@ func (n *idleNode) cpu() (time.Duration, error) {
 		}
 		nanos -= pods.CPU.N
 	}
-	return time.Duration(nanos), nil //nolint:gosec // not 292 years
+	return time.Duration(nanos), nil
 }
 
 // parseBlockStat parses /sys/block/DEVICE/stat; see the kernel's Documentation/block/stat.rst.

@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/cgi" //nolint:gosec // the vulnerability is that of Go before 1.6.3
+	"net/http/cgi"
 	"os"
 	"os/exec"
 	"strconv"

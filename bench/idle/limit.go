@@ -105,7 +105,7 @@ func evictFromCache(dir string) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		file, err := os.Open(path) //nolint:gosec // in a private directory
+		file, err := os.Open(path)
 		if err != nil {
 			return err
 		}
@@ -200,7 +200,7 @@ func (n *node) checkWorks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if cpu := time.Duration(applied.CPU.N - rested.CPU.N); cpu > maxApplyCPU { //nolint:gosec // a few seconds
+	if cpu := time.Duration(applied.CPU.N - rested.CPU.N); cpu > maxApplyCPU {
 		return fmt.Errorf("the apply took %v of CPU", cpu.Round(time.Millisecond))
 	}
 	if err := n.checkServes(ctx); err != nil {

@@ -74,7 +74,7 @@ func newNode(client string, pods int) (*node, error) {
 		return nil, err
 	}
 	n := &node{host: host, cgroups: cgroups, client: client, pods: pods, exited: make(chan struct{})}
-	if err := os.WriteFile(n.path("start.sh"), []byte(startScript), 0o700); err != nil { //nolint:gosec // a script
+	if err := os.WriteFile(n.path("start.sh"), []byte(startScript), 0o700); err != nil {
 		return nil, errors.Join(err, n.remove())
 	}
 	return n, nil

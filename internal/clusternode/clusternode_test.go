@@ -55,8 +55,8 @@ func TestSockets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = taken.Close() }()            // nothing was sent
-	port := int32(taken.Addr().(*net.TCPAddr).Port) //nolint:gosec // a port
+	defer func() { _ = taken.Close() }() // nothing was sent
+	port := int32(taken.Addr().(*net.TCPAddr).Port)
 	for name, test := range map[string]struct {
 		change func(*kubeletconfig.KubeletConfiguration)
 		want   string // a substring of the error; empty for none

@@ -76,7 +76,7 @@ func listen(ctx context.Context, addressField, address, portField string, port i
 		})
 		return errors.Join(err, errControl)
 	}}
-	at := netip.AddrPortFrom(addr, uint16(port)).String() //nolint:gosec // valid
+	at := netip.AddrPortFrom(addr, uint16(port)).String()
 	if addr == netip.IPv4Unspecified() {
 		at = fmt.Sprintf(":%d", port) // both families, as upstream
 	}

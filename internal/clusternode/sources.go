@@ -139,7 +139,7 @@ func providers(cfg Config) (*credentialprovider.ProviderConfig, error) {
 	const file, dir = "--image-credential-provider-config", "--image-credential-provider-bin-dir"
 	switch {
 	case cfg.ProviderConfig == "" && cfg.ProviderBinDir == "":
-		return nil, nil //nolint:nilnil // there are none
+		return nil, nil
 	case cfg.ProviderConfig == "" || cfg.ProviderBinDir == "":
 		return nil, fmt.Errorf("%s and %s go together: give both or neither", file, dir)
 	}

@@ -56,7 +56,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.SeccompDefault = *k.SeccompDefault
 	c.UnsafeSysctls = k.AllowedUnsafeSysctls
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
-		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) //nolint:gosec // the range is validated
+		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) // the range is validated
 	}
 	c.Shutdown = shutdownPeriods(k)
 

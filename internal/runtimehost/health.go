@@ -60,7 +60,7 @@ func probe(ctx context.Context, conn *grpc.ClientConn, timeout time.Duration) er
 	defer cancel()
 	_, err := runtimeapi.NewRuntimeServiceClient(conn).Status(ctx, &runtimeapi.StatusRequest{}, grpc.WaitForReady(true))
 	if ctx.Err() == nil {
-		return nil //nolint:nilerr // an error is still a response
+		return nil // an error is still a response
 	}
 	return err
 }

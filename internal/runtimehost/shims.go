@@ -51,7 +51,7 @@ func (r *shimReaper) scan() (killed []string, err error) {
 func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error) {
 	cmdline, err := os.ReadFile(procPath(pid, "cmdline"))
 	if err != nil {
-		return "", false, nil //nolint:nilerr // the shim has exited
+		return "", false, nil // the shim has exited
 	}
 
 	argv := strings.Split(string(cmdline), "\x00")

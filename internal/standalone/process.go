@@ -39,7 +39,7 @@ func resetIgnoredSignals() {
 	}
 	// swap sets the action of a signal, unless action is nil, and returns the previous action.
 	swap := func(sig uintptr, action *sigaction) (old sigaction) {
-		//nolint:gosec // x/sys has no wrapper; the call fails only for an invalid signal
+		// x/sys has no wrapper; the call fails only for an invalid signal.
 		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(&old)), signals/8, 0, 0)
 		return old
 	}

@@ -31,7 +31,7 @@ func withPasswords(t *testing.T, dirs ...string) (files []string) {
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || !d.Type().IsRegular() {
-				return nil //nolint:nilerr // the node is running, and replaces files
+				return nil // the node is running, and replaces files
 			}
 			data, _ := os.ReadFile(path)
 			if slices.ContainsFunc([]string{manifestPassword, apiPassword}, func(p string) bool {

@@ -19,7 +19,7 @@ type sleeper struct{ name, time string }
 
 func (n *faultNode) sleeper(name string) sleeper {
 	n.t.Helper()
-	s := sleeper{name, (time.Hour + time.Duration(rand.Int64N(int64(time.Hour)))).String()} //nolint:gosec // no secret
+	s := sleeper{name, (time.Hour + time.Duration(rand.Int64N(int64(time.Hour)))).String()}
 	n.write(name+".yaml", fmt.Sprintf(`apiVersion: v1
 kind: Pod
 metadata: {name: %s}

@@ -407,7 +407,7 @@ func (n *faultNode) dies(ph phase, p point) int {
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := testkit.Seed(t)
-	return rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // no secret
+	return rand.New(rand.NewPCG(seed, 0))
 }
 
 // TestAgentDiesAnywhere kills the agent between any two steps of starting, updating and terminating

@@ -533,7 +533,7 @@ func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 // testRestartedStats kills a container and checks that only its replacement has stats.
 func testRestartedStats(t *testing.T, n *node, pod *v1.Pod) {
 	before := processOf(t, pod, "memory")
-	kill(t, int(number(t, filepath.Base(before)))) //nolint:gosec // a process identifier
+	kill(t, int(number(t, filepath.Base(before))))
 	n.eventually("the container has restarted", func() error {
 		_, p, err := n.summary("figures")
 		if err != nil {

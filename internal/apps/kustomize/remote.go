@@ -86,7 +86,7 @@ func checkPlugins(data []byte) error {
 	for {
 		var doc any
 		if err := dec.Decode(&doc); err != nil {
-			return nil //nolint:nilerr // the end, or something that kustomize cannot use as a plugin either
+			return nil // the end, or something that kustomize cannot use as a plugin either
 		}
 		if err := checkPluginValue(doc, "", false); err != nil {
 			return err

@@ -25,7 +25,7 @@ func (r *restoration) adoptKey() error {
 	hostKeys, err := keyring.Load(r.KeyFile)
 	if err != nil {
 		r.KeyFile = r.in.Path(instance.KeyFile)
-		return nil //nolint:nilerr // this host has no usable key file, and the commit sets a damaged one aside
+		return nil // this host has no usable key file, and the commit sets a damaged one aside
 	}
 	merged := hostKeys.Merge(backupKeys)
 	hostHasAllKeys := len(merged.IDs()) == len(hostKeys.IDs())

@@ -428,13 +428,13 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	in, err := g.open()
 	if err != nil {
-		return nil //nolint:nilerr // no agent runs without an instance, and the restore reports other errors
+		return nil // no agent runs without an instance, and the restore reports other errors
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 	defer cancel()
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
 	if err != nil {
-		return nil //nolint:nilerr // the instance's lock shows whether an agent runs
+		return nil // the instance's lock shows whether an agent runs
 	}
 	isDamaged := slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged })
 	if !isDamaged {

@@ -134,7 +134,7 @@ func ApplyProcessLimits(k *v1beta1.KubeletConfiguration) []error {
 	if err := setOOMScore("/proc/self/oom_score_adj", int(*k.OOMScoreAdj)); err != nil {
 		errs = append(errs, fmt.Errorf("oomScoreAdj %d: %w", *k.OOMScoreAdj, err))
 	}
-	if err := setOpenFiles(uint64(k.MaxOpenFiles)); err != nil { //nolint:gosec // not negative: validated
+	if err := setOpenFiles(uint64(k.MaxOpenFiles)); err != nil {
 		errs = append(errs, fmt.Errorf("maxOpenFiles %d: %w", k.MaxOpenFiles, err))
 	}
 	return errs
@@ -146,7 +146,7 @@ func setOOMScore(file string, score int) error {
 	if err == nil && strings.TrimSpace(string(current)) == strconv.Itoa(score) {
 		return nil
 	}
-	return os.WriteFile(file, []byte(strconv.Itoa(score)), 0o644) //nolint:gosec // a file of the kernel
+	return os.WriteFile(file, []byte(strconv.Itoa(score)), 0o644)
 }
 
 // setOpenFiles sets this process's open file limit to n. If the hard limit cannot be changed but is

@@ -45,7 +45,7 @@ func traceAttempts(ctx context.Context) (traced context.Context, anyLost func() 
 func checkServerVersion(watched metav1.ListOptions, listVersion func(metav1.ListOptions) (string, error)) error {
 	resumeFrom, err := strconv.ParseUint(watched.ResourceVersion, 10, 64)
 	if err != nil {
-		return nil //nolint:nilerr // only numeric versions can be compared
+		return nil // only numeric versions can be compared
 	}
 
 	// The selectors are retained because a node's permissions depend on them. The cache responds at
@@ -63,7 +63,7 @@ func checkServerVersion(watched metav1.ListOptions, listVersion func(metav1.List
 		}
 		current, err := strconv.ParseUint(version, 10, 64)
 		if err != nil || current >= resumeFrom {
-			return nil //nolint:nilerr // only numeric versions can be compared
+			return nil // only numeric versions can be compared
 		}
 	}
 	return errServerBehind

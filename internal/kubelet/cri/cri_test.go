@@ -424,7 +424,7 @@ func TestOrder(t *testing.T) {
 	var want []string
 	for i := range 3 {
 		box, _ := runPod(t, r, "a", func(box *runtimeapi.PodSandboxConfig, _ *runtimeapi.ContainerConfig) {
-			box.Metadata.Attempt = uint32(i) //nolint:gosec // small
+			box.Metadata.Attempt = uint32(i)
 		})
 		want = append(want, box)
 		if err := r.StopSandbox(t.Context(), box); err != nil {
@@ -465,7 +465,7 @@ func TestOrderAfterStep(t *testing.T) {
 			var newest string
 			for i := range 3 {
 				_, newest = runPod(t, r, "a", func(box *runtimeapi.PodSandboxConfig, c *runtimeapi.ContainerConfig) {
-					box.Metadata.Attempt, c.Metadata.Attempt = uint32(i), uint32(i) //nolint:gosec // small
+					box.Metadata.Attempt, c.Metadata.Attempt = uint32(i), uint32(i)
 				})
 				fake.StepClock(step)
 			}

@@ -185,7 +185,7 @@ func memoryRequest(annotations map[string]string) *int64 {
 // restartCount returns the annotated restart count, falling back to the attempt number, which the
 // kubelet sets to the same value.
 func (r *Runtime) restartCount(c *runtimeapi.ContainerStatus) int32 {
-	attempt := int32(c.GetMetadata().GetAttempt()) //nolint:gosec // a number of restarts
+	attempt := int32(c.GetMetadata().GetAttempt())
 	annotation, ok := c.GetAnnotations()[runtimelabels.RestartCount]
 	if !ok {
 		return attempt

@@ -39,7 +39,7 @@ func (v *HostView) Check(hostDir, mountDir string) error {
 		own, errOwn := readMounts("/proc/self/mountinfo")
 		host, errHost := readMounts(v.hostTable)
 		if errOwn != nil || errHost != nil || !v.isReplaced(own, host, m) {
-			return nil //nolint:nilerr // nothing is known to be replaced
+			return nil // nothing is known to be replaced
 		}
 	}
 	return fmt.Errorf("the host has unmounted or replaced %s, but this container still has the old directory", hostDir)

@@ -171,7 +171,7 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 func checkIdentity(ctx context.Context, v *Volume) error {
 	want, err := diskprobe.ParseIdentity(v.pv.Annotations[diskprobe.Annotation])
 	if err != nil || v.pv.Annotations["holdfast.dev/skip-identity-check"] == "true" {
-		return nil //nolint:nilerr // a PersistentVolume that a user created has no identity
+		return nil // a PersistentVolume that a user created has no identity
 	}
 	found := diskprobe.New().Inspect(ctx, v.Path)
 	if found.Err != nil {

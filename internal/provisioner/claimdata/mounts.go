@@ -253,7 +253,7 @@ func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 
 	// The file is checked directly, so that a damaged record can be replaced.
 	if _, err := os.Lstat(g.mountFile(volumeMountKey(dir))); err != nil {
-		return known, nil //nolint:nilerr // there is no record
+		return known, nil // there is no record
 	}
 	return true, g.acceptDisk(dir)
 }

@@ -266,7 +266,7 @@ func (n *testNode) read(v *Volume, cfg SessionConfig) (names []string, omitted [
 		h, err := r.Next()
 		if err != nil {
 			slices.Sort(names)
-			return names, omitted, nil //nolint:nilerr // it is the end of what was just written
+			return names, omitted, nil // it is the end of what was just written
 		}
 		if h.Typeflag == tar.TypeReg {
 			names = append(names, filepath.Clean(h.Name))

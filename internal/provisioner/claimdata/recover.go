@@ -72,7 +72,7 @@ func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
 // [treetar.Stage], so recoverDevice mounts it only if noteDeviceSwap was called.
 func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error {
 	if _, err := os.Lstat(g.deviceSwapFile(v)); err != nil || v.Kind == Block {
-		return nil //nolint:nilerr // no replacement has begun
+		return nil // no replacement has begun
 	}
 	filesystem, err := openFilesystem(ctx, v, path, false)
 	if err != nil {

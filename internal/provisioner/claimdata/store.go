@@ -133,7 +133,7 @@ func (s *Session) CompareSample(ctx context.Context, v *Volume, stored Stored, d
 func (s *Session) compareSample(ctx context.Context, v *Volume, stored Stored, dir string) error {
 	m := &member{Volume: v}
 	if s.recheck(ctx, m) != nil {
-		return nil //nolint:nilerr // a volume that is gone says nothing about its snapshot
+		return nil // a volume that is gone says nothing about its snapshot
 	}
 	return m.withTree(ctx, func(tree treetar.Tree) error { return stored.Sample.Compare(tree.Dir, dir) })
 }

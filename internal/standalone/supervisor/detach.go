@@ -170,11 +170,11 @@ func startupError(root string, pid int, exit error) error {
 func checkReady(ctx context.Context, root string, pid int) (bool, error) {
 	in, err := instance.Open(root)
 	if err != nil {
-		return false, nil //nolint:nilerr // the agent has not created the node yet
+		return false, nil // the agent has not created the node yet
 	}
 	report, err := queryAgent(ctx, in)
 	if err != nil || report.PID != pid {
-		return false, nil //nolint:nilerr // the agent does not respond yet
+		return false, nil // the agent does not respond yet
 	}
 	return report.Ready, storeDamage(report)
 }

@@ -151,7 +151,7 @@ func serveThings(t *testing.T, c *Test, space netns) int32 {
 			t.Error(err)
 		}
 	})
-	return int32(listener.Addr().(*net.TCPAddr).Port) //nolint:gosec // a port
+	return int32(listener.Addr().(*net.TCPAddr).Port)
 }
 
 func things(w http.ResponseWriter, r *http.Request) {

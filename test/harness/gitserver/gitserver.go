@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/cgi" //nolint:gosec // the vulnerability is that of Go before 1.6.3
+	"net/http/cgi"
 	"net/http/httptest"
 	"os"
 	"os/exec"

@@ -122,7 +122,7 @@ func (h *podHost) podStats(ctx context.Context, name string) (*stats.PodStats, e
 			return &pod, nil
 		}
 	}
-	return nil, nil //nolint:nilnil // the pod has no stats
+	return nil, nil // the pod has no stats
 }
 
 // A process is the first process of a container or a sandbox. The zero value is not alive.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net/http"
-	"net/http/cgi" //nolint:gosec // the vulnerability is that of Go before 1.6.3
+	"net/http/cgi"
 	"os"
 	"path/filepath"
 )

@@ -59,10 +59,10 @@ func parseDiskstats(content []byte, device string) (cadvisormetrics.Device, bool
 		}
 
 		const sector = 512
-		milliseconds := func(n uint64) time.Duration { return time.Duration(n) * time.Millisecond } //nolint:gosec // overflows only after centuries of I/O time
+		milliseconds := func(n uint64) time.Duration { return time.Duration(n) * time.Millisecond }
 		return cadvisormetrics.Device{
 			IO: cgroupfs.DeviceIO{
-				Major: uint32(n[0]), Minor: uint32(n[1]), //nolint:gosec // the kernel's device numbers fit in 32 bits
+				Major: uint32(n[0]), Minor: uint32(n[1]),
 				Reads: n[3], ReadBytes: n[5] * sector, Writes: n[7], WriteBytes: n[9] * sector,
 			},
 			Queue: &cadvisormetrics.Queue{

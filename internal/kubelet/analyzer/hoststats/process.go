@@ -51,10 +51,10 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 		return stats.ContainerStats{}, fmt.Errorf("process %s has no resident memory: it has exited", pid)
 	}
 	inBytes := func(name string) *uint64 {
-		n := uint64(memory[name]) //nolint:gosec // never negative
+		n := uint64(memory[name])
 		return &n
 	}
-	sinceBoot := time.Duration(p.started) * (time.Second / ticksPerSecond) //nolint:gosec // overflows only after centuries of uptime
+	sinceBoot := time.Duration(p.started) * (time.Second / ticksPerSecond)
 	return stats.ContainerStats{
 		StartTime: metav1.NewTime(boot.Add(sinceBoot)),
 		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(p.cpuTime * uint64(time.Second/ticksPerSecond))},

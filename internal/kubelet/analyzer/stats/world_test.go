@@ -167,7 +167,7 @@ func (w *world) Process(process int) (statsapi.ContainerStats, error) {
 	}
 	return statsapi.ContainerStats{
 		StartTime: metav1.Unix(started, 0), CPU: &statsapi.CPUStats{Time: metav1.Now(), UsageCoreNanoSeconds: &nanos},
-		Memory: &statsapi.MemoryStats{Time: metav1.Now(), WorkingSetBytes: new(uint64(process))}, //nolint:gosec // not negative
+		Memory: &statsapi.MemoryStats{Time: metav1.Now(), WorkingSetBytes: new(uint64(process))},
 	}, w.err(fmt.Sprint("process ", process))
 }
 
@@ -195,7 +195,7 @@ func (w *world) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
 }
 
 func (w *world) Files(process int) (cadvisormetrics.Files, error) {
-	return cadvisormetrics.Files{Open: 10, Sockets: uint64(process)}, w.err(fmt.Sprint("files of ", process)) //nolint:gosec // not negative
+	return cadvisormetrics.Files{Open: 10, Sockets: uint64(process)}, w.err(fmt.Sprint("files of ", process))
 }
 
 func (w *world) Device(major, minor uint32) string { return fmt.Sprintf("/dev/%d-%d", major, minor) }

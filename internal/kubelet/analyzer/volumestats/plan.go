@@ -52,7 +52,7 @@ func withSizeLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
 	if limit == nil || usage.CapacityBytes == nil {
 		return usage
 	}
-	return usage.Within(uint64(limit.Value())) //nolint:gosec // DiskLimit is positive
+	return usage.Within(uint64(limit.Value())) // DiskLimit is positive
 }
 
 // withClaimSize gives a directory on a larger filesystem the size of its claim as its capacity.

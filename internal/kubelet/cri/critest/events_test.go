@@ -34,14 +34,14 @@ func testEvents(t *testing.T, s subject) {
 		heard[e.GetContainerId()] = append(heard[e.GetContainerId()], e.GetContainerEventType().String())
 	}
 	for len(heard) == 0 {
-		newPod(t, s, func(c *runtimeapi.PodSandboxConfig) { c.Metadata.Attempt = uint32(time.Now().UnixMicro()) }) //nolint:gosec // any number
+		newPod(t, s, func(c *runtimeapi.PodSandboxConfig) { c.Metadata.Attempt = uint32(time.Now().UnixMicro()) })
 		select {
 		case e := <-events:
 			note(e)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-	p := newPod(t, s, func(c *runtimeapi.PodSandboxConfig) { c.Metadata.Attempt = uint32(time.Now().UnixMicro()) }) //nolint:gosec // any number
+	p := newPod(t, s, func(c *runtimeapi.PodSandboxConfig) { c.Metadata.Attempt = uint32(time.Now().UnixMicro()) })
 	id := p.start("exits7")
 	p.ended(id)
 	if err := s.RemoveContainer(ctx, id); err != nil {

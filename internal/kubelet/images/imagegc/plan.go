@@ -45,7 +45,7 @@ func survey(old map[string]history, v view, detected time.Time) (records map[str
 		}
 		records[image.GetId()] = r
 		if !retained && !image.GetPinned() {
-			candidates = append(candidates, candidate{history: r, id: image.GetId(), size: int64(image.GetSize())}) //nolint:gosec // no image has 8 EiB
+			candidates = append(candidates, candidate{history: r, id: image.GetId(), size: int64(image.GetSize())})
 		}
 	}
 	slices.SortFunc(candidates, func(a, b candidate) int {

@@ -144,7 +144,7 @@ func largest(list []*runtimeapi.Image, limit int) []v1.ContainerImage {
 		names := slices.Concat(image.GetRepoDigests(), image.GetRepoTags())
 		all = append(all, v1.ContainerImage{
 			Names:     names[:min(len(names), maxNames)],
-			SizeBytes: int64(image.GetSize()), //nolint:gosec // no image is 8 EiB
+			SizeBytes: int64(image.GetSize()),
 		})
 	}
 	return all

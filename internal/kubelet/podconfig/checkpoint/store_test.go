@@ -99,7 +99,7 @@ func TestStore(t *testing.T) {
 
 func TestModes(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // it is to be closed
+	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	f := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir})

@@ -27,7 +27,7 @@ func (f *Dirs) CreateLogDir(namespace, name string, uid types.UID, container str
 		}
 		dir = filepath.Join(dir, container)
 	}
-	return os.MkdirAll(dir, 0o755) //nolint:gosec // log shippers of any user read it
+	return os.MkdirAll(dir, 0o755) // log shippers of any user read it
 }
 
 // LastAttempt returns the container's highest attempt number that has a log, including rotated

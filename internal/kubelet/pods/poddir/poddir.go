@@ -69,10 +69,10 @@ func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 		return path, nil
 	}
 
-	if err := os.WriteFile(path, content, 0o644); err != nil { //nolint:gosec // containers of any user read it
+	if err := os.WriteFile(path, content, 0o644); err != nil { // containers of any user read it
 		return path, err
 	}
-	return path, os.Chmod(path, 0o644) //nolint:gosec // containers of any user read it
+	return path, os.Chmod(path, 0o644)
 }
 
 // TerminationLog creates the empty termination message file for one attempt of a container. The
@@ -104,7 +104,7 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 		}
 	}
 
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666) //nolint:gosec // see above
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666)
 	if err != nil {
 		return "", err
 	}

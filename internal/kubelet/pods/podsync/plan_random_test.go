@@ -72,7 +72,7 @@ func (m *model) injectFailure(r *rand.Rand) string {
 		m.status.Containers = slices.Delete(m.status.Containers, i, i+1)
 		return name + " is forgotten"
 	case key < 4 && c.State == observed.Running:
-		c.State, c.ExitCode = observed.Exited, int32(key-2) //nolint:gosec // 0 or 1, or -1 for a signal
+		c.State, c.ExitCode = observed.Exited, int32(key-2) // 0 or 1, or -1 for a signal
 		m.passed[c.Name] = m.passed[c.Name] || c.ExitCode == 0
 		m.ended[c.Name] = true
 		return fmt.Sprintf("%s exits with %d", c.ID, c.ExitCode)

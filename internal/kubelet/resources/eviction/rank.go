@@ -96,5 +96,5 @@ func value(n *uint64) int64 {
 	if n == nil {
 		return 0
 	}
-	return int64(*n) //nolint:gosec // no machine has so much
+	return int64(*n)
 }

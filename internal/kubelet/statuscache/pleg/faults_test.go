@@ -262,7 +262,7 @@ func TestSteppedClock(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if c := got.Container("main"); c.ID != first || c.RestartCount != int32(attempt) { //nolint:gosec // small
+				if c := got.Container("main"); c.ID != first || c.RestartCount != int32(attempt) {
 					t.Fatalf("after the step the newest run is %d, want %d", c.RestartCount, attempt)
 				}
 			}

@@ -91,7 +91,7 @@ func podOf(s *observed.Status) observed.Pod {
 			ID:        c.ID,
 			Name:      c.Name,
 			SandboxID: c.SandboxID,
-			Attempt:   uint32(max(0, c.RestartCount)), //nolint:gosec // not negative
+			Attempt:   uint32(max(0, c.RestartCount)),
 			State:     c.State,
 			CreatedAt: c.CreatedAt,
 		})

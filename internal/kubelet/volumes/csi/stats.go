@@ -81,8 +81,8 @@ func usageValues(u *spec.VolumeUsage) (total, used, available *uint64) {
 	valid := u.GetUsed() >= 0 && u.GetAvailable() >= 0
 	reported := u.GetUsed() > 0 || u.GetAvailable() > 0
 	if valid && reported {
-		used = new(uint64(u.GetUsed()))           //nolint:gosec // not negative
-		available = new(uint64(u.GetAvailable())) //nolint:gosec // not negative
+		used = new(uint64(u.GetUsed()))
+		available = new(uint64(u.GetAvailable()))
 	}
 	return total, used, available
 }

@@ -51,7 +51,7 @@ type Result struct {
 // If slow is not nil, it is called after 30 seconds and then every minute with the number of files
 // visited. It must not block.
 func Set(ctx context.Context, path string, gid int64, slow func(files int64)) (Result, error) {
-	s := &setter{gid: uint32(gid), slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), maxWorkers))} //nolint:gosec // the API allows 31 bits
+	s := &setter{gid: uint32(gid), slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), maxWorkers))} // the API allows 31 bits
 	s.advanced = func() { podvolumes.ReportProgress(ctx) }
 	stopWatching := context.AfterFunc(ctx, func() { s.fail(context.Cause(ctx)) })
 	defer stopWatching()

@@ -246,10 +246,10 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 func topMountOn(path string) (*mount.MountInfo, error) {
 	isMount, err := mounted(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // neither a mount nor an error
+		return nil, nil
 	}
 	if err == nil && !isMount {
-		return nil, nil //nolint:nilnil // neither a mount nor an error
+		return nil, nil
 	}
 	if err != nil && !stale(err) {
 		return nil, err

@@ -155,7 +155,7 @@ func bySubvolume(usage podvolumes.Usage, group qgroup.Usage) podvolumes.Usage {
 func usageOf(disk *unix.Statfs_t) podvolumes.Usage {
 	var u podvolumes.Usage
 	if disk.Blocks > 0 {
-		size := uint64(disk.Frsize) //nolint:gosec // never negative
+		size := uint64(disk.Frsize)
 		u.CapacityBytes = new(disk.Blocks * size)
 		u.AvailableBytes = new(disk.Bavail * size)
 		u.UsedBytes = new((disk.Blocks - min(disk.Bfree, disk.Blocks)) * size)
@@ -228,7 +228,7 @@ func (h *Host) isWholeFilesystem(path string, disk *unix.Statfs_t) (bool, error)
 // is in the format of /proc/self/mountinfo; listed is false if it lacks that ID.
 func wholeMount(table io.Reader, id uint64) (whole, listed bool, err error) {
 	mounts, err := mountinfo.GetMountsFromReader(table, func(m *mountinfo.Info) (skip, stop bool) {
-		match := uint64(m.ID) == id //nolint:gosec // mount IDs are not negative
+		match := uint64(m.ID) == id
 		return !match, match
 	})
 	if err != nil {

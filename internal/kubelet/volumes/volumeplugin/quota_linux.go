@@ -27,7 +27,7 @@ const sizeSlack = 8 << 20
 func (h *Host) assignProject(dir string, v *podvolumes.Volume) {
 	var limit projectquota.Limit
 	if v.OwnUsers && v.SizeLimit > 0 {
-		limit = projectquota.Limit{Bytes: uint64(v.SizeLimit), Slack: sizeSlack} //nolint:gosec // it is positive
+		limit = projectquota.Limit{Bytes: uint64(v.SizeLimit), Slack: sizeSlack}
 	}
 	_, err := projectquota.Assign(dir, limit)
 	if err != nil && !errors.Is(err, projectquota.ErrNone) {

@@ -309,7 +309,7 @@ func (s *stored) supersede(old *stored) error {
 	// Without a readable new copy the old copy is retained. Two paths may also lead to one file.
 	mine, err := os.Stat(s.file)
 	if err != nil {
-		return nil //nolint:nilerr // the generation identifies the newer copy
+		return nil // the generation identifies the newer copy
 	}
 	if other, err := os.Stat(old.file); err == nil && os.SameFile(mine, other) {
 		return nil
