@@ -55,6 +55,9 @@ help:
 
 ## ---- Build and run
 
+tour: ## show each of the five systems at work, without root or a container runtime
+	@CGO_ENABLED=0 ./hack/tour
+
 up: check-root deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
 	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
@@ -409,4 +412,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help check-root check-host outdated up test test-full test-cluster test-skew test-upstream test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
+.PHONY: help check-root check-host outdated tour up test test-full test-cluster test-skew test-upstream test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean

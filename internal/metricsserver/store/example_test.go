@@ -8,32 +8,51 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// Two samples of a node's CPU counter yield its usage. After a reset of the counter, the last usage is served
-// until there are two samples again.
+// Two scrapes of a node's CPU counter become the rate that "kubectl top" and autoscalers read.
+// Simulated: the kubelet's responses and their times.
 func Example() {
-	samples := store.New(store.Config{Resolution: 15 * time.Second})
-	node := &store.Target{Name: "n1"}
+	const interval = 15 * time.Second
+	samples := store.New(store.Config{Resolution: interval})
+	node := &store.Target{Name: "node1"}
 	samples.Add(node)
 
-	start := time.Now().Add(-30 * time.Second)
-	scrape := func(after, cpuTime time.Duration) {
-		counter := store.Counter{Time: start.Add(after).UnixMilli(), CPU: cpuTime.Nanoseconds()}
+	clock := time.Now().Add(-time.Minute)
+	var last store.Usage
+	scrape := func(cpuTime time.Duration) {
+		clock = clock.Add(interval)
+		counter := store.Counter{Time: clock.UnixMilli(), CPU: cpuTime.Nanoseconds()}
 		snapshot := samples.Next(node, &store.Report{Node: store.Sample{Counter: counter, Memory: 1 << 30}})
 		samples.Put(store.Record{Status: v1alpha1.ScrapeStatus{Name: node.Name, State: v1alpha1.OK}, Snapshot: snapshot})
 
-		if usage, ok := samples.Snapshot(node.Name).NodeUsage(); ok {
-			fmt.Printf("%dm over %v\n", usage.CPU/1e6, usage.Window)
-		} else {
-			fmt.Println("no usage yet")
+		usage, ok := samples.Snapshot(node.Name).NodeUsage()
+		cores := float64(usage.CPU) / 1e9
+		switch {
+		case !ok:
+			fmt.Println("  -> the node has no usage yet:", snapshot.Node.Gap)
+		case usage == last:
+			fmt.Printf("  -> the node keeps its last usage, %g cores: %v\n", cores, snapshot.Node.Gap)
+		default:
+			fmt.Printf("  -> the node uses %g cores, averaged over %v\n", cores, usage.Window)
 		}
+		last = usage
 	}
 
-	scrape(0, 100*time.Second)
-	scrape(15*time.Second, 103*time.Second)
-	scrape(30*time.Second, time.Second)
+	fmt.Println("The first scrape finds that a node has used 100s of CPU time.")
+	scrape(100 * time.Second)
+	fmt.Println("15s later, the counter is at 103s.")
+	scrape(103 * time.Second)
+	fmt.Println("15s later, the counter has been reset, and is at 1s.")
+	scrape(time.Second)
+	fmt.Println("15s later, the counter is at 7s.")
+	scrape(7 * time.Second)
 
 	// Output:
-	// no usage yet
-	// 200m over 15s
-	// 200m over 15s
+	// The first scrape finds that a node has used 100s of CPU time.
+	//   -> the node has no usage yet: it was sampled once, and a rate takes two samples
+	// 15s later, the counter is at 103s.
+	//   -> the node uses 0.2 cores, averaged over 15s
+	// 15s later, the counter has been reset, and is at 1s.
+	//   -> the node keeps its last usage, 0.2 cores: its CPU counter went backwards
+	// 15s later, the counter is at 7s.
+	//   -> the node uses 0.4 cores, averaged over 15s
 }

@@ -1,41 +1,116 @@
 package lifecycle_test
 
 import (
+	"context"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// A disk's record follows its PersistentVolume. After a claim has used the disk, only a wipe makes it clean.
+// A disk is offered as a PersistentVolume (PV), and is offered again only once its data is wiped.
+// Simulated: the API server, and the loop that executes the decisions. A real directory is the disk.
 func Example() {
-	pv := &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete}}
-	pv.Name = "local-pv-1"
-	record := lifecycle.Record{}.Observe(pv)
-	fmt.Println("PV created:", record.Phase)
+	dir, err := os.MkdirTemp("", "disk")
+	check(err)
+	defer func() { check(os.RemoveAll(dir)) }()
 
-	pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: "shop", Name: "orders", UID: "1"}
-	pv.Status.Phase = v1.VolumeBound
-	record = record.Observe(pv)
-	fmt.Println("claim bound:", record.Phase)
-	fmt.Println("if the PV were deleted now:", record.Detach(pv).Phase)
+	id := diskprobe.Identity{Kind: diskprobe.Filesystem, FilesystemUUID: "1"}
+	disk := &lifecycle.Facts{
+		Path:         dir,
+		Entry:        diskprobe.Entry{Kind: id.Kind, Identity: id},
+		StorageClass: &storagev1.StorageClass{},
+	}
+	use := func(claim, file string) {
+		disk.PV.Spec.ClaimRef = &v1.ObjectReference{Name: claim, UID: types.UID(claim)}
+		disk.PV.Status.Phase = v1.VolumeBound
+		check(os.WriteFile(filepath.Join(dir, file), []byte("private"), 0o600))
+	}
 
-	pv.Status.Phase = v1.VolumeReleased
-	record = record.Observe(pv)
-	fmt.Println("claim deleted:", record.Phase)
+	fmt.Println("An empty disk appears.")
+	reconcile(disk)
 
-	record = record.Wiped(lifecycle.Cleaning{Proof: &lifecycle.Proof{Method: "zero"}})
-	fmt.Println("wipe verified:", record.Phase)
+	fmt.Println("A claim binds the PV, and its pod writes orders.db.")
+	use("shop", "orders.db")
+	reconcile(disk)
 
-	record = record.Detach(pv)
-	fmt.Println("PV deleted:", record.Phase)
+	fmt.Println("The claim is deleted, which releases the PV.")
+	disk.PV.Status.Phase = v1.VolumeReleased
+	reconcile(disk)
+
+	fmt.Println("A second claim writes posts.db. Then an operator deletes its PV by mistake.")
+	use("blog", "posts.db")
+	disk.Record, disk.PV = disk.Record.Detach(disk.PV), nil
+	reconcile(disk)
 
 	// Output:
-	// PV created: Offered
-	// claim bound: Used
-	// if the PV were deleted now: Used
-	// claim deleted: Wiping
-	// wipe verified: Wiped
-	// PV deleted: Clean
+	// An empty disk appears.
+	//   -> decision: create a PV
+	//   -> state: offered; files: []
+	// A claim binds the PV, and its pod writes orders.db.
+	//   -> state: bound; files: [orders.db]
+	// The claim is deleted, which releases the PV.
+	//   -> decision: wipe the disk
+	//   -> decision: delete the PV
+	//   -> decision: create a PV
+	//   -> state: offered; files: []
+	// A second claim writes posts.db. Then an operator deletes its PV by mistake.
+	//   -> the disk may contain a claim's data; wipe it to have it offered
+	//   -> state: has data; files: [posts.db]
+}
+
+// reconcile executes and prints the steps that Decide returns, until the disk is at rest.
+func reconcile(f *lifecycle.Facts) {
+	for {
+		files, err := fs.Glob(os.DirFS(f.Path), "*")
+		check(err)
+		f.Findings = &diskprobe.Findings{Empty: len(files) == 0, Digest: fmt.Sprint(files)}
+		f.History = f.Record
+
+		switch step := lifecycle.Decide(*f); step.Action {
+		case lifecycle.Save:
+			f.Record = step.Record
+		case lifecycle.Create:
+			fmt.Println("  -> decision: create a PV")
+			f.PV = localpv.New(&v1.Node{}, &settings.Settings{}, f.StorageClass, f.Entry)
+			f.Record = step.Record.Observe(f.PV)
+		case lifecycle.Clean:
+			fmt.Println("  -> decision: wipe the disk")
+			wipe(f.Path)
+			f.Record = f.Record.Wiped(lifecycle.Cleaning{Proof: &lifecycle.Proof{}, Identity: f.Entry.Identity})
+		case lifecycle.Delete:
+			fmt.Println("  -> decision: delete the PV")
+			f.Record, f.PV = f.Record.Detach(f.PV), nil
+		default:
+			if step.Message != "" {
+				fmt.Println("  -> the disk", step.Message)
+			}
+			fmt.Printf("  -> state: %v; files: %v\n", step.State, files)
+			return
+		}
+	}
+}
+
+// wipe empties a directory as the cleaner empties a mount point.
+func wipe(path string) {
+	dir, err := os.Open(path)
+	check(err)
+	defer dir.Close()
+	check(filetree.RemoveContents(context.Background(), dir, nil))
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
 }

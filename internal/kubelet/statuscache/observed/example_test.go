@@ -3,35 +3,57 @@ package observed_test
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// A pod worker has started a container. It waits for a status that is newer than that sync, because the cached
-// status would make it start the container again.
+// A pod's worker waits for a status newer than its last action, so it never starts a container twice.
+// Simulated: the worker, the clock, and the inspections of the container runtime.
 func Example() {
 	const uid = "web"
 	cache := observed.NewCache()
-	inspect := func(state observed.State, at time.Time) {
-		cache.Set(uid, &observed.Status{UID: uid, Containers: []observed.ContainerStatus{{Name: "app", State: state}}}, nil, at)
+	at := func(second int) time.Time { return time.Date(2026, 1, 1, 12, 0, second, 0, time.UTC) }
+	inspect := func(began time.Time, state observed.State) {
+		cache.Set(uid, &observed.Status{UID: uid, Containers: []observed.ContainerStatus{{Name: "app", State: state}}}, nil, began)
+	}
+	describe := func(status *observed.Status, err error) string {
+		if err != nil {
+			return err.Error()
+		}
+		return string(status.Container("app").State)
 	}
 
-	synced := time.Now()
-	inspect(observed.Exited, synced.Add(-time.Second))
-	status, err := cache.Get(uid)
-	fmt.Println("Get:", status.Container("app").State, err)
+	fmt.Println("At 12:00:00, an inspection finds that a container has exited.")
+	inspect(at(0), observed.Exited)
+	fmt.Println("  -> the cache has:", describe(cache.Get(uid)))
 
-	var worker sync.WaitGroup
-	worker.Go(func() {
-		status, err := cache.GetNewerThan(context.Background(), uid, synced)
-		fmt.Println("GetNewerThan:", status.Container("app").State, err)
-	})
-	inspect(observed.Running, synced.Add(time.Second))
-	worker.Wait()
+	fmt.Println("At 12:00:01, the worker restarts the container, and requests a newer status.")
+	newer := make(chan string)
+	go func() { newer <- describe(cache.GetNewerThan(context.Background(), uid, at(1))) }()
+	select {
+	case state := <-newer:
+		fmt.Println("  -> the worker gets:", state)
+		return
+	case <-time.After(100 * time.Millisecond):
+		fmt.Println("  -> the worker waits, because the cache still has:", describe(cache.Get(uid)))
+	}
+
+	fmt.Println("At 12:00:02, an inspection finds the container running.")
+	inspect(at(2), observed.Running)
+	fmt.Println("  -> the worker gets:", <-newer)
+
+	fmt.Println("A slow inspection from 12:00:00 finishes last, and reports the old exit.")
+	inspect(at(0), observed.Exited)
+	fmt.Println("  -> the cache has:", describe(cache.Get(uid)))
 
 	// Output:
-	// Get: exited <nil>
-	// GetNewerThan: running <nil>
+	// At 12:00:00, an inspection finds that a container has exited.
+	//   -> the cache has: exited
+	// At 12:00:01, the worker restarts the container, and requests a newer status.
+	//   -> the worker waits, because the cache still has: exited
+	// At 12:00:02, an inspection finds the container running.
+	//   -> the worker gets: running
+	// A slow inspection from 12:00:00 finishes last, and reports the old exit.
+	//   -> the cache has: running
 }
