@@ -90,6 +90,7 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 	n.url, err = manifesturl.New(manifesturl.Config{
 		Source:    urlSource(k),
 		Node:      n.cfg.Name,
+		InCluster: true,
 		StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
 		Parser:    parser,
 		Check:     runner.CheckURLManifest,

@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -155,7 +156,7 @@ type Dir struct {
 	saved               []manifest.Document // the documents in the state file
 	savedKustomizations kustomizeState      // the kustomizations in the state file
 	savedInvalid        []InvalidFile       // the invalid files in the state file
-	savedRejected       rejectedFiles       // the rejected files in the state file
+	savedRejected       legacyedit.Rejected // the rejected files in the state file
 	burst               burst
 	waiters             []chan struct{} // of Rescan; sync closes them
 

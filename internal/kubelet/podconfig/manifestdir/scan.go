@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 )
 
 // maxDepth limits the nesting of subdirectories.
@@ -47,14 +48,14 @@ type scanner struct {
 	restored       []manifest.Document // the state file's documents; nil once kustomizations.Checked is set
 
 	clusterNode string
-	rejected    rejectedFiles // see upgrade.go
+	rejected    legacyedit.Rejected
 }
 
 func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
 		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize, clusterNode: cfg.ClusterNode,
-		cache: map[string]cached{}, unterminated: map[string]observation{}, rejected: rejectedFiles{},
+		cache: map[string]cached{}, unterminated: map[string]observation{}, rejected: legacyedit.Rejected{},
 	}
 }
 
@@ -344,8 +345,9 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	if coreOnly {
 		parser = w.coreParser
 	}
-	parsed := parser.Parse(name, data)
-	f := w.keepRejected(name, data, w.checked(parsed, data))
+	source := legacyedit.Source{Name: name, Data: data, Parsed: parser.Parse(name, data), Check: w.check}
+	parsed := w.rejected.Filter(source, w.clusterNode)
+	f := w.checked(parsed, data)
 	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && isForeign(data)
 	if f.awaitsHost() {
 		delete(w.cache, name)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -21,9 +22,23 @@ type stateFile struct {
 	Kustomize kustomizeState   `json:"kustomize,omitzero"`
 	// Invalid has the files that retain documents of other files.
 	Invalid []InvalidFile `json:"invalid,omitempty"`
-	// Rejected is written on a cluster's node even if it is empty, because its absence identifies a file of
-	// Holdfast 0.8.0 or older.
-	Rejected rejectedFiles `json:"rejected,omitzero"`
+	// Rejected is written only on a cluster's node.
+	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
+}
+
+// rejected returns the files that stay rejected after an upgrade, or that may.
+func (s stateFile) rejected() legacyedit.Rejected {
+	if s.Rejected != nil {
+		return s.Rejected
+	}
+	files := legacyedit.Rejected{}
+	for _, d := range s.Documents {
+		files.Suspect(d.File)
+	}
+	for _, f := range s.Invalid {
+		files.Suspect(f.File)
+	}
+	return files
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that

@@ -5,7 +5,12 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
+
+// responseName is the file name of a response. The URL's suffix does not indicate the format.
+const responseName = "response"
 
 // parse decodes a non-blank body. It returns a failure for a web page, and for a body that has no
 // document, no problem and no explicit empty list.
@@ -14,8 +19,8 @@ func (u *URL) parse(r response) (payload, error) {
 	if bytes.HasPrefix(trimmed, []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}
-	// The URL's suffix does not indicate the format.
-	parsed := u.cfg.Parser.Parse("", r.body)
+	source := legacyedit.Source{Name: responseName, Data: r.body, Parsed: u.cfg.Parser.Parse(responseName, r.body), Check: u.cfg.Check}
+	parsed := u.rejected.Filter(source, u.cfg.Node)
 	p := payload{problems: parsed.Problems}
 	if r.signature != nil {
 		p.signed = &signed{Body: r.body, Signature: r.signature}
@@ -70,6 +75,8 @@ func partial(p payload) bool {
 	}
 	return slices.ContainsFunc(p.problems, func(f manifest.Problem) bool {
 		switch {
+		case f.Severity == health.Warning:
+			return false
 		case f.Object.Kind == "" || f.Object.Name == "":
 			return true
 		case f.Reason == manifest.ReasonRejected || f.Reason == manifest.ReasonUnsupported:

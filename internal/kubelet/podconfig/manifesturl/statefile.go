@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -27,6 +28,20 @@ type stateFile struct {
 	Documents []savedDocument `json:"documents"`
 	// Signed contains the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
+	// Rejected is written only on a cluster's node.
+	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
+}
+
+// rejected names the response if it stays rejected after an upgrade, or may.
+func (s stateFile) rejected() legacyedit.Rejected {
+	if s.Rejected != nil {
+		return s.Rejected
+	}
+	responses := legacyedit.Rejected{}
+	if len(s.Documents) > 0 {
+		responses.Suspect(responseName)
+	}
+	return responses
 }
 
 type savedDocument struct {
@@ -55,7 +70,11 @@ func (u *URL) restore() error {
 	u.state = state{active: active, known: true}
 	// A restored state has no problems, so it needs neither a previous state nor a time to date them.
 	u.state = u.state.deriveSet(state{}, time.Time{})
-	if saved.Address == u.address {
+	if u.cfg.InCluster {
+		u.rejected = saved.rejected()
+	}
+	// Only a full response shows whether it stays rejected.
+	if saved.Address == u.address && len(u.rejected) == 0 {
 		u.validators = saved.validators
 	}
 	if data, err := u.cfg.Source.keyFile(); err == nil {
@@ -140,7 +159,7 @@ func (u *URL) verify(responses []*signed) ([]verified, error) {
 			return nil, err
 		}
 		v := verified{resp, map[manifest.Key]manifest.Document{}}
-		parsed := u.cfg.Parser.Parse("", resp.Body)
+		parsed := u.cfg.Parser.Parse(responseName, resp.Body)
 		for _, d := range parsed.Documents {
 			v.documents[d.Key] = d
 		}
@@ -180,7 +199,7 @@ func (u *URL) save() {
 	if u.cfg.StateFile == "" || !u.state.known {
 		return
 	}
-	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}}
+	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}, Rejected: u.rejected}
 	index := map[*signed]int{}
 	for _, d := range u.state.set.Documents {
 		sd := savedDocument{Saved: d.Saved()}
