@@ -78,6 +78,7 @@ func TestTiming(t *testing.T) {
 		probes   spec
 		kind     kind    // the probe under test; any other passes from second 40 on
 		syncEnds float64 // when the postStart hook and the other containers' pulls are over
+		resync   float64 // the time of a further sync, if not zero
 		takes    time.Duration
 		passes   float64
 		want     string
@@ -101,6 +102,10 @@ func TestTiming(t *testing.T) {
 		"retries come every minute":        {probes: spec{probe(readiness, 1000, 3600, 1, 3)}, kind: readiness, passes: 1001, want: "true at 1060"},
 		"a heavy probe is not retried":     {probes: spec{probe(readiness, 0, 10, 1, 3)}, kind: readiness, takes: 2 * time.Second, passes: 3, want: "true at 12"},
 		"failed retries do not count":      {probes: spec{probe(readiness, 0, 10, 1, 3)}, kind: readiness, passes: never, want: "false at 20"},
+		"a sync brings a retry":            {probes: spec{probe(readiness, 0, 300, 1, 3)}, kind: readiness, resync: 21, passes: 20, want: "true at 21"},
+		"a sync keeps the delay":           {probes: spec{probe(startup, 15, 10, 1, 3)}, kind: startup, resync: 5, want: "true at 15"},
+		"a sync spares a heavy probe":      {probes: spec{probe(readiness, 0, 10, 1, 3)}, kind: readiness, resync: 4, takes: 2 * time.Second, passes: 3, want: "true at 12"},
+		"a sync adds no success":           {probes: spec{probe(readiness, 0, 10, 3, 3)}, kind: readiness, resync: 5, want: "true at 11"},
 		"successes keep their period":      {probes: spec{probe(readiness, 0, 10, 3, 3)}, kind: readiness, want: "true at 11"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,6 +125,10 @@ func TestTiming(t *testing.T) {
 				got := "no result"
 				for second := tc.syncEnds; second <= 1200 && got == "no result"; second++ {
 					w.until(second)
+					if second > 0 && second == tc.resync {
+						w.p.AddPod(pod(tc.probes...))
+						synctest.Wait()
+					}
 					if healthy, known := w.p.result("c1", tc.kind); known {
 						got = fmt.Sprint(healthy, " at ", second)
 					}

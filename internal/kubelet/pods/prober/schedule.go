@@ -35,6 +35,7 @@ const (
 //   - Regular probes run once per period, and only their failures count. Those that can kill begin a whole period
 //     after the delay, so a container gets its delay plus failureThreshold periods.
 //   - Retries run in between while the container has not started or is not ready. Their successes count like any other.
+//     As upstream, a sync of the pod brings a retry, because the container may have waited for what caused the sync.
 type schedule struct {
 	kind  kind
 	probe *v1.Probe
@@ -44,9 +45,10 @@ type schedule struct {
 	// precede a kill are counted from it.
 	counted time.Time
 
-	since time.Time // when begin was called
-	due   time.Time // of the next regular probe
-	retry time.Time // of the next retry; zero for none
+	since  time.Time // when begin was called
+	due    time.Time // of the next regular probe
+	retry  time.Time // of the next retry; zero for none
+	rested time.Time // the earliest time for a retry
 
 	lastOK  bool // the last outcome that counted
 	streak  int  // how many consecutive probes had that outcome
@@ -59,7 +61,7 @@ func (s *schedule) begin(now time.Time) {
 	s.since = now
 	s.due = latest(s.earliest, now)
 	if s.kind == startup {
-		s.retry = s.due
+		s.retry, s.rested = s.due, s.due
 	}
 	if s.kind != readiness {
 		s.due = latest(s.counted, now).Add(period(s.probe))
@@ -72,6 +74,13 @@ func (s *schedule) next() time.Time {
 		return s.retry
 	}
 	return s.due
+}
+
+// hasten moves the next retry to the earliest time, unless the container is on its way to a success threshold.
+func (s *schedule) hasten() {
+	if !s.retry.IsZero() && !s.lastOK {
+		s.retry = s.rested
+	}
 }
 
 // isRegular reports whether a probe that began at that time, and is not recorded yet, is a regular one.
@@ -106,7 +115,8 @@ func (s *schedule) record(ok bool, began, ended time.Time) (decided bool) {
 
 	s.retry = time.Time{}
 	if s.kind != liveness && !s.passing {
-		s.retry = ended.Add(max(s.retryDelay(began, wasPassing), restFactor*ended.Sub(began)))
+		s.rested = ended.Add(max(minRetry, restFactor*ended.Sub(began)))
+		s.retry = latest(s.rested, ended.Add(s.retryDelay(began, wasPassing)))
 	}
 	return decided
 }

@@ -69,6 +69,7 @@ func (w *worker) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-w.wake:
+			w.schedule.hasten()
 		case <-timer.C:
 		}
 		timer.Stop()
