@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -43,6 +44,10 @@ func newGate(p Pulls) *gate {
 	return g
 }
 
+// maxSlotTime is how long a pull counts toward [Pulls.MaxParallel]. A pull has no timeout, and not every runtime
+// aborts one that has stalled, so it could otherwise block all other pulls forever.
+const maxSlotTime = time.Hour
+
 // errQPS has upstream's message.
 var errQPS = errors.New("pull QPS exceeded")
 
@@ -52,7 +57,12 @@ func (g *gate) enter(ctx context.Context) (leave func(), err error) {
 	if g.slots != nil {
 		select {
 		case g.slots <- struct{}{}:
-			leave = func() { <-g.slots }
+			release := sync.OnceFunc(func() { <-g.slots })
+			timer := time.AfterFunc(maxSlotTime, release)
+			leave = func() {
+				timer.Stop()
+				release()
+			}
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

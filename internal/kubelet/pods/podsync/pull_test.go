@@ -86,6 +86,19 @@ func TestGate(t *testing.T) {
 			})
 		})
 	}
+	t.Run("a stalled pull yields its slot", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			g := gateOf(Pulls{})
+			leaveStalled := enter(t, g)
+			began := time.Now()
+			enter(t, g)
+			if got := time.Since(began); got != maxSlotTime {
+				t.Errorf("the second pull waited for %v, want %v", got, maxSlotTime)
+			}
+			leaveStalled() // must not release the second pull's slot
+			waits(t, g)
+		})
+	})
 	t.Run("five in a second, ten at once", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := gateOf(Pulls{})
