@@ -79,6 +79,9 @@ type Config struct {
 	// StaticPodFiles is the value of --static-pod-files: AllFiles or FilesByExtension. Default: AllFiles, unless
 	// Holdfast 0.7.0 or older has set up the root directory.
 	StaticPodFiles string
+	// ReadOnlyMany is the value of --read-only-many: Writable or ReadOnly. Default: Writable, unless Holdfast 0.8.0
+	// or older has set up the root directory.
+	ReadOnlyMany string
 	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
 
@@ -175,6 +178,7 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		Metrics:           n.metrics,
 		Log:               n.log,
 	}
+	cfg.WritableReadOnlyMany = n.writesReadOnlyMany()
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {
 		return cfg, err
 	}

@@ -35,6 +35,9 @@ func (c *Config) Validate() error {
 	if !slices.Contains([]string{"", AllFiles, FilesByExtension}, c.StaticPodFiles) {
 		errs = append(errs, fmt.Errorf("--static-pod-files %q is unknown: use %s or %s", c.StaticPodFiles, AllFiles, FilesByExtension))
 	}
+	if !slices.Contains([]string{"", Writable, ReadOnly}, c.ReadOnlyMany) {
+		errs = append(errs, fmt.Errorf("--read-only-many %q is unknown: use %s or %s", c.ReadOnlyMany, Writable, ReadOnly))
+	}
 	if c.Kubelet.StaticPodURL != "" {
 		errs = append(errs, urlSource(c.Kubelet).Check("staticPodURL"))
 	}

@@ -128,6 +128,8 @@ type Config struct {
 	// Joined means that the API server is a cluster's, which many nodes share. The kubelet then
 	// backs off for longer. It also polls claims, because the node authorizer does not let it watch them.
 	Joined bool
+	// WritableReadOnlyMany lets pods write to a volume whose only access mode is ReadOnlyMany, as upstream.
+	WritableReadOnlyMany bool
 	// StatusStartDelay is [podstatus.Config.StartDelay]. Default: none, as upstream.
 	StatusStartDelay time.Duration
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.

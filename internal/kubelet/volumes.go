@@ -91,6 +91,8 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 				Attaches:    csiHost.Attaches,
 				Confine:     e.ConfineHostPath,
 				Standalone:  !e.Joined,
+
+				EnforceReadOnlyMany: !e.WritableReadOnlyMany,
 			}
 		},
 		StoresLabels: volumeplugin.StoresLabels,

@@ -22,6 +22,7 @@ type options struct {
 	kubeletconfig.Flags
 	checkpoint     checkpointFlags
 	staticPodFiles string
+	readOnlyMany   string
 }
 
 // load returns the node's configuration. The error lists every problem that does not depend on the
@@ -53,6 +54,7 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 		Labels:          o.NodeLabels,
 		ExternalCloud:   o.CloudProvider == "external",
 		StaticPodFiles:  o.staticPodFiles,
+		ReadOnlyMany:    o.readOnlyMany,
 		ProviderConfig:  o.CredentialProviderConfig,
 		ProviderBinDir:  absolute(o.CredentialProviderBinDir),
 	}

@@ -51,10 +51,11 @@ func TestValidateLikeStart(t *testing.T) {
 	args := []string{
 		"--config", config, "--node-ip=banana", "--cloud-provider=aws", "--node-labels=node-role.kubernetes.io/worker", "--max_pods=x",
 		"--bootstrap-kubeconfig=b", "--image-credential-provider-bin-dir=/bin", "--pod-checkpoint-max-age=1h", "--hostname-override= ",
+		"--read-only-many=no",
 	}
 	want := []string{
 		config + ":3: port: ", config + ":4: evictionHard", "staticPodURL", `--node-ip "banana"`, `--cloud-provider "aws"`, "[node-role.kubernetes.io/worker]",
-		`--max-pods: "x"`, "--bootstrap-kubeconfig needs", "go together", "add --pod-checkpoint", "node name: ",
+		`--max-pods: "x"`, "--bootstrap-kubeconfig needs", "go together", "add --pod-checkpoint", "node name: ", `--read-only-many "no"`,
 	}
 	_, stderr, err := runConfig(append([]string{"validate"}, args...)...)
 	if !errors.Is(err, ErrReported) {

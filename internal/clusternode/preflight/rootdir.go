@@ -40,14 +40,31 @@ type mark struct {
 	Version int `json:"version"`
 	// AllStaticPodFiles is missing if Holdfast 0.7.0 or older has created the file; see [ReadsAllStaticPodFiles].
 	AllStaticPodFiles bool `json:"allStaticPodFiles,omitempty"`
+	// WritableReadOnlyMany is missing if Holdfast 0.8.0 or older has created the file; see [WritesReadOnlyMany].
+	WritableReadOnlyMany bool `json:"writableReadOnlyMany,omitempty"`
+}
+
+// newMark returns the mark of a directory that this release is the first to use.
+func newMark() mark {
+	return mark{Version: version, AllStaticPodFiles: true, WritableReadOnlyMany: true}
+}
+
+// markOf returns the mark that dir has or will get. It ignores errors, which CheckRootDir reports.
+func markOf(dir string) mark {
+	m, err := statefile.Load[mark](filepath.Join(dir, markFile), version)
+	if errors.Is(err, fs.ErrNotExist) {
+		return newMark()
+	}
+	return m
 }
 
 // ReadsAllStaticPodFiles reports false for a directory that Holdfast 0.7.0 or older was the first to use. Those
 // releases read only manifests with an extension, so an operator may have disabled a pod by renaming its file.
-func ReadsAllStaticPodFiles(dir string) bool {
-	m, err := statefile.Load[mark](filepath.Join(dir, markFile), version)
-	return m.AllStaticPodFiles || errors.Is(err, fs.ErrNotExist) // CheckRootDir reports other errors
-}
+func ReadsAllStaticPodFiles(dir string) bool { return markOf(dir).AllStaticPodFiles }
+
+// WritesReadOnlyMany reports false for a directory that Holdfast 0.8.0 or older was the first to use. Those
+// releases made ReadOnlyMany volumes read-only, so their data may have no other protection from writes and fsGroup.
+func WritesReadOnlyMany(dir string) bool { return markOf(dir).WritableReadOnlyMany }
 
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
 // creates holdfast.lock and the versioned marker holdfast.json.
@@ -94,7 +111,7 @@ func markRootDir(dir string) error {
 	if err != nil || marked {
 		return err
 	}
-	return statefile.SaveIndented(filepath.Join(dir, markFile), mark{Version: version, AllStaticPodFiles: true}, 0o644)
+	return statefile.SaveIndented(filepath.Join(dir, markFile), newMark(), 0o644)
 }
 
 // inspect validates dir and reports whether it has Holdfast's marker.

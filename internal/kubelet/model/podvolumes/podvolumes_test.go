@@ -400,7 +400,7 @@ func TestResolveOnStandaloneNode(t *testing.T) {
 
 			v := v1.Volume{Name: "v", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}
 			objects := api{"PersistentVolumeClaim ns/c": claim, "PersistentVolume pv": pv}
-			got, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{Standalone: true})
+			got, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{Standalone: true, EnforceReadOnlyMany: true})
 			if err != nil || got.ReadOnly != test.readOnly || got.GrowTo != test.growTo {
 				t.Errorf("got ReadOnly %t, GrowTo %d, %v; want %t, %d", got.ReadOnly, got.GrowTo, err, test.readOnly, test.growTo)
 			}

@@ -52,9 +52,10 @@ type Host struct {
 	// place of a host path, and whether the pod may only read the returned path. ownData is set if the pod
 	// expects its own data at the host path: in a PersistentVolume, or a hostPath of type DirectoryOrCreate.
 	Confine func(path string, ownData bool) (_ string, readOnly bool)
-	// Standalone means that the node is in no cluster. Its owner's data is then changed only on request: a
-	// ReadOnlyMany volume is read-only, and a local volume grows only when its claim does.
+	// Standalone means that the node is in no cluster. A local volume then grows only when its claim does.
 	Standalone bool
+	// EnforceReadOnlyMany makes a volume read-only if ReadOnlyMany is its only access mode.
+	EnforceReadOnlyMany bool
 }
 
 // Resolve resolves a pod's volume against the API objects that it refers to. The error matches
@@ -225,7 +226,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, err
 	}
 
-	out.ReadOnly = ForcesReadOnly(pv) || r.host.Standalone && isForReaders(pv)
+	out.ReadOnly = ForcesReadOnly(pv) || r.host.EnforceReadOnlyMany && isForReaders(pv)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
 		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
@@ -274,7 +275,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 
 // ForcesReadOnly reports whether a PersistentVolume is read-only for every pod, although upstream lets pods write
 // to it. That holds for nfs.readOnly, and for a ReadOnlyMany disk of the provisioner, which may offer such a disk again
-// without a wipe. Otherwise, as upstream, access modes do not restrict writing in a cluster.
+// without a wipe. For other volumes, see [Host.EnforceReadOnlyMany].
 func ForcesReadOnly(pv *v1.PersistentVolume) bool {
 	if pv.Spec.NFS != nil {
 		return pv.Spec.NFS.ReadOnly
