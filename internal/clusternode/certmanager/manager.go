@@ -180,6 +180,10 @@ func (m *manager) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			break
 		}
+		if err == nil && m.needsRequest() {
+			// Without a backoff, a signer that drops a name would get requests without pause.
+			err = fmt.Errorf("the issued %s does not have all of the node's names, or is already due: check its signer", m.what)
+		}
 		if err == nil {
 			failures = 0
 			m.setLastErr(nil)

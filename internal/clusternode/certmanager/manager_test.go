@@ -526,3 +526,45 @@ func TestCloudAddresses(t *testing.T) {
 		}
 	})
 }
+
+func TestSignerDropsAName(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		k := w.manager(nil)
+		defer w.start(k)()
+		request := w.only()
+		block, _ := pem.Decode(request.Spec.Request)
+		granted, err := x509.ParseCertificateRequest(block.Bytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		granted.IPAddresses = nil
+		request.Status.Certificate = w.auth.issue(t, granted, w.life)
+		w.update(request)
+		synctest.Wait()
+		if got := len(w.requests()); got != 1 || !k.valid() || !strings.Contains(w.logged(), "check its signer") {
+			t.Errorf("got %d requests, a valid certificate: %t, and the log %q; want the certificate in use, and a backoff", got, k.valid(), w.logged())
+		}
+
+		time.Sleep(retryBase)
+		synctest.Wait()
+		if got := len(w.requests()); got != 2 {
+			t.Errorf("got %d requests after the backoff, want 2", got)
+		}
+	})
+}
+
+func TestRequestWaitsWithoutTimeout(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		k := w.manager(w.auth.pair(t, "old", -time.Minute))
+		defer w.start(k)()
+		time.Sleep(time.Hour)
+		if k.get() == nil {
+			t.Error("the expired certificate is no longer served")
+		}
+		w.approve() // requires that there is only one request
+		synctest.Wait()
+		if !k.valid() {
+			t.Errorf("no valid certificate after a late approval: %v", k.state())
+		}
+	})
+}
