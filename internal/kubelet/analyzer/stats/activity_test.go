@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
@@ -39,5 +40,21 @@ func TestActivity(t *testing.T) {
 				t.Errorf("got %+v, want %+v", got, want)
 			}
 		})
+	}
+}
+
+func TestActivityCountsFromThePodsStart(t *testing.T) {
+	const started, sandboxCreated = 1_570_000_000, 1_580_000_000
+	collection, _ := collectOnce(t, newWorld(), func(pod *v1.Pod) { pod.Status.StartTime = new(metav1.Unix(started, 0)) })
+	var got int64
+	_, err := resourcemetrics.DecodeCompact(string(collection.encodeCompact()), 100, func(pod *resourcemetrics.Pod) error {
+		got = pod.Start
+		return nil
+	})
+	if err != nil || got != started*1000 {
+		t.Errorf("got the start %d ms, %v; want that of the pod's status", got, err)
+	}
+	if got := collection.Summary.Pods[0].StartTime.Unix(); got != sandboxCreated {
+		t.Errorf("the Summary has the start %d, want the creation of the sandbox", got)
 	}
 }

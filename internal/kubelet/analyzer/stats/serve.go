@@ -3,6 +3,7 @@ package stats
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
@@ -49,8 +50,21 @@ func (c *Collector) CompactMetrics(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	e := &last.compact
-	e.once.Do(func() { e.data = resourcemetrics.AppendCompact(nil, last.Summary, last.activity, last.Failed) })
+	e.once.Do(func() { e.data = last.encodeCompact() })
 	return e.data, nil
+}
+
+// encodeCompact gives each pod the start time of its status, where the Summary has that of its sandbox. A reader
+// assumes that a pod's counters were zero at its start, and the disk counters of its cgroup outlive a sandbox.
+func (c *Collection) encodeCompact() []byte {
+	summary := *c.Summary
+	summary.Pods = slices.Clone(summary.Pods)
+	for i := range c.pods {
+		if start := c.pods[i].pod.Status.StartTime; start != nil {
+			summary.Pods[i].StartTime = *start
+		}
+	}
+	return resourcemetrics.AppendCompact(nil, &summary, c.activity, c.Failed)
 }
 
 // resourceBytes estimates the size of the /metrics/resource response.
