@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // An Image is a reference to an image in a workload.
@@ -25,6 +26,8 @@ type Image struct {
 	Container v1.Container
 	// KeepsDigest is set if the tag is not resolved again, whatever its pull policy.
 	KeepsDigest bool
+
+	isUnused bool // it is that of a volume that no container mounts
 }
 
 // ImagesOf returns the images of a document's pods.
@@ -51,9 +54,15 @@ func ImagesOf(d manifest.Document) []Image {
 		if v.Image != nil {
 			c := v1.Container{Name: v.Name, Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy}
 			add("spec.volumes[%d].image.reference", i, c)
+			images[len(images)-1].isUnused = !podvolumes.IsUsed(pod, v.Name)
 		}
 	}
 	return images
+}
+
+// neededImages returns the images without which a document's pods cannot start.
+func neededImages(d manifest.Document) []Image {
+	return slices.DeleteFunc(ImagesOf(d), func(image Image) bool { return image.isUnused })
 }
 
 func imageNames(d manifest.Document) sets.Set[string] {
@@ -104,7 +113,7 @@ func (e Edit) Images() []Image {
 func (e Edit) HookImages() []Image {
 	var images []Image
 	for _, d := range e.HookTasks {
-		images = append(images, ImagesOf(d)...)
+		images = append(images, neededImages(d)...)
 	}
 	return images
 }
@@ -120,7 +129,7 @@ func (c *Cluster) ImagesToRun(ctx context.Context, docs []manifest.Document) ([]
 	var images []Image
 	for _, d := range docs {
 		if IsWorkload(d.Key) && s.WouldRun(d) {
-			images = append(images, ImagesOf(d)...)
+			images = append(images, neededImages(d)...)
 		}
 	}
 	return images, nil
@@ -141,7 +150,7 @@ func (t *Trial) excuse(m *Member, now time.Time) {
 }
 
 func (e Effect) images() []Image {
-	images := ImagesOf(e.Document)
+	images := neededImages(e.Document)
 	for i := range images {
 		images[i].KeepsDigest = e.keepsImages
 	}

@@ -48,3 +48,19 @@ func TestNoDeadlineRunsDuringADownload(t *testing.T) {
 		t.Errorf("once the registry is back: got the verdict %v, want %v", got, Pending)
 	}
 }
+
+func TestEditNeedsOnlyMountedImageVolumes(t *testing.T) {
+	const volume = "volumes: [{name: v, image: {reference: data}}]"
+	for name, tc := range map[string]struct {
+		after string
+		want  int
+	}{
+		"mounted": {web("web:2", mount, volume), 2},
+		"unused":  {web("web:2", "", volume), 1},
+	} {
+		edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, tc.after)}
+		if got := len(edit.Images()); got != tc.want {
+			t.Errorf("%s: the edit needs %d images, want %d", name, got, tc.want)
+		}
+	}
+}

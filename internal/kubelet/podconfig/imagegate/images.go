@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 func imagesOf(d manifest.Document) []image {
@@ -21,7 +22,7 @@ func imagesOf(d manifest.Document) []image {
 	for i, c := range pod.Spec.Containers {
 		images = append(images, image{fmt.Sprintf("spec.containers[%d].image", i), c})
 	}
-	for i, v := range pod.Spec.Volumes {
+	for i, v := range podvolumes.Used(pod) {
 		if v.Image != nil {
 			images = append(images, image{
 				fmt.Sprintf("spec.volumes[%d].image.reference", i),
