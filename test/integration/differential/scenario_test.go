@@ -116,6 +116,9 @@ func (st step) check(theirs, ours *side, story string) error {
 	a, errOurs := ours.look(st)
 	b, errTheirs := theirs.look(st)
 	errs := []error{errOurs, errTheirs}
+	if hasFinished(theirs.pod) {
+		story += "\n" + finished
+	}
 	for _, line := range withoutAccepted(compare(a, b), story) {
 		errs = append(errs, errors.New(line))
 	}
