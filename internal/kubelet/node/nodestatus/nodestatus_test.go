@@ -66,7 +66,7 @@ func TestRegistersAndBecomesReady(t *testing.T) {
 		if node.Labels["kubernetes.io/hostname"] != "n1" || node.Labels["kubernetes.io/os"] != "linux" || node.Labels["site"] != "a" {
 			t.Errorf("labels = %v", node.Labels)
 		}
-		if info := node.Status.NodeInfo; info.ContainerRuntimeVersion != "containerd://2.2.1" || info.KubeletVersion != "v1.37.2" {
+		if info := node.Status.NodeInfo; info.ContainerRuntimeVersion != "containerd://2.2.1" || info.KubeletVersion != "v1.37.2" || info.RunningInUserNamespace != nil {
 			t.Errorf("node info = %+v", info)
 		}
 		if got := node.Status.DaemonEndpoints.KubeletEndpoint.Port; got != 10250 {

@@ -88,8 +88,12 @@ func TestPreemptionTimesOut(t *testing.T) {
 		w.wantDone(ended...)
 		time.Sleep(89 * time.Second)
 		w.wantDone()
+		before := len(w.recorder.Events)
 		time.Sleep(2 * time.Second)
 		w.wantDone("create s")
+		if got := len(w.recorder.Events) - before; got != 0 {
+			t.Errorf("the timeout has emitted %d events, want none", got)
+		}
 	})
 }
 

@@ -198,11 +198,15 @@ func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 		if p.usage == nil || ctx.Err() != nil {
 			continue
 		}
+		source := emptyDir
+		if slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.ConfigMap != nil }) {
+			source = "configMap"
+		}
 		p.known = nil
 		for _, v := range p.usage.VolumeStats {
 			p.known = append(p.known, podvolumes.Measurement{
 				Name: v.Name, Usage: podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed}, Time: time.Now(),
-				Stale: p.stale, Ephemeral: true, Source: "emptyDir",
+				Stale: p.stale, Ephemeral: true, Source: source,
 			})
 		}
 	}
@@ -407,6 +411,17 @@ func TestPodDoesNotTerminate(t *testing.T) {
 			t.Errorf("problems %v", problems)
 		}
 		time.Sleep(time.Hour)
+	})
+}
+
+func TestSoftThresholdWithoutGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("a", memory(100), func(s *subject) { s.pod.Spec.TerminationGracePeriodSeconds = new(int64(30)) }))
+		r := start(t, h, Settings{
+			Hard: map[string]string{}, Soft: map[string]string{"memory.available": "500"}, SoftGracePeriod: map[string]string{"memory.available": "0s"},
+			MaxPodGracePeriod: 10,
+		})
+		r.after(time.Second, "MemoryPressure", "changed", "Evicted a disrupted=true", "kill a in 10s")
 	})
 }
 

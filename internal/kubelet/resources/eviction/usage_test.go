@@ -56,6 +56,16 @@ func TestWhatCountsTowardLimits(t *testing.T) {
 	}
 }
 
+func TestConfigMapCountsTowardNoLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		configMap := func(s *subject) {
+			s.pod.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{ConfigMap: &v1.ConfigMapVolumeSource{}}}}
+		}
+		h := newHost(subjectOf("p", mayHave(100), layer(60, 1), volume(60, 1), configMap))
+		start(t, h, hard()).after(time.Minute, "")
+	})
+}
+
 // The layer or volume may hold the data that replaced a file which was open at an earlier time.
 func TestDeletedFileOfAnEarlierMeasurement(t *testing.T) {
 	for name, file := range map[string]ephemeral.DeletedFile{"layer": {ContainerID: "c", Bytes: 60}, "emptyDir": {Volume: "v", Bytes: 20}} {

@@ -174,6 +174,16 @@ func TestEnsureV2(t *testing.T) {
 			t.Errorf("%s of %s = %q, want %q", want[1], want[0], got, want[2])
 		}
 	}
+
+	if err := os.WriteFile(filepath.Join(fake.dirs[""], group, "memory.max"), []byte("max\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.Ensure(t.Context(), podWith("u1", bound)); err != nil {
+		t.Fatal(err)
+	}
+	if got := fake.value(t, "", group, "memory.max"); got != "1073741824" {
+		t.Errorf("memory.max = %q after another process has changed it, want the pod's limit", got)
+	}
 }
 
 func TestRejectsInvalidUID(t *testing.T) {

@@ -88,6 +88,9 @@ func (w *world) want(annotation string, labels map[string]string, drivers ...sto
 		if owner := have.OwnerReferences; len(owner) != 1 || owner[0].UID != "uid" {
 			return fmt.Errorf("owners %v", owner)
 		}
+		if len(have.Annotations) > 0 {
+			return fmt.Errorf("the CSINode has the annotations %v", have.Annotations)
+		}
 		if got := node.Annotations[nodeIDAnnotation]; got != annotation {
 			return fmt.Errorf("annotation %q, want %q", got, annotation)
 		}
