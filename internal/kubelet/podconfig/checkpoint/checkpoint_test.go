@@ -142,8 +142,13 @@ func TestRestore(t *testing.T) {
 		t.Errorf("token: %v, %v", token, err)
 	}
 	services, err := c.Services("default")
-	if err != nil || len(services) != 1 || services[0].Spec.ClusterIP != "10.0.0.1" {
-		t.Errorf("services: %v, %v", services, err)
+	switch {
+	case err != nil:
+		t.Error(err)
+	case len(services) != 1:
+		t.Errorf("got the services %v, want one", services)
+	case services[0].Spec.ClusterIP != "10.0.0.1":
+		t.Errorf("cluster IP: got %q, want 10.0.0.1", services[0].Spec.ClusterIP)
 	}
 	if node := c.Node(); node == nil || node.Labels["zone"] != "z" {
 		t.Errorf("node: %v", node)
@@ -156,8 +161,14 @@ func TestRestore(t *testing.T) {
 		t.Error("it does not say that pods run from it")
 	}
 	w.online(p)
-	if _, ok := c.Since(); ok || len(problems(c)) != 0 || c.Restored("a-uid") {
-		t.Errorf("the API has responded: %v", problems(c))
+	if _, ok := c.Since(); ok {
+		t.Error("the API has responded, but pods are still said to run from the checkpoint")
+	}
+	if got := problems(c); len(got) != 0 {
+		t.Errorf("the API has responded: got the problems %v, want none", got)
+	}
+	if c.Restored("a-uid") {
+		t.Error("the API has responded, but the pod still counts as restored")
 	}
 }
 
@@ -252,8 +263,11 @@ func TestContactIsWrittenRarely(t *testing.T) {
 		if n := contactWrites(); n < 15 || n > 20 {
 			t.Errorf("written %d times in three hours", n)
 		}
-		if a := stored(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour {
-			t.Errorf("stored %v (%v), want %v and about 3 hours", a.LastContact, a.Offline, last)
+		switch a := stored(); {
+		case a.LastContact.Sub(last).Abs() > time.Second:
+			t.Errorf("last contact: got %v, want %v", a.LastContact, last)
+		case a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour:
+			t.Errorf("offline for %v, want about 3 hours", a.Offline)
 		}
 		stop()
 
@@ -263,8 +277,11 @@ func TestContactIsWrittenRarely(t *testing.T) {
 		stop = testkit.Run(t, checkpointer.Run)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if a := stored(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
-			t.Errorf("after a restart: stored %v (%v), want %v and about 5 hours", a.LastContact, a.Offline, last)
+		switch a := stored(); {
+		case a.LastContact.Sub(last).Abs() > time.Second:
+			t.Errorf("after a restart: last contact: got %v, want %v", a.LastContact, last)
+		case a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour:
+			t.Errorf("after a restart: offline for %v, want about 5 hours", a.Offline)
 		}
 		w.online(pod("a"))
 		time.Sleep(time.Minute)
@@ -421,8 +438,13 @@ func TestInlineDriver(t *testing.T) {
 	c := w.checkpointer()
 	w.sync(c)
 	object, err := c.Object(ref)
-	if driver, ok := object.(*storagev1.CSIDriver); err != nil || !ok || driver.Name != ref.Name {
-		t.Errorf("kept: %v, %v", object, err)
+	switch driver, ok := object.(*storagev1.CSIDriver); {
+	case err != nil:
+		t.Error(err)
+	case !ok:
+		t.Errorf("got a %T, want a CSIDriver", object)
+	case driver.Name != ref.Name:
+		t.Errorf("name: got %q, want %q", driver.Name, ref.Name)
 	}
 	w.set(func() { w.pods = nil })
 	w.sync(c)

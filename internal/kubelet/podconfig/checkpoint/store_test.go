@@ -190,8 +190,11 @@ func TestKeys(t *testing.T) {
 	if err := os.Rename(one, missing); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := lost.Read(storedConfigMap); string(got) != "x" || err != nil || lost.Check() != nil {
-		t.Errorf("the key is back: %q, %v", got, err)
+	if got, err := lost.Read(storedConfigMap); string(got) != "x" || err != nil {
+		t.Errorf("the key is back: read %q, %v; want x", got, err)
+	}
+	if err := lost.Check(); err != nil {
+		t.Errorf("the key is back, but the check fails: %v", err)
 	}
 	if err := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir, KeyFile: keyFile(t, 1, 0o644)}).Check(); err == nil || !strings.Contains(err.Error(), "chmod 600") {
 		t.Errorf("a key that others can read: %v", err)

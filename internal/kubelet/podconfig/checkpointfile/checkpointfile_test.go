@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	authenticationv1 "k8s.io/api/authentication/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
@@ -42,8 +43,13 @@ func TestRoundTrip(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			data := encode(t, secret, c)
 			key, got, err := checkpointfile.Decode(data, c)
-			if err != nil || key != secret || !bytes.Equal(got, object) {
-				t.Errorf("got %v, %s, %v", key, got, err)
+			switch {
+			case err != nil:
+				t.Error(err)
+			case key != secret:
+				t.Errorf("key: got %v, want %v", key, secret)
+			case !bytes.Equal(got, object):
+				t.Errorf("object: got %s, want %s", got, object)
 			}
 			if has := bytes.Contains(data, []byte("aHVudGVyMg")); has != (c == nil) {
 				t.Errorf("the object is readable: %v", has)
@@ -152,8 +158,12 @@ func TestKeys(t *testing.T) {
 		}
 		files[key.File()] = name
 	}
-	if got := all["token"]; got != token("default", "a", nothing) || got.Owner() != "u1" || all["pod"].Owner() != "u1" || secret.Owner() != "" {
-		t.Errorf("owners: %q, %q, %q", got.Owner(), all["pod"].Owner(), secret.Owner())
+	if got, want := all["token"], token("default", "a", nothing); got != want {
+		t.Errorf("the same request again: got the key %v, want %v", got, want)
+	}
+	owners := map[string]string{"token": string(all["token"].Owner()), "pod": string(all["pod"].Owner()), "secret": string(secret.Owner())}
+	if diff := cmp.Diff(map[string]string{"token": "u1", "pod": "u1", "secret": ""}, owners); diff != "" {
+		t.Errorf("owners (-want +got):\n%s", diff)
 	}
 	if got, want := all["pod"].String(), "Pod default/p"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -191,8 +201,13 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		key2, object2, err := checkpointfile.Decode(again, c)
-		if err != nil || key2 != key || !bytes.Equal(object2, object) {
-			t.Errorf("%v %q became %v %q, %v", key, object, key2, object2, err)
+		switch {
+		case err != nil:
+			t.Errorf("decode %v %q again: %v", key, object, err)
+		case key2 != key:
+			t.Errorf("the key %v became %v", key, key2)
+		case !bytes.Equal(object2, object):
+			t.Errorf("the object %q became %q", object, object2)
 		}
 	})
 }

@@ -47,8 +47,11 @@ func TestBurst(t *testing.T) {
 		r.git.Name = step.git
 		next, _ := fold(s, r, now, 2*time.Second)
 		settling, wait := b.observe(s, next, r, now, DefaultQuiet)
-		if got := strings.Join(settling, " "); got != step.want || got != "" && wait == 0 {
-			t.Errorf("%s: got %q and the next scan in %v, want %q", step.name, got, wait, step.want)
+		switch got := strings.Join(settling, " "); {
+		case got != step.want:
+			t.Errorf("%s: settling: got %q, want %q", step.name, got, step.want)
+		case got != "" && wait == 0:
+			t.Errorf("%s: %q is settling, but no scan is scheduled", step.name, got)
 		}
 		s = next
 	}

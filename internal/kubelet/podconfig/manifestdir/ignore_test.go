@@ -41,8 +41,13 @@ func TestIgnorePatterns(t *testing.T) {
 func TestIgnoreFileAsSaved(t *testing.T) {
 	for form, text := range testkit.Pasted("*.json\n!b.json\n") {
 		patterns, err := parseIgnoreFile("top", []byte(text))
-		if err != nil || !excludes(patterns, "top/a.json", false) || excludes(patterns, "top/b.json", false) {
-			t.Errorf("%s: got %v, %v", form, patterns, err)
+		switch {
+		case err != nil:
+			t.Errorf("%s: %v", form, err)
+		case !excludes(patterns, "top/a.json", false):
+			t.Errorf("%s: %v do not exclude a.json", form, patterns)
+		case excludes(patterns, "top/b.json", false):
+			t.Errorf("%s: %v exclude b.json", form, patterns)
 		}
 	}
 }

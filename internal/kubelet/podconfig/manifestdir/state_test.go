@@ -42,7 +42,12 @@ func TestStateOfARun(t *testing.T) {
 	d := New(Config{Dir: t.TempDir(), Parser: parser, Log: slog.New(slog.DiscardHandler), Publish: func(context.Context, Set) {}})
 	defer d.watch.close()
 	d.sync(t.Context())
-	if s := d.State(); !s.Known || s.LastGood.IsZero() || s.Failed != "" {
-		t.Errorf("got %+v", s)
+	switch s := d.State(); {
+	case !s.Known:
+		t.Errorf("the state is not known: %+v", s)
+	case s.LastGood.IsZero():
+		t.Errorf("LastGood is not set: %+v", s)
+	case s.Failed != "":
+		t.Errorf("Failed: got %q, want none", s.Failed)
 	}
 }

@@ -47,8 +47,9 @@ func FuzzBody(f *testing.F) {
 				t.Errorf("%s: active %v, retained %v, named %v, partial %v", key, there, e.retained, named[key], a.partial)
 			}
 		}
-		if len(after.active) == 0 && len(a.problems) == len(a.documents) && len(a.problems) != 0 {
-			t.Error("problems alone removed every pod")
+		hasOnlyProblems := len(a.problems) != 0 && len(a.problems) == len(a.documents)
+		if hasOnlyProblems && len(after.active) == 0 {
+			t.Errorf("the problems %v alone removed every pod", a.problems)
 		}
 		for key := range named {
 			if _, there := after.active[key]; !there {

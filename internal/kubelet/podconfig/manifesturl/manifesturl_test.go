@@ -264,16 +264,26 @@ func TestNothingRemoves(t *testing.T) {
 					f = follow(t, source, withState(file), withChecks)
 					f.invalid(test.want)
 				}
-				if got := f.url.State(); got.Failed == "" || got.LastGood.IsZero() || got.Restored != (restart && got.Problems[0].Line == 0) {
-					t.Errorf("state: %+v", got)
+				switch got := f.url.State(); {
+				case got.Failed == "":
+					t.Errorf("the state has no failure: %+v", got)
+				case got.LastGood.IsZero():
+					t.Errorf("LastGood is not set: %+v", got)
+				case got.Restored != (restart && got.Problems[0].Line == 0):
+					t.Errorf("Restored is %t, want true only for a problem without a line after a restart: %+v", got.Restored, got)
 				}
 				s.serve(text(twoPods))
 				f.want("a=1 b=1")
 				if set := f.lost("a", "b"); set != "" {
 					t.Errorf("published %q", set)
 				}
-				if got := f.url.State(); got.Failed != "" || got.Restored || len(got.Problems) != 0 {
-					t.Errorf("state: %+v", got)
+				switch got := f.url.State(); {
+				case got.Failed != "":
+					t.Errorf("Failed: got %q, want none", got.Failed)
+				case got.Restored:
+					t.Error("the state still counts as restored")
+				case len(got.Problems) != 0:
+					t.Errorf("got the problems %v, want none", got.Problems)
 				}
 			})
 		}
@@ -395,12 +405,28 @@ func TestRestart(t *testing.T) {
 	s.Close() // no network
 	f = follow(t, Source{URL: s.URL}, withState(file))
 	f.want("a=1* b=1* !Unreadable")
-	if got := f.url.State(); !got.Restored || got.Failed == "" || got.LastGood.IsZero() || got.Address != s.URL {
-		t.Errorf("state: %+v", got)
+	switch got := f.url.State(); {
+	case !got.Restored:
+		t.Errorf("the state does not count as restored: %+v", got)
+	case got.Failed == "":
+		t.Errorf("the state has no failure: %+v", got)
+	case got.LastGood.IsZero():
+		t.Errorf("LastGood is not set: %+v", got)
+	case got.Address != s.URL:
+		t.Errorf("address: got %q, want %q", got.Address, s.URL)
 	}
 	f.stop()
-	if got, err := Saved(file, parser); err != nil || len(got.Documents) != 2 || got.Address != s.URL || got.LastGood.IsZero() || !got.Known {
-		t.Errorf("saved: %+v, %v", got, err)
+	switch got, err := Saved(file, parser); {
+	case err != nil:
+		t.Errorf("saved state: %v", err)
+	case len(got.Documents) != 2:
+		t.Errorf("saved state: documents: got %v, want 2", len(got.Documents))
+	case got.Address != s.URL:
+		t.Errorf("saved state: address: got %q, want %q", got.Address, s.URL)
+	case got.LastGood.IsZero():
+		t.Error("saved state: LastGood is not set")
+	case !got.Known:
+		t.Error("saved state: Known is not set")
 	}
 	if got, err := Saved(file+".none", parser); err != nil || got.Known {
 		t.Errorf("nothing saved: %+v, %v", got, err)

@@ -46,8 +46,14 @@ func TestPeriod(t *testing.T) {
 			least, most, sum = min(least, p), max(most, p), sum+p
 		}
 		mean := sum / time.Duration(len(pauses))
-		if least < 18*time.Second || most > 22*time.Second || most-least < time.Second || mean < 19500*time.Millisecond || mean > 20500*time.Millisecond {
-			t.Errorf("pauses from %v to %v, %v in the mean; want 20 s give or take a tenth", least, most, mean)
+		if least < 18*time.Second || most > 22*time.Second {
+			t.Errorf("pauses from %v to %v, want 20 s give or take a tenth", least, most)
+		}
+		if most-least < time.Second {
+			t.Errorf("pauses from %v to %v, want a spread of at least a second", least, most)
+		}
+		if mean < 19500*time.Millisecond || mean > 20500*time.Millisecond {
+			t.Errorf("the mean pause is %v, want 20 s", mean)
 		}
 		again, other := requestTimes(t, "n1", 0, time.Minute, good), requestTimes(t, "n2", 0, time.Minute, good)
 		if again[0] != pauses[0] || other[0] == pauses[0] {

@@ -122,8 +122,11 @@ func (f *fakeAPI) Create(_ context.Context, p *v1.Pod, _ metav1.CreateOptions) (
 	if f.pods[p.Name] != nil {
 		return nil, f.done("create", p.Name, apierrors.NewAlreadyExists(v1.Resource("pods"), p.Name))
 	}
-	if len(p.OwnerReferences) != 1 || p.OwnerReferences[0].UID != "node-uid" || p.UID != "" {
-		return nil, f.done("create", p.Name, fmt.Errorf("owners %v, UID %q", p.OwnerReferences, p.UID))
+	if len(p.OwnerReferences) != 1 || p.OwnerReferences[0].UID != "node-uid" {
+		return nil, f.done("create", p.Name, fmt.Errorf("got the owners %v, want only the node", p.OwnerReferences))
+	}
+	if p.UID != "" {
+		return nil, f.done("create", p.Name, fmt.Errorf("got the UID %q, want none", p.UID))
 	}
 	p = p.DeepCopy()
 	f.next++
@@ -272,8 +275,13 @@ func TestNodeNotRegistered(t *testing.T) {
 		}
 		time.Sleep(50 * time.Second)
 		w.wantCalls()
-		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
-			t.Errorf("problems = %v", got)
+		switch got := w.Problems(); {
+		case len(got) != 1:
+			t.Errorf("got the problems %v, want one", got)
+		case got[0].Object.String() != "Pod default/web":
+			t.Errorf("object: got %q, want Pod default/web", got[0].Object.String())
+		case !strings.Contains(got[0].Message, "not registered"):
+			t.Errorf("the message %q does not say that the node is not registered", got[0].Message)
 		}
 		if len(w.recorder.Events) != 1 {
 			t.Errorf("%d events; want one", len(w.recorder.Events))
@@ -303,8 +311,13 @@ func TestClassIsLate(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n, problems := len(w.recorder.Events), w.Problems(); n != 1 || len(problems) != 1 || !strings.Contains(problems[0].Message, `"gvisor" not found`) {
-			t.Errorf("%d events and problems %v, want one of each", n, problems)
+		switch n, problems := len(w.recorder.Events), w.Problems(); {
+		case n != 1:
+			t.Errorf("events: got %v, want 1", n)
+		case len(problems) != 1:
+			t.Errorf("got the problems %v, want one", problems)
+		case !strings.Contains(problems[0].Message, `"gvisor" not found`):
+			t.Errorf("the message %q does not name the missing class", problems[0].Message)
 		}
 	})
 }
@@ -346,8 +359,13 @@ func TestNameIsTaken(t *testing.T) {
 			`create web pods "web" already exists`, "delete web <nil>")
 		w.Trigger()
 		w.wantCalls(`create db pods "db" already exists`, "create web <nil>")
-		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/db" || !strings.Contains(got[0].Message, "not a mirror pod") {
-			t.Errorf("problems = %v", got)
+		switch got := w.Problems(); {
+		case len(got) != 1:
+			t.Errorf("got the problems %v, want one", got)
+		case got[0].Object.String() != "Pod default/db":
+			t.Errorf("object: got %q, want Pod default/db", got[0].Object.String())
+		case !strings.Contains(got[0].Message, "not a mirror pod"):
+			t.Errorf("the message %q does not say that the pod is not a mirror pod", got[0].Message)
 		}
 	})
 }

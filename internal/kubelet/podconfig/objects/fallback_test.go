@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -111,6 +112,19 @@ func values(t *testing.T, s *Store) (configMap, token string, services int) {
 	return configMap, token, len(list)
 }
 
+func wantValues(t *testing.T, s *Store, configMap, token string, services int) {
+	t.Helper()
+	type result struct {
+		ConfigMap, Token string
+		Services         int
+	}
+	var got result
+	got.ConfigMap, got.Token, got.Services = values(t, s)
+	if diff := cmp.Diff(result{configMap, token, services}, got); diff != "" {
+		t.Errorf("values (-want +got):\n%s", diff)
+	}
+}
+
 // TestFallback checks that stored objects are served while the API server is unavailable, and only
 // until it responds.
 func TestFallback(t *testing.T) {
@@ -120,9 +134,7 @@ func TestFallback(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
 				w.store.Acquire(podOf("p", "a", "b"))
-				if cm, token, services := values(t, w.store); cm != "kept" || token != "kept" || services != 1 {
-					t.Errorf("got %s, %s, %d services", cm, token, services)
-				}
+				wantValues(t, w.store, "kept", "kept", 1)
 				if _, err := w.store.GetConfigMap(t.Context(), "ns", "b"); err == nil || apierrors.IsNotFound(err) {
 					t.Errorf("an object that was not stored: %v", err)
 				}
@@ -133,9 +145,7 @@ func TestFallback(t *testing.T) {
 				w.fail(nil)
 				w.put("a", "2", false)
 				time.Sleep(time.Minute)
-				if cm, token, services := values(t, w.store); cm != "2" || token != "live" || services != 0 {
-					t.Errorf("the API is back: got %s, %s, %d services", cm, token, services)
-				}
+				wantValues(t, w.store, "2", "live", 0) // the API is back
 				if n := len(w.notified()); n == 0 {
 					t.Error("no user was notified of the change")
 				}
@@ -176,8 +186,13 @@ func TestFallbackNeverOverrules(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
 				w.store.Acquire(podOf("p", "a"))
-				if cm, token, services := values(t, w.store); cm == "kept" || token == "kept" || services != 0 {
-					t.Errorf("got %s, %s, %d services", cm, token, services)
+				switch cm, token, services := values(t, w.store); {
+				case cm == "kept":
+					t.Error("the ConfigMap came from the checkpoint")
+				case token == "kept":
+					t.Error("the token came from the checkpoint")
+				case services != 0:
+					t.Errorf("services: got %v, want 0", services)
 				}
 			})
 		})
@@ -195,9 +210,7 @@ func TestFallbackIsQuick(t *testing.T) {
 		testkit.Run(t, s.Run)
 		s.Acquire(podOf("p", "a"))
 		began := time.Now()
-		if cm, token, services := values(t, s); cm != "kept" || token != "kept" || services != 1 {
-			t.Errorf("got %s, %s, %d services", cm, token, services)
-		}
+		wantValues(t, s, "kept", "kept", 1)
 		if took := time.Since(began); took > 6*time.Second { // three short timeouts
 			t.Errorf("took %v", took)
 		}

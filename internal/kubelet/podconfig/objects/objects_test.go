@@ -171,10 +171,14 @@ func (w *world) wantValue(name, want string) {
 	w.t.Helper()
 	cm, err := w.store.GetConfigMap(w.t.Context(), "ns", name)
 	switch {
-	case want == "" && !apierrors.IsNotFound(err):
-		w.t.Errorf("%s: %v, %v, want not found", name, cm, err)
-	case want != "" && (err != nil || cm.Data["k"] != want):
-		w.t.Errorf("%s: %v, %v, want %s", name, cm, err, want)
+	case want == "":
+		if !apierrors.IsNotFound(err) {
+			w.t.Errorf("%s: %v, %v, want not found", name, cm, err)
+		}
+	case err != nil:
+		w.t.Errorf("%s: %v", name, err)
+	case cm.Data["k"] != want:
+		w.t.Errorf("%s: got %q, want %q", name, cm.Data["k"], want)
 	}
 }
 

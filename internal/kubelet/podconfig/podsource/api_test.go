@@ -131,8 +131,15 @@ func TestAPI(t *testing.T) {
 		if d.Source != "api" || len(d.Pods[0].ManagedFields) > 0 {
 			t.Errorf("of source %q: %+v", d.Source, d.Pods[0].ObjectMeta)
 		}
-		if got := r.State(); got.Pods != 2 || got.LastGood.IsZero() || got.Failed != "" || got.Restored {
-			t.Errorf("state: %+v", got)
+		switch got := r.State(); {
+		case got.Pods != 2:
+			t.Errorf("pods: got %v, want 2", got.Pods)
+		case got.LastGood.IsZero():
+			t.Error("LastGood is not set")
+		case got.Failed != "":
+			t.Errorf("Failed: got %q, want none", got.Failed)
+		case got.Restored:
+			t.Error("the state counts as restored")
 		}
 		s.put(pod("c"))
 		if d := r.want("delta c"); len(d.Pods[0].ManagedFields) > 0 {
@@ -200,11 +207,22 @@ func TestAPIResumes(t *testing.T) {
 		s.remove("uid-a")
 		testkit.Until(t, "a problem", func() bool { return len(r.Problems()) > 0 })
 		f := r.Problems()[0]
-		if f.Object.String() != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "existing pods keep running") {
-			t.Errorf("problem: %+v", f)
+		if f.Object.String() != "Pods" {
+			t.Errorf("object: got %q, want Pods", f.Object.String())
 		}
-		if got := r.State(); got.Failed != f.Message || !got.Since.Equal(f.Since) || got.Pods != 2 {
-			t.Errorf("state: %+v", got)
+		if f.Since.Before(began) || f.Since.After(time.Now()) {
+			t.Errorf("the problem began at %v, want a time from %v until now", f.Since, began)
+		}
+		if !strings.Contains(f.Message, "existing pods keep running") {
+			t.Errorf("the message %q does not say that pods keep running", f.Message)
+		}
+		switch got := r.State(); {
+		case got.Failed != f.Message:
+			t.Errorf("Failed: got %q, want %q", got.Failed, f.Message)
+		case !got.Since.Equal(f.Since):
+			t.Errorf("failing since %v, want %v", got.Since, f.Since)
+		case got.Pods != 2:
+			t.Errorf("pods: got %v, want 2", got.Pods)
 		}
 		s.setDown(false)
 		r.wantDeltas("c", "-uid-a")
@@ -305,8 +323,13 @@ func TestAPIProblems(t *testing.T) {
 		testkit.Run(t, api.Run)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := api.Problems(); len(got) != 1 || !strings.Contains(got[0].Message, "away") || !got[0].Since.Equal(began) {
-			t.Errorf("problems: %+v", got)
+		switch got := api.Problems(); {
+		case len(got) != 1:
+			t.Errorf("got the problems %+v, want one", got)
+		case !strings.Contains(got[0].Message, "away"):
+			t.Errorf("the message %q does not have the cause", got[0].Message)
+		case !got[0].Since.Equal(began):
+			t.Errorf("the problem began at %v, want %v", got[0].Since, began)
 		}
 		if got := len(client.Actions()); got < 8 || got > 20 {
 			t.Errorf("%d requests in a minute", got)
@@ -377,8 +400,13 @@ func TestAPIRestore(t *testing.T) {
 				if diff := cmp.Diff(said, test.want); diff != "" {
 					t.Errorf("deliveries (-got +want):\n%s", diff)
 				}
-				if got := api.State(); got.Restored || got.Pods != 1 || len(requested) > 1 {
-					t.Errorf("at the end: %+v, called %d times", got, len(requested))
+				switch got := api.State(); {
+				case got.Restored:
+					t.Error("at the end: the state still counts as restored")
+				case got.Pods != 1:
+					t.Errorf("at the end: pods: got %v, want 1", got.Pods)
+				case len(requested) > 1:
+					t.Errorf("at the end: called %d times, want at most once", len(requested))
 				}
 			})
 		})

@@ -193,12 +193,23 @@ func TestPriorityClasses(t *testing.T) {
 	pod := strings.Replace(twoKinds, "serviceAccountName: me", "priorityClassName: mine", 1)
 	class := "---\napiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: mine}\nvalue: 50\n"
 	with := s.delivery(documents(t, pod+class)).Pods[0]
-	if p := with.Spec.Priority; p == nil || *p != 50 || lines.Len() > 0 {
-		t.Errorf("priority: got %v, want 50; log: %s", p, lines.String())
+	switch p := with.Spec.Priority; {
+	case p == nil:
+		t.Error("got no priority, want 50")
+	case *p != 50:
+		t.Errorf("priority: got %v, want 50", *p)
+	case lines.Len() > 0:
+		t.Errorf("got the log %q, want none", lines.String())
 	}
 	without := s.delivery(documents(t, pod)).Pods[0]
-	if without.Spec.Priority != nil || without.UID != with.UID || lines.Len() == 0 {
-		t.Errorf("without its class: priority %v, UID %s, want none and %s; log: %q", without.Spec.Priority, without.UID, with.UID, lines.String())
+	if without.Spec.Priority != nil {
+		t.Errorf("without its class: got the priority %d, want none", *without.Spec.Priority)
+	}
+	if without.UID != with.UID {
+		t.Errorf("without its class: UID: got %v, want %v", without.UID, with.UID)
+	}
+	if lines.Len() == 0 {
+		t.Error("without its class: nothing was logged")
 	}
 }
 
@@ -218,7 +229,12 @@ func TestPriorityWarnings(t *testing.T) {
 		lines.Reset()
 	}
 	fixed := documents(t, strings.Replace(twoKinds, "serviceAccountName: me", "priorityClassName: system-node-critical", 1))
-	if got := s.delivery(fixed).Pods[0].Spec.Priority; got == nil || *got != 2000001000 || lines.Len() > 0 {
-		t.Errorf("priority: got %v, want 2000001000; log: %s", got, lines.String())
+	switch got := s.delivery(fixed).Pods[0].Spec.Priority; {
+	case got == nil:
+		t.Error("got no priority, want 2000001000")
+	case *got != 2000001000:
+		t.Errorf("priority: got %v, want 2000001000", *got)
+	case lines.Len() > 0:
+		t.Errorf("got the log %q, want none", lines.String())
 	}
 }
